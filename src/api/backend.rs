@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, ready};
 use switchboard_client::wire::http::{Info, SnapshotTaken, StateHash};
 use switchboard_client::wire::later::LaterRequest;
 use switchboard_client::wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
-use switchboard_directory::{ApiKey, Directory, Epoch, KeyHash, Revision, Session, Topic};
+use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Order, PushRefused, PushReport};
 
@@ -46,6 +46,10 @@ pub trait Backend: Send + Sync + 'static {
     /// # Errors
     /// As for [`Self::key`].
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String>;
+
+    /// All apps with their plain secrets, at least as new as [`Self::view`]. So an app is certainly
+    /// missing only after [`View::linearize`].
+    fn apps(&self) -> Apps;
 
     /// Sends a request to the directory: to this node if it is the leader, otherwise to the current
     /// leader. Changes of the leader are followed until the request is no longer useful.

@@ -8,6 +8,7 @@ use switchboard_directory::Batch;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::tls::PeerTls;
 
+use super::apps::AppReplica;
 use super::clusters::FollowedCluster;
 use super::elected::LeaderTracker;
 use super::keys::KeyRing;
@@ -62,6 +63,7 @@ pub struct Directory {
     trouble: Arc<Trouble>,
     revoked: Arc<RevokedTokens>,
     keys: Arc<KeyRing>,
+    apps: Arc<AppReplica>,
 }
 
 /// Open control stream, reused for the next request.
@@ -105,12 +107,18 @@ impl Directory {
             trouble: Arc::default(),
             revoked: Arc::default(),
             keys: Arc::default(),
+            apps: Arc::default(),
         }
     }
 
     /// Revoked tokens, as received by watches.
     pub fn revoked(&self) -> &Arc<RevokedTokens> {
         &self.revoked
+    }
+
+    /// Apps, as received by watches.
+    pub fn apps(&self) -> &AppReplica {
+        &self.apps
     }
 
     /// Keys of services, as received by watches.

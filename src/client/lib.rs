@@ -30,6 +30,8 @@
 //! - `WatchStream` delivers every change, from any node
 //! - `peer` and `wire` have the streams and formats
 
+#[cfg(feature = "directory")]
+mod apps;
 mod chance;
 #[cfg(feature = "directory")]
 mod clusters;
@@ -53,6 +55,8 @@ mod watch;
 pub mod wire;
 mod worker;
 
+#[cfg(feature = "directory")]
+pub use apps::AppReplica;
 #[cfg(feature = "directory")]
 pub use directory::{Directory, Settings};
 pub use http_api::{

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::Directory;
-use crate::wire::later::{KEYS, KEYS_FRAME, REVOCATIONS_FRAME};
+use crate::wire::later::{APPS_FRAME, KEYS, KEYS_FRAME, REVOCATIONS_FRAME};
 use crate::wire::peer::{ClusterMark, Hello, LEADER_FRAME, Stamp, WatchFrame};
 
 /// Maximum time of a write. After it the node counts as not reading.
@@ -25,7 +25,7 @@ pub struct WatchStream {
     stamps: mpsc::Sender<Bytes>,
     node: String,
     cluster: Option<ClusterMark>,
-    /// Gets the leaders, revocations and keys that the watch reports.
+    /// Gets the leaders, revocations, keys and apps that the watch reports.
     directory: Directory,
     _writer: JoinSet<()>,
 }
@@ -91,8 +91,8 @@ impl WatchStream {
         Ok(None)
     }
 
-    /// Decodes a frame. Reports of leaders, revocations and keys go to the client and not to the
-    /// watcher.
+    /// Decodes a frame. Reports of leaders, revocations, keys and apps go to the client and not to
+    /// the watcher.
     fn read(&self, bytes: &[u8]) -> io::Result<Option<WatchFrame>> {
         if let Some((&LEADER_FRAME, leader)) = bytes.split_first() {
             self.directory.learn_leader(framed::decode(leader)?);
@@ -104,6 +104,10 @@ impl WatchStream {
         }
         if let Some((&KEYS_FRAME, changes)) = bytes.split_first() {
             self.directory.keys().learn(framed::decode(changes)?);
+            return Ok(None);
+        }
+        if let Some((&APPS_FRAME, changes)) = bytes.split_first() {
+            self.directory.apps().learn(framed::decode(changes)?);
             return Ok(None);
         }
         framed::decode(bytes).map(Some)

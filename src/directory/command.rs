@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::apps::AppCommand;
 use super::audit::AuditRecord;
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::ApiKey;
@@ -21,6 +22,9 @@ pub const FORM_4: u8 = 4;
 /// Format with keys of services, audit records and encrypted secrets of webhooks. Used like
 /// [`FORM_4`].
 pub const FORM_5: u8 = 5;
+
+/// Format with apps, their names and their members. Used like [`FORM_4`].
+pub const FORM_6: u8 = 6;
 
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
@@ -158,6 +162,8 @@ pub enum Command {
         /// New secret.
         secret: Secret,
     },
+    /// Changes an app. Marks the state as one of format 6.
+    App(AppCommand),
 }
 
 impl Entry {
@@ -182,6 +188,7 @@ impl Command {
             | Self::RecordAudit(_)
             | Self::ForgetAudit { .. }
             | Self::SealWebhook { .. } => FORM_5,
+            Self::App(_) => FORM_6,
             _ => FORM_3,
         }
     }
@@ -192,6 +199,7 @@ impl Command {
             Self::Batch(batch) => batch.size(),
             Self::Reclaim { limit, .. } => *limit as usize,
             Self::RecordAudit(records) => records.len().max(1),
+            Self::App(AppCommand::DropMembers { .. }) => limits::OP_TOPICS_MAX,
             // The cost of these is bounded by the connections of one user, or independent of the
             // state's size.
             Self::OpenSession(_)
@@ -214,7 +222,8 @@ impl Command {
             | Self::RemoveKey { .. }
             | Self::FirstKey(_)
             | Self::ForgetAudit { .. }
-            | Self::SealWebhook { .. } => 1,
+            | Self::SealWebhook { .. }
+            | Self::App(_) => 1,
         }
     }
 }

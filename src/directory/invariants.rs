@@ -29,6 +29,7 @@ impl Directory {
         self.check_drains()?;
         self.check_webhooks()?;
         self.check_keys()?;
+        self.check_apps()?;
         self.audit.check(self.revision())?;
         self.topics.check()
     }
@@ -129,7 +130,7 @@ impl Directory {
         for (epoch, alive) in &self.sessions {
             said.insert(*epoch, alive.connections);
             let exclusive = self.pages.scan(*epoch, None).filter(|(_, connection)| connection.claim.is_some()).count();
-            let topics = self.topics.of_session(*epoch, None).count();
+            let topics = self.topics.of_session(*epoch, None).chain(self.members.0.of_session(*epoch, None)).count();
             if (alive.exclusive, alive.topics) != (exclusive as u64, topics as u64) {
                 return Err(format!("session {epoch} has {exclusive} exclusive ones, {topics} topics: {alive:?}"));
             }

@@ -11,6 +11,7 @@
 //!   stay in memory until they are reclaimed, but no reader, outcome or event shows them.
 //! - All counts match the contents.
 
+mod apps;
 mod audit;
 mod bans;
 mod batch;
@@ -35,6 +36,7 @@ mod register;
 mod remote;
 mod restore;
 mod revocations;
+pub mod scope;
 mod sessions;
 mod snapshot;
 mod state;
@@ -44,10 +46,13 @@ mod user_connections;
 mod users;
 mod webhooks;
 
+pub use apps::app::{App, AppChange, AppEvent, AppSettings, AppWebhook, Apps};
+pub use apps::members::Members;
+pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
 pub use audit::AuditRecord;
 pub use command::{
-    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, GatewayAddresses, Handover, Op,
-    OpenSession, Per, Policy, Reason, Register, Release, Whom,
+    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, GatewayAddresses,
+    Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, Whom,
 };
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};
 pub use keys::{ApiKey, ApiKeys, KeyHash, KeyRefused, NotARole, Role};

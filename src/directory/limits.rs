@@ -77,6 +77,27 @@ pub const AUDIT_RECORDS_MAX: usize = 10_000;
 /// records take a few megabytes.
 pub const AUDIT_TEXT_BYTES_MAX: usize = 512;
 
+/// Maximum number of apps. Every process keeps them in memory.
+pub const APPS_MAX: usize = 10_000;
+
+/// Maximum length of the id of an app, in bytes. Each stored name of the app contains the id.
+pub const APP_ID_BYTES_MAX: usize = 64;
+
+/// Maximum length of the secret of an app, in bytes.
+pub const APP_SECRET_BYTES_MAX: usize = 256;
+
+/// Maximum webhooks of an app. Each has a queue in every process.
+pub const APP_WEBHOOKS_MAX: usize = 8;
+
+/// Name by which callers select the default app. No other app has this id.
+pub const DEFAULT_APP: &str = "default";
+
+/// Maximum length of the name of an app's topic, in bytes: that of a channel in Pusher's libraries.
+pub const CHANNEL_BYTES_MAX: usize = 200;
+
+/// Maximum time for which a member of a presence channel outlives its gateway, in ms.
+pub const PRESENCE_GRACE_MS_MAX: u32 = 300_000;
+
 /// Close code of a superseded connection. Callers choose the codes for other reasons.
 pub const CODE_SUPERSEDED: u16 = 4004;
 
@@ -97,4 +118,16 @@ pub fn is_name(text: &str) -> bool {
 /// Whether a name is valid or empty.
 pub fn is_optional_name(text: &str) -> bool {
     text.len() <= NAME_BYTES_MAX && !text.chars().any(char::is_control)
+}
+
+/// Whether the id of an app is valid: like a key, but shorter, and not that of the default app.
+pub fn is_app_id(text: &str) -> bool {
+    text.len() <= APP_ID_BYTES_MAX && is_app_key(text) && text != DEFAULT_APP
+}
+
+/// Whether the key of an app is valid: 1 to 128 ASCII letters, digits, `_`, `-` and `.`, without a
+/// leading dot. Libraries put such a text into a path unchanged.
+pub fn is_app_key(text: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte);
+    is_name(text) && !text.starts_with('.') && text.bytes().all(is_plain)
 }

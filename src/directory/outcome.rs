@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::apps::{AppRefused, ChannelChange};
 use super::command::{Ban, DrainPlan, GatewayAddresses, Per, Reason, Release};
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::keys::KeyRefused;
@@ -20,6 +21,8 @@ pub struct Applied {
     pub events: Vec<Event>,
     /// One per [`Event::SessionEnded`], in order.
     pub ends: Vec<SessionEnd>,
+    /// Changes of channels in apps with webhooks, in order.
+    pub channel_changes: Vec<ChannelChange>,
 }
 
 /// Session that an entry ended, with the state from which its connections can be listed.
@@ -88,6 +91,8 @@ pub enum Outcome {
     AuditForgotten(u64),
     /// Of a `SealWebhook`: whether the webhook exists and has the new secret.
     WebhookSealed(bool),
+    /// Of an `App`: whether the command changed anything.
+    App(Result<bool, AppRefused>),
 }
 
 /// Outcomes of a batch that was applied, now or on the arrival of its first copy.

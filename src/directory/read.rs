@@ -339,16 +339,16 @@ impl Directory {
         const TOPIC_BYTES: u64 = 128;
         const INVOLVED_BYTES: u64 = 256;
         let sessions = (self.sessions.len() + self.gateways.len()) as u64;
-        // A key or an audit record, without its texts.
+        // A key, an audit record or an app, without its texts.
         const RECORD_BYTES: u64 = 384;
         let letters = self.webhooks.values().flat_map(|known| &known.letters).map(DeadLetter::bytes);
-        let records = (self.keys.len() + self.audit.len()) as u64;
+        let records = (self.keys.len() + self.audit.len() + self.apps.len()) as u64;
         let texts = self.keys.iter().map(|key| key.bytes()).chain(self.audit.iter().map(|(_, record)| record.bytes()));
         let outcomes = self.sessions.values().flat_map(|alive| alive.window.done()).map(|done| done.ops.len());
         self.pages.state_bytes()
             + self.users.state_bytes()
             + sessions * SESSION_BYTES
-            + (self.topics.len() as u64) * TOPIC_BYTES
+            + (self.topics.len() + self.members.0.len()) as u64 * TOPIC_BYTES
             + (self.involved.len() + self.bans.len() + self.revocations.len() + self.webhooks.len()) as u64
                 * INVOLVED_BYTES
             + records * RECORD_BYTES

@@ -37,6 +37,7 @@ impl Directory {
         if let Some(banned) = self.bans.get(&register.user) {
             return Err(OpRefused::Banned(Box::new(banned.ban.clone())));
         }
+        self.check_quota(register)?;
         let claim = register.policy.claim();
         let mut rivals = match claim {
             Some(per) => self.rivals(&register.user, (per, &register.device)),

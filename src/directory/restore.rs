@@ -5,6 +5,7 @@
 //! cluster may have assigned. So nothing of the old cluster, not even changes after the backup, can
 //! be mistaken for something of the new one.
 
+use super::apps::members::Members;
 use super::command::Reason;
 use super::ids::{Epoch, Revision};
 use super::outcome::Applied;
@@ -46,6 +47,8 @@ impl Directory {
             // All sessions have ended, so no waiting connection is granted.
             self.reclaim(epoch, u32::MAX, &mut Vec::new());
         }
+        self.members = Members::default();
+        self.channel_changes.clear();
         Ok(self)
     }
 }

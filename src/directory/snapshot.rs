@@ -8,11 +8,11 @@
 //! 1. head
 //! 2. gateways by name, bans by user, revocations by user, drains by gateway
 //! 3. webhooks by number, then their delays
-//! 4. the latest first keys, keys by name, audit records by position
+//! 4. the latest first keys, keys by name, audit records by position, apps by id
 //! 5. live sessions by epoch, each followed by the outcomes of its latest batches
 //! 6. ended sessions by epoch, connections by id
 //! 7. contests by user, then the connections in them by id
-//! 8. topics, and an end with the number of records
+//! 8. topics, memberships, and an end with the number of records
 //!
 //! No record spans two blocks. The CRC-32 of a block covers the whole stream up to the end of the
 //! block, which also reveals missing, repeated and displaced blocks. The index of users and the
@@ -24,9 +24,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::apps::app::{App, AppChange};
 use super::audit::AuditRecord;
 use super::bans::BanEntry;
-use super::command::{FORM_3, FORM_4, FORM_5, Reason};
+use super::command::{FORM_3, FORM_4, FORM_5, FORM_6, Reason};
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
 use super::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
@@ -35,6 +36,7 @@ use super::ownership::{Contest, ContestEntry};
 use super::packed::PackedConnection;
 use super::pages::Location;
 use super::revocations::RevocationEntry;
+use super::scope::Membership;
 use super::sessions::{BatchWindow, Incumbent, SessionState, UnreclaimedSession};
 use super::state::Directory;
 use super::users::hash_of;
@@ -44,7 +46,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORM_5 as u32;
+pub(super) const FORMAT: u32 = FORM_6 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORM_3 as u32;
@@ -99,6 +101,9 @@ enum Record<C> {
     FirstKeys(Arc<[KeyHash]>),
     Key(Arc<ApiKey>),
     Audit { position: (Revision, u32), record: Arc<AuditRecord> },
+    // Since format 6.
+    App { app: Arc<App>, posted: Revision },
+    Membership { topic: Arc<str>, epoch: Epoch },
 }
 
 impl<C> Record<C> {
@@ -115,13 +120,15 @@ impl<C> Record<C> {
             Self::FirstKeys(_) => 7,
             Self::Key(_) => 8,
             Self::Audit { .. } => 9,
-            Self::Session { .. } | Self::Batch(_) => 10,
-            Self::Ended { .. } => 11,
-            Self::Connection { .. } => 12,
-            Self::Contest { .. } => 13,
-            Self::Involved { .. } => 14,
-            Self::Topic { .. } => 15,
-            Self::End { .. } => 16,
+            Self::App { .. } => 10,
+            Self::Session { .. } | Self::Batch(_) => 11,
+            Self::Ended { .. } => 12,
+            Self::Connection { .. } => 13,
+            Self::Contest { .. } => 14,
+            Self::Involved { .. } => 15,
+            Self::Topic { .. } => 16,
+            Self::Membership { .. } => 17,
+            Self::End { .. } => 18,
         }
     }
 
@@ -130,6 +137,7 @@ impl<C> Record<C> {
         match self {
             Self::Revoked { .. } | Self::Patience { .. } => FORM_4,
             Self::FirstKeys(_) | Self::Key(_) | Self::Audit { .. } => FORM_5,
+            Self::App { .. } | Self::Membership { .. } => FORM_6,
             _ => FORM_3,
         }
     }
@@ -185,10 +193,13 @@ impl Directory {
         for (topic, epoch) in self.topics.iter() {
             blocks.put(&Record::Topic { topic: Arc::clone(topic), epoch: *epoch })?;
         }
+        for (topic, epoch) in self.members.pairs() {
+            blocks.put(&Record::Membership { topic: Arc::clone(topic), epoch: *epoch })?;
+        }
         blocks.end()
     }
 
-    /// Writes the keys and the audit records.
+    /// Writes the keys, the audit records and the apps.
     fn write_access(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
         if !self.first_keys.is_empty() {
             blocks.put(&Record::FirstKeys(Arc::clone(&self.first_keys)))?;
@@ -198,6 +209,9 @@ impl Directory {
         }
         for (position, record) in self.audit.iter() {
             blocks.put(&Record::Audit { position: *position, record: Arc::clone(record) })?;
+        }
+        for app in self.apps.iter() {
+            blocks.put(&Record::App { app: Arc::clone(app), posted: self.posted(&app.id) })?;
         }
         Ok(())
     }
@@ -282,11 +296,7 @@ impl SnapshotLoader {
                 };
                 state.sessions.insert(epoch, Arc::new(alive));
             }
-            Record::Batch(done) => {
-                let epoch = state.sessions.get_max().map(|(epoch, _)| *epoch);
-                let alive = epoch.and_then(|epoch| state.sessions.get_mut(&epoch)).ok_or("a batch has no session")?;
-                Arc::make_mut(alive).window.restore(done);
-            }
+            Record::Batch(done) => self.take_batch(done)?,
             Record::Ban { user, banned } => {
                 ascends(state.bans.last(), &user)?;
                 state.bans.insert(user, banned);
@@ -328,10 +338,39 @@ impl SnapshotLoader {
                 state.involved.insert(id, involved);
             }
             Record::Topic { topic, epoch } => self.take_topic(&topic, epoch)?,
+            Record::App { app, posted } => self.take_app(app, posted)?,
+            Record::Membership { topic, epoch } => self.take_membership(&topic, epoch)?,
             Record::End { records } => return self.take_end(records).map(|()| true),
         }
         self.records += 1;
         Ok(false)
+    }
+
+    fn take_batch(&mut self, done: BatchDone) -> Result<(), &'static str> {
+        let sessions = &mut self.state.sessions;
+        let epoch = sessions.get_max().map(|(epoch, _)| *epoch);
+        let alive = epoch.and_then(|epoch| sessions.get_mut(&epoch)).ok_or("a batch has no session")?;
+        Arc::make_mut(alive).window.restore(done);
+        Ok(())
+    }
+
+    fn take_app(&mut self, app: Arc<App>, posted: Revision) -> Result<(), &'static str> {
+        let state = &mut self.state;
+        ascends(state.posted.get_max().map(|(last, _)| last), &app.id)?;
+        state.posted.insert(Arc::clone(&app.id), posted);
+        state.apps.change(AppChange::Put(app));
+        Ok(())
+    }
+
+    fn take_membership(&mut self, topic: &Arc<str>, epoch: Epoch) -> Result<(), &'static str> {
+        let state = &mut self.state;
+        ascends(state.members.0.last(), &(Arc::clone(topic), epoch))?;
+        Membership::of(topic).ok_or("a membership can't be read")?;
+        if let Some(alive) = state.sessions.get_mut(&epoch) {
+            Arc::make_mut(alive).topics += 1;
+        }
+        state.members.insert(topic, epoch);
+        Ok(())
     }
 
     fn take_key(&mut self, key: Arc<ApiKey>) -> Result<(), &'static str> {
@@ -398,6 +437,9 @@ impl SnapshotLoader {
             return Err("batches are missing");
         }
         self.index();
+        if self.state.form() >= FORM_6 {
+            self.state.app_counts = self.state.count_apps();
+        }
         Ok(())
     }
 }

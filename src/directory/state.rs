@@ -6,9 +6,13 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+use super::apps::app::Apps;
+use super::apps::counts::AppCounts;
+use super::apps::members::Members;
+use super::apps::{ChannelChange, Movement};
 use super::audit::AuditRecords;
 use super::bans::BanEntry;
-use super::command::{Command, Entry, FORM_3, FORM_4, GatewayAddresses, OpenSession, Reason};
+use super::command::{Command, Entry, FORM_3, FORM_4, FORM_6, GatewayAddresses, OpenSession, Reason};
 use super::expiring::ExpiringEntries;
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::keys::{ApiKeys, KeyHash};
@@ -17,14 +21,15 @@ use super::outcome::{Applied, Connection, DrainMark, Event, Invalid, OpenRefused
 use super::ownership::{Contest, ContestEntry, ids_of};
 use super::pages::Pages;
 use super::revocations::RevocationEntry;
+use super::scope;
 use super::sessions::{Incumbent, SessionDelta, SessionDeltas, SessionState, UnreclaimedSession};
 use super::topics::Topics;
 use super::user_connections::ConnectionsOfUser;
 use super::users::{UserIndex, hash_of};
 use super::webhooks::Registered;
 
-/// Replicated state: sessions, users with their connections, topics, bans, drains, webhooks, keys
-/// and audit records.
+/// Replicated state: sessions, users with their connections, topics, bans, drains, webhooks, keys,
+/// audit records and apps.
 ///
 /// Cloning takes microseconds at any size: clones share everything, and each then pays for the
 /// parts that it changes. So a clone is a frozen copy that another thread can serialize or read.
@@ -53,6 +58,13 @@ pub struct Directory {
     /// Latest first keys, in order, also if they were removed since.
     pub(super) first_keys: Arc<[KeyHash]>,
     pub(super) audit: AuditRecords,
+    pub(super) apps: Apps,
+    /// Progress of the webhooks of each app.
+    pub(super) posted: OrdMap<Arc<str>, Revision>,
+    pub(super) app_counts: AppCounts,
+    pub(super) members: Members,
+    /// Changes by the entry that is being applied; empty between entries.
+    pub(super) channel_changes: Vec<ChannelChange>,
     /// Newest format of all applied entries, or 0. Earlier releases have the same state if it is
     /// theirs.
     pub(super) newest_form: u8,
@@ -119,9 +131,11 @@ impl Directory {
                 Command::RecordAudit(records) => Outcome::AuditRecorded(self.record_audit(records)),
                 Command::ForgetAudit { before } => Outcome::AuditForgotten(self.forget_audit(*before)),
                 Command::SealWebhook { id, secret } => Outcome::WebhookSealed(self.seal_webhook(*id, secret)),
+                Command::App(command) => Outcome::App(self.change_app(command, &mut applied.events)),
             };
             applied.outcomes.push(outcome);
         }
+        applied.channel_changes = std::mem::take(&mut self.channel_changes);
         applied
     }
 
@@ -137,7 +151,11 @@ impl Directory {
     /// Whether a user id is valid in this state. Earlier releases refuse ids above 128 bytes, so
     /// these are valid only if no such release can share the log.
     pub(super) fn is_user(&self, name: &str) -> bool {
-        if self.form() >= FORM_4 { is_user(name) } else { is_name(name) }
+        match self.form() {
+            FORM_6.. => scope::is_valid(name, is_user),
+            FORM_4.. => is_user(name),
+            _ => is_name(name),
+        }
     }
 
     /// Format of the state: the newest one of all applied entries. Everything of this format is
@@ -236,7 +254,7 @@ impl Directory {
         }
         let topics: Vec<_> = self.topics.of_session(epoch, None).take(limit).cloned().collect();
         for topic in &topics {
-            self.topics.remove(topic, epoch);
+            self.move_topic(topic, epoch, Movement::Departure);
         }
         if topics.len() < limit {
             self.ended.remove(&epoch);
@@ -261,7 +279,9 @@ impl Directory {
     /// Adds a connection to the pages and the index. The caller updates the counts of its session.
     pub(super) fn add(&mut self, id: ConnectionId, connection: &Connection, hash: u64) {
         let place = self.pages.put(id, connection);
+        let users = self.users.len();
         self.users.insert(hash, place, &self.pages);
+        self.app_counts.add(&connection.user, id.epoch, self.users.len() > users);
     }
 
     /// Removes a connection from the pages and the index. The caller updates the counts of its
@@ -269,7 +289,9 @@ impl Directory {
     pub(super) fn take(&mut self, id: ConnectionId) -> Option<Connection> {
         let place = self.pages.place(id)?;
         let connection = self.pages.at(place).to_connection();
+        let users = self.users.len();
         self.users.remove(hash_of(&connection.user), place, &self.pages);
+        self.app_counts.remove(&connection.user, id.epoch, self.users.len() < users);
         self.pages.remove(place);
         Some(connection)
     }

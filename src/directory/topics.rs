@@ -4,10 +4,13 @@ use std::sync::Arc;
 
 use imbl::OrdSet;
 
+use super::apps::Movement;
 use super::batch::BatchContext;
+use super::command::FORM_6;
 use super::ids::Epoch;
 use super::limits::{OP_TOPICS_MAX, SESSION_TOPICS_MAX, is_name};
 use super::outcome::{Event, Invalid, OpRefused};
+use super::scope::is_app_topic;
 use super::state::Directory;
 
 /// Pairs of topic and session, indexed from both sides. The pairs of ended sessions stay until they
@@ -65,7 +68,13 @@ impl Topics {
         self.by_topic.iter()
     }
 
-    /// Last pair in that order.
+    /// Sessions with topics, in order.
+    pub(super) fn epochs(&self) -> impl Iterator<Item = Epoch> {
+        let first_from = |epoch| self.by_session.get_next(&(epoch, Arc::default())).map(|(epoch, _)| *epoch);
+        std::iter::successors(first_from(0), move |epoch| first_from(epoch.checked_add(1)?))
+    }
+
+    /// Last pair in the order of topics.
     pub(super) fn last(&self) -> Option<&(Arc<str>, Epoch)> {
         self.by_topic.get_max()
     }
@@ -100,12 +109,12 @@ impl Directory {
     /// Records that the session of a batch has subscribers of these topics. Returns the number of
     /// topics that are new to the session.
     pub(super) fn join(&mut self, work: &mut BatchContext<'_>, topics: &[Arc<str>]) -> Result<u32, OpRefused> {
-        check(topics).map_err(OpRefused::Invalid)?;
+        check(topics, self.form()).map_err(OpRefused::Invalid)?;
         if work.topics + topics.len() as u64 > SESSION_TOPICS_MAX {
             return Err(OpRefused::TopicLimit);
         }
         let epoch = work.epoch;
-        let joined = topics.iter().filter(|topic| self.topics.insert(topic, epoch));
+        let joined = topics.iter().filter(|topic| self.move_topic(topic, epoch, Movement::Arrival));
         let changed = work.tell_topics(joined, |topic, epoch, gateway| Event::TopicJoined { topic, epoch, gateway });
         work.topics += u64::from(changed);
         Ok(changed)
@@ -114,9 +123,9 @@ impl Directory {
     /// Records that the session has no more subscribers of these topics. Returns the number of
     /// topics that it had joined.
     pub(super) fn leave(&mut self, work: &mut BatchContext<'_>, topics: &[Arc<str>]) -> Result<u32, OpRefused> {
-        check(topics).map_err(OpRefused::Invalid)?;
+        check(topics, self.form()).map_err(OpRefused::Invalid)?;
         let epoch = work.epoch;
-        let left = topics.iter().filter(|topic| self.topics.remove(topic, epoch));
+        let left = topics.iter().filter(|topic| self.move_topic(topic, epoch, Movement::Departure));
         let changed = work.tell_topics(left, |topic, epoch, gateway| Event::TopicLeft { topic, epoch, gateway });
         work.topics -= u64::from(changed);
         Ok(changed)
@@ -139,9 +148,13 @@ impl BatchContext<'_> {
     }
 }
 
-fn check(topics: &[Arc<str>]) -> Result<(), Invalid> {
+fn check(topics: &[Arc<str>], form: u8) -> Result<(), Invalid> {
     if topics.len() > OP_TOPICS_MAX {
         return Err(Invalid::TooManyTopics);
     }
-    if topics.iter().all(|topic| is_name(topic)) { Ok(()) } else { Err(Invalid::Topic) }
+    if topics.iter().all(|topic| is_name(topic) || (form >= FORM_6 && is_app_topic(topic))) {
+        Ok(())
+    } else {
+        Err(Invalid::Topic)
+    }
 }

@@ -9,7 +9,7 @@ use switchboard_client::Directory;
 use switchboard_client::wire::http::{Info, cluster_id};
 use switchboard_client::wire::later::LaterRequest;
 use switchboard_client::wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
-use switchboard_directory::{ApiKey, Epoch, KeyHash, Revision, Session};
+use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Revision, Session};
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, Router};
 use tokio::time::Instant;
@@ -76,6 +76,10 @@ impl Backend for GatewayBackend {
 
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
         self.directory.keys().keys()
+    }
+
+    fn apps(&self) -> Apps {
+        self.directory.apps().current()
     }
 
     fn ask(&self, request: RequestBody) -> BoxFuture<'_, Result<Answer, Failure>> {

@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 use crate::api::backend::{NoSockets, NodeBackend};
 use crate::api::backups::Backups;
 use crate::api::topics::Topics;
+use crate::app_secrets::AppSecrets;
 use crate::changes::hub::WatchHub;
 use crate::feed::Feeds;
 use crate::leases::crash_detection::{CrashDetector, Suspects};
@@ -57,6 +58,7 @@ pub(super) struct Components {
     settings: Settings,
     state: Arc<ReplicatedDirectory>,
     hub: Arc<WatchHub>,
+    app_secrets: Arc<AppSecrets>,
     proposals: Proposals,
     leases: Leases,
     identity: Arc<Identity>,
@@ -104,6 +106,7 @@ impl Components {
             destinations::outside_cluster(&settings.api.destinations, [api, peer], &raft, &view);
         let readiness = Readiness::new(raft.clone(), view, told.peer);
         let parts = Self {
+            app_secrets: Arc::new(AppSecrets::new(settings.secrets.clone(), Arc::clone(&state))),
             raft,
             threads,
             settings,
@@ -247,11 +250,13 @@ impl Components {
             election_max: self.settings.election.1,
             hello: Arc::new(Hello::new(cluster, from, Purpose::Identify)),
             webhook_secrets: self.webhook_secrets(),
+            app_secrets: Arc::clone(&self.app_secrets),
         }
     }
 
     fn watches(&self, view: &NodeView) -> Watches {
         Watches {
+            app_secrets: Arc::clone(&self.app_secrets),
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
             hub: Arc::clone(&self.hub),

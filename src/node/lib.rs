@@ -20,6 +20,7 @@
 //! - A watch never skips a change.
 
 mod api;
+mod app_secrets;
 mod assemble;
 mod changes;
 mod destinations;

@@ -114,6 +114,7 @@ impl Model {
                     }
                     Outcome::WebhookPut(put)
                 }
+                Command::App(_) => unreachable!("no apps are generated"),
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),
                 Command::FirstKey(key) => Outcome::KeyPut(Ok(self.put_first_key(key))),

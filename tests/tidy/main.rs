@@ -126,16 +126,17 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 23] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-const NODE_ARROWS: [(&str, &[&str]); 20] = [
+const NODE_ARROWS: [(&str, &[&str]); 21] = [
     ("changes", &[]),
     ("metrics", &[]),
     ("log", &["changes", "metrics"]),
     ("feed", &["changes", "log", "metrics"]),
     ("leases", &["changes", "log"]),
     ("webhook_secrets", &["leases", "log"]),
-    ("requests", &["changes", "leases", "log", "webhook_secrets"]),
+    ("app_secrets", &["log"]),
+    ("requests", &["app_secrets", "changes", "leases", "log", "webhook_secrets"]),
     ("readiness", &["log", "requests"]),
-    ("streams", &["changes", "leases", "log", "metrics", "requests"]),
+    ("streams", &["app_secrets", "changes", "leases", "log", "metrics", "requests"]),
     ("webhooks", &["feed", "leases", "log", "webhook_secrets"]),
     ("api", &["feed", "log", "readiness", "requests"]),
     ("settings", &["changes", "log", "webhooks"]),
@@ -151,6 +152,7 @@ const NODE_ARROWS: [(&str, &[&str]); 20] = [
         "assemble",
         &[
             "api",
+            "app_secrets",
             "changes",
             "destinations",
             "feed",

@@ -15,8 +15,8 @@ use switchboard_client::wire::peer::{
     Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange, RequestBody, TargetStatus,
 };
 use switchboard_directory::{
-    ApiKey, AuditRecord, Command, ConnectionId, Directory, Entry, Epoch, KeyHash, KeyRefused, LiveConnection,
-    OpenRefused, Outcome, Revision, Session, Topic,
+    ApiKey, AppCommand, Apps, AuditRecord, Command, ConnectionId, Directory, Entry, Epoch, KeyHash, KeyRefused,
+    LiveConnection, OpenRefused, Outcome, Revision, Session, Topic,
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, View,
@@ -347,6 +347,10 @@ impl Backend for TestBackend {
         told.keys_unknown.clone().map_or(Ok(keys), Err)
     }
 
+    fn apps(&self) -> Apps {
+        self.view.directory.lock().unwrap().apps().clone()
+    }
+
     fn ask_later(&self, request: LaterRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
             let command = match request {
@@ -354,6 +358,8 @@ impl Backend for TestBackend {
                 LaterRequest::PutPatientWebhook { webhook, offline_after_ms } => {
                     Command::PutPatientWebhook { webhook, offline_after_ms }
                 }
+                LaterRequest::PutApp(app) => Command::App(AppCommand::Put(app)),
+                LaterRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
                 LaterRequest::PutKey(key) => Command::PutKey(key),
                 LaterRequest::RemoveKey { name } => Command::RemoveKey { name },
                 LaterRequest::RecordAudit(records) => {

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize, Serializer};
-use switchboard_directory::{ApiKey, AuditRecord, Revocation, Webhook};
+use switchboard_directory::{ApiKey, App, AppChange, AuditRecord, Revision, Revocation, Webhook};
 
 use super::peer::RequestBody;
 
@@ -16,6 +16,9 @@ pub const REVOKES: u8 = 5;
 
 /// First version in which nodes store keys and audit records, and watches report keys.
 pub const KEYS: u8 = 6;
+
+/// First version with apps.
+pub const APPS: u8 = 7;
 
 /// First version in which gateways pass on the answers of clients to a message.
 pub const REPLIES: u8 = 5;
@@ -28,6 +31,9 @@ pub const REVOCATIONS_FRAME: u8 = 126;
 
 /// First byte of a frame with [`KeyChanges`] in a watch.
 pub const KEYS_FRAME: u8 = 125;
+
+/// First byte of a frame with [`AppChanges`] in a watch.
+pub const APPS_FRAME: u8 = 124;
 
 /// Request to the leader, added in version 5 or later.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +65,12 @@ pub enum LaterRequest {
     /// Stores audit records. Answered with `Changed`. An overloaded leader refuses them at once.
     /// Since version 6.
     RecordAudit(Vec<AuditRecord>),
+    /// Stores an app in place of the version that it names. Answered with `Changed`, and with a
+    /// conflict if the id or the key is taken, or the app has another version. Since version 7.
+    PutApp(Arc<App>),
+    /// Removes the app with this id. Answered with `Changed`; an unknown id is refused as
+    /// `NoMember`. Since version 7.
+    RemoveApp(Arc<str>),
 }
 
 impl LaterRequest {
@@ -67,6 +79,7 @@ impl LaterRequest {
         match self {
             Self::RevokeTokens { .. } | Self::PutPatientWebhook { .. } => REVOKES,
             Self::PutKey(_) | Self::RemoveKey { .. } | Self::RecordAudit(_) => KEYS,
+            Self::PutApp(_) | Self::RemoveApp(_) => APPS,
         }
     }
 }
@@ -156,4 +169,18 @@ pub enum KeyChange {
     Put(Arc<ApiKey>),
     /// The key with this name was removed.
     Removed(Arc<str>),
+}
+
+/// Changes of apps. A watch starts with all apps and continues with changes, each time in one or
+/// several frames.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppChanges {
+    /// Whether this is the first frame of a watch.
+    pub anew: bool,
+    /// Whether another frame with the same revision follows.
+    pub more: bool,
+    /// Revision of the apps after the last of these frames.
+    pub revision: Revision,
+    /// Changes, with plain secrets.
+    pub changes: Vec<AppChange>,
 }

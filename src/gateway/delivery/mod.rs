@@ -12,7 +12,7 @@ use switchboard_client::wire::later::REPLIES;
 use switchboard_client::wire::peer::{
     Ack, Deliver, Delivery, KEYED_PREFIX, Message, Payload, Pick, Reached, TargetStatus, Targets, Whereabouts,
 };
-use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
+use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, scope};
 use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
 use tokio::task::yield_now;
@@ -352,7 +352,7 @@ pub(super) fn tail_of(message: &Message) -> PushTail {
             ("data_b64", quoted.into())
         }
     };
-    let (topic, event) = (message.topic.as_deref(), message.event.as_deref());
+    let (topic, event) = (message.topic.as_deref().map(scope::bare), message.event.as_deref());
     PushTail::new(&message.id, topic, event, (data.0, &data.1), message.ack == Ack::Client)
 }
 

@@ -14,7 +14,7 @@ use switchboard_client::wire::peer::{
     Answer, Deliver, Delivery, Failure, GatewayAnswer, GatewayAsk, Reached, RequestBody, TargetStatus, Targets,
     Whereabouts,
 };
-use switchboard_directory::{ApiKey, Directory, Epoch, KeyHash, Revision, Session, Topic};
+use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Local, Order, PushRefused, PushReport, QueryLinks, Router};
 use switchboard_raft::Space;
@@ -121,6 +121,10 @@ impl Backend for NodeBackend {
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
         self.check_keys_are_known()?;
         Ok(self.requests.state.read().keys().cloned().collect())
+    }
+
+    fn apps(&self) -> Apps {
+        self.requests.app_secrets.plain_apps().0
     }
 
     fn ask(&self, request: RequestBody) -> BoxFuture<'_, Result<Answer, Failure>> {

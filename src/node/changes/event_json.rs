@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use switchboard_client::wire::http::EventLine;
+use switchboard_directory::scope::Membership;
 use switchboard_directory::{ConnectionId, Event, Revision};
 
 /// Type of the line about the first connection of a user.
@@ -35,6 +36,7 @@ pub(crate) fn count(event: &Event) -> u32 {
     match event {
         Event::Opened { first: both, .. } | Event::Closed { last: both, .. } => 1 + u32::from(*both),
         Event::ReleaseAsked { .. } => 0,
+        Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } => Membership::of(topic).is_none().into(),
         _ => 1,
     }
 }
@@ -77,6 +79,9 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
         }
         // Nothing has changed yet. The gateway's reaction is an event of its own.
         Event::ReleaseAsked { .. } => Vec::new(),
+        Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } if Membership::of(topic).is_some() => {
+            Vec::new()
+        }
         Event::TopicJoined { topic, epoch, gateway } => {
             vec![EventLine { topic: Some(topic), ..of("topic.joined", gateway, *epoch) }]
         }

@@ -16,7 +16,7 @@ use futures_util::stream::FuturesUnordered;
 use metrics::Histogram;
 use switchboard_client::wire::peer::Failure;
 use switchboard_directory::limits::USER_BYTES_MAX;
-use switchboard_directory::{AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision};
+use switchboard_directory::{AppCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision};
 use switchboard_raft::{ProposeError, Proposed, Raft, Space};
 use switchboard_runtime::clock;
 use tokio::sync::{mpsc, oneshot};
@@ -158,7 +158,10 @@ fn take_entry(waiting: &mut VecDeque<QueuedProposal>) -> (Entry, EntryCallers) {
             Command::OpenSession(_)
             | Command::EndSession { .. }
             | Command::PutWebhook(_)
-            | Command::PutPatientWebhook { .. } => (true, 0),
+| Command::PutPatientWebhook { .. }
+// The events of these alone can fill a quarter of a frame.
+| Command::App(AppCommand::DropMembers { .. }) => (true, 0),
+Command::App(AppCommand::Put(app)) => (false, app.bytes()),
             Command::Batch(batch) => (false, batch.ops.iter().map(op_bytes).sum()),
             Command::Ban { ban, .. } => (false, ban.reason.as_ref().map_or(0, |reason| reason.len())),
             Command::ReportWebhook { report, letters, .. } => {
@@ -180,7 +183,8 @@ fn take_entry(waiting: &mut VecDeque<QueuedProposal>) -> (Entry, EntryCallers) {
             | Command::AdoptForm5
             | Command::RemoveKey { .. }
             | Command::ForgetAudit { .. }
-            | Command::SealWebhook { .. } => (false, 0),
+            | Command::SealWebhook { .. }
+            | Command::App(_) => (false, 0),
         };
         let more_ops = next.command.size();
         let full = share.ops + more_ops > ENTRY_OPS_MAX || bytes + more_bytes > ENTRY_BYTES_MAX;
@@ -212,6 +216,7 @@ fn is_essential(command: &Command) -> bool {
         | Command::RemoveWebhook { .. }
         | Command::ForgetRevocation { .. }
         | Command::RemoveKey { .. }
+        | Command::App(AppCommand::Remove(_) | AppCommand::DropMembers { .. })
         | Command::ForgetAudit { .. } => true,
         Command::Batch(batch) => batch.ops.iter().all(|op| matches!(op, Op::Unregister { .. } | Op::Leave { .. })),
         Command::OpenSession(_)
@@ -225,6 +230,7 @@ fn is_essential(command: &Command) -> bool {
         | Command::FirstKey(_)
         | Command::RecordAudit(_)
         | Command::SealWebhook { .. }
+        | Command::App(AppCommand::Put(_) | AppCommand::ReportWebhooks { .. })
         // Without a report, the next leader only repeats more deliveries.
         | Command::ReportWebhook { .. } => false,
     }

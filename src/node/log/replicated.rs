@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use parking_lot::{RwLock, RwLockReadGuard};
 use switchboard_client::wire::later::KeyChange;
-use switchboard_directory::{Command, Directory, Entry, FORM_3, FORM_4, FORM_5, Outcome, Revision, Revocation};
+use switchboard_directory::{Command, Directory, Entry, FORM_3, FORM_6, Outcome, Revision, Revocation};
 use switchboard_push::view::FormerConnections;
 use switchboard_raft::{Formats, Frozen, StateMachine};
 use tokio::sync::{broadcast, oneshot};
@@ -22,7 +22,7 @@ use crate::metrics::OpMetrics;
 /// format is written only after all members have reported that they read it, so that nodes can be
 /// replaced one by one. Only entries that need it use it, so that an earlier release can take over
 /// a state without them.
-pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_5, writes: FORM_3 };
+pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_6, writes: FORM_3 };
 
 /// Revocations, or changes of keys, that a watcher may fall behind before it gets all of them
 /// again.
@@ -53,9 +53,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
 /// Decodes an entry that [`encode_entry`] of this or another release wrote.
 pub(crate) fn decode_entry(data: &[u8]) -> Result<Entry, String> {
     match data {
-        [FORM_3 | FORM_4 | FORM_5, entry @ ..] => {
-            postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})"))
-        }
+        [FORM_3..=FORM_6, entry @ ..] => postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})")),
         [form, ..] => {
             let Formats { oldest, newest, .. } = FORMATS;
             Err(format!("has form {form}, this release reads forms {oldest} to {newest}"))

@@ -14,13 +14,14 @@ use switchboard_client::wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failu
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{BATCH_OPS_MAX, NAME_BYTES_MAX};
 use switchboard_directory::{
-    AuditRecord, Command, Epoch, FORM_4, FORM_5, KeyRefused, Op, OpenRefused, OpenSession, Outcome, Reason, Revision,
-    Webhook,
+    AppCommand, AppRefused, AuditRecord, Command, Epoch, FORM_4, FORM_5, KeyRefused, Op, OpenRefused, OpenSession,
+    Outcome, Reason, Revision, Webhook,
 };
 use switchboard_raft as raft;
 use switchboard_raft::{MemberRole, MemberState, Raft, Role};
 use switchboard_runtime::secrets;
 
+use crate::app_secrets::AppSecrets;
 use crate::changes::hub::WatchHub;
 use crate::leases::Leases;
 use crate::leases::crash_detection::is_gone;
@@ -56,6 +57,7 @@ pub(super) struct Requests {
     pub(super) election_max: Duration,
     pub(super) hello: Arc<Hello>,
     pub(super) webhook_secrets: WebhookSecrets,
+    pub(super) app_secrets: Arc<AppSecrets>,
 }
 
 /// Request that has begun. All steps that need an order are done, and only the answer is missing.
@@ -276,6 +278,16 @@ impl Requests {
                 self.adopt_form_for_secret(&webhook)?;
                 Command::PutPatientWebhook { webhook, offline_after_ms }
             }
+            LaterRequest::PutApp(app) => {
+                // Each encryption gives another text, so the state can't recognise a repetition.
+                let (apps, _) = self.app_secrets.plain_apps();
+                let stored = self.state.read().apps().get(&app.id).cloned();
+                let repeated = stored.filter(|stored| {
+                    apps.get(&app.id).is_some_and(|plain| plain.version == stored.version && plain.is_same(&app))
+                });
+                Command::App(AppCommand::Put(repeated.unwrap_or_else(|| self.app_secrets.sealed(&app))))
+            }
+            LaterRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
             LaterRequest::PutKey(key) => Command::PutKey(key),
             LaterRequest::RemoveKey { name } => Command::RemoveKey { name },
             LaterRequest::RecordAudit(records) if records.len() > BATCH_OPS_MAX => {
@@ -289,6 +301,7 @@ impl Requests {
         if self.state.read().form() < command.form() {
             self.check_form(command.form())?;
         }
+        let removes_app = matches!(command, Command::App(AppCommand::Remove(_)));
         let refused = |kind, why: &dyn ToString| Ok(Answer::Changed(Err(ChangeRefused { kind, why: why.to_string() })));
         match self.proposals.propose(command).await? {
             (revision, Outcome::TokensRevoked(Ok(_)) | Outcome::KeyPut(Ok(_)) | Outcome::KeyRemoved(true)) => {
@@ -300,6 +313,12 @@ impl Requests {
             (_, Outcome::KeyPut(Err(why @ KeyRefused::Invalid))) => Err(Failure::Refused { why: why.to_string() }),
             (_, Outcome::KeyPut(Err(why))) => refused(ChangeRefusal::Conflict, &why),
             (_, Outcome::KeyRemoved(false)) => refused(ChangeRefusal::NoMember, &"there is no key with this name"),
+            (_, Outcome::App(Ok(false))) if removes_app => {
+                refused(ChangeRefusal::NoMember, &"there is no app with this id")
+            }
+            (revision, Outcome::App(Ok(_))) => Ok(Answer::Changed(Ok(revision))),
+            (_, Outcome::App(Err(why @ AppRefused::Invalid))) => Err(Failure::Refused { why: why.to_string() }),
+            (_, Outcome::App(Err(why))) => refused(ChangeRefusal::Conflict, &why),
             (_, other) => unreachable!("none of these has this outcome: {other:?}"),
         }
     }

@@ -9,17 +9,18 @@ use std::time::Duration;
 use bytes::{BufMut, BytesMut};
 use metrics::Histogram;
 use switchboard_client::wire::later::{
-    KEYS, KEYS_FRAME, KeyChange, KeyChanges, REVOCATIONS_FRAME, REVOKES, Revocations,
+    APPS, APPS_FRAME, AppChanges, KEYS, KEYS_FRAME, KeyChange, KeyChanges, REVOCATIONS_FRAME, REVOKES, Revocations,
 };
 use switchboard_client::wire::peer::{LEADER_FRAME, LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Directory, Revision, Revocation, Topic};
+use switchboard_directory::{Apps, ConnectionId, Directory, Revision, Revocation, Topic};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use tokio::sync::{broadcast, watch};
 use tokio::time::Instant;
 
+use crate::app_secrets::AppSecrets;
 use crate::changes::hub::{CompactedError, Position, WatchHub};
 use crate::log::replicated::ReplicatedDirectory;
 use crate::log::view::LastConfirmedRead;
@@ -31,6 +32,11 @@ const CHUNK: usize = 1024;
 
 /// Maximum keys in one frame. With the longest patterns, they take a quarter of the largest frame.
 const KEYS_CHUNK: usize = 64;
+
+/// Maximum apps, and maximum memberships, in one frame. With the longest texts, they take about a
+/// quarter of the largest frame.
+const APPS_CHUNK: usize = 32;
+const MEMBERSHIPS_CHUNK: usize = 256;
 
 /// Maximum changes gathered into one write, by number and by bytes.
 const GATHER: usize = 256;
@@ -52,6 +58,7 @@ pub(crate) struct Watches {
     pub(crate) raft: Raft,
     pub(crate) state: Arc<ReplicatedDirectory>,
     pub(crate) hub: Arc<WatchHub>,
+    pub(crate) app_secrets: Arc<AppSecrets>,
     /// Longest time without a confirmed read. After that, the node does not know whether it still
     /// belongs to the group, and ends its watches.
     pub(crate) confirm_within: Duration,
@@ -79,6 +86,8 @@ struct Watcher<'a> {
     revocations: Option<broadcast::Receiver<(Arc<str>, Revocation)>>,
     /// Changes of keys, for a watcher that understands them.
     keys: Option<broadcast::Receiver<KeyChange>>,
+    /// Apps that were sent, for a watcher that understands them.
+    apps: Option<Apps>,
 }
 
 impl Watches {
@@ -99,9 +108,13 @@ impl Watches {
         };
         let lag = metrics::histogram!("switchboard_watch_lag_revisions", "process" => Arc::clone(&self.process));
         let (said, revocations, keys) = (Instant::now(), None, None);
-        let mut watcher = Watcher { of: self, writer, cursor, position, restarts, said, lag, revocations, keys };
+        let mut watcher =
+            Watcher { of: self, writer, cursor, position, restarts, said, lag, revocations, keys, apps: None };
         if version >= REVOKES {
             watcher.send_revocations().await?;
+        }
+        if version >= APPS {
+            watcher.send_apps().await?;
         }
         if version >= KEYS {
             watcher.send_keys().await?;
@@ -125,12 +138,22 @@ impl Watcher<'_> {
             return self.end("this node can't confirm what it knows").await;
         }
         let frozen = self.of.state.frozen();
+        if self.apps.is_some() {
+            self.send_apps().await?;
+        }
         self.send(&sessions(&frozen)).await?;
         let mut of_topics = frozen.topics("");
         while let Some(chunk) = topics(&mut of_topics) {
             self.send(&chunk).await?;
         }
         drop(of_topics);
+        let mut memberships =
+            frozen.members().pairs().map(|(topic, epoch)| Topic { topic: Arc::clone(topic), sessions: vec![*epoch] });
+        while self.apps.is_some()
+            && let Some(chunk) = topics(&mut memberships.by_ref().take(MEMBERSHIPS_CHUNK))
+        {
+            self.send(&chunk).await?;
+        }
         let mut after = None;
         while with_connections && let Some((last, chunk)) = chunk(&frozen, after) {
             self.send(&chunk).await?;
@@ -293,6 +316,24 @@ impl Watcher<'_> {
         self.write(&mut BytesMut::from(&framed::encode(&(KEYS_FRAME, changes))[..])).await
     }
 
+    /// Sends all apps at the first call, and then their changes.
+    async fn send_apps(&mut self) -> io::Result<()> {
+        let (apps, revision) = self.of.app_secrets.plain_apps();
+        let mut anew = self.apps.is_none();
+        let mut changes = apps.changes_since(&self.apps.replace(apps.clone()).unwrap_or_default());
+        if !anew && !changes.is_empty() {
+            // An app may have been removed with its keys, and even made again.
+            self.send_keys().await?;
+        }
+        while anew || !changes.is_empty() {
+            let last = changes.split_off(changes.len().saturating_sub(APPS_CHUNK));
+            let frame = AppChanges { anew, more: !changes.is_empty(), revision, changes: last };
+            self.write(&mut BytesMut::from(&framed::encode(&(APPS_FRAME, frame))[..])).await?;
+            anew = false;
+        }
+        Ok(())
+    }
+
     /// Sends every retained change after the cursor. Returns a sentence if the watch can't go on.
     async fn send_changes(&mut self) -> io::Result<Option<&'static str>> {
         loop {
@@ -301,6 +342,9 @@ impl Watcher<'_> {
             // keys revoked before it.
             self.send_new_revocations().await?;
             self.send_new_keys().await?;
+            if self.apps.is_some() {
+                self.send_apps().await?;
+            }
             if restarts != self.restarts {
                 return Ok(Some("this node installed a snapshot"));
             }

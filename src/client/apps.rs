@@ -1,0 +1,63 @@
+//! Apps, as received by watches.
+
+use switchboard_directory::{Apps, Revision};
+use switchboard_runtime::lock::Lock;
+use tokio::sync::watch;
+
+use crate::wire::later::AppChanges;
+
+/// All apps of the directory. Without a connection to the directory, the latest known apps stay.
+#[derive(Debug, Default)]
+pub struct AppReplica {
+    /// Apps according to the current watch, and the revision of `shown`.
+    incoming: Lock<(Apps, Revision)>,
+    shown: watch::Sender<Apps>,
+}
+
+impl AppReplica {
+    /// Applies a frame of a watch. The apps of a node that lags are not shown: an app that seems to
+    /// be removed would lose its clients.
+    pub(crate) fn learn(&self, AppChanges { anew, more, revision, changes }: AppChanges) {
+        let (apps, shown_revision) = &mut *self.incoming.lock();
+        if anew {
+            *apps = Apps::default();
+        }
+        changes.into_iter().for_each(|change| apps.change(change));
+        if !more && revision >= *shown_revision {
+            *shown_revision = revision;
+            self.shown.send_replace(apps.clone());
+        }
+    }
+
+    /// Current apps. They are at least as new as the changes that the watch has delivered.
+    pub fn current(&self) -> Apps {
+        self.shown.borrow().clone()
+    }
+
+    /// Subscribes to the apps.
+    pub fn follow(&self) -> watch::Receiver<Apps> {
+        self.shown.subscribe()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use switchboard_directory::{App, AppChange};
+
+    use super::*;
+
+    #[test]
+    fn a_node_that_lags_removes_no_app() {
+        let replica = AppReplica::default();
+        let learn = |anew, more, revision, ids: &[&str]| {
+            let changes = ids.iter().map(|id| AppChange::Put(App::new(id, id, "s", 0).into())).collect();
+            replica.learn(AppChanges { anew, more, revision, changes });
+            replica.current().len()
+        };
+        assert_eq!(learn(true, true, 9, &["a"]), 0);
+        assert_eq!(learn(false, false, 9, &["b"]), 2);
+        assert_eq!(learn(true, false, 3, &[]), 2);
+        assert_eq!(learn(false, false, 5, &["a"]), 2);
+        assert_eq!(learn(false, false, 12, &["b", "c"]), 3);
+    }
+}

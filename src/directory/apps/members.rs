@@ -1,0 +1,66 @@
+//! Members of presence channels.
+//!
+//! A user is a member while any session has joined one of the user's memberships. Unlike a topic, a
+//! membership outlives its session until the log removes it, so that the client can reconnect
+//! elsewhere unnoticed. The log alone decides, so all gateways see the same arrivals and departures.
+
+use std::sync::Arc;
+
+use crate::ids::Epoch;
+use crate::scope::Membership;
+use crate::topics::Topics;
+
+/// Memberships with their sessions, live or ended. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct Members(pub(crate) Topics);
+
+impl Members {
+    /// Adds the topic of a membership to a session. Returns whether the session lacked it.
+    pub fn insert(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
+        self.0.insert(topic, epoch)
+    }
+
+    /// Removes the topic of a membership from a session. Returns whether the session had it.
+    pub fn remove(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
+        self.0.remove(topic, epoch)
+    }
+
+    /// Whether the user is a member of the channel, with any `info`.
+    pub fn contains(&self, member: &Membership<'_>) -> bool {
+        self.with_prefix(Membership::prefix(&[member.app, member.channel, member.user])).next().is_some()
+    }
+
+    /// Members of a channel ordered by user, each once.
+    pub fn of_channel<'a>(&'a self, app: &str, channel: &str) -> impl Iterator<Item = Membership<'a>> + use<'a> {
+        let mut last = None;
+        let all = self.with_prefix(Membership::prefix(&[app, channel]));
+        all.filter(move |member| last.replace(member.user) != Some(member.user))
+    }
+
+    /// All pairs of topic and session, ordered by topic.
+    pub fn pairs(&self) -> impl Iterator<Item = &(Arc<str>, Epoch)> {
+        self.0.iter()
+    }
+
+    fn with_prefix(&self, prefix: String) -> impl Iterator<Item = Membership<'_>> {
+        let pairs = self.0.from(prefix.as_str().into()).take_while(move |(topic, _)| topic.starts_with(&prefix));
+        pairs.filter_map(|(topic, _)| Membership::of(topic))
+    }
+
+    /// Topics of the memberships that a session has in an app.
+    pub(super) fn of_session(&self, epoch: Epoch, app: &str, limit: usize) -> Vec<Arc<str>> {
+        let prefix: Arc<str> = Membership::prefix(&[app]).into();
+        let topics = self.0.of_session(epoch, Some(&prefix)).take_while(|topic| topic.starts_with(&*prefix));
+        topics.take(limit).cloned().collect()
+    }
+
+    /// Apps in which a session has memberships.
+    pub(super) fn apps_of(&self, epoch: Epoch) -> impl Iterator<Item = Arc<str>> {
+        let first_after = move |after: Option<&Arc<str>>| {
+            Some(Arc::<str>::from(Membership::of(self.0.of_session(epoch, after).next()?)?.app))
+        };
+        // A space sorts behind the separator, and before every character of an id.
+        let behind = |app: &str| Arc::from(format!("{}{app} ", Membership::prefix(&[])));
+        std::iter::successors(first_after(None), move |app| first_after(Some(&behind(app))))
+    }
+}

@@ -1,0 +1,228 @@
+//! Apps, the tenants of a cluster: their commands, and the changes that their webhooks report.
+
+pub(super) mod app;
+pub(super) mod counts;
+pub(super) mod members;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::command::{FORM_6, Register};
+use super::ids::{Epoch, Revision};
+use super::limits::{APPS_MAX, OP_TOPICS_MAX};
+use super::outcome::{Event, Invalid, OpRefused};
+use super::scope::{self, Membership};
+use super::state::Directory;
+use app::{App, AppChange, AppEvent, Apps};
+use members::Members;
+
+/// Requested change of an app.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppCommand {
+    /// Stores an app in place of the version that it names.
+    Put(Arc<App>),
+    /// Removes the app with this id, and its keys and webhooks. Gateways close its clients.
+    Remove(Arc<str>),
+    /// Removes up to 256 memberships of an ended session, whose clients had their time to return.
+    DropMembers {
+        /// Id of the app.
+        app: Arc<str>,
+        /// Ended session.
+        epoch: Epoch,
+    },
+    /// Records the progress of the app's webhooks, for the next leader.
+    ReportWebhooks {
+        /// Id of the app.
+        app: Arc<str>,
+        /// Revision up to which all changes were posted.
+        posted: Revision,
+    },
+}
+
+/// Reason why an app was not stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum AppRefused {
+    /// Another app has the id.
+    #[error("an app with this id exists already")]
+    IdTaken,
+    /// Another app has the key.
+    #[error("another app has this key")]
+    KeyTaken,
+    /// The app does not have the named version.
+    #[error("the app was changed or removed meanwhile; try again")]
+    Changed,
+    /// The maximum number of apps exists.
+    #[error("10,000 apps exist already; remove one first")]
+    TooMany,
+    /// A field is outside its limits.
+    #[error("the id, the key, the secret, the presence grace or a webhook of the app is outside its limits")]
+    Invalid,
+}
+
+/// Change of a channel that a webhook of its app wants.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ChannelChange {
+    /// Id of the app.
+    pub app: Arc<str>,
+    /// Name of the channel.
+    pub channel: Arc<str>,
+    /// Member that came or left; `None` for the first or last subscriber.
+    pub user: Option<Arc<str>>,
+    /// Direction of the change.
+    pub movement: Movement,
+}
+
+/// Direction of a [`ChannelChange`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Movement {
+    /// The member or the first subscriber came.
+    Arrival,
+    /// The member or the last subscriber left, and may be back in a moment.
+    Departure,
+    /// The member did not return within its grace.
+    Expiry,
+}
+
+impl ChannelChange {
+    /// Kind of the webhook event.
+    pub fn event(&self) -> AppEvent {
+        match (&self.user, self.movement == Movement::Arrival) {
+            (None, true) => AppEvent::ChannelOccupied,
+            (None, false) => AppEvent::ChannelVacated,
+            (Some(_), true) => AppEvent::MemberAdded,
+            (Some(_), false) => AppEvent::MemberRemoved,
+        }
+    }
+}
+
+impl Directory {
+    /// All apps. Their secrets may be encrypted.
+    pub fn apps(&self) -> &Apps {
+        &self.apps
+    }
+
+    /// Members of all presence channels.
+    pub fn members(&self) -> &Members {
+        &self.members
+    }
+
+    /// Ended sessions that still have members, each with the app of these.
+    pub fn absent_members(&self) -> impl Iterator<Item = (Epoch, Arc<str>)> {
+        let ended = self.members.0.epochs().filter(|epoch| !self.sessions.contains_key(epoch));
+        ended.flat_map(|epoch| self.members.apps_of(epoch).map(move |app| (epoch, app)))
+    }
+
+    /// Revision up to which the changes of an app's channels were posted to its webhooks.
+    pub fn posted(&self, app: &str) -> Revision {
+        self.posted.get(app).copied().unwrap_or(0)
+    }
+
+    /// Applies a command, and returns whether it changed anything.
+    pub(super) fn change_app(&mut self, command: &AppCommand, events: &mut Vec<Event>) -> Result<bool, AppRefused> {
+        Ok(match command {
+            AppCommand::Put(app) => self.put_app(app)?,
+            AppCommand::Remove(id) => self.remove_app(id),
+            AppCommand::DropMembers { app, epoch } => self.drop_members(app, *epoch, events),
+            AppCommand::ReportWebhooks { app, posted } => {
+                let known = self.posted.get_mut(app).filter(|known| **known < *posted && *posted < self.revision);
+                known.map(|known| *known = *posted).is_some()
+            }
+        })
+    }
+
+    fn put_app(&mut self, app: &App) -> Result<bool, AppRefused> {
+        match self.apps.get(&app.id) {
+            _ if !app.is_within_limits() => return Err(AppRefused::Invalid),
+            Some(known) if known.is_same(app) => return Ok(false),
+            Some(_) if app.version == 0 => return Err(AppRefused::IdTaken),
+            known if known.map_or(0, |known| known.version) != app.version => return Err(AppRefused::Changed),
+            None if self.apps.len() >= APPS_MAX => return Err(AppRefused::TooMany),
+            _ => {}
+        }
+        if self.apps.with_key(&app.key).is_some_and(|other| other.id != app.id) {
+            return Err(AppRefused::KeyTaken);
+        }
+        self.posted.entry(Arc::clone(&app.id)).or_insert(self.revision - 1);
+        self.apps.change(AppChange::Put(Arc::new(App { version: self.revision, ..app.clone() })));
+        Ok(true)
+    }
+
+    /// Removes an app. Its keys and webhooks must not reach a later app with the same id.
+    fn remove_app(&mut self, id: &Arc<str>) -> bool {
+        if self.posted.remove(id).is_none() {
+            return false;
+        }
+        self.apps.change(AppChange::Removed(Arc::clone(id)));
+        let is_of_app = |name: &Arc<str>| scope::split(name).0 == Some(&**id);
+        for key in self.keys.clone().iter().filter(|key| is_of_app(&key.name)) {
+            self.keys.remove(&key.name);
+        }
+        for (number, known) in self.webhooks.clone() {
+            if known.webhook.user.iter().chain(&known.webhook.prefix).any(is_of_app) {
+                self.remove_webhook(number);
+            }
+        }
+        true
+    }
+
+    fn drop_members(&mut self, app: &str, epoch: Epoch, events: &mut Vec<Event>) -> bool {
+        if self.sessions.contains_key(&epoch) {
+            return false;
+        }
+        let topics = self.members.of_session(epoch, app, OP_TOPICS_MAX);
+        for topic in &topics {
+            self.move_topic(topic, epoch, Movement::Expiry);
+            events.push(Event::TopicLeft { topic: Arc::clone(topic), epoch, gateway: Arc::default() });
+        }
+        !topics.is_empty()
+    }
+
+    /// Adds a topic or membership to a session, or removes it. Returns whether that is a change.
+    pub(super) fn move_topic(&mut self, topic: &Arc<str>, epoch: Epoch, movement: Movement) -> bool {
+        let member = Membership::of(topic);
+        let (app, channel) = member.map_or_else(|| scope::split(topic), |member| (Some(member.app), member.channel));
+        let app = app.and_then(|id| self.apps.get(id)).filter(|app| !app.webhooks.is_empty()).cloned();
+        let is_occupied = |state: &Self| match &member {
+            Some(member) => state.members.contains(member),
+            None => state.topics.sessions(topic).next().is_some(),
+        };
+        let before = app.map(|app| (app, is_occupied(self)));
+        let pairs = if member.is_some() { &mut self.members.0 } else { &mut self.topics };
+        let is_change = match movement {
+            Movement::Arrival => pairs.insert(topic, epoch),
+            Movement::Departure | Movement::Expiry => pairs.remove(topic, epoch),
+        };
+        if let Some((app, _)) = before.filter(|(_, was_occupied)| *was_occupied != is_occupied(self)) {
+            let (app, user) = (Arc::clone(&app.id), member.map(|member| member.user.into()));
+            self.channel_changes.push(ChannelChange { app, channel: channel.into(), user, movement });
+        }
+        is_change
+    }
+
+    /// Checks that the app of a new connection exists and has room. An open socket keeps its place.
+    pub(super) fn check_quota(&self, register: &Register) -> Result<(), OpRefused> {
+        let Some(id) = scope::split(&register.user).0 else { return Ok(()) };
+        let max = self.apps.get(id).ok_or(OpRefused::Invalid(Invalid::User))?.settings.connections_max;
+        // Clients of a drained gateway connect elsewhere before they leave.
+        let is_counted = |epoch| self.sessions.contains_key(&epoch) && !self.is_drained(epoch);
+        let is_full = max > 0 && register.since.is_none() && self.app_counts.connections(id, is_counted) >= max.into();
+        if is_full { Err(OpRefused::ConnectionLimit { max }) } else { Ok(()) }
+    }
+
+    /// Checks that all apps could have been stored, and that their counts are right.
+    pub(super) fn check_apps(&self) -> Result<(), String> {
+        let is_wrong = |app: &&Arc<App>| {
+            !app.is_within_limits() || self.apps.with_key(&app.key) != Some(*app) || self.form() < FORM_6
+        };
+        if let Some(app) = self.apps.iter().find(is_wrong) {
+            return Err(format!("the app {} can't be so: {app:?}", app.id));
+        }
+        if self.app_counts != self.count_apps() {
+            return Err(format!("apps have {:?}, counted as {:?}", self.count_apps(), self.app_counts));
+        }
+        self.members.0.check()
+    }
+}
