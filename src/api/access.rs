@@ -6,7 +6,6 @@
 mod caller;
 mod connections;
 mod credentials;
-mod rates;
 mod rights;
 pub(super) mod rules;
 
@@ -20,7 +19,6 @@ use switchboard_client::wire::http::ErrorCode;
 pub(super) use caller::Caller;
 pub(super) use connections::check_connection;
 pub(super) use credentials::{X_API_KEY, end_of_key};
-pub(super) use rates::KeyRates;
 pub(crate) use rights::Rights;
 pub(super) use rights::rights;
 
@@ -135,7 +133,7 @@ fn identify(api: &Api, rule: &Rule, parts: &Parts) -> Result<Caller, Error> {
 /// Checks the rate limit of the key, its roles, and the object that the path names.
 async fn permit(api: &Api, rule: &Rule, caller: &Caller, segment: Option<&Segment>) -> Result<(), Error> {
     let Some(key) = caller.key() else { return Ok(()) };
-    if !api.rates.take(key) {
+    if !api.rates.take(&key.hash, key.rate_per_s, 1) {
         let why = format!("the key {:?} may send {} requests a second to this process", key.name, key.rate_per_s);
         return Err(Error::new(ErrorCode::RateLimited, why).beyond("rate_per_second"));
     }

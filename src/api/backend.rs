@@ -94,6 +94,16 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
+    /// Members of all presence channels, as new as [`Self::view`].
+    fn members(&self) -> switchboard_directory::Members {
+        self.state().map(|state| state.members().clone()).unwrap_or_default()
+    }
+
+    /// Names of all topics with this prefix and with subscribers, as new as [`Self::view`].
+    fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
+        self.state().map(|state| state.topics(prefix).map(|topic| topic.topic).collect()).unwrap_or_default()
+    }
+
     /// Sends a request about its own connections to a gateway. `None` if the gateway is unreachable
     /// or does not answer in time; it may have carried out the request.
     fn ask_gateway<'a>(

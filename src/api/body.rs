@@ -49,7 +49,7 @@ fn parse<T: DeserializeOwned>(body: &str) -> Result<T, Error> {
 }
 
 /// Decodes a body: UTF-8, or UTF-16 with a byte-order mark. The mark is removed.
-fn text(body: &[u8]) -> Result<Cow<'_, str>, Error> {
+pub(super) fn text(body: &[u8]) -> Result<Cow<'_, str>, Error> {
     let utf8 = |text| {
         let refused = |error: Utf8Error| {
             Error::bad_request(format!("body: not UTF-8 from byte {} on; send JSON as UTF-8", error.valid_up_to()))

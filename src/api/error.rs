@@ -47,6 +47,10 @@ impl Error {
         self
     }
 
+    pub(super) fn http_status(&self) -> StatusCode {
+        self.status
+    }
+
     pub(super) fn is_too_large(&self) -> bool {
         self.status == StatusCode::PAYLOAD_TOO_LARGE
     }

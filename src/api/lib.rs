@@ -44,6 +44,7 @@ pub mod pattern;
 mod process;
 mod process_metrics;
 mod push;
+pub mod pusher;
 mod read;
 mod request;
 mod respell;
@@ -98,6 +99,12 @@ use read::Freshness;
 /// Routes of the API over `backend`. Serve them with [`switchboard_runtime::net::http::serve`],
 /// which also ends watches when the listener shuts down.
 pub fn router(backend: Arc<dyn Backend>, limits: ApiLimits) -> Router {
+    routers(backend, limits, &[]).0
+}
+
+/// Like [`router`], and beside it the routes of the Pusher protocol for a listener of clients, on
+/// which some paths are `taken`.
+pub fn routers(backend: Arc<dyn Backend>, limits: ApiLimits, taken: &[String]) -> (Router, Router) {
     let info = backend.info();
     let cors = cors::layer(&limits.cors_origins);
     let console = console::routes(Arc::clone(&backend));
@@ -108,11 +115,17 @@ pub fn router(backend: Arc<dyn Backend>, limits: ApiLimits) -> Router {
         limits: Arc::new(limits),
         process: telemetry::process_name(&info.role, &info.id),
         rates: Arc::default(),
+        event_rates: Arc::default(),
         audit: Arc::new(audit::AuditLog::new(&info.role, &info.id)),
         goim_failures: Arc::default(),
         description: Arc::default(),
     };
     let console = console.layer(from_fn_with_state(api.clone(), observe::observe));
+    let of_pusher = |taken| {
+        let routes = pusher::routes().merge(pusher::health(taken));
+        routes.route_layer(from_fn_with_state(api.clone(), observe::observe)).with_state(api.clone())
+    };
+    let (for_services, for_clients) = (of_pusher(&[]), of_pusher(taken));
     let routes = routes()
         .fallback(no_route)
         .method_not_allowed_fallback(no_method)
@@ -122,10 +135,10 @@ pub fn router(backend: Arc<dyn Backend>, limits: ApiLimits) -> Router {
         .layer(from_fn(goim::envelope::enclose_errors))
         .layer(from_fn_with_state(api.clone(), observe::observe))
         .with_state(api);
-    let routes = respell::in_every_spelling(routes.merge(console));
+    let routes = respell::in_every_spelling(routes.merge(console).merge(for_services));
     match cors {
-        Some(cors) => routes.layer(cors),
-        None => routes,
+        Some(cors) => (routes.layer(cors), for_clients),
+        None => (routes, for_clients),
     }
 }
 
@@ -188,7 +201,9 @@ struct Api {
     asks: Arc<Semaphore>,
     /// Value of the label `process` in metrics.
     process: Arc<str>,
-    rates: Arc<access::KeyRates>,
+    rates: Arc<token_bucket::Rates<switchboard_directory::KeyHash>>,
+    /// Rates of events, by app.
+    event_rates: Arc<token_bucket::Rates<Arc<str>>>,
     audit: Arc<audit::AuditLog>,
     /// Limits the log lines about failed pushes of goim's services.
     goim_failures: Arc<LogThrottle>,

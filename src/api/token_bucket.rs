@@ -1,4 +1,14 @@
-//! Rate limit for the messages of a client, and for the requests of a key.
+//! Rate limits for the messages of a client, the requests of a key, and the events of an app.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+
+use switchboard_runtime::clock;
+use switchboard_runtime::lock::Lock;
+use tokio::time::Instant;
+
+/// Maximum buckets in [`Rates`]. Beyond that, all begin again with a full one.
+const BUCKETS_MAX: usize = 10_000;
 
 /// Token bucket. Times are milliseconds on any monotonic clock.
 #[derive(Debug)]
@@ -16,14 +26,52 @@ impl TokenBucket {
 
     /// Takes the token for one message or request. Returns `false` if there is none.
     pub fn take(&mut self, per_second: u32, burst: u32, now_ms: u64) -> bool {
+        self.take_many(1, per_second, burst, now_ms)
+    }
+
+    /// Takes all of these tokens, or none.
+    fn take_many(&mut self, tokens: u32, per_second: u32, burst: u32, now_ms: u64) -> bool {
+        let cost = u64::from(tokens) * 1000;
         let refill = now_ms.saturating_sub(self.at_ms).saturating_mul(u64::from(per_second));
         self.left = self.left.saturating_add(refill).min(u64::from(burst) * 1000);
         self.at_ms = now_ms;
-        let allowed = self.left >= 1000;
+        let allowed = self.left >= cost;
         if allowed {
-            self.left -= 1000;
+            self.left -= cost;
         }
         allowed
+    }
+}
+
+/// Token buckets of keys or apps. Each process counts for itself.
+#[derive(Debug)]
+pub(crate) struct Rates<K> {
+    began: Instant,
+    buckets: Lock<HashMap<K, TokenBucket>>,
+}
+
+impl<K> Default for Rates<K> {
+    fn default() -> Self {
+        Self { began: Instant::now(), buckets: Lock::default() }
+    }
+}
+
+impl<K: Clone + Eq + Hash> Rates<K> {
+    /// Counts requests or events. Returns `false` if they exceed `rate` per second; 0 is no limit.
+    /// Those of one second may arrive at once.
+    pub(crate) fn take(&self, owner: &K, rate: u32, count: usize) -> bool {
+        if rate == 0 {
+            return true;
+        }
+        let mut buckets = self.buckets.lock();
+        let (now_ms, count) = (clock::millis(self.began.elapsed()), u32::try_from(count).unwrap_or(u32::MAX));
+        if buckets.len() >= BUCKETS_MAX && !buckets.contains_key(owner) {
+            buckets.clear();
+        }
+        buckets
+            .entry(owner.clone())
+            .or_insert_with(|| TokenBucket::new(rate, now_ms))
+            .take_many(count, rate, rate, now_ms)
     }
 }
 

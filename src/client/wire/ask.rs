@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use switchboard_directory::{ConnectionId, Revision, Serial};
 
 use super::client::PushTail;
+use super::deliver::Message;
 
 /// Proof that a client received the resume token of a connection.
 pub type Proof = [u8; 16];
@@ -98,6 +99,22 @@ pub enum GatewayAsk {
         /// Ids of the late broadcasts.
         messages: Vec<Arc<str>>,
     },
+    /// Reads or replaces the last event of a cache channel. Since version 7.
+    Cache {
+        /// Topic of the channel.
+        topic: Arc<str>,
+        /// New event; `None` reads the stored one.
+        store: Option<CachedEvent>,
+    },
+}
+
+/// Last event of a cache channel.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CachedEvent {
+    /// Message of the event.
+    pub message: Arc<Message>,
+    /// Wall clock of its sender, in ms since 1970. Of different copies the newest counts.
+    pub at_ms: u64,
 }
 
 /// New connection of a client that resumes.
@@ -161,6 +178,8 @@ pub enum GatewayAnswer {
     Resumed(Missed),
     /// To `Astray`: the report was handled.
     Noted,
+    /// To `Cache`: the event that was read, if any.
+    Cached(Option<CachedEvent>),
 }
 
 /// Messages that a client missed while it was detached.

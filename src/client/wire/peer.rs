@@ -10,8 +10,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use super::ask::{
-    GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, Missed, Onward, PRESENCE_MEMBERS_MAX,
-    PRESENCE_META_BYTES_MAX, Proof, Subscribed,
+    CachedEvent, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, Missed, Onward,
+    PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, Proof, Subscribed,
 };
 pub use super::deliver::{
     Deliver, Delivered, Delivery, KEYED_PREFIX, Message, Payload, Pick, RESULTS_MAX, Reached, Targets, Whereabouts,

@@ -1,0 +1,57 @@
+//! Last events of cache channels. A few gateways, chosen by the name of the channel, hold each in
+//! memory: the log stays free of events, and a lost copy is only a cache miss.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use sha2::{Digest, Sha256};
+use switchboard_client::wire::peer::{CachedEvent, GatewayAnswer, GatewayAsk};
+use switchboard_directory::scope;
+use switchboard_push::{Order, Target};
+use switchboard_runtime::clock;
+
+use super::names::is_cache;
+use crate::Backend;
+
+/// Time for which an event is kept, in ms.
+pub const LIFETIME_MS: u64 = 30 * 60 * 1000;
+
+/// Gateways that hold an event.
+const COPIES: usize = 3;
+
+/// Longest wait for a gateway.
+const TIMEOUT: Duration = Duration::from_millis(500);
+
+/// Stores the message of a push, if it is for a cache channel. Call this before the push, so that a
+/// new subscriber gets the message in one of the two ways.
+pub(crate) async fn remember(backend: &dyn Backend, order: &Order) {
+    if let Target::Topic(topic) = &order.target
+        && let (Some(_), channel) = scope::split(topic)
+        && is_cache(channel)
+    {
+        let event = CachedEvent { message: Arc::clone(&order.message), at_ms: clock::wall_ms() };
+        Box::pin(ask(backend, topic, Some(event))).await;
+    }
+}
+
+/// Last event of a channel, if a gateway has it.
+pub async fn recall(backend: &dyn Backend, topic: &Arc<str>) -> Option<CachedEvent> {
+    // An earlier app may have had the same id.
+    let created_ms = backend.apps().get(scope::split(topic).0?)?.created_ms;
+    ask(backend, topic, None).await.filter(|event| event.at_ms >= created_ms)
+}
+
+async fn ask(backend: &dyn Backend, topic: &Arc<str>, store: Option<CachedEvent>) -> Option<CachedEvent> {
+    let mut gateways = backend.view().sessions().value;
+    gateways.retain(|(_, session, _)| session.addresses.peer.is_some());
+    gateways.sort_by_cached_key(|(_, session, _)| {
+        Sha256::new_with_prefix(&**topic).chain_update(&*session.gateway).finalize()
+    });
+    let ask = GatewayAsk::Cache { topic: Arc::clone(topic), store };
+    let holders = gateways.iter().take(COPIES);
+    let answers =
+        join_all(holders.map(|(epoch, session, _)| backend.ask_gateway(*epoch, session, ask.clone(), TIMEOUT)));
+    let event = |answer| if let Some(GatewayAnswer::Cached(event)) = answer { event } else { None };
+    answers.await.into_iter().filter_map(event).max_by_key(|event| event.at_ms)
+}

@@ -1,0 +1,126 @@
+//! Events of services and clients, as pushes.
+//!
+//! *No confirmed subscriber is missed.* The protocol has no revisions by which a sender could wait
+//! for a subscription. So a sender resolves channels in a view that is at most [`VIEW_AGE_MAX`] old,
+//! and a gateway confirms a new channel that long after its commit. A busy sender pays for this with
+//! 50 linearizable reads a second, and no event waits for one.
+
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join;
+use serde::de::IgnoredAny;
+use switchboard_client::wire::peer::{Ack, Message, Payload};
+use switchboard_deadline::Deadline;
+use switchboard_directory::{ConnectionId, scope};
+use switchboard_push::view::FreshnessError;
+use switchboard_push::{Order, PushRefused, Replies, Target};
+use switchboard_runtime::chance;
+
+use super::names::USER_CHANNEL;
+use crate::Backend;
+
+/// Maximum age of the view in which a sender finds the gateways of a channel.
+pub const VIEW_AGE_MAX: Duration = Duration::from_millis(40);
+
+/// Longest wait for a newer view. Without a majority, events go to the known subscribers.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
+
+/// Longest wait for a gateway to queue an event, in ms.
+const QUEUE_TIMEOUT_MS: u32 = 500;
+
+/// Character in the id of a message before the member that sent it. No other id contains it.
+const BEFORE_SENDER: char = '@';
+
+/// Event for one channel.
+#[derive(Debug, Clone, Copy)]
+pub struct ChannelEvent<'a> {
+    /// Valid name of a channel.
+    pub channel: &'a str,
+    /// Name of the event.
+    pub name: &'a str,
+    /// Data, from [`payload`].
+    pub data: &'a Payload,
+    /// Connection that does not get the event.
+    pub except: Option<ConnectionId>,
+    /// Member of a presence channel that sent the event.
+    pub sender: Option<&'a str>,
+}
+
+impl ChannelEvent<'_> {
+    /// Push that carries the event in an app.
+    pub fn order(&self, app: &str) -> Order {
+        let (target, topic) = match self.channel.strip_prefix(USER_CHANNEL) {
+            Some(user) => (Target::User(scope::scoped(app, user)), None),
+            None => {
+                let topic = scope::scoped(app, self.channel);
+                (Target::Topic(Arc::clone(&topic)), Some(topic))
+            }
+        };
+        let sender = self.sender.map(|user| format!("{BEFORE_SENDER}{user}")).unwrap_or_default();
+        let message = Message {
+            id: format!("m-{}{sender}", chance::nonce()).into(),
+            event: Some(self.name.into()),
+            data: self.data.clone(),
+            ack: Ack::None,
+            timeout_ms: QUEUE_TIMEOUT_MS,
+            // Clients of our own protocol get the events of a channel when they resume.
+            keep_ms: if topic.is_some() { u32::MAX } else { 0 },
+            topic,
+        };
+        let (message, except, replies) = (Arc::new(message), self.except.into_iter().collect(), Replies::default());
+        Order { target, message, devices: Vec::new(), except, rate_per_s: 0, may_wait: false, replies, if_match: None }
+    }
+}
+
+/// Member that sent the message with this id, if any.
+pub fn sender_of(message_id: &str) -> Option<&str> {
+    message_id.split_once(BEFORE_SENDER).map(|(_, user)| user)
+}
+
+/// Payload for the data of an event: an object or array as it is, any other text as a string.
+pub fn payload(data: &str) -> Payload {
+    let is_structure =
+        data.starts_with(['{', '[']) && data.ends_with(['}', ']']) && serde_json::from_str::<IgnoredAny>(data).is_ok();
+    Payload::Json(if is_structure { data.to_owned() } else { serde_json::Value::from(data).to_string() }.into())
+}
+
+/// Data of an event for a JSON value: the contents of a string, and any other value as its text.
+/// The inverse of [`payload`].
+pub fn text_of(json: &str) -> Cow<'_, str> {
+    let contents = json.starts_with('"').then(|| serde_json::from_str(json).ok()).flatten();
+    contents.map_or(Cow::Borrowed(json), Cow::Owned)
+}
+
+/// Sends events in order. Returns when the gateways that answer have queued them.
+///
+/// # Errors
+/// If no event reached anybody, and the directory can't say whether there are subscribers.
+pub async fn publish(backend: &dyn Backend, orders: Vec<Order>) -> Result<(), FreshnessError> {
+    let view = backend.view();
+    let refresh_above = async |age_max| {
+        if view.staleness().is_none_or(|age| age > age_max) {
+            // A failure leaves the known subscribers.
+            let _ = Deadline::after(REFRESH_TIMEOUT).limit(view.linearize()).await;
+        }
+    };
+    refresh_above(VIEW_AGE_MAX).await;
+    let (results, ()) = join(backend.push_many(orders), refresh_above(VIEW_AGE_MAX / 2)).await;
+    let is_unknown = |result: &Result<_, PushRefused>| matches!(result, Err(PushRefused::Unavailable(_)));
+    if results.iter().all(is_unknown) { Err(FreshnessError::NoQuorum) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn data_survives_its_payload_byte_by_byte() {
+        for data in ["{\"n\": 1.0}", "[1,\n2]", " {}", "{} ", "{oops}", "\"quoted\"", "7", "null", "", "ä\u{0}\\"] {
+            let Payload::Json(json) = payload(data) else { unreachable!() };
+            serde_json::from_slice::<IgnoredAny>(&json).unwrap();
+            assert_eq!(text_of(std::str::from_utf8(&json).unwrap()), data);
+        }
+    }
+}
