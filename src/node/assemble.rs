@@ -45,6 +45,7 @@ use crate::streams::{ProcessApi, Streams};
 use crate::upkeep::Upkeep;
 use crate::webhook_secrets::WebhookSecrets;
 use crate::webhooks::Webhooks;
+use crate::webhooks::of_apps::AppWebhooks;
 use crate::{destinations, gauges};
 
 /// Added to the time of two elections. A node without a confirmed read for that long ends its
@@ -156,6 +157,7 @@ impl Components {
             ReleaseCallbacks::new(state(), Arc::clone(&self.hub), self.leases.clone(), self.to_callers(), process());
         let sealing = self.webhook_secrets().keep_sealed(raft(), state(), self.leases.clone(), self.proposals.clone());
         let backend = Arc::new(self.backend(requests.clone(), Arc::clone(&view), Arc::clone(&hashes), feeds));
+        let app_webhooks = self.app_webhooks(Arc::clone(&backend));
         let router = api::router(backend, self.settings.api.clone());
         let limits = self.settings.api.listener(&self.process);
         let streams = Streams {
@@ -182,6 +184,8 @@ impl Components {
             CrashDetector::new(expiry.clone(), others.routes().clone(), Arc::clone(&requests.hello)).run(suspected),
             of_leases,
         );
+        tasks.spawn(expiry.clone().drop_members());
+        tasks.spawn(app_webhooks.run());
         tasks.spawn(expiry.reclaim());
         tasks.spawn(self.upkeep().run());
         tasks.spawn(releases.run());
@@ -236,6 +240,11 @@ impl Components {
             self.webhook_secrets(),
             self.settings.webhook_dead_after,
         )
+    }
+
+    fn app_webhooks(&self, backend: Arc<NodeBackend>) -> AppWebhooks {
+        let (state, leases, proposals) = (Arc::clone(&self.state), self.leases.clone(), self.proposals.clone());
+        AppWebhooks { state, leases, proposals, backend, http: self.to_callers() }
     }
 
     fn requests(&self) -> Requests {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
+use switchboard_directory::{Apps, Directory};
 use switchboard_raft::{Counters, DURATION_BOUNDS, Durations, Raft, Role};
 
 use crate::changes::hub::WatchHub;
@@ -15,6 +16,7 @@ const EVERY: Duration = Duration::from_secs(1);
 /// Keeps the metrics up to date.
 pub(super) async fn keep(raft: Raft, state: Arc<ReplicatedDirectory>, hub: Arc<WatchHub>, process: Arc<str>) {
     let mut before = Counters::default();
+    let mut apps = Apps::default();
     loop {
         let status = raft.status();
         let set = |name: &'static str, value: f64| gauge!(name, "process" => Arc::clone(&process)).set(value);
@@ -32,6 +34,7 @@ pub(super) async fn keep(raft: Raft, state: Arc<ReplicatedDirectory>, hub: Arc<W
             let failing = directory.webhooks().filter(|(_, known)| known.report.failing.is_some()).count();
             set("switchboard_webhooks_failing", failing as f64);
         }
+        apps = count_apps(&state.frozen(), &apps, &process);
         let space = raft.space();
         set("switchboard_disk_free_bytes", space.free as f64);
         set("switchboard_disk_refusing", f64::from(u8::from(space.short)));
@@ -50,6 +53,17 @@ pub(super) async fn keep(raft: Raft, state: Arc<ReplicatedDirectory>, hub: Arc<W
         set("switchboard_watch_oldest_revision", retained.floor as f64);
         tokio::time::sleep(EVERY).await;
     }
+}
+
+/// Sets the connections of each app, and 0 for those that existed `before` only. Returns the apps.
+fn count_apps(directory: &Directory, before: &Apps, process: &Arc<str>) -> Apps {
+    let apps = directory.apps();
+    let removed = before.iter().filter(|app| apps.get(&app.id).is_none()).map(|app| (app, 0));
+    for (app, count) in apps.iter().map(|app| (app, directory.stats_of(Some(&app.id)).connections)).chain(removed) {
+        gauge!("switchboard_app_connections", "process" => Arc::clone(process), "app" => Arc::clone(&app.id))
+            .set(count as f64);
+    }
+    apps.clone()
 }
 
 /// Adds the durations since the last sample, each as the upper bound of its bucket.

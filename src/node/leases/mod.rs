@@ -15,6 +15,7 @@
 mod claims;
 pub(super) mod crash_detection;
 pub(super) mod expiry;
+mod presence_grace;
 pub(super) mod release_callbacks;
 mod releases;
 

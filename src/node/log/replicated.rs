@@ -11,10 +11,12 @@ use switchboard_client::wire::later::KeyChange;
 use switchboard_directory::{Command, Directory, Entry, FORM_3, FORM_6, Outcome, Revision, Revocation};
 use switchboard_push::view::FormerConnections;
 use switchboard_raft::{Formats, Frozen, StateMachine};
-use tokio::sync::{broadcast, oneshot};
+use switchboard_runtime::lock::Lock;
+use tokio::sync::{Notify, broadcast, oneshot};
 use tokio::time::Instant;
 
 use super::apply_rate::ApplyRate;
+use crate::changes::channel_backlog::ChannelBacklogs;
 use crate::changes::hub::WatchHub;
 use crate::metrics::OpMetrics;
 
@@ -43,6 +45,8 @@ pub(crate) struct ReplicatedDirectory {
     revocations: broadcast::Sender<(Arc<str>, Revocation)>,
     /// Changes of keys, sent before their entry counts as applied.
     keys: broadcast::Sender<KeyChange>,
+    backlogs: Lock<ChannelBacklogs>,
+    session_ended: Notify,
 }
 
 /// Encodes an entry for the log.
@@ -73,7 +77,18 @@ impl ReplicatedDirectory {
         let (directory, awaited, pace) = (RwLock::default(), RevisionWaiters::default(), ApplyRate::default());
         let (revocations, keys) =
             (broadcast::Sender::new(CHANGES_BEHIND_MAX), broadcast::Sender::new(CHANGES_BEHIND_MAX));
-        Self { directory, awaited, hub, meters, departed, pace, revocations, keys }
+        let (backlogs, session_ended) = (Lock::default(), Notify::new());
+        Self { directory, awaited, hub, meters, departed, pace, revocations, keys, backlogs, session_ended }
+    }
+
+    /// Changes of channels that wait for the webhooks of their apps.
+    pub(crate) fn backlogs(&self) -> &Lock<ChannelBacklogs> {
+        &self.backlogs
+    }
+
+    /// Waits until a session has ended since the last call. For a single task.
+    pub(crate) async fn session_ended(&self) {
+        self.session_ended.notified().await;
     }
 
     /// Measured rate at which entries are applied.
@@ -222,6 +237,15 @@ impl StateMachine for ReplicatedDirectory {
         if let Some(reply) = reply {
             self.meters.count(&entry, &applied.outcomes);
             *reply = postcard::to_allocvec(&applied.outcomes).expect("outcomes have a binary form");
+        }
+        if !applied.ends.is_empty() {
+            self.session_ended.notify_one();
+        }
+        if !applied.channel_changes.is_empty() {
+            let mut backlogs = self.backlogs.lock();
+            for change in applied.channel_changes {
+                backlogs.entry(Arc::clone(&change.app)).or_default().add(index, entry.at_ms, change);
+            }
         }
         self.hub.publish(index, entry.at_ms, applied.events, applied.ends);
         self.pace.applied(entry.commands.iter().map(Command::size).sum(), began.elapsed());

@@ -11,6 +11,7 @@
 
 mod courier;
 mod metrics;
+pub(super) mod of_apps;
 mod post;
 mod retry_queues;
 mod source;
