@@ -9,7 +9,7 @@ use switchboard_client::Directory;
 use switchboard_client::wire::http::{Info, cluster_id};
 use switchboard_client::wire::later::LaterRequest;
 use switchboard_client::wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
-use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Revision, Session};
+use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Session};
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, Router};
 use tokio::time::Instant;
@@ -80,6 +80,14 @@ impl Backend for GatewayBackend {
 
     fn apps(&self) -> Apps {
         self.directory.apps().current()
+    }
+
+    fn members(&self) -> Members {
+        self.peers.replica.members()
+    }
+
+    fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
+        self.peers.replica.occupied(prefix)
     }
 
     fn ask(&self, request: RequestBody) -> BoxFuture<'_, Result<Answer, Failure>> {

@@ -19,7 +19,7 @@
 //!   messages
 //! - `tokens`: verification of client tokens
 //! - `foreign`: registrations and sockets of clients that speak the protocol of another server;
-//!   `goim` is such a protocol
+//!   `goim` and `pusher` are such protocols
 //!
 //! Files:
 //!
@@ -59,6 +59,7 @@ mod peers;
 mod presence;
 #[cfg(feature = "simulation")]
 pub mod probe;
+mod pusher;
 mod readiness;
 mod replica;
 mod session;

@@ -30,6 +30,7 @@ use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;
 use crate::peers::{self, resume};
 use crate::presence::users::{self, UserFollowers};
+use crate::pusher::{self, Pusher};
 use crate::readiness::Readiness;
 use crate::replica::{self, Replica, WatchNews};
 use crate::session::directory_events::DirectoryEventHandler;
@@ -37,7 +38,7 @@ use crate::session::registrar::{Registrar, RegistrarChannels};
 use crate::session::{ExitReason, SessionKeeper};
 use crate::settings::{CLIENT_PATH, Settings, StartError};
 use crate::socket::context::SocketContext;
-use crate::socket::{revocations, upgrade};
+use crate::socket::{removed_apps, revocations, upgrade};
 use crate::table::ConnectionTable;
 use crate::{destinations, drain};
 
@@ -157,7 +158,7 @@ impl Listeners {
         self,
         tasks: &mut JoinSet<()>,
         context: &Arc<SocketContext>,
-        serving: Arc<GatewayBackend>,
+        (serving, pusher): (Arc<GatewayBackend>, Arc<Pusher>),
         deliveries: Arc<Deliveries>,
         me: Arc<Identity>,
         end: &CancellationToken,
@@ -175,8 +176,10 @@ impl Listeners {
             idle_timeout: settings.api.listener.header_timeout,
             ..of_api.clone()
         };
-        tasks.spawn(serve(self.api, api::router(serving, settings.api.clone()), of_api, end.clone()));
-        let mut of_clients = upgrade::router(Arc::clone(context));
+        let (of_services, signed) = api::routers(serving, settings.api.clone(), &settings.client_paths);
+        tasks.spawn(pusher::counts::keep_counting(Arc::clone(&pusher), end.clone()));
+        tasks.spawn(serve(self.api, of_services, of_api, end.clone()));
+        let mut of_clients = upgrade::router(Arc::clone(context)).merge(pusher::upgrade::router(pusher)).merge(signed);
         if let Some(goim) = Goim::new(context) {
             of_clients = of_clients.merge(goim::upgrade::router(Arc::clone(&goim)));
             if let Some(listener) = self.goim {
@@ -230,12 +233,13 @@ async fn give_back_memory(replica: Arc<Replica>, end: CancellationToken) {
     end.run_until_cancelled(memory::keep_giving_back(|| replica.held_bytes())).await;
 }
 
-/// Starts the tasks that serve all clients: timers, token keys, online users, revocations.
+/// Starts the tasks that serve all clients: timers, token keys, online users, apps, revocations.
 fn serve_clients(tasks: &mut JoinSet<()>, context: &Arc<SocketContext>, end: impl Fn() -> CancellationToken) {
     tasks.spawn(look_after(Arc::clone(context), end()));
     tasks.spawn(Arc::clone(context).keep_keys(end()));
     let (following, table, replica) = (&context.following, &context.table, &context.replica);
     tasks.spawn(users::keep_telling(Arc::clone(following), Arc::clone(table), Arc::clone(replica), end()));
+    tasks.spawn(removed_apps::enforce(Arc::clone(context), end()));
     tasks.spawn(revocations::enforce(Arc::clone(context), end()));
 }
 
@@ -270,13 +274,18 @@ fn backend(
 }
 
 /// Passes the news of the directory on to the gateway's own connections, and to the clients that
-/// follow users.
-fn pass_on(ours: Arc<DirectoryEventHandler>, following: Arc<UserFollowers>) -> impl Fn(WatchNews<'_>) + Send + Sync {
+/// follow users or see members.
+fn pass_on(
+    ours: Arc<DirectoryEventHandler>,
+    following: Arc<UserFollowers>,
+    pusher: Arc<Pusher>,
+) -> impl Fn(WatchNews<'_>) + Send + Sync {
     move |news| match news {
         WatchNews::Changes(revision, events) => {
             ours.watched(events);
             following.watched(revision, events);
         }
+        WatchNews::Members(members, changes) => pusher.presence.update(members, changes),
         WatchNews::Gap => {
             following.missed_some();
             ours.missed_some();
@@ -339,16 +348,18 @@ impl Parts {
         let deliveries = Arc::new(Deliveries::new(table, lease, Arc::clone(&replica), meters, settings.peers.clone()));
         let links = Links::new(&settings.cluster, &name, directory.routes().clone());
         let serving = backend(&context, &directory, &deliveries, links, &nonce);
+        let pusher = Pusher::new(&context, serving.clone());
+        let news = pass_on(ours, Arc::clone(&context.following), Arc::clone(&pusher));
         let ends = StopSignals::default();
         let rest = || ends.rest.clone();
         let mut tasks = JoinSet::new();
         tasks.spawn(registrar.run(rest()));
         tasks.spawn(give_back_memory(Arc::clone(&replica), rest()));
-        tasks.spawn(replica::follow(replica, directory.clone(), pass_on(ours, Arc::clone(&context.following)), rest()));
+        tasks.spawn(replica::follow(replica, directory.clone(), news, rest()));
         serve_clients(&mut tasks, &context, rest);
         let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());
         let me = Arc::new(Identity { cluster, name, nonce, tls });
-        listeners.serve(&mut tasks, &context, serving, deliveries, me, &ends.rest);
+        listeners.serve(&mut tasks, &context, (serving, pusher), deliveries, me, &ends.rest);
         Self { context, directory, keeper, tasks, ends, threads }
     }
 
@@ -475,6 +486,7 @@ pub(super) async fn look_after(context: Arc<SocketContext>, stop: CancellationTo
             context.meters.draining(context.table.draining.is_draining());
             context.meters.subscriptions(context.table.subscriptions().figures());
             context.replica.show_figures();
+            context.peers.event_cache.lock().expire(context.now_ms());
         }
     }
 }

@@ -61,7 +61,7 @@ const RUNTIME_ARROWS: [(&str, &[&str]); 12] = [
 ];
 
 /// Parts of `src/gateway/` that each part may import.
-const GATEWAY_ARROWS: [(&str, &[&str]); 23] = [
+const GATEWAY_ARROWS: [(&str, &[&str]); 24] = [
     ("tokens", &[]),
     ("metrics", &[]),
     ("lease", &[]),
@@ -93,8 +93,9 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 23] = [
             "upstream",
         ],
     ),
-    ("foreign", &["connection", "socket", "tokens", "upstream"]),
+    ("foreign", &["connection", "session", "socket", "tokens", "upstream"]),
     ("goim", &["connection", "foreign", "peers", "session", "settings", "socket", "tokens", "upstream"]),
+    ("pusher", &["connection", "delivery", "foreign", "presence", "replica", "session", "settings", "socket"]),
     ("drain", &["session", "socket"]),
     ("feed", &[]),
     ("destinations", &["replica"]),
@@ -115,6 +116,7 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 23] = [
             "peers",
             "presence",
             "probe",
+            "pusher",
             "readiness",
             "replica",
             "session",

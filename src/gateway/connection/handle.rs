@@ -246,12 +246,14 @@ impl Handle {
     /// Registration request, with this policy unless the token names one. For a connection that a
     /// former session granted, `since` names that grant, so that it takes nobody's place.
     pub(crate) fn register(&self, policy: Policy) -> Register {
+        // An alias without a claim only adds a name, so the quota of its app does not refuse it.
+        let is_open_socket = self.is_alias() && !self.is_exclusive();
         Register {
             serial: self.serial(),
             user: Arc::clone(&self.client.user),
             device: Arc::clone(&self.client.device),
             policy: self.policy(policy),
-            since: self.grant().map(|grant| grant.granted),
+            since: self.grant().map(|grant| grant.granted).or(is_open_socket.then_some(Revision::MAX)),
             connected_at_ms: self.client.connected_at_ms,
             remote: self.client.remote.clone(),
             meta: self.client.meta.clone(),

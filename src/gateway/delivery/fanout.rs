@@ -116,7 +116,7 @@ impl Audience {
         for serial in self.serials.from(0) {
             match find(sockets, serial) {
                 Some(ClientLocation::Away(handle)) if !self.means_device(&handle) => {}
-                Some(ClientLocation::Away(handle)) if self.excepts(&handle, serial) => excepted += 1,
+                Some(ClientLocation::Away(_)) if self.excepts(sockets, serial) => excepted += 1,
                 Some(_) => meant += 1,
                 None => {}
             }
@@ -137,7 +137,7 @@ impl Audience {
         let mut turn = YieldCounter::default();
         for serial in self.detached.from(0).filter(|serial| !self.serials.contains(*serial)) {
             match find(sockets, serial) {
-                Some(ClientLocation::Away(handle)) if self.means_device(&handle) && !self.excepts(&handle, serial) => {
+                Some(ClientLocation::Away(handle)) if self.means_device(&handle) && !self.excepts(sockets, serial) => {
                     self.miss(sockets, &handle, entries, queued);
                 }
                 Some(ClientLocation::Moved(to)) => self.follow(sockets, (serial, to), entries, queued),
@@ -232,8 +232,8 @@ impl Audience {
         self.pick.devices.is_empty() || self.pick.devices.contains(&handle.client.device)
     }
 
-    fn excepts(&self, handle: &Handle, serial: Serial) -> bool {
-        self.pick.except.iter().any(|id| id.serial == serial && handle.belongs_to(id.epoch))
+    fn excepts(&self, sockets: &Sockets, serial: Serial) -> bool {
+        self.pick.except.iter().any(|id| sockets.table.names(*id, serial))
     }
 }
 
@@ -249,7 +249,7 @@ pub(crate) async fn enter(sockets: &Sockets, messages: Vec<Arc<Message>>, audien
     for serial in audience.serials.from(0) {
         match find(sockets, serial) {
             Some(ClientLocation::Away(handle)) if audience.means_device(&handle) => {
-                match audience.excepts(&handle, serial) {
+                match audience.excepts(sockets, serial) {
                     true => excepted += 1,
                     false => meant.push(handle),
                 }
@@ -364,7 +364,7 @@ async fn write_paced(
             let entries = std::slice::from_ref(&entry);
             match find(&sockets, serial) {
                 Some(ClientLocation::Away(handle))
-                    if audience.means_device(&handle) && !audience.excepts(&handle, serial) =>
+                    if audience.means_device(&handle) && !audience.excepts(&sockets, serial) =>
                 {
                     audience.enter_one(&sockets, &handle, 0, entries, &mut [0]);
                 }

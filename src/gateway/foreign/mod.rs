@@ -8,6 +8,8 @@
 //! These protocols have no `goodbye`. A client that is closed sees the end of its connection, and a
 //! drained one sees that at the time at which it should reconnect.
 
+pub(super) mod pushes;
+
 use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -16,7 +18,7 @@ use std::time::Duration;
 
 use switchboard_client::wire::close::CloseCode;
 use switchboard_deadline::Deadline;
-use switchboard_directory::Policy;
+use switchboard_directory::{Policy, Reason};
 use switchboard_push::view::View;
 use tokio::time::{Instant, Sleep, sleep_until};
 
@@ -25,6 +27,7 @@ use crate::connection::handle::{ClientInfo, Handle};
 use crate::connection::outbox::{GrantNotice, InFlightPushes};
 use crate::connection::sink::FrameSink;
 use crate::connection::websocket::Frames;
+use crate::session::registrar::RegistrarCommand;
 use crate::socket::context::{ResumePolicy, SocketContext};
 use crate::socket::task::{DisconnectCause, closing, served, write_rest};
 use crate::socket::user_limit;
@@ -35,6 +38,9 @@ use crate::upstream;
 /// socket already, because this process was stalled or had no lease.
 const LAST_CALL: Duration = Duration::from_secs(1);
 
+/// Close code for the upstream service when a client gives up its first name.
+const NORMAL_CLOSURE: u16 = 1000;
+
 /// Longest time between two looks at a registration without a timeout, in milliseconds.
 const HOUR_MS: u64 = 3_600_000;
 
@@ -42,6 +48,9 @@ const HOUR_MS: u64 = 3_600_000;
 pub(crate) trait ForeignSocket: FrameSink + Send {
     /// Input of a client.
     type Event: Send;
+
+    /// Whether a silent client gets a control ping before it is closed.
+    const IS_PINGED: bool = false;
 
     /// Waits for the next input. Cancel-safe.
     fn receive(&mut self) -> impl Future<Output = Self::Event> + Send;
@@ -76,6 +85,8 @@ pub(crate) struct ForeignClient<'a, S> {
     leaves_at: Option<Instant>,
     timer: Pin<Box<Sleep>>,
     is_announced: bool,
+    /// Whether the directory lists only the alias.
+    is_renamed: bool,
 }
 
 /// Creates the handle of a client that the gateway has authenticated.
@@ -113,6 +124,7 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
             leaves_at: None,
             timer: Box::pin(sleep_until(now)),
             is_announced: false,
+            is_renamed: false,
         }
     }
 
@@ -135,17 +147,45 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
             registered = until_granted(self.context, &self.handle).await;
         }
         registered?;
-        if let Some(alias) = alias.map(Arc::new) {
-            self.alias = Some(Arc::clone(&alias));
-            if !self.context.register(&alias, Vec::new()) {
-                return Err(DisconnectCause::Closed(CloseCode::Overloaded.into()));
-            }
-            tokio::select! {
-                registered = until_granted(self.context, &alias) => registered?,
-                close_reason = closing_of(Some(&*self.handle)) => return Err(DisconnectCause::Closed(close_reason)),
-            }
+        if let Some(alias) = alias {
+            self.register_alias(&Arc::new(alias)).await?;
         }
         self.confirm().await
+    }
+
+    async fn register_alias(&mut self, alias: &Arc<Handle>) -> Result<(), DisconnectCause> {
+        self.alias = Some(Arc::clone(alias));
+        if !self.context.register(alias, Vec::new()) {
+            return Err(DisconnectCause::Closed(CloseCode::Overloaded.into()));
+        }
+        tokio::select! {
+            registered = until_granted(self.context, alias) => registered,
+            close_reason = closing_of(Some(&*self.handle)) => Err(DisconnectCause::Closed(close_reason)),
+        }
+    }
+
+    /// Lists a registered client under an alias in place of its first name, so that it still counts
+    /// once. Its subscriptions stay with the first handle, and lose no message.
+    pub(crate) async fn rename(&mut self, alias: Handle) -> Result<(), DisconnectCause> {
+        let (context, alias) = (self.context, Arc::new(alias));
+        self.register_alias(&alias).await?;
+        upstream::disconnected(context.upstream.as_ref(), &self.handle, Reason::Closed, || NORMAL_CLOSURE);
+        upstream::announced(context.upstream.as_ref(), &alias, None);
+        self.is_renamed = true;
+        // Without a registrar the gateway is ending.
+        let _ = context.commands.send(RegistrarCommand::Succeed { former: Arc::clone(&self.handle), alias }).await;
+        // The wait has consumed wake-ups.
+        self.handle.wake();
+        Ok(())
+    }
+
+    /// Registration that stands for the client in the directory.
+    pub(crate) fn listed(&self) -> &Handle {
+        self.alias.as_ref().filter(|_| self.is_renamed).unwrap_or(&self.handle)
+    }
+
+    pub(crate) fn socket(&mut self) -> &mut S {
+        self.socket
     }
 
     /// Waits for the replica to show the client, as before a `welcome`.
@@ -206,7 +246,7 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
     pub(crate) fn rebound(&self, notice: GrantNotice) {
         if !notice.is_welcome() {
             self.context.table.subscriptions().renamed(self.handle.serial());
-            upstream::announced(self.context.upstream.as_ref(), &self.handle, notice.former);
+            upstream::announced(self.context.upstream.as_ref(), self.listed(), notice.former);
         }
     }
 
@@ -224,7 +264,10 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
                 return Err(DisconnectCause::Closed(CloseReason::silent(silence_ms)));
             }
             self.is_last_call = is_served;
-            self.silent_at = now + LAST_CALL;
+            self.silent_at = now + if S::IS_PINGED { self.context.settings.clients.pong_timeout } else { LAST_CALL };
+            if S::IS_PINGED {
+                drop(self.handle.probe());
+            }
         }
         if let Some(close_reason) = self.context.revoked(&self.handle) {
             return Err(DisconnectCause::Closed(close_reason));
@@ -293,7 +336,7 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
             context.finish(registration, ResumePolicy::No);
         }
         if self.is_announced {
-            upstream::disconnected(context.upstream.as_ref(), &self.handle, reason, || code);
+            upstream::disconnected(context.upstream.as_ref(), self.listed(), reason, || code);
         }
         let mut forgotten = Vec::new();
         for registration in registrations {

@@ -3,8 +3,10 @@
 use std::sync::Arc;
 
 use switchboard_push::QueryLinks;
+use switchboard_runtime::lock::Lock;
 use tokio::sync::mpsc;
 
+use super::event_cache::EventCache;
 use super::resume::ResumeTokenKey;
 use crate::connection::handle::ConnectionContext;
 use crate::lease::Lease;
@@ -27,6 +29,7 @@ pub(crate) struct PeerContext {
     pub(crate) presence: Arc<Presence>,
     /// Issues and checks resume tokens.
     pub(crate) resume_key: ResumeTokenKey,
+    pub(crate) event_cache: Lock<EventCache>,
     /// Queries to other gateways.
     pub(crate) links: QueryLinks,
     pub(crate) commands: mpsc::Sender<RegistrarCommand>,

@@ -2,6 +2,7 @@
 //! one.
 
 pub(super) mod context;
+mod event_cache;
 pub(super) mod queries;
 pub(super) mod resume;
 

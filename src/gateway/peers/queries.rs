@@ -84,6 +84,11 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
         GatewayAsk::Resume { serial, proof, user, seq, onward } => {
             GatewayAnswer::Resumed(resume::hand_over(context, (serial, &proof), &user, seq, onward).await)
         }
+        GatewayAsk::Cache { topic, store: None } => GatewayAnswer::Cached(context.event_cache.lock().get(&topic)),
+        GatewayAsk::Cache { topic, store: Some(event) } => {
+            context.event_cache.lock().store(topic, event, context.common.now_ms());
+            GatewayAnswer::Cached(None)
+        }
         GatewayAsk::Astray { serial, user, known_at, messages } => {
             resume::look_into(&context.table, serial, &user, known_at, &messages);
             GatewayAnswer::Noted

@@ -60,9 +60,9 @@ pub(crate) fn list(table: &ConnectionTable, topic: &str, after: Option<Serial>, 
     let mut serials = subscribers.from(after.map_or(0, |after| after.saturating_add(1)));
     let mut members = Vec::new();
     let member = |handle: Arc<Handle>| {
+        let user = Arc::clone(&table.successor(handle.serial()).as_ref().unwrap_or(&handle).client.user);
         let id = ConnectionId { epoch: handle.grant()?.epoch, serial: handle.serial() };
-        let who = &handle.client;
-        Some(Member { id, user: Arc::clone(&who.user), device: Arc::clone(&who.device), meta: None })
+        Some(Member { id, user, device: Arc::clone(&handle.client.device), meta: None })
     };
     while members.len() < limit {
         let Some(serial) = serials.next() else { break };

@@ -21,7 +21,7 @@ use crate::replica::Replica;
 use crate::table::ConnectionTable;
 
 /// Maximum number of users that one client follows.
-pub(super) const USERS_OF_CLIENT_MAX: usize = 100;
+pub(crate) const USERS_OF_CLIENT_MAX: usize = 100;
 
 /// Maximum number of pairs of a client and a followed user per gateway.
 const PAIRS_MAX: usize = 1_000_000;

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use switchboard_client::wire::peer::{FoundUser, FoundUsers, Stamp, WatchFrame, WatchFrom};
 use switchboard_client::{Directory, WatchStream};
-use switchboard_directory::{Event, Revision};
+use switchboard_directory::{Event, Members, Revision};
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
 use tokio::time::{MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
-use super::Replica;
 use super::lru::RecentChanges;
 use super::store::Writer;
+use super::{MemberChange, Replica};
 
 /// Interval between stamps. It limits how precisely a cached read knows its age.
 const STAMP_EVERY: Duration = Duration::from_millis(200);
@@ -48,6 +48,8 @@ pub(crate) enum WatchNews<'a> {
     Changes(Revision, &'a [Event]),
     /// A snapshot replaced the state, so changes may have been missed.
     Gap,
+    /// New members of presence channels, with the changes that led to them, unless a snapshot did.
+    Members(&'a Members, Option<&'a [MemberChange]>),
 }
 
 /// Call that passes news on, before the replica shows the changes.
@@ -214,10 +216,20 @@ impl WatchFollower {
         let shown = self.shown.store.revision();
         if let Some(aside) = self.aside.take_if(|aside| aside.complete && aside.writer.store.revision() >= shown) {
             self.shown = aside.writer;
+            self.shown.presence.changes = None;
+            self.show_members(None);
             self.replica.show(&self.shown.store);
+        } else if let Some(changes) = self.shown.presence.changes.take() {
+            self.show_members(Some(&changes));
         }
         self.replica.tell_drains(&self.shown.store.drains());
         self.replica.tell_revision(self.shown.store.revision());
+    }
+
+    fn show_members(&self, changes: Option<&[MemberChange]>) {
+        let members = &self.shown.presence.members;
+        self.replica.members.store(Arc::new(members.clone()));
+        self.tell(WatchNews::Members(members, changes));
     }
 
     async fn run(&mut self, mut watch: WatchStream) -> Result<(), WatchEnd> {

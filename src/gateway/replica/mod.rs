@@ -16,6 +16,7 @@
 pub(super) mod follow;
 mod lookups;
 mod lru;
+mod members;
 mod routes;
 mod store;
 #[cfg(any(test, feature = "testing"))]
@@ -36,6 +37,7 @@ use tokio::time::Instant;
 
 pub(super) use follow::{WatchNews, follow};
 use lookups::UserLookups;
+pub(super) use members::MemberChange;
 use store::{Store, Writer};
 #[cfg(any(test, feature = "testing"))]
 pub use testing::LoneReplica;
@@ -44,7 +46,7 @@ use crate::metrics::GatewayMetrics;
 use crate::settings::ReplicaMode;
 use switchboard_client::Directory;
 use switchboard_client::wire::peer::Who;
-use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
+use switchboard_directory::{ConnectionId, Epoch, Members, Revision, Session};
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, View,
 };
@@ -64,6 +66,7 @@ pub struct Replica {
     /// Gateways that are drained.
     drains: watch::Sender<Drains>,
     departed: FormerConnections,
+    members: ArcSwap<Members>,
     /// Start time on tokio's clock, and on the clock that also counts sleep.
     started: (Instant, Duration),
     /// Last stamp that was taken.
@@ -90,6 +93,7 @@ impl Replica {
             revisions: watch::Sender::new(0),
             drains: watch::Sender::default(),
             departed: FormerConnections::default(),
+            members: ArcSwap::default(),
             started: (Instant::now(), clock::boottime()),
             stamped: AtomicU64::new(0),
             echoed: watch::Sender::new(0),
@@ -103,6 +107,16 @@ impl Replica {
     /// Client for the directory.
     pub(super) fn directory(&self) -> &Directory {
         &self.directory
+    }
+
+    /// Members of all presence channels.
+    pub(super) fn members(&self) -> Members {
+        Members::clone(&self.members.load())
+    }
+
+    /// Topics with this prefix and with subscribers.
+    pub(super) fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
+        self.store.load().occupied(prefix)
     }
 
     /// Creates an empty state, to be filled before readers see it or shown at once.

@@ -16,6 +16,14 @@ impl TopicSessions {
         self.0.pin().get(topic).cloned().unwrap_or_default()
     }
 
+    /// Topics with this prefix and a session that `is_live` accepts, in no order.
+    pub(super) fn names(&self, prefix: &str, is_live: impl Fn(Epoch) -> bool) -> Vec<Arc<str>> {
+        let topics = self.0.pin();
+        let wanted =
+            topics.iter().filter(|(name, epochs)| name.starts_with(prefix) && epochs.iter().copied().any(&is_live));
+        wanted.map(|(name, _)| Arc::clone(name)).collect()
+    }
+
     fn change(&self, topic: &Arc<str>, change: impl FnOnce(&mut Vec<Epoch>)) {
         let topics = self.0.pin();
         let mut epochs = topics.get(topic).map_or_else(Vec::new, |epochs| epochs.to_vec());

@@ -19,6 +19,7 @@ use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, LocatedConnec
 use switchboard_runtime::chance::Hashing;
 
 use super::lru::{CachedUsers, EvictionOrder};
+use super::members::MemberWriter;
 use super::routes::{SessionTopics, TopicSessions};
 use super::user_count::UserCount;
 
@@ -129,6 +130,11 @@ impl Store {
         })
     }
 
+    /// Topics with this prefix and with subscribers. Changes during the call may or may not show.
+    pub(super) fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
+        self.topics.names(prefix, |epoch| self.is_live(epoch))
+    }
+
     pub(super) fn counts(&self) -> AtRevision<ConnectionCounts> {
         self.exact(|store| ConnectionCounts {
             connections: store.live.load(Ordering::Relaxed),
@@ -171,6 +177,7 @@ pub(super) struct Writer {
     ages: Option<EvictionOrder>,
     census: UserCount,
     routes: SessionTopics,
+    pub(super) presence: MemberWriter,
     /// Ended sessions with connections or topics that are still in memory.
     dead: VecDeque<Epoch>,
 }
@@ -185,6 +192,7 @@ impl Writer {
             ages,
             census: UserCount::default(),
             routes: SessionTopics::default(),
+            presence: MemberWriter::default(),
             dead: VecDeque::new(),
         }
     }
@@ -233,8 +241,20 @@ impl Writer {
     pub(super) fn load_topics(&mut self, topics: Vec<(Arc<str>, Vec<Epoch>)>) {
         for (topic, epochs) in topics {
             for epoch in epochs {
-                self.routes.join(&self.store.topics, &topic, epoch);
+                self.join(&topic, epoch);
             }
+        }
+    }
+
+    fn join(&mut self, topic: &Arc<str>, epoch: Epoch) {
+        if !self.presence.apply(topic, epoch, true) {
+            self.routes.join(&self.store.topics, topic, epoch);
+        }
+    }
+
+    fn leave(&mut self, topic: &Arc<str>, epoch: Epoch) {
+        if !self.presence.apply(topic, epoch, false) {
+            self.routes.leave(&self.store.topics, topic, epoch);
         }
     }
 
@@ -317,8 +337,8 @@ impl Writer {
             Event::Closed { id, user, .. } => self.remove(order, id, &user),
             Event::MetaChanged { id, meta, version, .. } => self.set_meta(id, &meta, version),
             Event::Drained { gateway, mark, .. } => self.set_drain(gateway, mark),
-            Event::TopicJoined { topic, epoch, .. } => self.routes.join(&self.store.topics, &topic, epoch),
-            Event::TopicLeft { topic, epoch, .. } => self.routes.leave(&self.store.topics, &topic, epoch),
+            Event::TopicJoined { topic, epoch, .. } => self.join(&topic, epoch),
+            Event::TopicLeft { topic, epoch, .. } => self.leave(&topic, epoch),
             Event::ReleaseAsked { .. } => {}
         }
     }

@@ -61,6 +61,9 @@ pub(crate) enum RegistrarCommand {
     /// Unregisters a connection whose socket gets at most a `goodbye` any more. The sender is
     /// released when the directory has forgotten the connection, or its session is over.
     Unregister(Arc<Handle>, Reason, oneshot::Sender<()>),
+    /// Unregisters a connection whose registered alias stands for it from now on. The connection
+    /// keeps its serial and its topics.
+    Succeed { former: Arc<Handle>, alias: Arc<Handle> },
     /// Unregisters a connection that the directory has and this gateway does not have.
     Forget(ConnectionId),
     /// Repeats the registrations that wait for ownership: the watch may have missed a grant.
@@ -193,6 +196,7 @@ impl<A: DirectoryClient> Registrar<A> {
             RegistrarCommand::RegisterWith(handle, topics) => self.register_with(&handle, topics),
             RegistrarCommand::Subscribe(subscribe) => self.subscribed(*subscribe),
             RegistrarCommand::Unregister(handle, reason, done) => self.unregister(&handle, reason, done),
+            RegistrarCommand::Succeed { former, alias } => self.succeed(&former, alias),
             RegistrarCommand::Forget(id) => self.forget_one(id),
             RegistrarCommand::AskAgain => {
                 self.again = self.table.all().into_iter().filter(|handle| handle.is_pending()).collect();
@@ -236,6 +240,19 @@ impl<A: DirectoryClient> Registrar<A> {
         let was_sent = self.registers.remove(&handle.serial()).is_none();
         if was_there && was_sent && self.epoch.is_some() {
             self.unregisters.push_back(Unregistration { serial: handle.serial(), reason, done: Some(done) });
+        }
+    }
+
+    fn succeed(&mut self, former: &Handle, alias: Arc<Handle>) {
+        let serial = former.serial();
+        if self.table.get(serial).is_none() {
+            return;
+        }
+        self.table.set_successor(serial, alias);
+        let Some(epoch) = self.epoch else { return };
+        match self.registers.remove(&serial) {
+            Some(_) => grant_unlisted(former, epoch),
+            None => self.unregisters.push_back(Unregistration { serial, reason: Reason::Closed, done: None }),
         }
     }
 
@@ -442,11 +459,15 @@ impl<A: DirectoryClient> Registrar<A> {
         self.forget();
         let Some(epoch) = session else { return };
         self.epoch = Some(epoch);
+        self.table.add_epoch(epoch);
         self.join_all();
         self.note_wait();
         self.registers = self.table.all().into_iter().map(|handle| (handle.serial(), handle)).collect();
         for handle in self.registers.values() {
             handle.set_registering(epoch);
+        }
+        for (_, handle) in self.registers.extract_if(.., |serial, _| self.table.successor(*serial).is_some()) {
+            grant_unlisted(&handle, epoch);
         }
         if !self.registers.is_empty() {
             tracing::info!(
@@ -465,6 +486,11 @@ impl<A: DirectoryClient> Registrar<A> {
             }
         }
     }
+}
+
+/// Lets broadcasts of a session reach a connection that the directory lists under its alias.
+fn grant_unlisted(handle: &Handle, epoch: Epoch) {
+    handle.set_granted(ConnectionGrant { epoch, granted: epoch }, epoch);
 }
 
 /// Close reason for a client whose registration is refused.

@@ -9,6 +9,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{DrainPlan, Reason};
 use switchboard_push::QueryLinks;
 use switchboard_runtime::clock;
+use switchboard_runtime::lock::Lock;
 use switchboard_runtime::task_set::TaskSet;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
@@ -104,6 +105,7 @@ impl SocketContext {
             lease: Arc::clone(&lease),
             replica: Arc::clone(&replica),
             presence: Arc::clone(&presence),
+            event_cache: Lock::default(),
             resume_key: ResumeTokenKey::default(),
             links,
             commands: commands.clone(),

@@ -14,6 +14,7 @@ mod health;
 mod hello;
 pub(super) mod json_frames;
 pub(super) mod redirects;
+pub(super) mod removed_apps;
 pub(super) mod revocations;
 pub(super) mod subscribe;
 pub(super) mod task;

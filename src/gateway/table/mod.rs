@@ -27,6 +27,10 @@ pub(super) struct ConnectionTable {
     metas: HashMap<Serial, Arc<str>, Hashing>,
     /// Connections that are second registrations of clients.
     aliases: HashSet<Serial, Hashing>,
+    /// Aliases that the directory lists in place of a connection, by the serial of that one.
+    successors: HashMap<Serial, Arc<Handle>, Hashing>,
+    /// All sessions that this process has had. A serial names the same client in each of them.
+    epochs: HashSet<switchboard_directory::Epoch, Hashing>,
     pub(super) draining: DrainingClients,
     subscriptions: Subscriptions,
     detached: DetachedClients,
@@ -53,8 +57,30 @@ impl ConnectionTable {
         if was_there {
             self.metas.pin().remove(&handle.serial());
             self.aliases.pin().remove(&handle.serial());
+            self.successors.pin().remove(&handle.serial());
         }
         was_there
+    }
+
+    /// Alias that the directory lists in place of a connection.
+    pub(super) fn successor(&self, serial: Serial) -> Option<Arc<Handle>> {
+        self.successors.pin().get(&serial).cloned()
+    }
+
+    pub(super) fn set_successor(&self, serial: Serial, alias: Arc<Handle>) {
+        self.successors.pin().insert(serial, alias);
+        self.subscriptions.renamed(serial);
+    }
+
+    /// Records a new session of this process.
+    pub(super) fn add_epoch(&self, epoch: switchboard_directory::Epoch) {
+        self.epochs.pin().insert(epoch);
+    }
+
+    /// Whether an id names the client with this serial, or did so in an earlier session.
+    pub(super) fn names(&self, id: switchboard_directory::ConnectionId, serial: Serial) -> bool {
+        let is_successor = || self.successors.pin().get(&serial).is_some_and(|alias| alias.serial() == id.serial);
+        (id.serial == serial || is_successor()) && self.epochs.pin().contains(&id.epoch)
     }
 
     /// Replaces the metadata of a connection.

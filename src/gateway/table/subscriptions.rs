@@ -35,6 +35,8 @@ pub(crate) struct Subscriptions {
 struct State {
     by_topic: HashMap<Arc<str>, Topic, Hashing>,
     by_connection: HashMap<Serial, Vec<Arc<str>>, Hashing>,
+    /// Topics of memberships, each with the number of its clients. No message goes to them.
+    memberships: HashMap<Arc<str>, usize, Hashing>,
     /// Number of subscriptions of all connections.
     count: usize,
     /// Latest version of any topic. All topics share this counter, so no version comes back.
@@ -51,6 +53,8 @@ struct Topic {
     detached: Subscribers,
     /// Changes whenever the subscribers, their ids or their metadata change.
     version: u64,
+    /// Whether every sender knows that this gateway has the topic.
+    is_settled: bool,
 }
 
 /// Serials of the subscribers of one topic, ascending. Cheap to clone.
@@ -148,6 +152,32 @@ impl Subscriptions {
         self.tell(emptied);
     }
 
+    /// Adds a client to the topic of a membership. The registrar still has to join it.
+    pub(crate) fn hold(&self, membership: &Arc<str>) {
+        *self.state().memberships.entry(Arc::clone(membership)).or_default() += 1;
+    }
+
+    /// Removes a client from the topic of a membership.
+    pub(crate) fn release(&self, membership: Arc<str>) {
+        let mut state = self.state();
+        let Some(clients) = state.memberships.get_mut(&membership) else { return };
+        *clients -= 1;
+        if *clients == 0 {
+            state.memberships.remove(&membership);
+            state.emptied.insert(membership);
+            self.left.notify_one();
+        }
+    }
+
+    /// Records that every sender knows that this gateway has a topic.
+    pub(crate) fn set_settled(&self, topic: &str) {
+        self.state().by_topic.get_mut(topic).into_iter().for_each(|topic| topic.is_settled = true);
+    }
+
+    pub(crate) fn is_settled(&self, topic: &str) -> bool {
+        self.state().by_topic.get(topic).is_some_and(|topic| topic.is_settled)
+    }
+
     /// Current subscribers of a topic.
     pub(crate) fn of(&self, topic: &str) -> Subscribers {
         self.state().by_topic.get(topic).map(|topic| topic.subscribers.clone()).unwrap_or_default()
@@ -202,14 +232,16 @@ impl Subscriptions {
         self.changed.notify_waiters();
     }
 
-    /// Whether this gateway needs messages for a topic.
+    /// Whether this gateway has to join a topic.
     pub(crate) fn is_wanted(&self, topic: &str) -> bool {
-        self.state().by_topic.contains_key(topic)
+        let state = self.state();
+        state.by_topic.contains_key(topic) || state.memberships.contains_key(topic)
     }
 
-    /// All topics for which this gateway needs messages, in no order.
+    /// All topics that this gateway has to join, in no order.
     pub(crate) fn topics(&self) -> Vec<Arc<str>> {
-        self.state().by_topic.keys().cloned().collect()
+        let state = self.state();
+        state.by_topic.keys().chain(state.memberships.keys()).cloned().collect()
     }
 
     /// Number of topics, and of subscriptions to them.

@@ -50,6 +50,11 @@ impl Handle {
         self.outbox().take_notice()
     }
 
+    /// Whether the connection has these limits, which tells its kind.
+    pub(crate) fn has_context(&self, context: &Arc<ConnectionContext>) -> bool {
+        Arc::ptr_eq(&self.context, context)
+    }
+
     /// Whether this is the second registration of a client.
     pub(crate) fn is_alias(&self) -> bool {
         self.context.is_alias

@@ -1,0 +1,49 @@
+//! Sign-in of a client, and its watchlist.
+
+use std::sync::Arc;
+
+use switchboard_api::pusher::events::VIEW_AGE_MAX;
+use switchboard_directory::scope;
+
+use super::{Client, POLICY, Step};
+use crate::connection::handle::ClientInfo;
+use crate::foreign;
+use crate::presence::users::USERS_OF_CLIENT_MAX;
+use crate::pusher::frames::WATCHLIST_CUT;
+use crate::pusher::requests::SignIn;
+use crate::pusher::{authorization, frames};
+
+impl Client<'_> {
+    /// Answers when the directory lists the connection under its user. A banned user is closed.
+    pub(super) async fn sign_in(&mut self, request: &SignIn) -> Step {
+        let (user, watchlist) = match authorization::sign_in(&self.app, &self.socket_id, request) {
+            Ok(signed) => signed,
+            Err(why) => return self.send(&frames::error(None, &why)).await,
+        };
+        let context = &self.pusher.context;
+        match &self.user {
+            Some(known) if known.id == user.id => {}
+            Some(_) => return self.send(&frames::error(None, "The connection is signed in as another user")).await,
+            None => {
+                let who =
+                    ClientInfo { user: scope::scoped(&self.app.id, &user.id), ..self.connection.handle.client.clone() };
+                self.connection.rename(foreign::alias_of(context, who, POLICY)).await?;
+                // Senders that know other connections of the user have to learn of this one.
+                tokio::time::sleep(VIEW_AGE_MAX).await;
+            }
+        }
+        self.user = Some(Box::new(user));
+        self.send(&frames::signed_in(&request.user_data)).await?;
+        if watchlist.is_empty() {
+            return Ok(());
+        }
+        let users: Vec<Arc<str>> =
+            watchlist.iter().take(USERS_OF_CLIENT_MAX).map(|id| scope::scoped(&self.app.id, id)).collect();
+        let why = match context.following.follow(self.connection.listed().serial(), &users) {
+            Ok(()) if users.len() == watchlist.len() => return Ok(()),
+            Ok(()) => format!("The watchlist has {} users; the first {USERS_OF_CLIENT_MAX} count", watchlist.len()),
+            Err(error) => error.to_string(),
+        };
+        self.send(&frames::error(Some(WATCHLIST_CUT), &why)).await
+    }
+}

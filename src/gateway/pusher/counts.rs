@@ -1,0 +1,75 @@
+//! Numbers of subscribers, for the clients and webhooks of apps that want them. Each gateway asks
+//! for the counts of its own channels, so a lost gateway corrects them like any other change.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use switchboard_api::pusher::counts::subscribers;
+use switchboard_api::pusher::names::ChannelKind;
+use switchboard_directory::{App, AppEvent, scope};
+use switchboard_push::view::View;
+use switchboard_runtime::chance;
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{Pusher, frames};
+
+/// Interval of the counts, and longest wait for another gateway.
+const EVERY: Duration = Duration::from_secs(1);
+
+/// Last count of each topic, with the version of its subscribers at this gateway.
+type Counts = BTreeMap<Arc<str>, (u64, u64)>;
+
+/// Reports changed counts until `end`.
+pub(crate) async fn keep_counting(pusher: Arc<Pusher>, end: CancellationToken) {
+    let endless = async {
+        let mut counts = Counts::new();
+        loop {
+            sleep(chance::jittered(EVERY, 0.1)).await;
+            counts = count(&pusher, &counts).await;
+        }
+    };
+    end.run_until_cancelled(endless).await;
+}
+
+async fn count(pusher: &Pusher, before: &Counts) -> Counts {
+    let (apps, table, mut counts) = (pusher.backend.apps(), &pusher.context.table, Counts::new());
+    if !apps.iter().any(|app| app.settings.subscription_count) {
+        return counts;
+    }
+    let app_of = |topic: &str| {
+        let (app, channel) = scope::split(topic);
+        let is_counted = ChannelKind::of(channel).is_ok_and(|kind| kind != ChannelKind::Presence);
+        apps.get(app?).filter(|app| app.settings.subscription_count && is_counted)
+    };
+    let mut topics = table.subscriptions().topics();
+    topics.retain(|topic| app_of(topic).is_some());
+    for (topic, count) in topics.iter().zip(subscribers(&*pusher.backend, &topics, EVERY).await) {
+        let known = before.get(topic).copied();
+        // The count is 0 while the first subscription is on its way.
+        let now = count.filter(|count| *count > 0).map(|count| (count, table.subscriptions().version(topic)));
+        counts.extend(now.or(known).map(|count| (Arc::clone(topic), count)));
+        let (Some((count, _)), Some(app)) = (now.filter(|_| now != known), app_of(topic)) else { continue };
+        let notice = frames::subscription_count(scope::bare(topic), count).into();
+        for handle in table.subscriptions().of(topic).from(0).filter_map(|serial| table.get(serial)) {
+            if handle.has_context(&pusher.context.foreign) {
+                handle.notice(&notice);
+            }
+        }
+        if known.is_none_or(|(former, _)| former != count) {
+            post(pusher, app, topic, count);
+        }
+    }
+    counts
+}
+
+/// Posts a count, if this is the gateway with the oldest session among those of the channel.
+fn post(pusher: &Pusher, app: &App, topic: &str, count: u64) {
+    let gateways = pusher.context.replica.subscribed(topic).value;
+    if gateways.first().is_some_and(|(epoch, _)| pusher.context.lease.epoch() == Some(*epoch)) {
+        let fields = json!({ "subscription_count": count });
+        pusher.webhooks.post(app, AppEvent::SubscriptionCount, scope::bare(topic), fields, None);
+    }
+}

@@ -1,0 +1,103 @@
+//! Arrivals and departures in presence channels, for their subscribers at this gateway.
+//!
+//! One lock covers the members and their viewers. So a viewer gets exactly the changes that follow
+//! its list, in the order of the log.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use switchboard_directory::scope::{self, Membership};
+use switchboard_directory::{Members, Serial};
+use switchboard_runtime::lock::Lock;
+
+use super::frames;
+use crate::connection::handle::Handle;
+use crate::replica::MemberChange;
+
+/// Presence channels with subscribers at this gateway.
+#[derive(Debug, Default)]
+pub(crate) struct PresenceChannels(Lock<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    members: Members,
+    /// Subscribers by the topic of their channel.
+    viewers: BTreeMap<Arc<str>, BTreeMap<Serial, Viewer>>,
+}
+
+#[derive(Debug)]
+struct Viewer {
+    handle: Arc<Handle>,
+    user: Box<str>,
+}
+
+/// Member, and whether it was added.
+type Change<'a> = (Membership<'a>, bool);
+
+impl PresenceChannels {
+    /// Sends a member the changes of its channel from now on. Returns the confirmation with the
+    /// list, which the client has to get before these changes.
+    pub(super) fn enter(&self, topic: &Arc<str>, own: Membership<'_>, handle: &Arc<Handle>) -> String {
+        let members = {
+            let mut state = self.0.lock();
+            let viewer = Viewer { handle: Arc::clone(handle), user: own.user.into() };
+            state.viewers.entry(Arc::clone(topic)).or_default().insert(handle.serial(), viewer);
+            state.members.clone()
+        };
+        let others = members.of_channel(own.app, own.channel).filter(|member| member.user != own.user);
+        frames::subscribed(own.channel, Some(&others.chain([own]).collect::<Vec<_>>()))
+    }
+
+    pub(super) fn leave(&self, topic: &str, serial: Serial) {
+        let viewers = &mut self.0.lock().viewers;
+        if viewers.get_mut(topic).is_some_and(|of_topic| of_topic.remove(&serial).is_some() && of_topic.is_empty()) {
+            viewers.remove(topic);
+        }
+    }
+
+    /// Takes the members of a newer revision. Without the changes that led to them, viewers get the
+    /// differences.
+    pub(crate) fn update(&self, members: &Members, changes: Option<&[MemberChange]>) {
+        let mut state = self.0.lock();
+        let before = std::mem::replace(&mut state.members, members.clone());
+        let Some(changes) = changes else {
+            return state
+                .viewers
+                .iter()
+                .for_each(|(topic, viewers)| tell(viewers, &differences(topic, &before, members)));
+        };
+        let mut by_topic: BTreeMap<Arc<str>, Vec<Change<'_>>> = BTreeMap::new();
+        for change in changes {
+            let Some(member) = Membership::of(&change.topic) else { continue };
+            by_topic.entry(scope::scoped(member.app, member.channel)).or_default().push((member, change.is_added));
+        }
+        for (topic, changes) in by_topic {
+            if let Some(viewers) = state.viewers.get(&topic) {
+                tell(viewers, &changes);
+            }
+        }
+    }
+}
+
+fn differences<'a>(topic: &str, before: &'a Members, now: &'a Members) -> Vec<Change<'a>> {
+    let (app, channel) = scope::split(topic);
+    let only_in = |one: &'a Members, other: &'a Members, is_added| {
+        let members = one.of_channel(app.unwrap_or_default(), channel);
+        members.filter(|member| !other.contains(member)).map(move |member| (member, is_added))
+    };
+    only_in(before, now, false).chain(only_in(now, before, true)).collect()
+}
+
+/// Queues the changes of a channel as one notice with a frame in each line. A viewer hears nothing
+/// of its own user, who is absent for the others while this gateway is cut off.
+fn tell(viewers: &BTreeMap<Serial, Viewer>, changes: &[Change<'_>]) {
+    let lines: Vec<_> =
+        changes.iter().map(|(member, is_added)| (member.user, frames::member(member, *is_added) + "\n")).collect();
+    let without = |own: Option<&str>| -> Arc<str> {
+        lines.iter().filter(|(user, _)| Some(*user) != own).map(|(_, line)| line.as_str()).collect::<String>().into()
+    };
+    let (all, users): (_, BTreeSet<&str>) = (without(None), lines.iter().map(|(user, _)| *user).collect());
+    for Viewer { handle, user } in viewers.values() {
+        handle.notice(&if users.contains(&**user) { without(Some(user)) } else { Arc::clone(&all) });
+    }
+}
