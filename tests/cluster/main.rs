@@ -33,6 +33,7 @@ mod overload;
 mod ownership;
 mod playground;
 mod proxies;
+mod pusher;
 mod refusals;
 mod replicas;
 mod requests;
