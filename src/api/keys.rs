@@ -48,7 +48,7 @@ pub(super) async fn create(State(api): State<Api>, target: AuditTarget, request:
 }
 
 /// Waits until this process has applied a change.
-async fn show(api: &Api, revision: Revision) {
+pub(super) async fn show(api: &Api, revision: Revision) {
     // Otherwise the change is shown later.
     let _ = api.backend.view().reach(revision, SHOWN_WITHIN).await;
 }

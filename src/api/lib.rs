@@ -15,6 +15,7 @@ pub mod access;
 #[expect(clippy::unwrap_used, reason = "it is for tests, which end where what they believe is wrong")]
 mod alone;
 mod answer;
+mod apps;
 mod audit;
 mod backend;
 mod bans;
@@ -83,6 +84,7 @@ use switchboard_runtime::net::LogThrottle;
 use tokio::sync::Semaphore;
 
 pub use access::{AccessPolicy, KeyPolicy, TrustedProcess};
+pub use apps::fixed::fixed_app;
 pub use backend::{
     Backend, Backup, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError, StateHashRequest,
     TopicsRequest,
@@ -162,6 +164,9 @@ fn routes() -> Router<Api> {
         .route("/v1/cluster/members/{id}", delete(members::remove))
         .route("/v1/cluster/members/{id}/promote", post(members::promote))
         .route("/v1/cluster/transfer-leader", post(members::transfer_leader))
+        .route("/v1/apps", get(apps::list).post(apps::create))
+        .route("/v1/apps/{id}", get(apps::get).patch(apps::update).delete(apps::remove))
+        .route("/v1/apps/{id}/rotate", post(apps::rotate))
         .route("/v1/keys", get(keys::list).post(keys::create))
         .route("/v1/keys/{name}", delete(keys::revoke))
         .route("/v1/audit", get(audit::list))

@@ -74,7 +74,7 @@ pub(super) async fn create(State(api): State<Api>, target: AuditTarget, request:
 
 fn webhook(body: &WebhookBody, secret: &str) -> Result<Webhook, Error> {
     let WebhookBody { url, types, user, prefix, offline_after_ms, secret: _ } = body;
-    check_url(url)?;
+    check_url("url", url)?;
     if *offline_after_ms > OFFLINE_AFTER_MS_MAX {
         return Err(Error::bad_request(format!("offline_after_ms: 0 to {OFFLINE_AFTER_MS_MAX}")));
     }
@@ -107,13 +107,14 @@ fn webhook(body: &WebhookBody, secret: &str) -> Result<Webhook, Error> {
     })
 }
 
-fn check_url(url: &str) -> Result<(), Error> {
+/// Refuses a text that is no HTTP URL.
+pub(super) fn check_url(field: &str, url: &str) -> Result<(), Error> {
     let uri: Option<Uri> = url.parse().ok().filter(|_| url.len() <= TEXT_BYTES_MAX);
     let host = |uri: &Uri| uri.host().is_some_and(|host| !host.is_empty());
     match uri.filter(host).as_ref().and_then(Uri::scheme_str) {
         Some("http" | "https") => Ok(()),
         _ => Err(Error::bad_request(format!(
-            "url: it is no URL such as http://host:port/path, of at most {TEXT_BYTES_MAX} bytes"
+            "{field}: it is no URL such as http://host:port/path, of at most {TEXT_BYTES_MAX} bytes"
         ))),
     }
 }

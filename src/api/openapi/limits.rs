@@ -1,13 +1,16 @@
 //! Limits of fields in bodies, which the types of the fields do not have.
 
+use std::ops::RangeInclusive;
+
 use serde_json::{Map, Value, json};
 use switchboard_client::lease;
 use switchboard_directory::Role;
 use switchboard_directory::limits::{
-    BATCH_OPS_MAX, DRAIN_TARGETS_MAX, KEY_PATTERNS_MAX, NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX,
-    TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
+    APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, DRAIN_TARGETS_MAX, KEY_PATTERNS_MAX,
+    NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
 };
 
+use crate::apps::fields;
 use crate::{ApiLimits, watch};
 
 /// Text without control characters. Its length is limited in bytes, so a text of other characters
@@ -104,6 +107,31 @@ fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
     }
 }
 
+/// Limits of the fields in a body that changes an app.
+fn limits_of_apps(schema: &str) -> Vec<(&'static str, Value)> {
+    let within = |range: RangeInclusive<u32>| json!({"minimum": range.start(), "maximum": range.end()});
+    let word = |bytes_max: usize| json!({"maxLength": bytes_max, "pattern": "^[A-Za-z0-9_-][A-Za-z0-9_.-]*$"});
+    let secret = ("secret", text(1, APP_SECRET_BYTES_MAX));
+    match schema {
+        "AppBody" => vec![
+            ("id", word(APP_ID_BYTES_MAX)),
+            ("key", word(NAME_BYTES_MAX)),
+            secret,
+            ("event_bytes_max", within(fields::EVENT_BYTES)),
+            ("batch_events_max", within(fields::BATCH_EVENTS)),
+            ("presence_members_max", within(fields::PRESENCE_MEMBERS)),
+            ("presence_grace_ms", within(fields::PRESENCE_GRACE_MS)),
+            ("webhooks", json!({"maxItems": APP_WEBHOOKS_MAX})),
+        ],
+        "AppWebhookBody" => vec![
+            ("url", json!({"format": "uri", "maxLength": TEXT_BYTES_MAX})),
+            ("channel_prefix", text(0, NAME_BYTES_MAX)),
+        ],
+        "RotateBody" => vec![secret, ("grace_ms", json!({"maximum": fields::ROTATION_GRACE_MS_MAX}))],
+        _ => Vec::new(),
+    }
+}
+
 /// Possible values of the fields in an answer.
 fn values_of_answers(schema: &str) -> Vec<(&'static str, Value)> {
     let object = json!({"type": "object"});
@@ -132,7 +160,9 @@ fn role() -> Value {
 /// Adds the limits to all schemas.
 pub(super) fn apply(schemas: &mut Map<String, Value>, limits: &ApiLimits) {
     for (name, schema) in schemas {
-        let of_fields = [limits_of_requests(name, limits), limits_of_sessions(name), values_of_answers(name)].concat();
+        let of_fields =
+            [limits_of_requests(name, limits), limits_of_sessions(name), limits_of_apps(name), values_of_answers(name)]
+                .concat();
         for (field, limit) in of_fields {
             let property = &mut schema["properties"][field];
             assert!(!property.is_null(), "{name} has no field {field}");

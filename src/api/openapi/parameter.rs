@@ -54,6 +54,7 @@ const OF_PATHS: &[(&str, Parameter)] = &[
     ("/v1/webhooks/", path("id", "ID of the webhook, such as `w-12`.", |_| name())),
     ("/v1/sessions/", path("session", "ID of the session, such as `s-812`.", |_| name())),
     ("/v1/cluster/members/", path("id", "ID of the directory node.", |_| json!({"type": "integer", "minimum": 1}))),
+    ("/v1/apps/", path("id", "ID of the app.", |_| name())),
     ("/v1/keys/", path("name", "Name of the key.", |_| name())),
 ];
 

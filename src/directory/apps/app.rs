@@ -38,6 +38,7 @@ pub struct App {
 
 /// Features and limits of an app.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AppSettings {
     /// Whether clients and services of the app are served.
     pub enabled: bool,
@@ -86,6 +87,7 @@ impl Default for AppSettings {
 
 /// Receiver of an app's webhooks.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct AppWebhook {
     /// URL that gets the requests.
     pub url: Arc<str>,

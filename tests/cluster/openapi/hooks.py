@@ -12,7 +12,7 @@ TEST = os.environ["TEST_ADDRESS"]
 ADDRESSES = {"url": f"http://{TEST}/", "deliver_url": f"http://{TEST}/", "peer": TEST}
 
 # Routes whose bodies have such fields.
-CALLERS = ("/v1/webhooks", "/v1/sessions", "/v1/sessions:sync", "/v1/cluster/members")
+CALLERS = ("/v1/webhooks", "/v1/sessions", "/v1/sessions:sync", "/v1/cluster/members", "/v1/apps", "/v1/apps/{id}")
 
 LONGEST_WAIT_MS = 100
 NEVER_A_MEMBER = 99
@@ -21,6 +21,8 @@ NEVER_A_MEMBER = 99
 def harmless(body: dict[str, Any]) -> dict[str, Any]:
     """Body whose addresses lead to the test, and which asks for no long wait."""
     body = {name: ADDRESSES.get(name, value) for name, value in body.items()}
+    if isinstance(body.get("webhooks"), list):
+        body["webhooks"] = [harmless(hook) if isinstance(hook, dict) else None for hook in body["webhooks"]]
     wait = body.get("timeout_ms")
     if isinstance(wait, int) or (wait is None and "ack" in body):
         body["timeout_ms"] = min(wait or LONGEST_WAIT_MS, LONGEST_WAIT_MS)

@@ -1,5 +1,6 @@
 //! All operations, by subject.
 
+mod apps;
 mod cluster;
 mod connections;
 mod events;
@@ -23,6 +24,7 @@ pub(super) const GROUPS: &[Group] = &[
     Group { name: "Sessions", description: "Sessions of custom gateways", operations: sessions::OPERATIONS },
     Group { name: "Process", description: "State of the answering process", operations: process::OPERATIONS },
     Group { name: "Cluster", description: "Directory nodes, snapshots and backups", operations: cluster::CLUSTER },
+    Group { name: "Apps", description: "Tenants and their credentials", operations: apps::OPERATIONS },
     Group { name: "Keys", description: "Keys of services, and the audit log", operations: cluster::KEYS },
     Group { name: "goim", description: "HTTP API of goim's services", operations: goim::OPERATIONS },
 ];

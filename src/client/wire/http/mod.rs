@@ -1,5 +1,7 @@
 //! Bodies of the HTTP API, version 1. Server, CLI and tests share them.
 
+#[cfg(feature = "directory")]
+mod apps;
 mod audit;
 mod cluster;
 mod control;
@@ -25,6 +27,8 @@ use serde_json::value::RawValue;
 
 pub use super::raw_value::RawValueEq;
 pub use super::receipt::{Ack, TargetStatus};
+#[cfg(feature = "directory")]
+pub use apps::{AppBody, AppDetails, AppId, AppList, AppWebhookBody, RotateBody};
 pub use audit::{AuditEntry, AuditList};
 pub use cluster::{
     AddMemberBody, Cluster, Gateway, Gateways, Info, LeaderAnswer, Member, MemberAnswer, MemberRole, ReconnectBackoff,
