@@ -134,6 +134,10 @@ pub struct GatewayArgs {
     #[arg(long, value_name = "N", env = "SWITCHBOARD_ADVERTISE_GOIM")]
     pub advertise_goim: Option<u16>,
 
+    /// Serve only clients of the Pusher protocol, and nobody at /ws. Needs no keys for tokens
+    #[arg(long, env = "SWITCHBOARD_PUSHER_ONLY")]
+    pub pusher_only: bool,
+
     /// Accept clients without credentials from other machines. They can connect as any user
     #[arg(long, env = "SWITCHBOARD_ANONYMOUS_CLIENTS")]
     pub anonymous_clients: bool,
@@ -189,7 +193,7 @@ impl GatewayArgs {
         self.resume.put(&mut clients)?;
         let tokens = self.tokens.settings().await?;
         let upstream = self.upstream.settings(tokens.is_some())?;
-        let is_anybody_let_in = tokens.is_none() && upstream.connect_url.is_none();
+        let is_anybody_let_in = !self.pusher_only && tokens.is_none() && upstream.connect_url.is_none();
         let listeners = [("listen-api", &*self.listen_api), ("listen-peer", &*self.listen_peer)];
         check_loopback(self.insecure || security.authenticates(), &listeners).await?;
         let accepts_clients = self.insecure || self.anonymous_clients || !is_anybody_let_in;
@@ -210,6 +214,7 @@ impl GatewayArgs {
             directory: self.directory,
             listen_clients: self.listen_clients,
             client_paths: self.client_path,
+            pusher_only: self.pusher_only,
             listen_api: self.listen_api,
             listen_peer: self.listen_peer,
             advertise_url: self.advertise_url,

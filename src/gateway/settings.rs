@@ -50,6 +50,8 @@ pub struct Settings {
     pub listen_clients: String,
     /// Paths at which clients connect besides [`CLIENT_PATH`], `--client-path`.
     pub client_paths: Vec<String>,
+    /// Whether only clients of the Pusher protocol are served, `--pusher-only`.
+    pub pusher_only: bool,
     /// Address of the listener for services, `--listen-api`.
     pub listen_api: String,
     /// Address of the listener for other processes of the cluster, `--listen-peer`.
@@ -277,6 +279,7 @@ impl Default for Settings {
             advertise_peer: None,
             replica: ReplicaMode::default(),
             policy: Policy::multi(16),
+            pusher_only: false,
             tokens: None,
             origins: None,
             goim: None,
@@ -391,6 +394,12 @@ impl Settings {
         }
         if let Policy::Multi { max: 0, .. } = self.policy {
             return refuse(String::from("--max is at least 1, not 0: a user needs at least one connection"));
+        }
+        if self.pusher_only && (self.goim.is_some() || self.asks_who_clients_are() || !self.client_paths.is_empty()) {
+            return refuse(String::from(
+                "--pusher-only serves no clients for --client-path, --client-token-…, --connect-url, --goim or \
+                 --listen-goim; leave out these settings, or --pusher-only",
+            ));
         }
         if self.goim.is_some() && self.tokens.is_some() {
             return refuse(String::from(

@@ -23,7 +23,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), CommandError> {
     if let Some(fewer) = settings.fit(net::open_as_many_as_allowed()) {
         tracing::info!(gateway = %settings.id, "{fewer}");
     }
-    let (id, credentials) = (settings.id.clone(), settings.asks_who_clients_are());
+    let (id, credentials) = (settings.id.clone(), settings.pusher_only || settings.asks_who_clients_are());
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);
     let upkeep = Credentials {

@@ -54,6 +54,12 @@ pub(crate) fn router(context: Arc<SocketContext>) -> Router {
         .route(readyz, get(health::ready))
         .route(livez, get(health::live))
         .with_state(context.readiness.clone());
+    if context.settings.pusher_only {
+        let why = "this gateway serves only Pusher clients, which connect at /app/{key}";
+        return health.fallback(async move || {
+            Refusal::new(StatusCode::NOT_FOUND, ErrorCode::NotFound, why, "not_found").response()
+        });
+    }
     let mut paths = vec![CLIENT_PATH.to_owned()];
     for path in &context.settings.client_paths {
         if !paths.contains(path) {
