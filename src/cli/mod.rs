@@ -5,6 +5,7 @@
 //! ([`OutputOptions`]). An error goes to stderr as one sentence with the remedy, and into the exit
 //! code ([`Exit`]). [`switchboard_node::offline`] reads and writes the files.
 
+mod apps;
 mod audit;
 mod bans;
 mod bench;
@@ -45,6 +46,7 @@ mod yaml;
 
 use clap::Subcommand;
 
+pub use apps::AppsArgs;
 pub use audit::AuditArgs;
 pub use bans::{BansArgs, BansVerb};
 pub use bench::BenchArgs;
@@ -101,6 +103,8 @@ pub enum ClientVerb {
     Logout(LogoutArgs),
     /// List, add or remove banned users
     Bans(BansArgs),
+    /// List, create, change or remove apps: tenants with credentials for the Pusher protocol
+    Apps(Box<AppsArgs>),
     /// List, create or revoke keys for the API
     Keys(KeysArgs),
     /// List control and admin requests with their callers, the newest first
@@ -144,6 +148,7 @@ impl ClientVerb {
             Self::Kick(args) => kick::run(&args).await,
             Self::Logout(args) => logout::run(&args).await,
             Self::Bans(args) => bans::run(&args).await,
+            Self::Apps(args) => apps::run(&args).await,
             Self::Keys(args) => keys::run(&args).await,
             Self::Audit(args) => audit::run(&args).await,
             Self::Profiles(args) => profiles::run(&args),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use clap::builder::ArgExt;
 use clap::{Args, Command, FromArgMatches, ValueEnum};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
-use switchboard_client::wire::http::{Cluster, Gateways, KeyList, WebhookList};
+use switchboard_client::wire::http::{AppList, Cluster, Gateways, KeyList, WebhookList};
 use switchboard_runtime::net::http::Authorities;
 
 use super::http::ApiClient;
@@ -60,6 +60,7 @@ pub enum Shell {
 /// Kind of the names that an argument takes. A mark on the argument, for completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Name {
+    App,
     Gateway,
     Node,
     Key,
@@ -180,6 +181,7 @@ async fn known(kind: Name, command: &Command, words: &[OsString]) -> Option<Vec<
     }
     let caller = ApiClient::new(&api_options(command, words)?).ok()?.with_timeout(Some(NAMES_WITHIN));
     let path = match kind {
+        Name::App => "/v1/apps",
         Name::Gateway => "/v1/gateways?consistency=cached",
         Name::Node => "/v1/cluster",
         Name::Key => "/v1/keys",
@@ -188,6 +190,7 @@ async fn known(kind: Name, command: &Command, words: &[OsString]) -> Option<Vec<
     };
     let answer = caller.get(path).await.ok()?;
     let names: Vec<String> = match kind {
+        Name::App => print::body::<AppList>(path, &answer).ok()?.apps.into_iter().map(|it| it.id).collect(),
         Name::Gateway => print::body::<Gateways>(path, &answer).ok()?.gateways.into_iter().map(|it| it.id).collect(),
         Name::Node => print::body::<Cluster>(path, &answer).ok()?.members.iter().map(|it| it.id.to_string()).collect(),
         Name::Key => print::body::<KeyList>(path, &answer).ok()?.keys.into_iter().map(|it| it.name).collect(),

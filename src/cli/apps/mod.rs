@@ -1,0 +1,166 @@
+//! `switchboard apps`: tenants and their credentials for the Pusher protocol.
+
+mod flags;
+
+use std::time::Duration;
+
+use axum::http::Method;
+use bytes::Bytes;
+use clap::{Args, Subcommand};
+use serde::Serialize;
+use switchboard_client::wire::http::{AppBody, AppDetails, AppId, AppList, RotateBody};
+use switchboard_runtime::clock;
+
+use self::flags::{AppFlags, SecretFlags};
+use super::completion::Name;
+use super::http::{ApiClient, WITHIN, encoded};
+use super::print::{self, or_none};
+use super::{ApiOptions, CommandError, times};
+
+/// Examples in the long help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard apps
+  switchboard apps create --client-events >> .env
+  switchboard apps create 4711 --app-key key-4711 --app-secret-file pusher.secret
+  switchboard apps update 4711 --connections-max 5000 --webhook https://example.com/pusher
+  switchboard apps rotate 4711 --grace 10m
+  switchboard apps remove 4711"#;
+
+/// Arguments of `apps`.
+#[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
+#[command(args_conflicts_with_subcommands = true)]
+pub struct AppsArgs {
+    #[command(subcommand)]
+    verb: Option<AppsVerb>,
+    #[command(flatten)]
+    list: ApiOptions,
+}
+
+#[derive(Debug, Clone, Subcommand)]
+enum AppsVerb {
+    /// List apps, without their secrets
+    List {
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Create an app, and print its id, key and secret. The secret is not shown again
+    Create {
+        /// Unique id. By default, random digits
+        id: Option<String>,
+        #[command(flatten)]
+        secret: SecretFlags,
+        #[command(flatten)]
+        flags: AppFlags,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Change the named settings of an app
+    Update {
+        /// Id of the app
+        #[arg(add = Name::App)]
+        id: String,
+        #[command(flatten)]
+        flags: AppFlags,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Replace the secret of an app, and print the new one
+    Rotate {
+        /// Id of the app
+        #[arg(add = Name::App)]
+        id: String,
+        /// Time for which the previous secret stays valid; 0s ends it at once. By default, 1h
+        #[arg(long, value_name = "TIME", value_parser = times::duration)]
+        grace: Option<Duration>,
+        #[command(flatten)]
+        secret: SecretFlags,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Remove an app with its keys and webhooks, and close its clients
+    Remove {
+        /// Id of the app
+        #[arg(add = Name::App)]
+        id: String,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+}
+
+/// Lists or changes apps.
+pub(super) async fn run(args: &AppsArgs) -> Result<(), CommandError> {
+    match &args.verb {
+        None => list(&args.list).await,
+        Some(AppsVerb::List { api }) => list(api).await,
+        Some(AppsVerb::Create { id, secret, flags, api }) => {
+            let body = AppBody { id: id.clone().map(AppId::Text), secret: secret.read()?, ..flags.body() };
+            change("apps create", Method::POST, "/v1/apps", &body, api).await
+        }
+        Some(AppsVerb::Update { id, flags, api }) => {
+            change("apps update", Method::PATCH, &path(id), &flags.body(), api).await
+        }
+        Some(AppsVerb::Rotate { id, grace, secret, api }) => {
+            let body = RotateBody { secret: secret.read()?, grace_ms: grace.map(clock::millis) };
+            change("apps rotate", Method::POST, &format!("{}/rotate", path(id)), &body, api).await
+        }
+        Some(AppsVerb::Remove { id, api }) => remove(id, api).await,
+    }
+}
+
+fn path(id: &str) -> String {
+    format!("/v1/apps/{}", encoded(id))
+}
+
+async fn list(api: &ApiOptions) -> Result<(), CommandError> {
+    let answer = ApiClient::new(api)?.get("/v1/apps").await?;
+    api.output.body(&answer.body)?;
+    let list: AppList = print::body("apps list", &answer)?;
+    if api.output.is_text() { table(list.apps, api) } else { Ok(()) }
+}
+
+fn table(apps: Vec<AppDetails>, api: &ApiOptions) -> Result<(), CommandError> {
+    let columns = ["id", "key", "enabled", "client events", "connections max", "webhooks", "fixed"];
+    let mut table = api.output.table(&columns, &["presence grace", "previous secret until", "created"]);
+    let word = |is_on| String::from(if is_on { "yes" } else { "no" });
+    for AppDetails { id, key, settings, webhooks, fixed, previous_secret_expires, created, .. } in apps {
+        let limit = or_none(Some(settings.connections_max).filter(|max| *max > 0));
+        let (enabled, client_events) = (word(settings.enabled), word(settings.client_events));
+        table.row(
+            [id, key, enabled, client_events, limit, webhooks.len().to_string(), word(fixed)],
+            [format!("{}ms", settings.presence_grace_ms), or_none(previous_secret_expires), created],
+        );
+    }
+    table.show()
+}
+
+async fn change(
+    what: &str,
+    method: Method,
+    path: &str,
+    body: &impl Serialize,
+    api: &ApiOptions,
+) -> Result<(), CommandError> {
+    let body = serde_json::to_vec(body).expect("a body of ours has a JSON form");
+    let answer = ApiClient::new(api)?.send(method, path, body.into(), None, WITHIN).await?;
+    api.output.body(&answer.body)?;
+    let app: AppDetails = print::body(what, &answer)?;
+    if !api.output.is_text() {
+        return Ok(());
+    }
+    let AppDetails { id, key, secret: Some(secret), .. } = &app else { return table(vec![app], api) };
+    // The variables stand alone on stdout, so that a script can append them to a `.env` file.
+    print::line(format!("PUSHER_APP_ID={id}\nPUSHER_APP_KEY={key}\nPUSHER_APP_SECRET={secret}").as_bytes())?;
+    let previous = app.previous_secret_expires.map(|until| format!(". The previous one is valid until {until}"));
+    print::note(&format!("the secret is not shown again{}", previous.unwrap_or_default()));
+    Ok(())
+}
+
+async fn remove(id: &str, api: &ApiOptions) -> Result<(), CommandError> {
+    let answer = ApiClient::new(api)?.send(Method::DELETE, &path(id), Bytes::new(), None, WITHIN).await?;
+    if !answer.status.is_success() {
+        api.output.body(&answer.body)?;
+        return Err(CommandError::of_answer("apps remove", &answer));
+    }
+    if api.output.is_text() { print::line(format!("the app {id} is removed").as_bytes()) } else { Ok(()) }
+}
