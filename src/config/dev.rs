@@ -38,6 +38,10 @@ pub struct DevArgs {
     #[arg(long, env = "SWITCHBOARD_SECURE")]
     pub secure: bool,
 
+    /// File with fixed apps, in TOML or JSON, instead of the app that is ready by default
+    #[arg(long, value_name = "FILE", env = "SWITCHBOARD_APPS_FILE")]
+    pub apps_file: Option<PathBuf>,
+
     /// Lease of the gateways
     #[arg(long, value_name = "TIME", env = "SWITCHBOARD_LEASE", default_value = time_text(Settings::default().lease), value_parser = duration)]
     pub lease: Duration,
@@ -75,6 +79,14 @@ pub enum Ports {
 }
 
 impl DevArgs {
+    /// Reads the fixed apps.
+    ///
+    /// # Errors
+    /// When their file is unreadable or invalid.
+    pub fn apps(&self) -> Result<node::ConfiguredApps, ConfigError> {
+        super::apps::read(self.apps_file.as_deref())
+    }
+
     /// Checks the settings, and returns those that all gateways share.
     ///
     /// # Errors

@@ -110,6 +110,10 @@ pub struct DirectoryArgs {
     #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_PROPOSALS_MAX", default_value_t = Settings::default().proposals_max)]
     pub proposals_max: usize,
 
+    /// File with fixed apps, in TOML or JSON. The same file on all nodes
+    #[arg(long, value_name = "FILE", env = "SWITCHBOARD_APPS_FILE")]
+    pub apps_file: Option<PathBuf>,
+
     /// Time until a change that a webhook refuses becomes a dead letter
     #[arg(long, value_name = "TIME", env = "SWITCHBOARD_WEBHOOK_DEAD_AFTER", default_value = time_text(Settings::default().webhook_dead_after), value_parser = duration)]
     pub webhook_dead_after: Duration,
@@ -260,6 +264,7 @@ impl DirectoryArgs {
             secrets: security.secrets,
             tls: security.peers,
             first_key,
+            apps: super::apps::read(self.apps_file.as_deref())?,
             audit_keep: self.audit_keep,
         })
     }

@@ -7,6 +7,7 @@
 //! [`SettingNames`] replaces that with the name that the user gave.
 
 mod addresses;
+mod apps;
 mod arguments;
 mod dev;
 mod directory;
@@ -100,7 +101,8 @@ async fn check_loopback(is_safe: bool, listeners: &[(&str, &str)]) -> Result<(),
                 let (what, instead) = if [CLIENTS, GOIM].contains(flag) {
                     (
                         "anyone could connect as any user",
-                        "authenticate clients with --client-token-… or --connect-url, or accept that with --anonymous-clients",
+                        "authenticate clients with --client-token-… or --connect-url, serve only Pusher clients with \
+                         --pusher-only, or accept that with --anonymous-clients",
                     )
                 } else {
                     (

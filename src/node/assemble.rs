@@ -16,7 +16,7 @@ use switchboard_raft::Raft;
 use switchboard_runtime::net::{Listener, http};
 use switchboard_runtime::{chance, memory};
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +25,7 @@ use crate::api::backend::{NoSockets, NodeBackend};
 use crate::api::backups::Backups;
 use crate::api::topics::Topics;
 use crate::app_secrets::AppSecrets;
+use crate::app_upkeep::AppUpkeep;
 use crate::changes::hub::WatchHub;
 use crate::feed::Feeds;
 use crate::leases::crash_detection::{CrashDetector, Suspects};
@@ -66,6 +67,7 @@ pub(super) struct Components {
     process: Arc<str>,
     started: Instant,
     pub(super) readiness: Readiness,
+    pub(super) has_apps: watch::Sender<bool>,
 }
 
 /// Receiving ends of the queues between tasks.
@@ -119,6 +121,7 @@ impl Components {
             process,
             started,
             readiness,
+            has_apps: watch::Sender::default(),
         };
         Ok((parts, QueueReceivers { proposals: proposals_queue, renewals }))
     }
@@ -187,6 +190,7 @@ impl Components {
         tasks.spawn(releases.run());
         tasks.spawn(webhooks.run());
         tasks.spawn(sealing);
+        tasks.spawn(self.app_upkeep().run());
         tasks.spawn(view.keep_confirming());
         tasks.spawn(self.readiness.clone().keep_asking());
         tasks.spawn(settle(Arc::clone(&self.hub)));
@@ -214,6 +218,18 @@ impl Components {
             proposals: self.proposals.clone(),
             first_key: self.settings.first_key.clone(),
             audit_keep: self.settings.audit_keep,
+        }
+    }
+
+    fn app_upkeep(&self) -> AppUpkeep {
+        AppUpkeep {
+            raft: self.raft.clone(),
+            state: Arc::clone(&self.state),
+            leases: self.leases.clone(),
+            proposals: self.proposals.clone(),
+            secrets: Arc::clone(&self.app_secrets),
+            configured: self.settings.apps.clone(),
+            is_stored: self.has_apps.clone(),
         }
     }
 

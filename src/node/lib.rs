@@ -21,6 +21,7 @@
 
 mod api;
 mod app_secrets;
+mod app_upkeep;
 mod assemble;
 mod changes;
 mod destinations;
@@ -64,9 +65,11 @@ use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
 use switchboard_raft as raft;
 use switchboard_raft::Raft;
+use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
+pub use app_upkeep::ConfiguredApps;
 pub use raft::LogEngine;
 pub use readiness::Readiness;
 pub use settings::{Settings, StartError};
@@ -102,6 +105,8 @@ pub struct Node {
     pub api: SocketAddr,
     /// Address for peers.
     pub peer: SocketAddr,
+    /// Whether the node has seen the apps of its settings in the directory.
+    pub has_apps: watch::Receiver<bool>,
     raft: Raft,
     readiness: Readiness,
     tasks: JoinSet<()>,
@@ -142,11 +147,13 @@ impl Node {
         let (raft, readiness) = (parts.raft.clone(), parts.readiness.clone());
         #[cfg(feature = "simulation")]
         let probe = parts.probe();
+        let has_apps = parts.has_apps.subscribe();
         let end = CancellationToken::new();
         let tasks = parts.run(queues, api, peer, &end);
         Ok(Self {
             api: api_address,
             peer: peer_address,
+            has_apps,
             raft,
             readiness,
             tasks,

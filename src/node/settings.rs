@@ -15,6 +15,7 @@ use switchboard_runtime::chance;
 use switchboard_runtime::net::tls::PeerTls;
 use switchboard_runtime::secrets::ClusterSecrets;
 
+use crate::app_upkeep::ConfiguredApps;
 use crate::changes::hub::Retention;
 use crate::webhooks;
 
@@ -66,6 +67,8 @@ pub struct Settings {
     /// Key that lets an operator in. It is stored once: if the key is revoked, only another one
     /// gets in. All nodes should have the same.
     pub first_key: Option<ApiKey>,
+    /// Apps that this node stores while it leads.
+    pub apps: ConfiguredApps,
     /// Time for which audit records are retained.
     pub audit_keep: Duration,
     /// Engine that stores the log.
@@ -112,6 +115,7 @@ impl Default for Settings {
             api: ApiLimits::default(),
             webhook_dead_after: webhooks::WEBHOOK_DEAD_AFTER,
             first_key: None,
+            apps: ConfiguredApps::None,
             audit_keep: AUDIT_KEEP,
             log_engine: log.engine,
             secrets: None,

@@ -2,6 +2,7 @@
 //! each gateway.
 
 mod addresses;
+mod app;
 mod gateway_process;
 mod live_view;
 mod page;
@@ -62,10 +63,12 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     let data_dir = args.data_dir.clone().unwrap_or_else(|| temporary.path().to_owned());
     let secrets_dir = args.secure.then(|| data_dir.join("credentials"));
     let credentials = secrets_dir.clone().map(DevCredentials::in_dir).transpose()?;
+    let app_secret = credentials.as_ref().map(DevCredentials::app_secret);
+    let apps = app::or_default(args.apps()?, app_secret, args.secure || settings.asks_who_clients_are());
 
     // The nodes stop after the gateways, which still have to unregister their clients.
     let nodes_stop = CancellationToken::new();
-    let nodes = start_nodes(&args, (&data_dir, credentials.as_ref()), files_max, &nodes_stop).await?;
+    let nodes = start_nodes(&args, (&data_dir, credentials.as_ref()), &apps, files_max, &nodes_stop).await?;
     let (gateways, supervisors) = start_gateways(&args, secrets_dir.as_deref(), &nodes).await?;
     let page = playground::bind(args.ports).await?;
     let link = format!("http://{}", page.address());
@@ -76,7 +79,7 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     }
 
     let who = if settings.tokens.is_some() { "token=TOKEN" } else { "user=alice" };
-    let addresses = Addresses::new(&nodes, &gateways, offer);
+    let addresses = Addresses::new(&nodes, &gateways, offer, app::first(&apps));
     let commands = addresses.commands(credentials.as_ref(), who)?;
     let mut shown = false;
     let print = move |ready| {
@@ -96,6 +99,7 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
 async fn start_nodes(
     args: &DevArgs,
     (data_dir, credentials): (&Path, Option<&DevCredentials>),
+    apps: &node::ConfiguredApps,
     files_max: usize,
     stop: &CancellationToken,
 ) -> Result<Vec<Node>, CommandError> {
@@ -114,6 +118,7 @@ async fn start_nodes(
             listen_api: api.address().to_string(),
             listen_peer: peer.address().to_string(),
             peers: peers.clone(),
+            apps: apps.clone(),
             ..node::Settings::default()
         };
         if let Some(credentials) = credentials {
@@ -206,9 +211,13 @@ async fn wait(
 /// Check of all processes, so that the printed commands work immediately. The error is that of the
 /// first process that is not ready.
 fn readiness(nodes: &[Node], gateways: Vec<GatewayHandle>) -> impl Fn() -> Result<(), String> + use<> {
+    let has_apps: Vec<_> = nodes.iter().map(|node| node.has_apps.clone()).collect();
     let nodes: Vec<_> = nodes.iter().map(Node::readiness).collect();
     move || {
         nodes.iter().try_for_each(node::Readiness::check)?;
+        if !has_apps.iter().all(|has_apps| *has_apps.borrow()) {
+            return Err(String::from("its apps are not stored yet"));
+        }
         gateways.iter().try_for_each(GatewayHandle::check)
     }
 }

@@ -36,13 +36,14 @@ pub(super) struct DevCredentials {
     listener: Arc<ListenerTls>,
     first_key: ApiKey,
     token_secret: String,
+    app_secret: String,
 }
 
 impl DevCredentials {
     /// Creates the files in `dir`, or uses those that are there.
     pub(super) fn in_dir(dir: PathBuf) -> Result<Self, CommandError> {
         std::fs::create_dir_all(&dir).map_err(failed)?;
-        for name in ["cluster.secret", "key", "token.secret"] {
+        for name in ["cluster.secret", "key", "token.secret", "app.secret"] {
             keep_or_write(&dir.join(name), random_text).map_err(failed)?;
         }
         if !dir.join("server.pem").exists() {
@@ -60,8 +61,9 @@ impl DevCredentials {
         let key = read_text(&dir.join("key")).map_err(failed)?;
         let first_key = ApiKey::unlimited("first", KeyHash::of(key.trim()), Role::Admin, clock::wall_ms());
         let token_secret = read_text(&dir.join("token.secret")).map_err(failed)?;
+        let app_secret = read_text(&dir.join("app.secret")).map_err(failed)?;
         let (secrets, listener) = (Arc::new(secrets), Arc::new(listener));
-        Ok(Self { dir, secrets, listener, first_key, token_secret })
+        Ok(Self { dir, secrets, listener, first_key, token_secret, app_secret })
     }
 
     /// Shared secret of the cluster.
@@ -72,6 +74,11 @@ impl DevCredentials {
     /// Credentials of a process for streams to others.
     pub(super) fn of_process(&self, name: PeerName) -> Result<Arc<PeerTls>, CommandError> {
         PeerTls::load(PeerCredentials::Secret(self.secrets()), name, false).map(Arc::new).map_err(failed)
+    }
+
+    /// Secret of the app.
+    pub(super) fn app_secret(&self) -> &str {
+        self.app_secret.trim()
     }
 
     /// First key for services.

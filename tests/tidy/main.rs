@@ -126,7 +126,7 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 23] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-const NODE_ARROWS: [(&str, &[&str]); 21] = [
+const NODE_ARROWS: [(&str, &[&str]); 22] = [
     ("changes", &[]),
     ("metrics", &[]),
     ("log", &["changes", "metrics"]),
@@ -134,12 +134,13 @@ const NODE_ARROWS: [(&str, &[&str]); 21] = [
     ("leases", &["changes", "log"]),
     ("webhook_secrets", &["leases", "log"]),
     ("app_secrets", &["log"]),
+    ("app_upkeep", &["app_secrets", "leases", "log"]),
     ("requests", &["app_secrets", "changes", "leases", "log", "webhook_secrets"]),
     ("readiness", &["log", "requests"]),
     ("streams", &["app_secrets", "changes", "leases", "log", "metrics", "requests"]),
     ("webhooks", &["feed", "leases", "log", "webhook_secrets"]),
     ("api", &["feed", "log", "readiness", "requests"]),
-    ("settings", &["changes", "log", "webhooks"]),
+    ("settings", &["app_upkeep", "changes", "log", "webhooks"]),
     ("upkeep", &["leases", "log"]),
     ("gauges", &["changes", "log"]),
     ("destinations", &["log"]),
@@ -153,6 +154,7 @@ const NODE_ARROWS: [(&str, &[&str]); 21] = [
         &[
             "api",
             "app_secrets",
+            "app_upkeep",
             "changes",
             "destinations",
             "feed",

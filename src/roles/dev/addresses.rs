@@ -1,12 +1,15 @@
 //! Addresses of a development cluster: a table and commands for people, a line for programs.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use comfy_table::Table;
 use serde::Serialize;
 use serde_json::json;
+use switchboard_directory::App;
 use switchboard_node::Node;
 
+use super::app;
 use super::supervisor::GatewayHandle;
 use crate::cli::CommandError;
 use crate::roles::dev_credentials::DevCredentials;
@@ -19,6 +22,7 @@ pub(super) struct Addresses {
     gateways: Vec<Process>,
     /// Link to the playground, or the reason why there is none.
     playground: Result<String, &'static str>,
+    app: Option<Arc<App>>,
 }
 
 #[derive(Debug, Serialize)]
@@ -31,7 +35,12 @@ struct Process {
 }
 
 impl Addresses {
-    pub(super) fn new(nodes: &[Node], gateways: &[GatewayHandle], playground: Result<String, &'static str>) -> Self {
+    pub(super) fn new(
+        nodes: &[Node],
+        gateways: &[GatewayHandle],
+        playground: Result<String, &'static str>,
+        app: Option<Arc<App>>,
+    ) -> Self {
         let directories = (1..).zip(nodes).map(|(id, node): (u64, _)| Process {
             id: id.to_string(),
             clients: None,
@@ -44,7 +53,7 @@ impl Addresses {
             api: gateway.addresses.api.clone(),
             peer: gateway.addresses.peer.clone(),
         });
-        Self { directories: directories.collect(), gateways: gateways.collect(), playground }
+        Self { directories: directories.collect(), gateways: gateways.collect(), playground, app }
     }
 
     /// Prints a table.
@@ -71,6 +80,9 @@ impl Addresses {
         });
         let web = if is_secure { "https" } else { "http" };
         print_line(&format!("Console: {web}://{}/", self.directories[0].api));
+        if let (Some(app), Some(Process { clients: Some(clients), .. })) = (&self.app, self.gateways.first()) {
+            print_line(&app::snippets(app, clients, is_secure));
+        }
     }
 
     /// Commands to try next. `who` is the query that identifies a client.
@@ -96,6 +108,9 @@ impl Addresses {
             json!({ "ready": ready, "role": "dev", "directories": self.directories, "gateways": self.gateways });
         if let Ok(link) = &self.playground {
             line["playground"] = json!(link);
+        }
+        if let Some(app) = &self.app {
+            line["app"] = app::credentials(app);
         }
         print_line(&line.to_string());
     }

@@ -14,7 +14,7 @@ use crate::harness::{Cluster, Load, PROGRAM, Process, eventually, in_time};
 const RELEASED: &str = "SWITCHBOARD_TEST_RELEASED";
 
 /// Unpacks the released program; `None` if no folder is named.
-fn released(cluster: &Cluster) -> Option<PathBuf> {
+pub fn released(cluster: &Cluster) -> Option<PathBuf> {
     let packed = Path::new(&std::env::var_os(RELEASED)?).join("c11ec70/switchboard.xz");
     let unpacked = Command::new("xz").arg("--decompress").arg("--stdout").arg(&packed).output().unwrap();
     assert!(unpacked.status.success(), "{}: {}", packed.display(), String::from_utf8_lossy(&unpacked.stderr));

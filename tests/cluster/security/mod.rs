@@ -3,7 +3,7 @@
 
 mod certificates;
 mod keys;
-mod migration;
+pub mod migration;
 mod peers;
 mod sdk;
 mod secrets;
@@ -53,7 +53,7 @@ impl Cluster {
     }
 
     /// Writes a file, and names it in a variable of all processes that are started from now on.
-    fn set_file(&mut self, variable: &str, name: &str, text: &str) {
+    pub fn set_file(&mut self, variable: &str, name: &str, text: &str) {
         let path = self.file(name);
         std::fs::write(&path, text).unwrap();
         self.set(variable, path.to_str().unwrap());

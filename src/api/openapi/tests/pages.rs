@@ -8,6 +8,7 @@ use super::{description, operations, query};
 use crate::ApiLimits;
 use crate::openapi::operation::Operation;
 
+const APPS: &str = include_str!("../../../../docs/apps.md");
 const HTTP_API: &str = include_str!("../../../../docs/http-api.md");
 const GOIM: &str = include_str!("../../../../docs/goim-http.md");
 const KEYS: &str = include_str!("../../../../docs/keys.md");
@@ -103,7 +104,7 @@ fn fits(route: &str, path: &str) -> bool {
 #[test]
 fn requests_on_all_pages_have_a_route_and_its_parameters() {
     let mut count = 0;
-    for page in [HTTP_API, GOIM, KEYS, SESSIONS, WATCHES, WEBHOOKS] {
+    for page in [APPS, HTTP_API, GOIM, KEYS, SESSIONS, WATCHES, WEBHOOKS] {
         for request in page.lines().flat_map(|line| code(line).chain([line])) {
             let Some((method, target)) = request.split_once(' ') else { continue };
             let is_ours = target.starts_with("/v1/") || target.starts_with("/goim/");
@@ -180,6 +181,9 @@ const FIELDS: &[Fields] = &[
     some(HTTP_API, "Gateways", "Field", &["Gateway", "Gateways"]),
     all(HTTP_API, "Draining", "Field", &["DrainBody"]),
     some(HTTP_API, "Cluster", "Field", &["Cluster", "Member"]),
+    all(APPS, "Fields", "Field", &["AppBody"]),
+    all(APPS, "Fields", "Webhook field", &["AppWebhookBody"]),
+    all(APPS, "Secrets", "Field", &["RotateBody"]),
     all(KEYS, "Managing keys", "Field", &["KeyBody"]),
     all(SESSIONS, "Sync", "Request field", &["SyncBody"]),
     some(SESSIONS, "Sync", "Response field", &["SyncAnswer"]),

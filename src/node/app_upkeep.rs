@@ -1,0 +1,193 @@
+//! Upkeep of apps by the leader: the apps of its settings, and the encryption of all secrets.
+//!
+//! Nodes have different files during a rolling restart. Each fixed app carries the time at which
+//! its file was read, and a leader that read its own file earlier changes nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use switchboard_directory::{App, AppCommand, Apps, Command, FORM_6, Outcome};
+use switchboard_raft::Raft;
+use switchboard_runtime::clock;
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::app_secrets::AppSecrets;
+use crate::leases::Leases;
+use crate::log::proposals::Proposals;
+use crate::log::replicated::ReplicatedDirectory;
+
+/// Interval of the comparison with the settings.
+const TICK: Duration = Duration::from_millis(200);
+
+/// Interval of the search for secrets to encrypt, which decrypts all of them.
+const SEAL_EVERY: Duration = Duration::from_secs(1);
+
+/// Maximum commands in flight: the lowest limit of waiting proposals.
+const AT_ONCE_MAX: usize = 64;
+
+/// Time after which a leader reports that its apps are not stored, and the interval of the reports.
+const REPORTS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(60));
+
+/// Apps in the settings of a node.
+#[derive(Debug, Clone, Default)]
+pub enum ConfiguredApps {
+    /// No apps. Fixed apps of other nodes stay.
+    #[default]
+    None,
+    /// All fixed apps.
+    Fixed {
+        /// Apps of the file.
+        apps: Apps,
+        /// Time at which the file was read, in ms since 1970.
+        read_ms: u64,
+    },
+    /// App that has these credentials after the start. The API can change it.
+    Initial(Arc<App>),
+}
+
+impl ConfiguredApps {
+    /// Commands that bring the `current` apps in line with the settings, with plain secrets.
+    fn commands(&self, current: &Apps) -> Vec<AppCommand> {
+        match self {
+            Self::None => Vec::new(),
+            Self::Fixed { apps, .. } => fixed_commands(apps, current),
+            Self::Initial(app) => match current.get(&app.id) {
+                Some(known) if known.key == app.key && known.secret == app.secret => Vec::new(),
+                _ => vec![put(app, current)],
+            },
+        }
+    }
+
+    /// Whether the fixed apps are from a file that was read later. A time in the future comes from
+    /// a wrong clock, and must not block every later file.
+    fn is_superseded(&self, current: &Apps, now_ms: u64) -> bool {
+        let Self::Fixed { read_ms, .. } = self else { return false };
+        current.iter().any(|app| app.is_fixed && (read_ms + 1..=now_ms).contains(&app.created_ms))
+    }
+}
+
+fn put(app: &App, current: &Apps) -> AppCommand {
+    AppCommand::Put(Arc::new(App { version: current.get(&app.id).map_or(0, |known| known.version), ..app.clone() }))
+}
+
+fn fixed_commands(wanted: &Apps, current: &Apps) -> Vec<AppCommand> {
+    let is_stored = |app: &App| {
+        current.get(&app.id).is_some_and(|known| known.is_same(&App { created_ms: known.created_ms, ..app.clone() }))
+    };
+    let mut changed: Vec<_> = wanted.iter().filter(|app| !is_stored(app)).collect();
+    let removed: Vec<_> = current.iter().filter(|app| app.is_fixed && wanted.get(&app.id).is_none()).collect();
+    if changed.is_empty() && !removed.is_empty() {
+        // A remaining app carries the time of the file.
+        changed.extend(wanted.iter().next());
+    }
+    // Removals come first, because they free keys.
+    let removals = removed.into_iter().map(|app| AppCommand::Remove(Arc::clone(&app.id)));
+    removals.chain(changed.into_iter().map(|app| put(app, current))).collect()
+}
+
+/// Upkeep of apps while this node leads.
+pub(super) struct AppUpkeep {
+    pub(super) raft: Raft,
+    pub(super) state: Arc<ReplicatedDirectory>,
+    pub(super) leases: Leases,
+    pub(super) proposals: Proposals,
+    pub(super) secrets: Arc<AppSecrets>,
+    pub(super) configured: ConfiguredApps,
+    /// Whether this node has seen its configured apps in the directory.
+    pub(super) is_stored: watch::Sender<bool>,
+}
+
+impl AppUpkeep {
+    /// Does what is due, until the task is dropped.
+    pub(super) async fn run(mut self) {
+        let (mut report_due, mut seal_due) = (Instant::now() + REPORTS.0, Instant::now());
+        loop {
+            tokio::time::sleep(TICK).await;
+            let leads = self.leases.table().leadership.is_some();
+            match self.store_configured(leads).await {
+                Ok(()) => report_due = Instant::now() + REPORTS.0,
+                Err(why) if report_due <= Instant::now() => {
+                    report_due = Instant::now() + REPORTS.1;
+                    tracing::warn!("the apps of --apps-file are not in effect: {why}");
+                }
+                Err(_) => {}
+            }
+            if leads && seal_due <= Instant::now() {
+                self.seal().await;
+                seal_due = Instant::now() + SEAL_EVERY;
+            }
+        }
+    }
+
+    async fn store_configured(&mut self, leads: bool) -> Result<(), String> {
+        let (current, _) = self.secrets.plain_apps();
+        let commands = self.configured.commands(&current);
+        if commands.is_empty() {
+            self.is_stored.send_replace(true);
+            if matches!(self.configured, ConfiguredApps::Initial(_)) {
+                self.configured = ConfiguredApps::None;
+            }
+        }
+        if commands.is_empty() || !leads {
+            return Ok(());
+        }
+        if self.configured.is_superseded(&current, clock::wall_ms()) {
+            return Err(String::from("another node has read another file later; restart this node with that file"));
+        }
+        let form = self.state.read().form();
+        let cannot_read = if form < FORM_6 { self.raft.cannot_read(FORM_6) } else { Vec::new() };
+        if !cannot_read.is_empty() {
+            return Err(format!(
+                "the directory nodes {cannot_read:?} run an earlier release, or were not reached since this node began \
+                 to lead; upgrade them, start them, or remove them"
+            ));
+        }
+        // A command that the log would refuse at every turn is not proposed.
+        let conflict = commands.iter().find_map(|command| key_conflict(command, &current));
+        let possible = commands.into_iter().filter(|command| key_conflict(command, &current).is_none());
+        self.propose_all(&possible.collect::<Vec<_>>()).await?;
+        conflict.map_or(Ok(()), Err)
+    }
+
+    /// Encrypts all secrets with the cluster secret that is in use.
+    async fn seal(&self) {
+        let stored = self.state.read().apps().clone();
+        let outdated = stored.iter().filter(|app| self.secrets.sealed(app) != **app);
+        let commands: Vec<_> = outdated.cloned().map(AppCommand::Put).collect();
+        if let Err(why) = self.propose_all(&commands).await {
+            tracing::debug!(why, "the secret of an app could not be encrypted; it is tried again");
+        }
+    }
+
+    async fn propose_all(&self, commands: &[AppCommand]) -> Result<(), String> {
+        for chunk in commands.chunks(AT_ONCE_MAX) {
+            join_all(chunk.iter().map(|command| self.propose(command))).await.into_iter().collect::<Result<(), _>>()?;
+        }
+        Ok(())
+    }
+
+    async fn propose(&self, command: &AppCommand) -> Result<(), String> {
+        let sealed = match command {
+            AppCommand::Put(app) => AppCommand::Put(self.secrets.sealed(app)),
+            other => other.clone(),
+        };
+        match (self.proposals.propose(Command::App(sealed)).await.map_err(|error| error.to_string())?, command) {
+            ((_, Outcome::App(Err(why))), _) => return Err(why.to_string()),
+            ((revision, _), AppCommand::Put(app)) => tracing::info!(app = %app.id, revision, "an app is stored"),
+            ((revision, _), AppCommand::Remove(app)) => {
+                tracing::info!(%app, revision, "a fixed app is removed: --apps-file does not have it");
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+/// Sentence about the other app that has the key of the app in a command, if any.
+fn key_conflict(command: &AppCommand, current: &Apps) -> Option<String> {
+    let AppCommand::Put(app) = command else { return None };
+    let other = current.with_key(&app.key).filter(|other| other.id != app.id)?;
+    Some(format!("the key of the app {} belongs to the app {}; give one of them a new key", app.id, other.id))
+}
