@@ -17,6 +17,7 @@ pub mod lease;
 mod made_up;
 pub mod ownership;
 pub mod pauses;
+pub mod presence;
 pub mod processes;
 pub mod push;
 pub mod resume;

@@ -20,7 +20,7 @@ const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 /// Open WebSocket, on TCP or on TLS.
 #[derive(Debug)]
 pub struct Socket<S = TcpStream> {
-    stream: WebSocketStream<S>,
+    pub(crate) stream: WebSocketStream<S>,
 }
 
 /// Event from the gateway.

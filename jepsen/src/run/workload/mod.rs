@@ -8,6 +8,7 @@ mod last_look;
 mod lease;
 mod membership;
 mod ownership;
+mod presence;
 mod probes;
 mod push;
 mod pushers;
@@ -76,6 +77,7 @@ pub const WORKLOADS: &[Workload] = &[
     push::PUSH,
     resume::RESUME,
     topics::TOPICS,
+    presence::PRESENCE,
     membership::MEMBERSHIP,
     upgrade::UPGRADE,
     available::AVAILABLE,

@@ -1,0 +1,141 @@
+//! Client and service of the Pusher protocol. No wait of a client has a time limit.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use hmac::{Hmac, Mac};
+use md5::{Digest, Md5};
+use serde_json::{Value, json};
+use sha2::Sha256;
+use tokio::net::TcpStream;
+use tokio_tungstenite::client_async_with_config;
+use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
+
+use crate::http::{Answer, Client, Method, RequestError};
+use crate::{Socket, SocketEvent};
+
+/// Size of a client's read buffer. The default of 128 KiB is too large for thousands of clients.
+const READ_BYTES: usize = 2048;
+
+/// Credentials of an app.
+#[derive(Debug, Clone, Copy)]
+pub struct PusherApp {
+    /// Id in the paths of requests.
+    pub id: &'static str,
+    /// Public key.
+    pub key: &'static str,
+    /// Secret for signatures.
+    pub secret: &'static str,
+}
+
+impl PusherApp {
+    /// Body of `POST /v1/apps` that creates the app.
+    pub fn definition(&self) -> Value {
+        json!({ "id": self.id, "key": self.key, "secret": self.secret })
+    }
+
+    fn sign(&self, text: &str) -> String {
+        let mac = Hmac::<Sha256>::new_from_slice(self.secret.as_bytes()).expect("HMAC takes keys of any length");
+        format!("{:x}", mac.chain_update(text).finalize().into_bytes())
+    }
+
+    /// Sends a signed `POST` to `address` (`host:port`), for a route of the app such as `events`.
+    ///
+    /// # Errors
+    /// When no complete answer arrives in time.
+    pub async fn post(
+        &self,
+        http: &Client,
+        address: &str,
+        route: &str,
+        body: &Value,
+        within: Duration,
+    ) -> Result<Answer, RequestError> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        let (path, digest) = (format!("/apps/{}/{route}", self.id), Md5::digest(body.to_string()));
+        let query = format!("auth_key={}&auth_timestamp={now}&auth_version=1.0&body_md5={digest:x}", self.key);
+        let signature = self.sign(&format!("POST\n{path}\n{query}"));
+        let url = format!("http://{address}{path}?{query}&auth_signature={signature}");
+        http.json(Method::POST, &url, &[], Some(body), within).await
+    }
+}
+
+/// Established connection of a client.
+#[derive(Debug)]
+pub struct PusherSocket {
+    socket: Socket,
+    app: PusherApp,
+    id: String,
+}
+
+impl PusherSocket {
+    /// Connects to `address` (`host:port`).
+    ///
+    /// # Errors
+    /// The reason why no connection was established.
+    pub async fn connect(address: &str, app: PusherApp) -> Result<Self, String> {
+        Self::connect_on(TcpStream::connect(address).await.map_err(|error| error.to_string())?, address, app).await
+    }
+
+    /// Like [`Self::connect`], on an open stream.
+    ///
+    /// # Errors
+    /// The reason why no connection was established.
+    pub async fn connect_on(tcp: TcpStream, address: &str, app: PusherApp) -> Result<Self, String> {
+        tcp.set_nodelay(true).map_err(|error| error.to_string())?;
+        let url = format!("ws://{address}/app/{}?protocol=7", app.key);
+        let config = WebSocketConfig::default().read_buffer_size(READ_BYTES);
+        let (stream, _) = client_async_with_config(url, tcp, Some(config)).await.map_err(|error| error.to_string())?;
+        let mut client = Self { socket: Socket { stream }, app, id: String::new() };
+        let established = client.data_of_next("pusher:connection_established").await?;
+        client.id = established["socket_id"].as_str().ok_or("no socket id")?.to_owned();
+        Ok(client)
+    }
+
+    /// Subscribes to a public channel, or as `member` to a presence channel. Returns the data of
+    /// the confirmation.
+    ///
+    /// # Errors
+    /// The event that came instead of the confirmation.
+    pub async fn subscribe(&mut self, channel: &str, member: Option<&str>) -> Result<Value, String> {
+        let mut data = json!({ "channel": channel });
+        if let Some(user) = member {
+            let member = json!({ "user_id": user, "user_info": {} }).to_string();
+            let signature = self.app.sign(&format!("{}:{channel}:{member}", self.id));
+            data["auth"] = json!(format!("{}:{signature}", self.app.key));
+            data["channel_data"] = json!(member);
+        }
+        self.send("pusher:subscribe", data).await;
+        self.data_of_next("pusher_internal:subscription_succeeded").await
+    }
+
+    /// Sends an event. The next read reports a broken connection.
+    pub async fn send(&mut self, event: &str, data: Value) {
+        let _ = self.socket.send(&json!({ "event": event, "data": data })).await;
+    }
+
+    /// Waits for the next event, with its `data` parsed, and answers pings. Cancelling the call
+    /// loses no frame.
+    pub async fn event(&mut self) -> SocketEvent {
+        loop {
+            match self.socket.event().await {
+                SocketEvent::Frame(frame) if frame["event"] == "pusher:ping" => {
+                    self.send("pusher:pong", json!({})).await;
+                }
+                SocketEvent::Frame(mut frame) => {
+                    if let Some(data) = frame["data"].as_str().and_then(|text| serde_json::from_str(text).ok()) {
+                        frame["data"] = data;
+                    }
+                    return SocketEvent::Frame(frame);
+                }
+                closed @ SocketEvent::Closed(_) => return closed,
+            }
+        }
+    }
+
+    async fn data_of_next(&mut self, event: &str) -> Result<Value, String> {
+        match self.event().await {
+            SocketEvent::Frame(mut frame) if frame["event"] == event => Ok(frame["data"].take()),
+            other => Err(format!("{other:?} came instead of {event}")),
+        }
+    }
+}
