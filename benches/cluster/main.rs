@@ -22,6 +22,7 @@ mod gateways;
 mod handover;
 mod processes;
 mod push;
+mod pusher;
 mod redis;
 mod registrations;
 mod relay;
@@ -62,6 +63,7 @@ async fn main() -> ExitCode {
         "comeback",
         "death",
         "tls",
+        "pusher",
         "builds",
     ];
     if let Some(unknown) = args.iter().find(|arg| !parts.contains(&arg.as_str())) {
@@ -86,6 +88,7 @@ async fn main() -> ExitCode {
             "comeback" => comeback::run(&mut table).await,
             "death" => death::run(&mut table).await,
             "tls" => tls::run(&mut table).await,
+            "pusher" => pusher::run(&mut table).await,
             "builds" => builds::run(&mut table).await,
             _ => frozen::run(&mut table).await,
         }

@@ -71,7 +71,7 @@ impl Process {
         cpu_seconds(self.pid())
     }
 
-    fn pid(&self) -> u32 {
+    pub(crate) fn pid(&self) -> u32 {
         self.program.pid().expect("the process runs")
     }
 
