@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use super::limits::{FIRST_KEYS_MAX, KEY_PATTERNS_MAX, KEYS_MAX, is_name, is_user};
+use super::scope;
 use super::state::Directory;
 
 /// Set of requests that a key allows.
@@ -90,7 +91,7 @@ impl fmt::Debug for KeyHash {
 /// Key of a service.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiKey {
-    /// Unique name for operators and for the audit log.
+    /// Unique name for operators and for the audit log, in the scope of the key's app.
     pub name: Arc<str>,
     /// Hash of the text that the service sends.
     pub hash: KeyHash,
@@ -124,7 +125,7 @@ impl ApiKey {
         let are_patterns = |patterns: &[Arc<str>]| {
             patterns.len() <= KEY_PATTERNS_MAX && patterns.iter().all(|pattern| is_user(pattern))
         };
-        is_name(&self.name)
+        scope::is_valid(&self.name, is_name)
             && !self.roles.is_empty()
             && self.roles.is_sorted_by(|one, next| one < next)
             && are_patterns(&self.users)
@@ -219,7 +220,7 @@ impl Directory {
     /// Stores a new key, and returns whether this changed anything.
     pub(super) fn put_key(&mut self, key: &ApiKey) -> Result<bool, KeyRefused> {
         match self.keys.named(&key.name) {
-            _ if !key.is_within_limits() => Err(KeyRefused::Invalid),
+            _ if !key.is_within_limits() || !self.has_app_of(&key.name) => Err(KeyRefused::Invalid),
             Some(known) if **known == *key => Ok(false),
             Some(_) => Err(KeyRefused::NameTaken),
             None if self.keys.get(&key.hash).is_some() => Err(KeyRefused::TextTaken),
@@ -237,7 +238,7 @@ impl Directory {
     /// a first key that was revoked or replaced stays so, also while some nodes still have the old
     /// setting. A new one gets in, even if the maximum number of keys exists.
     pub(super) fn put_first_key(&mut self, key: &ApiKey) -> Result<bool, KeyRefused> {
-        if !key.is_within_limits() {
+        if !key.is_within_limits() || scope::app_of(&key.name).is_some() {
             return Err(KeyRefused::Invalid);
         }
         if self.was_first_key(&key.hash) {

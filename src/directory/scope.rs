@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use super::limits::{CHANNEL_BYTES_MAX, TEXT_BYTES_MAX, is_app_id, is_user};
+use super::limits::{CHANNEL_BYTES_MAX, NAME_BYTES_MAX, TEXT_BYTES_MAX, is_app_id, is_user};
 
 /// Character before and after the id of an app.
 const SEPARATOR: char = '\u{1f}';
@@ -30,6 +30,36 @@ pub fn split(stored: &str) -> (Option<&str>, &str) {
 /// Stored name without its app.
 pub fn bare(stored: &str) -> &str {
     split(stored).1
+}
+
+/// App of a stored name; `None` for the default app.
+pub fn app_of(stored: &str) -> Option<&str> {
+    split(stored).0
+}
+
+/// Stored form of a checked name of an app, or with `None` of the default app.
+pub fn stored(app: Option<&str>, name: &str) -> Arc<str> {
+    app.map_or_else(|| name.into(), |app| scoped(app, name))
+}
+
+/// Whether a stored name belongs to the app of a stored prefix, and begins with the prefix.
+pub fn has_prefix(stored: &str, prefix: &str) -> bool {
+    stored.starts_with(prefix) && app_of(stored) == app_of(prefix)
+}
+
+/// Text that sorts right before the stored names of an app. Those of the default app come last.
+pub fn lower_bound(app: Option<&str>) -> Arc<str> {
+    app.map_or_else(|| String::from_iter([SEPARATOR, char::MAX]).into(), |app| scoped(app, ""))
+}
+
+/// Maximum length of a topic in an app, in bytes.
+pub fn topic_bytes_max(app: Option<&str>) -> usize {
+    if app.is_some() { CHANNEL_BYTES_MAX } else { NAME_BYTES_MAX }
+}
+
+/// Whether a name from outside is a valid topic in an app.
+pub fn is_topic(app: Option<&str>, name: &str) -> bool {
+    name.len() <= topic_bytes_max(app) && is_user(name)
 }
 
 /// Whether a stored name has a valid app, if any, and a name that `is_valid` accepts.

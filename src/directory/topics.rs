@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use imbl::OrdSet;
+use imbl::{OrdMap, OrdSet};
 
 use super::apps::Movement;
 use super::batch::BatchContext;
@@ -10,7 +10,7 @@ use super::command::FORM_6;
 use super::ids::Epoch;
 use super::limits::{OP_TOPICS_MAX, SESSION_TOPICS_MAX, is_name};
 use super::outcome::{Event, Invalid, OpRefused};
-use super::scope::is_app_topic;
+use super::scope::{app_of, is_app_topic};
 use super::state::Directory;
 
 /// Pairs of topic and session, indexed from both sides. The pairs of ended sessions stay until they
@@ -21,6 +21,8 @@ pub(super) struct Topics {
     by_session: OrdSet<(Epoch, Arc<str>)>,
     /// Number of distinct topics.
     count: u64,
+    /// Number of distinct topics of each app but the default one.
+    app_counts: OrdMap<Arc<str>, u64>,
 }
 
 impl Topics {
@@ -29,6 +31,9 @@ impl Topics {
         if added {
             let is_new = self.sessions(topic).next().is_none();
             self.count += u64::from(is_new);
+            if is_new && let Some(app) = app_of(topic) {
+                *self.app_counts.entry(app.into()).or_default() += 1;
+            }
             self.by_topic.insert((Arc::clone(topic), epoch));
         }
         added
@@ -40,6 +45,12 @@ impl Topics {
             self.by_topic.remove(&(Arc::clone(topic), epoch));
             let was_last = self.sessions(topic).next().is_none();
             self.count -= u64::from(was_last);
+            if was_last && let Some(app) = app_of(topic) {
+                self.app_counts[app] -= 1;
+                if self.app_counts[app] == 0 {
+                    self.app_counts.remove(app);
+                }
+            }
         }
         removed
     }
@@ -106,6 +117,15 @@ impl Topics {
 }
 
 impl Directory {
+    /// Like [`Self::topic_count`], for an app, or with `None` for the default app.
+    pub fn topic_count_of(&self, app: Option<&str>) -> u64 {
+        let Topics { count, app_counts, .. } = &self.topics;
+        match app {
+            Some(app) => app_counts.get(app).copied().unwrap_or(0),
+            None => count - app_counts.values().sum::<u64>(),
+        }
+    }
+
     /// Records that the session of a batch has subscribers of these topics. Returns the number of
     /// topics that are new to the session.
     pub(super) fn join(&mut self, work: &mut BatchContext<'_>, topics: &[Arc<str>]) -> Result<u32, OpRefused> {

@@ -15,6 +15,7 @@ use super::limits::{
     DEAD_LETTER_BYTES_MAX, DEAD_LETTERS_MAX, OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX, WEBHOOK_BEHIND_MAX,
     WEBHOOK_SECRET_BYTES_MAX, WEBHOOK_TYPES_MAX, WEBHOOKS_MAX, is_name, is_user,
 };
+use super::scope;
 use super::state::Directory;
 
 /// Secret that signs requests. It is stored and never shown.
@@ -53,18 +54,30 @@ pub struct Webhook {
     pub types: Vec<Arc<str>>,
     /// Only events of this user.
     pub user: Option<Arc<str>>,
-    /// Only events of users whose id starts with this prefix.
+    /// Only events of users whose id starts with this prefix. The scope of an app alone selects
+    /// all events of the app.
     pub prefix: Option<Arc<str>>,
 }
 
 impl Webhook {
+    /// App of the webhook; `None` for the default app.
+    pub fn app(&self) -> Option<&str> {
+        scope::app_of(self.user.as_ref().or(self.prefix.as_ref())?)
+    }
+
     fn is_within_limits(&self, is_user: impl Fn(&str) -> bool) -> bool {
         let secret = self.secret.reveal().len();
+        let is_prefix = |prefix: &str| match scope::split(prefix) {
+            (app, _) if app != self.app() => false,
+            (Some(_), "") => true,
+            _ => is_user(prefix),
+        };
         (1..=TEXT_BYTES_MAX).contains(&self.url.len())
             && (1..=WEBHOOK_SECRET_BYTES_MAX).contains(&secret)
             && self.types.len() <= WEBHOOK_TYPES_MAX
             && self.types.iter().all(|name| is_name(name))
-            && self.user.iter().chain(&self.prefix).all(|name| is_user(name))
+            && self.user.as_deref().is_none_or(&is_user)
+            && self.prefix.as_deref().is_none_or(is_prefix)
     }
 }
 
@@ -182,7 +195,8 @@ pub enum WebhookRefused {
 impl Directory {
     /// Registers a webhook for the changes after this revision, and returns its number.
     pub(super) fn put_webhook(&mut self, webhook: &Webhook) -> Result<Revision, WebhookRefused> {
-        if !webhook.is_within_limits(|name| self.is_user(name)) {
+        let has_app = webhook.app().is_none_or(|id| self.apps.get(id).is_some());
+        if !webhook.is_within_limits(|name| self.is_user(name)) || !has_app {
             return Err(WebhookRefused::Invalid);
         }
         if let Some((id, _)) = self.webhooks.iter().find(|(_, known)| known.webhook.key == webhook.key) {
@@ -263,7 +277,7 @@ impl Directory {
     pub(super) fn check_webhooks(&self) -> Result<(), String> {
         let is_wrong = |(id, known): &(&Revision, &Arc<Registered>)| {
             let Registered { webhook, report, letters } = &***known;
-            **id > self.revision || !webhook.is_within_limits(is_user) || !is_within_limits(report, letters)
+            **id > self.revision || !webhook.is_within_limits(is_stored_user) || !is_within_limits(report, letters)
         };
         match self.webhooks.iter().find(is_wrong) {
             Some((id, known)) => Err(format!("webhook {id} can't be so: {known:?}")),
@@ -273,11 +287,15 @@ impl Directory {
     }
 }
 
+fn is_stored_user(name: &str) -> bool {
+    scope::is_valid(name, is_user)
+}
+
 /// Whether a report is within the limits that a leader keeps.
 fn is_within_limits(report: &WebhookReport, letters: &[DeadLetter]) -> bool {
     let error = report.failing.as_ref().map_or(0, |failing| failing.error.len());
     report.behind.len() <= WEBHOOK_BEHIND_MAX
-        && report.behind.iter().filter_map(|(user, _)| user.as_ref()).all(|user| is_user(user))
+        && report.behind.iter().filter_map(|(user, _)| user.as_ref()).all(|user| is_stored_user(user))
         && error <= TEXT_BYTES_MAX
         && letters.len() <= DEAD_LETTERS_MAX
         && letters.iter().map(DeadLetter::bytes).sum::<usize>() <= DEAD_LETTER_BYTES_MAX

@@ -104,6 +104,11 @@ impl Directory {
         &self.apps
     }
 
+    /// Whether the app of a stored name exists.
+    pub(super) fn has_app_of(&self, stored: &str) -> bool {
+        scope::app_of(stored).is_none_or(|id| self.apps.get(id).is_some())
+    }
+
     /// Members of all presence channels.
     pub fn members(&self) -> &Members {
         &self.members
