@@ -1,7 +1,8 @@
 //! Access to the API: who may call which route, for which users and topics.
 //!
 //! `rules` has one rule for each route. The middleware applies it before a handler runs. Handlers
-//! check only the users and topics in queries and bodies, with the `Caller` of the request.
+//! check only the users and topics in queries and bodies, with the `Caller` of the request. Its
+//! `Tenant` turns names from outside into the stored names of one app.
 
 mod caller;
 mod connections;
@@ -9,6 +10,7 @@ mod credentials;
 mod rates;
 mod rights;
 pub(super) mod rules;
+mod tenant;
 
 use axum::extract::{FromRequestParts, MatchedPath, Request, State};
 use axum::http::StatusCode;
@@ -16,6 +18,7 @@ use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use switchboard_client::wire::http::ErrorCode;
+use switchboard_directory::scope;
 
 pub(super) use caller::Caller;
 pub(super) use connections::check_connection;
@@ -23,8 +26,9 @@ pub(super) use credentials::{X_API_KEY, end_of_key};
 pub(super) use rates::KeyRates;
 pub(crate) use rights::Rights;
 pub(super) use rights::rights;
+pub(super) use tenant::Tenant;
 
-use super::audit::AuditedRequest;
+use super::audit::{AuditTarget, AuditedRequest};
 use super::request::Segment;
 use super::{Api, Error, request};
 use rules::{Access, Reach, Rule, RuleMissing};
@@ -79,7 +83,8 @@ pub(super) async fn check(State(api): State<Api>, request: Request, next: Next) 
         Err(RuleMissing::Route) => return without_rule(route.as_str()).into_response(),
     };
     let (mut parts, body) = request.into_parts();
-    let is_needed = !rule.action.is_empty() || api.limits.access.keys != KeyPolicy::Ignored;
+    let is_needed =
+        !rule.action.is_empty() || rule.reach == Reach::Connection || api.limits.access.keys != KeyPolicy::Ignored;
     let segment = match rule.names_an_object() && is_needed {
         true => Segment::from_request_parts(&mut parts, &()).await.ok(),
         false => None,
@@ -87,7 +92,7 @@ pub(super) async fn check(State(api): State<Api>, request: Request, next: Next) 
     let caller = identify(&api, rule, &parts);
     let entry = AuditedRequest::new(&api, rule, caller.as_ref().ok(), segment.as_ref(), &mut parts);
     let permitted = match caller {
-        Ok(caller) => permit(&api, rule, &caller, segment.as_ref()).await.map(|()| caller),
+        Ok(caller) => permit(&api, rule, caller, segment.as_ref(), &mut parts).await,
         Err(refused) => Err(refused),
     };
     let answer = async move {
@@ -132,22 +137,38 @@ fn identify(api: &Api, rule: &Rule, parts: &Parts) -> Result<Caller, Error> {
     }
 }
 
-/// Checks the rate limit of the key, its roles, and the object that the path names.
-async fn permit(api: &Api, rule: &Rule, caller: &Caller, segment: Option<&Segment>) -> Result<(), Error> {
-    let Some(key) = caller.key() else { return Ok(()) };
-    if !api.rates.take(key) {
-        let why = format!("the key {:?} may send {} requests a second to this process", key.name, key.rate_per_s);
+/// Checks the rate limit of the key, its roles, its app, and the object that the path names.
+async fn permit(
+    api: &Api,
+    rule: &Rule,
+    mut caller: Caller,
+    segment: Option<&Segment>,
+    parts: &mut Parts,
+) -> Result<Caller, Error> {
+    if let Some(key) = caller.key().filter(|key| !api.rates.take(key)) {
+        let name = scope::bare(&key.name);
+        let why = format!("the key {name:?} may send {} requests a second to this process", key.rate_per_s);
         return Err(Error::new(ErrorCode::RateLimited, why).beyond("rate_per_second"));
     }
     if let Access::Role(role) = rule.access {
         caller.check_role(role)?;
     }
+    caller.tenant = tenant::select(api, rule, &caller, parts).await?;
+    if let Some(target) = parts.extensions.get::<AuditTarget>() {
+        target.set_app(&caller.tenant);
+    }
+    check_reach(api, rule, &caller, segment).await.map(|()| caller)
+}
+
+async fn check_reach(api: &Api, rule: &Rule, caller: &Caller, segment: Option<&Segment>) -> Result<(), Error> {
     match (rule.reach, segment) {
         (Reach::All, _) => caller.check_all(),
         // A path that can't be decoded names nothing. The handler says so.
         (Reach::Nothing | Reach::Request, _) | (_, None) => Ok(()),
         (Reach::User, Some(user)) => caller.check_user(user.text()),
         (Reach::Topic, Some(topic)) => caller.check_subscribers(topic.text()),
+        // A lookup checks the app of its result, so a cached one needs no majority.
+        (Reach::Connection, _) if rule.method == "GET" && !caller.is_limited_to_users() => Ok(()),
         (Reach::Connection, Some(connection)) => {
             let Some(id) = request::connection(connection.text())? else { return Ok(()) };
             if check_connection(api, caller, id).await? {

@@ -8,11 +8,11 @@ use axum::extract::{ConnectInfo, FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use switchboard_client::wire::http::{AuditEntry, AuditList, ErrorCode};
+use switchboard_client::wire::http::{AuditEntry, AuditList, ErrorCode, InApp};
 use switchboard_client::wire::later::LaterRequest;
 use switchboard_client::wire::peer::Answer;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{AuditRecord, Directory, Revision};
+use switchboard_directory::{AuditRecord, Directory, Revision, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
@@ -20,7 +20,7 @@ use switchboard_runtime::task_set::TaskSet;
 use tokio::sync::oneshot;
 
 use super::access::rules::Rule;
-use super::access::{Caller, KeyPolicy};
+use super::access::{Caller, KeyPolicy, Tenant};
 use super::observe::RequestId;
 use super::read::Freshness;
 use super::request::{Query, Segment};
@@ -35,6 +35,9 @@ const RECORDED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Interval between log lines about refused strangers.
 const STRANGERS_EVERY: Duration = Duration::from_secs(1);
+
+/// Character between the action and the app in a record, whose format has no field for an app.
+const IN_APP: char = '@';
 
 /// Default number of entries per page.
 const PAGE: usize = 100;
@@ -63,12 +66,22 @@ impl AuditLog {
 
 /// Object of a request for the audit log. Handlers set the name if the path does not contain it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct AuditTarget(Arc<OnceLock<Arc<str>>>);
+pub(super) struct AuditTarget {
+    name: Arc<OnceLock<Arc<str>>>,
+    app: Arc<OnceLock<String>>,
+}
 
 impl AuditTarget {
     /// Sets the name, unless the path has set one.
     pub(super) fn set(&self, name: impl Into<Arc<str>>) {
-        self.0.get_or_init(|| name.into());
+        self.name.get_or_init(|| name.into());
+    }
+
+    /// Sets the app of the object, unless the key has set one.
+    pub(super) fn set_app(&self, tenant: &Tenant) {
+        if let Some(app) = tenant.app() {
+            self.app.get_or_init(|| app.to_owned());
+        }
     }
 }
 
@@ -103,12 +116,15 @@ impl AuditedRequest {
         if let Some(segment) = segment {
             target.set(segment.text());
         }
+        if let Some(caller) = caller {
+            target.set_app(&caller.tenant);
+        }
         parts.extensions.insert(target.clone());
         let from = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0.ip().to_canonical().to_string());
         let request_id = parts.extensions.get::<RequestId>().map(RequestId::text).unwrap_or_default();
         let record = AuditRecord {
             at_ms: clock::wall_ms(),
-            key: caller.and_then(Caller::key).map(|key| Arc::clone(&key.name)),
+            key: caller.and_then(Caller::key).map(|key| key_name(&key.name)),
             from: from.unwrap_or_default().into(),
             process: Arc::clone(&api.audit.name),
             action: rule.action.into(),
@@ -129,7 +145,10 @@ impl AuditedRequest {
             let answer = answer.await;
             let Self { mut record, target } = self;
             record.status = answer.status().as_u16();
-            record.target = target.0.get().cloned().unwrap_or_default();
+            record.target = target.name.get().cloned().unwrap_or_default();
+            if let Some(app) = target.app.get() {
+                record.action = format!("{}{IN_APP}{app}", record.action).into();
+            }
             let record = record.within_limits();
             // Strangers must not fill the log or the directory, and neither must a key that sends
             // too much.
@@ -150,12 +169,26 @@ impl AuditedRequest {
     }
 }
 
+/// Name of a key in records: `shop/chat` for the key `chat` of the app `shop`.
+fn key_name(stored: &str) -> Arc<str> {
+    match scope::split(stored) {
+        (Some(app), name) => format!("{app}/{name}").into(),
+        (None, name) => name.into(),
+    }
+}
+
+/// Action of a record, and its app.
+fn action_of(record: &AuditRecord) -> (&str, Option<&str>) {
+    record.action.split_once(IN_APP).map_or((&record.action, None), |(action, app)| (action, Some(app)))
+}
+
 /// Writes the log line. The field `object` is the target of the record, because log lines have a
 /// `target` of their own. Texts are fields of the type `str`, which every format escapes.
 fn log(record: &AuditRecord) {
-    let AuditRecord { key, from, action, target, status, request_id, .. } = record;
-    let (key, from, action, object, request_id) = (key.as_deref(), &**from, &**action, &**target, &**request_id);
-    tracing::info!(target: LOG, key, from, action, object, status, request_id, "request");
+    let AuditRecord { key, from, target, status, request_id, .. } = record;
+    let (action, app) = action_of(record);
+    let (key, from, object, request_id) = (key.as_deref(), &**from, &**target, &**request_id);
+    tracing::info!(target: LOG, key, from, action, app, object, status, request_id, "request");
 }
 
 /// Stores a record in the directory. A failure is logged and counted, and does not change the
@@ -174,7 +207,7 @@ async fn store(backend: &dyn Backend, process: &Arc<str>, record: AuditRecord) {
 }
 
 /// `GET /v1/audit?limit=&cursor=&key=&user=`
-pub(super) async fn list(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+pub(super) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let before = query.text("cursor").map(before).transpose()?;
@@ -185,6 +218,7 @@ pub(super) async fn list(State(api): State<Api>, query: Query, uri: Uri) -> Resu
     let is_wanted = |record: &AuditRecord| {
         key.is_none_or(|key| record.key.as_deref() == Some(key))
             && user.is_none_or(|user| *record.target == *user && record.action.starts_with("user."))
+            && (!tenant.is_named() || action_of(record).1 == tenant.app())
     };
     let look = |_: &dyn View| page(&api.state(), before, limit, is_wanted);
     let ((entries, next_cursor), revision, shows) = fresh.read(api.backend.view(), look).await?;
@@ -197,7 +231,7 @@ fn page(
     before: Option<(Revision, u32)>,
     limit: usize,
     is_wanted: impl Fn(&AuditRecord) -> bool,
-) -> AtRevision<(Vec<AuditEntry>, Option<String>)> {
+) -> AtRevision<(Vec<InApp<AuditEntry>>, Option<String>)> {
     let mut records = directory.audit_before(before).filter(|(_, record)| is_wanted(record));
     let page: Vec<_> = records.by_ref().take(limit).collect();
     let last = page.last().map(|((revision, n), _)| marks::text((*revision, Some(*n))));
@@ -214,15 +248,17 @@ fn before(cursor: &str) -> Result<(Revision, u32), Error> {
     }
 }
 
-fn entry(record: &AuditRecord) -> AuditEntry {
-    AuditEntry {
+fn entry(record: &AuditRecord) -> InApp<AuditEntry> {
+    let (action, app) = action_of(record);
+    let entry = AuditEntry {
         at: clock::rfc3339(record.at_ms),
         key: record.key.as_deref().map(str::to_owned),
         from: record.from.to_string(),
         process: record.process.to_string(),
-        action: record.action.to_string(),
+        action: action.to_owned(),
         target: record.target.to_string(),
         status: record.status,
         request_id: record.request_id.to_string(),
-    }
+    };
+    InApp::new(app, entry)
 }

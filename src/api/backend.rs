@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, ready};
 use switchboard_client::wire::http::{Info, SnapshotTaken, StateHash};
 use switchboard_client::wire::later::LaterRequest;
 use switchboard_client::wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
-use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
+use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Order, PushRefused, PushReport};
 
@@ -194,13 +194,26 @@ pub struct FeedRequest {
     pub types: Vec<String>,
     /// Only changes of this user.
     pub user: Option<String>,
-    /// Only changes of users with this prefix.
+    /// Only changes of users with this prefix. The scope of an app alone selects all changes of the
+    /// app.
     pub prefix: Option<String>,
     /// Grace period for `user.offline`, which is omitted if the user returns sooner. Zero for none.
     pub offline_after: Duration,
     /// Second part of a mark from a feed with a grace period: the mark after which offline users
     /// are still pending. `None` if [`Self::from`] is from another feed.
     pub settled: Option<(Revision, Option<u32>)>,
+}
+
+impl FeedRequest {
+    /// App of the feed: the scope of its filters; `None` for the default app.
+    pub fn app(&self) -> Option<&str> {
+        scope::app_of(self.user.as_ref().or(self.prefix.as_ref())?)
+    }
+
+    /// Prefix without its app, unless that leaves nothing.
+    pub fn bare_prefix(&self) -> Option<&str> {
+        self.prefix.as_deref().map(scope::bare).filter(|prefix| !prefix.is_empty())
+    }
 }
 
 /// Stream of changes, each with its mark. A `progress` mark comes at least every 5 s. The stream

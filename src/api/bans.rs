@@ -9,11 +9,12 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use switchboard_client::wire::http::{Applied, BanAnswer, BanBody, BanList, BannedBody, ErrorCode};
 use switchboard_client::wire::peer::{Answer, RequestBody};
-use switchboard_directory::limits::TEXT_BYTES_MAX;
-use switchboard_directory::{Ban, Directory, Revision};
+use switchboard_directory::limits::{TEXT_BYTES_MAX, is_user};
+use switchboard_directory::{Ban, Directory, Revision, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
 
+use super::access::Tenant;
 use super::answer::RevisionHeaders;
 use super::read::Freshness;
 use super::request::{self, Query, Segment};
@@ -23,8 +24,13 @@ use super::{Api, Error, control};
 const PAGE: usize = 100;
 
 /// `PUT /v1/bans/{user}`: bans a user, or replaces an existing ban.
-pub(super) async fn put(State(api): State<Api>, user: Segment, request: Request) -> Result<Response, Error> {
-    let user: Arc<str> = user.user()?.into();
+pub(super) async fn put(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    request: Request,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
     let body: BanBody = request::json_or_default(request, &api.limits).await?;
     let wait = request::wait(body.timeout_ms, api.limits.disconnect_timeout, &api.limits)?;
     let ban = ban(body)?;
@@ -58,7 +64,7 @@ fn ban(body: BanBody) -> Result<Ban, Error> {
 
 fn body_of(user: &str, made: Revision, ban: &Ban) -> BannedBody {
     BannedBody {
-        user: user.to_owned(),
+        user: scope::bare(user).to_owned(),
         until: ban.until_ms.map(clock::rfc3339),
         reason: ban.reason.as_deref().map(str::to_owned),
         revision: made,
@@ -66,9 +72,9 @@ fn body_of(user: &str, made: Revision, ban: &Ban) -> BannedBody {
 }
 
 /// `DELETE /v1/bans/{user}`
-pub(super) async fn delete(State(api): State<Api>, user: Segment) -> Result<Response, Error> {
-    let user = user.user()?;
-    match api.ask(RequestBody::Unban { user: user.as_str().into() }).await? {
+pub(super) async fn delete(State(api): State<Api>, tenant: Tenant, user: Segment) -> Result<Response, Error> {
+    let user = user.text();
+    match api.ask(RequestBody::Unban { user: tenant.user(user)? }).await? {
         Answer::Unbanned { existed: true, revision } => {
             Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
         }
@@ -81,7 +87,7 @@ pub(super) async fn delete(State(api): State<Api>, user: Segment) -> Result<Resp
 }
 
 /// `GET /v1/bans?user=&limit=&cursor=`
-pub(super) async fn list(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+pub(super) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let after = query.text("cursor").map(after).transpose()?;
@@ -89,8 +95,8 @@ pub(super) async fn list(State(api): State<Api>, query: Query, uri: Uri) -> Resu
         return api.pass_on(&uri, &fresh).await;
     }
     let look = |_: &dyn View| match query.text("user") {
-        Some(user) => ban_of(&api.state(), user),
-        None => page(&api.state(), after.as_deref(), limit),
+        Some(user) => ban_of(&api.state(), &tenant, user),
+        None => page(&api.state(), &tenant, after.as_deref(), limit),
     };
     let ((bans, more), revision, shows) = fresh.read(api.backend.view(), look).await?;
     let next_cursor = bans.last().filter(|_| more).map(|last| cursor(&last.user));
@@ -98,14 +104,21 @@ pub(super) async fn list(State(api): State<Api>, query: Query, uri: Uri) -> Resu
 }
 
 /// Ban of one user, as a page.
-fn ban_of(directory: &Directory, user: &str) -> AtRevision<(Vec<BannedBody>, bool)> {
-    let ban = directory.banned(user).map(|banned| body_of(banned.user, banned.made, banned.ban));
+fn ban_of(directory: &Directory, tenant: &Tenant, user: &str) -> AtRevision<(Vec<BannedBody>, bool)> {
+    let banned = tenant.user(user).ok().and_then(|user| directory.banned(&user));
+    let ban = banned.map(|banned| body_of(banned.user, banned.made, banned.ban));
     AtRevision { value: (ban.into_iter().collect(), false), revision: directory.revision() }
 }
 
 /// One page of bans, and whether there are more.
-fn page(directory: &Directory, after: Option<&str>, limit: usize) -> AtRevision<(Vec<BannedBody>, bool)> {
-    let mut bans = directory.bans_after(after);
+fn page(
+    directory: &Directory,
+    tenant: &Tenant,
+    after: Option<&str>,
+    limit: usize,
+) -> AtRevision<(Vec<BannedBody>, bool)> {
+    let after = after.map_or_else(|| scope::lower_bound(tenant.app()), |user| tenant.stored(user));
+    let mut bans = directory.bans_after(Some(&after)).take_while(|banned| tenant.owns(banned.user));
     let page = bans.by_ref().take(limit).map(|banned| body_of(banned.user, banned.made, banned.ban)).collect();
     AtRevision { value: (page, bans.next().is_some()), revision: directory.revision() }
 }
@@ -118,7 +131,7 @@ pub(super) fn cursor(user: &str) -> String {
 /// Parses a cursor into the user before its page.
 pub(super) fn after(cursor: &str) -> Result<String, Error> {
     let user = cursor.strip_prefix("1.").and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
-    let user = user.and_then(|user| String::from_utf8(user).ok());
+    let user = user.and_then(|user| String::from_utf8(user).ok()).filter(|user| is_user(user));
     user.ok_or_else(|| {
         Error::bad_request(format!("cursor: {cursor:?} can't be used: pass on an unchanged next_cursor"))
     })

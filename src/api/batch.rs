@@ -40,11 +40,17 @@ pub(super) fn op(index: usize, body: OpBody) -> Result<Op, Error> {
     }
 }
 
+/// Name in the default app. A text with control characters could be a stored name of another app.
+/// The empty name takes its place, so that the directory refuses this operation alone.
+fn unscoped(name: String) -> Arc<str> {
+    if name.contains(char::is_control) { Arc::default() } else { name.into() }
+}
+
 fn topics(index: usize, topics: Option<Vec<String>>) -> Result<Vec<Arc<str>>, Error> {
     let topics = topics.unwrap_or_default();
     match topics.len() {
         0 => Err(Error::bad_request(format!("ops[{index}]: topics is missing, or names none"))),
-        1..=OP_TOPICS_MAX => Ok(topics.into_iter().map(Arc::from).collect()),
+        1..=OP_TOPICS_MAX => Ok(topics.into_iter().map(unscoped).collect()),
         many => Err(Error::too_large(format!("ops[{index}]: topics: {many}; at most {OP_TOPICS_MAX} an operation"))),
     }
 }
@@ -58,7 +64,7 @@ fn register(index: usize, serial: Serial, body: OpBody) -> Result<Register, Erro
     };
     Ok(Register {
         serial,
-        user: body.user.ok_or_else(|| refused("user is missing"))?.into(),
+        user: body.user.map(unscoped).ok_or_else(|| refused("user is missing"))?,
         device: body.device.unwrap_or_default().into(),
         policy,
         connected_at_ms: clock::wall_ms(),

@@ -10,7 +10,8 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
-use switchboard_client::wire::http::ErrorCode;
+use serde_json::{Map, Value};
+use switchboard_client::wire::http::{ErrorCode, InApp};
 use switchboard_deadline::Deadline;
 
 use super::{ApiLimits, Error, strict};
@@ -36,6 +37,17 @@ pub(super) async fn json_or_default<T: DeserializeOwned + Default>(
     let body = bytes(request, limits.body_bytes_max, limits).await?;
     let text = text(&body)?;
     if text.is_empty() { Ok(T::default()) } else { parse(&text) }
+}
+
+/// Like [`json`], for a body that may name an app. The field is taken out first, because a
+/// flattened type would ignore unknown fields.
+pub(super) async fn json_in_app<T: DeserializeOwned>(request: Request, limits: &ApiLimits) -> Result<InApp<T>, Error> {
+    let body = bytes(request, limits.body_bytes_max, limits).await?;
+    let text = text(&body)?;
+    let mut fields: Map<String, Value> = serde_json::from_str(&text).unwrap_or_default();
+    let Some(app) = fields.remove("app") else { return Ok(InApp::new(None, parse(&text)?)) };
+    let app = serde_json::from_value(app).map_err(|_| Error::bad_request("app: not a string"))?;
+    Ok(InApp { app, value: parse(&Value::Object(fields).to_string())? })
 }
 
 /// Parses the text of a body, which must be a JSON object.

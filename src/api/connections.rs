@@ -9,13 +9,13 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde_json::value::RawValue;
 use switchboard_client::wire::http::{ConnectionBody, ConnectionList, ErrorCode};
-use switchboard_directory::{ConnectionId, Epoch, Revision};
+use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
 
-use super::access::Caller;
+use super::access::{Caller, Tenant};
 use super::read::Freshness;
-use super::request::{self, Query, Segment};
+use super::request::{Query, Segment};
 use super::{Api, ApiLimits, Error, topics};
 
 /// Default number of connections per page.
@@ -25,11 +25,17 @@ const PAGE: usize = 100;
 const STEP: usize = 1000;
 
 /// `GET /v1/connections/{id}`
-pub(super) async fn get(State(api): State<Api>, connection: Segment, query: Query) -> Result<Response, Error> {
+pub(super) async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    connection: Segment,
+    query: Query,
+) -> Result<Response, Error> {
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
     let missing = || Error::new(ErrorCode::NotFound, format!("there is no connection {}", connection.text()));
     let id = connection.connection()?.ok_or_else(missing)?;
     let (found, revision, shows) = fresh.read_found(view, view.connection(id)).await?;
+    let found = found.filter(|found| tenant.owns(&found.connection.user));
     let found = found.ok_or_else(|| missing().with("as_of_revision", revision))?;
     Ok(shows.json(StatusCode::OK, &body_with_user(&found)))
 }
@@ -37,10 +43,10 @@ pub(super) async fn get(State(api): State<Api>, connection: Segment, query: Quer
 /// `GET /v1/connections?user=&gateway=&device=&topic=&limit=&cursor=`
 pub(super) async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
-    let wanted = ConnectionFilter::from_query(&query, &api.limits)?;
+    let wanted = ConnectionFilter::from_query(&caller.tenant, &query, &api.limits)?;
     wanted.check(&caller, query.text("topic"))?;
     if let Some(topic) = query.text("topic") {
-        return of_topic(&api, &fresh, &wanted, &request::topic(topic)?).await;
+        return of_topic(&api, &fresh, &wanted, &caller.tenant.topic(topic)?).await;
     }
     if !view.holds_all() {
         return api.pass_on(&uri, &fresh).await;
@@ -91,7 +97,7 @@ pub(super) fn body(found: &LocatedConnection) -> ConnectionBody {
 }
 
 fn body_with_user(found: &LocatedConnection) -> ConnectionBody {
-    ConnectionBody { user: Some(found.connection.user.to_string()), ..body(found) }
+    ConnectionBody { user: Some(scope::bare(&found.connection.user).to_owned()), ..body(found) }
 }
 
 fn meta(text: Option<&str>) -> Box<RawValue> {
@@ -102,7 +108,8 @@ fn meta(text: Option<&str>) -> Box<RawValue> {
 /// Filter and page of a list.
 #[derive(Debug)]
 struct ConnectionFilter {
-    user: Option<String>,
+    tenant: Tenant,
+    user: Option<Arc<str>>,
     gateway: Option<String>,
     device: Option<String>,
     after: Option<ConnectionId>,
@@ -116,9 +123,10 @@ struct Page {
 }
 
 impl ConnectionFilter {
-    fn from_query(query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
+    fn from_query(tenant: &Tenant, query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
         Ok(Self {
-            user: query.text("user").map(|user| request::user(user.to_owned())).transpose()?,
+            tenant: tenant.clone(),
+            user: query.text("user").map(|user| tenant.user(user)).transpose()?,
             gateway: query.text("gateway").map(str::to_owned),
             device: query.text("device").map(str::to_owned),
             after: query.parsed::<Cursor>("cursor")?.map(|cursor| cursor.0),
@@ -138,7 +146,8 @@ impl ConnectionFilter {
     }
 
     fn matches(&self, found: &LocatedConnection) -> bool {
-        self.user.as_deref().is_none_or(|user| *found.connection.user == *user)
+        self.tenant.owns(&found.connection.user)
+            && self.user.as_deref().is_none_or(|user| *found.connection.user == *user)
             && self.gateway.as_deref().is_none_or(|gateway| *found.session.gateway == *gateway)
             && self.device.as_deref().is_none_or(|device| *found.connection.device == *device)
     }
@@ -180,7 +189,8 @@ impl ConnectionFilter {
         let (mut found, mut scanned) = (Vec::new(), 0);
         // One connection more than the page holds shows whether there is a next page. Without
         // filters, that takes one step.
-        let step = if only.is_none() && self.device.is_none() { self.limit + 1 } else { STEP };
+        let is_unfiltered = only.is_none() && self.device.is_none() && self.tenant.app().is_none();
+        let step = if is_unfiltered { self.limit + 1 } else { STEP };
         let next = loop {
             let AtRevision { value, revision } = view.scan(after, step);
             first.get_or_insert(revision);

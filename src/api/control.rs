@@ -20,6 +20,7 @@ use switchboard_directory::{
 };
 use switchboard_push::view::View;
 
+use super::access::Tenant;
 use super::answer::RevisionHeaders;
 use super::batch;
 use super::request::{self, Query, Segment};
@@ -32,13 +33,18 @@ const CODES: std::ops::RangeInclusive<u16> = 4000..=4999;
 const REASON_BYTES_MAX: usize = 123;
 
 /// `POST /v1/users/{user}/disconnect`
-pub(super) async fn disconnect(State(api): State<Api>, user: Segment, request: Request) -> Result<Response, Error> {
-    let user = user.user()?;
+pub(super) async fn disconnect(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    request: Request,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
     let body: DisconnectBody = request::json_or_default(request, &api.limits).await?;
     let wait = request::wait(body.timeout_ms, api.limits.disconnect_timeout, &api.limits)?;
     let release = release(body.code, body.reason)?;
     let except = request::connections("except", &body.except)?;
-    let whom = Whom::User { user: user.into(), devices: request::devices(&body.devices)?, except };
+    let whom = Whom::User { user, devices: request::devices(&body.devices)?, except };
     let (asked, revision) = ask(&api, RequestBody::Disconnect(Disconnect { whom, release })).await?;
     let disconnected = asked.len() as u64;
     let pending = left(api.backend.view(), asked, revision, wait).await;

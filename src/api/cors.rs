@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use axum::http::uri::Scheme;
 use axum::http::{HeaderName, HeaderValue, Method, Uri, header};
+use switchboard_client::wire::http::APP_HEADER;
 use tower_http::cors::{Any, CorsLayer};
 
 use super::access::X_API_KEY;
@@ -58,6 +59,7 @@ pub(super) fn layer(origins: &[Origin]) -> Option<CorsLayer> {
             header::AUTHORIZATION,
             header::CONTENT_TYPE,
             header::IF_MATCH,
+            HeaderName::from_static(APP_HEADER),
             IDEMPOTENCY_KEY,
             LAST_EVENT_ID,
             X_API_KEY,

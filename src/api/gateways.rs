@@ -7,12 +7,14 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use switchboard_client::wire::http::{Gateway, Gateways, ReconnectBackoff, Stats};
+use switchboard_client::wire::http::{ErrorCode, Gateway, Gateways, ReconnectBackoff, Stats};
 use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Epoch, Session};
+use switchboard_directory::{Directory, Epoch, Session};
 use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, View};
 
+use super::access::Caller;
+use super::answer::RevisionHeaders;
 use super::read::Freshness;
 use super::request::Query;
 use super::{Api, Backend, Error};
@@ -32,28 +34,62 @@ const BACKOFF: ReconnectBackoff = ReconnectBackoff { base_ms: 500, max_ms: 30_00
 
 type SessionLoad = (Epoch, Arc<Session>, u64);
 
-/// `GET /v1/gateways`
-pub(super) async fn list(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+/// `GET /v1/gateways`: the whole load of each gateway, unless the request or its key names an app.
+pub(super) async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    if !api.backend.view().holds_all() {
+    let is_of_app = !wants_all_apps(&caller, &query)? && caller.tenant.is_named();
+    if !api.backend.view().holds_all() || (is_of_app && !api.holds_state()) {
         return api.pass_on(&uri, &fresh).await;
     }
-    let (sessions, revision, shows) = fresh.read(api.backend.view(), View::sessions).await?;
+    let look =
+        |view: &dyn View| if is_of_app { sessions_of(&api.state(), caller.tenant.app()) } else { view.sessions() };
+    let (sessions, revision, shows) = fresh.read(api.backend.view(), look).await?;
     let gateways = bodies(&sessions, &api.backend.view().drains(), &leases(&*api.backend).await);
     Ok(shows.json(StatusCode::OK, &Gateways { gateways, backoff: BACKOFF, revision }))
 }
 
 /// `GET /v1/stats`
-pub(super) async fn stats(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+pub(super) async fn stats(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
+    let is_of_app = !wants_all_apps(&caller, &query)?;
     if !api.backend.view().holds_all() {
         return api.pass_on(&uri, &fresh).await;
     }
     let ((counts, sessions), revision, shows) = fresh.read(api.backend.view(), count).await?;
+    // Checked after the read, which may have brought the first app.
+    if is_of_app && (caller.tenant.app().is_some() || !api.backend.apps().is_empty()) {
+        let Some(state) = api.backend.state() else { return api.pass_on(&uri, &fresh).await };
+        let stats = stats_of(&*api.backend, &state, caller.tenant.app()).await;
+        return Ok(RevisionHeaders { revision: Some(stats.revision), ..shows }.json(StatusCode::OK, &stats));
+    }
     let gateways = bodies(&sessions, &api.backend.view().drains(), &leases(&*api.backend).await);
     let ConnectionCounts { connections, users } = counts;
     let topics = topics(&api).await;
     Ok(shows.json(StatusCode::OK, &Stats { connections, users, topics, gateways, revision }))
+}
+
+/// Whether an operator asks for the numbers of all apps together.
+fn wants_all_apps(caller: &Caller, query: &Query) -> Result<bool, Error> {
+    let wants = query.parsed("all_apps")?.unwrap_or(false);
+    if wants && caller.has_key_of_app() {
+        return Err(Error::new(ErrorCode::Forbidden, "all_apps: the key belongs to one app"));
+    }
+    Ok(wants)
+}
+
+/// Totals of one app. Only directory nodes count by app.
+async fn stats_of(backend: &dyn Backend, state: &Directory, app: Option<&str>) -> Stats {
+    let (counts, AtRevision { value: sessions, revision }) = (state.stats_of(app), sessions_of(state, app));
+    let gateways = bodies(&sessions, &backend.view().drains(), &leases(backend).await);
+    let topics = Some(state.topic_count_of(app));
+    Stats { connections: counts.connections, users: counts.users, topics, gateways, revision }
+}
+
+/// Live sessions, each with the number of its connections in one app.
+fn sessions_of(state: &Directory, app: Option<&str>) -> AtRevision<Vec<SessionLoad>> {
+    let loads =
+        state.sessions().map(|live| (live.epoch, Arc::clone(live.session), state.connections_in(app, live.epoch)));
+    AtRevision { value: loads.collect(), revision: state.revision() }
 }
 
 /// Number of topics according to a directory node; `None` if none answers in time.
@@ -61,8 +97,8 @@ async fn topics(api: &Api) -> Option<u64> {
     if let Some(state) = api.backend.state() {
         return Some(state.topic_count());
     }
-    let told =
-        Deadline::after(TOPICS_WITHIN).limit(api.backend.pass_on("/v1/stats?consistency=cached")).await.ok()?.ok()?;
+    let asked = api.backend.pass_on("/v1/stats?consistency=cached&all_apps=true");
+    let told = Deadline::after(TOPICS_WITHIN).limit(asked).await.ok()?.ok()?;
     let stats: Stats = serde_json::from_slice(&told.body).ok()?;
     stats.topics
 }

@@ -8,14 +8,15 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use switchboard_client::wire::http::{Applied, ErrorCode, KeyBody, KeyCreated, KeyDetails, KeyList};
+use switchboard_client::wire::http::{Applied, ErrorCode, InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 use switchboard_client::wire::later::LaterRequest;
 use switchboard_client::wire::peer::{Answer, ChangeRefusal, ChangeRefused};
 use switchboard_directory::limits::{KEY_PATTERNS_MAX, USER_BYTES_MAX, is_user};
-use switchboard_directory::{ApiKey, KeyHash, Revision, Role};
+use switchboard_directory::{ApiKey, KeyHash, Revision, Role, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::{chance, clock};
 
+use super::access::Tenant;
 use super::answer::RevisionHeaders;
 use super::audit::AuditTarget;
 use super::read::Freshness;
@@ -30,20 +31,41 @@ const PREFIX: &str = "swk_";
 const SHOWN_WITHIN: Duration = Duration::from_millis(500);
 
 /// `POST /v1/keys`: creates a key. Only this answer contains its text.
-pub(super) async fn create(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
-    let body: KeyBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+pub(super) async fn create(
+    State(api): State<Api>,
+    tenant: Tenant,
+    target: AuditTarget,
+    request: Request,
+) -> Result<Response, Error> {
+    let InApp { app, value: body } = request::json_in_app::<KeyBody>(request, &api.limits).await?;
     target.set(body.name.as_str());
+    let tenant = owner(app.as_deref(), tenant)?;
+    target.set_app(&tenant);
     let text = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(chance::secret()));
     let key = key(&body, KeyHash::of(&text), clock::wall_ms())?;
-    let details = details(&key);
+    if tenant.find(&api).await?.is_some() && key.roles.contains(&Role::Gateway) {
+        return Err(Error::bad_request("roles: custom gateways exist only in the default app"));
+    }
+    let key = ApiKey { name: tenant.stored(&key.name), ..key };
+    let details = details(&key).value;
     match api.ask_later(LaterRequest::PutKey(key)).await? {
         Answer::Changed(Ok(revision)) => {
             show(&api, revision).await;
-            let answer = KeyCreated { key: text, details, revision };
+            let answer = InApp::new(tenant.app(), KeyCreated { key: text, details, revision });
             Ok(RevisionHeaders::revision(revision).json(StatusCode::CREATED, &answer))
         }
         Answer::Changed(Err(refused)) => Err(members::refused(refused)),
         other => Err(super::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
+
+/// App of a new key: the one in the body, or the one that the request selects.
+fn owner(in_body: Option<&str>, selected: Tenant) -> Result<Tenant, Error> {
+    match in_body.map(Tenant::named).transpose()? {
+        Some(named) if selected.is_named() && named != selected => {
+            Err(Error::bad_request("app: the request selects another app than its body"))
+        }
+        named => Ok(named.unwrap_or(selected)),
     }
 }
 
@@ -113,33 +135,35 @@ fn end(body: &KeyBody, now_ms: u64) -> Result<Option<u64>, Error> {
     }
 }
 
-pub(super) fn details(key: &ApiKey) -> KeyDetails {
+pub(super) fn details(key: &ApiKey) -> InApp<KeyDetails> {
+    let (app, name) = scope::split(&key.name);
     let texts = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
-    KeyDetails {
-        name: key.name.to_string(),
+    let details = KeyDetails {
+        name: name.to_owned(),
         roles: key.roles.iter().map(ToString::to_string).collect(),
         users: texts(&key.users),
         topics: texts(&key.topics),
         rate_per_second: key.rate_per_s,
         expires: key.until_ms.map(clock::rfc3339),
         created: clock::rfc3339(key.created_ms),
-    }
+    };
+    InApp::new(app, details)
 }
 
 /// `GET /v1/keys`: every process has all keys.
-pub(super) async fn list(State(api): State<Api>, query: Query) -> Result<Response, Error> {
+pub(super) async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let now = |view: &dyn View| AtRevision { value: (), revision: view.revision() };
     let ((), revision, shows) = fresh.read(api.backend.view(), now).await?;
     let keys = api.backend.keys().map_err(|why| Error::new(ErrorCode::Unavailable, why))?;
-    let keys = keys.iter().map(|key| details(key)).collect();
+    let keys = keys.iter().filter(|key| !tenant.is_named() || tenant.owns(&key.name)).map(|key| details(key)).collect();
     Ok(shows.json(StatusCode::OK, &KeyList { keys, revision }))
 }
 
 /// `DELETE /v1/keys/{name}`
-pub(super) async fn revoke(State(api): State<Api>, name: Segment) -> Result<Response, Error> {
+pub(super) async fn revoke(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result<Response, Error> {
     let name = request::name("name", name.text())?;
-    match api.ask_later(LaterRequest::RemoveKey { name: Arc::clone(&name) }).await? {
+    match api.ask_later(LaterRequest::RemoveKey { name: tenant.stored(&name) }).await? {
         Answer::Changed(Err(ChangeRefused { kind: ChangeRefusal::NoMember, .. })) => {
             Err(Error::new(ErrorCode::NotFound, format!("there is no key {name}")).applied(Applied::No))
         }

@@ -8,9 +8,10 @@ use axum::response::Response;
 use switchboard_client::wire::http::{Applied, LogoutAnswer, LogoutBody};
 use switchboard_client::wire::later::LaterRequest;
 use switchboard_client::wire::peer::Answer;
-use switchboard_directory::Revocation;
+use switchboard_directory::{Revocation, scope};
 use switchboard_runtime::clock;
 
+use super::access::Tenant;
 use super::answer::RevisionHeaders;
 use super::request::{self, Segment};
 use super::{Api, Error};
@@ -20,14 +21,19 @@ use super::{Api, Error};
 const KEPT_MS: u64 = 400 * 24 * 60 * 60 * 1000;
 
 /// `POST /v1/users/{user}/logout`
-pub(super) async fn post(State(api): State<Api>, user: Segment, request: Request) -> Result<Response, Error> {
-    let user: Arc<str> = user.user()?.into();
+pub(super) async fn post(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    request: Request,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
     let body: LogoutBody = request::json_or_default(request, &api.limits).await?;
     let revocation = revocation(&body, clock::wall_ms())?;
     match api.ask_later(LaterRequest::RevokeTokens { user: Arc::clone(&user), revocation }).await? {
         Answer::Changed(Ok(revision)) => {
             let answer = LogoutAnswer {
-                user: user.to_string(),
+                user: scope::bare(&user).to_owned(),
                 issued_before: clock::rfc3339(revocation.issued_before_ms),
                 until: clock::rfc3339(revocation.until_ms),
                 revision,

@@ -10,6 +10,7 @@ use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 
+use super::access::rules;
 use super::{Error, goim, spelling};
 
 /// Parameters for the freshness of a read.
@@ -34,6 +35,7 @@ const OF_READS: &[&str] = &[
     "revision",
     "check",
     "key",
+    "all_apps",
 ];
 
 /// Parameters of a write.
@@ -55,7 +57,8 @@ pub(super) async fn check(request: Request, next: Next) -> Result<Response, Erro
         && let Ok(Query(pairs)) = Query::<Vec<(String, String)>>::try_from_uri(request.uri())
     {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
-        for (name, _) in &pairs {
+        let takes_app = rules::find(route.as_str(), request.method()).is_ok_and(rules::Rule::takes_app);
+        for (name, _) in pairs.iter().filter(|(name, _)| !takes_app || name != "app") {
             check_name(name, is_read, route.as_str())?;
         }
     }

@@ -22,12 +22,13 @@ use switchboard_client::wire::http::{
 };
 use switchboard_client::wire::peer::{Ack, KEYED_PREFIX, Message, Payload, TargetStatus};
 use switchboard_deadline::Deadline;
+use switchboard_directory::scope;
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, Replies, Target};
 use switchboard_runtime::chance;
 use tokio::time::Instant;
 
-use super::access::{self, Caller};
+use super::access::{self, Caller, Tenant};
 use super::answer::{self, RevisionHeaders};
 use super::read::Freshness;
 use super::request::{self, Query, Segment};
@@ -53,12 +54,18 @@ pub(super) fn routes() -> Router<Api> {
 }
 
 /// `POST /v1/users/{user}/push`
-async fn to_user(State(api): State<Api>, user: Segment, query: Query, request: Request) -> Result<Response, Error> {
-    let user = user.user()?;
+async fn to_user(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
     let fresh = Freshness::of_push(&query, &api.limits)?;
     let id = message_id(request.headers(), &["user", &user])?;
     let body = body(request, &api.limits).await?;
-    let order = order(Target::User(user.into()), body, id, &api.limits)?;
+    let order = order(Target::User(user), body, id, &api.limits)?;
     fresh.freshen(api.backend.view()).await?;
     push(&api, order).await
 }
@@ -82,14 +89,20 @@ async fn to_connection(
 }
 
 /// `POST /v1/topics/{topic}/push`
-async fn to_topic(State(api): State<Api>, topic: Segment, query: Query, request: Request) -> Result<Response, Error> {
-    let topic = request::topic(topic.text())?;
+async fn to_topic(
+    State(api): State<Api>,
+    tenant: Tenant,
+    topic: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let topic = tenant.topic(topic.text())?;
     to_many(api, Target::Topic(Arc::clone(&topic)), &["topic", &topic], query, request).await
 }
 
 /// `POST /v1/broadcast`
-async fn to_all(State(api): State<Api>, query: Query, request: Request) -> Result<Response, Error> {
-    to_many(api, Target::All, &["all"], query, request).await
+async fn to_all(State(api): State<Api>, tenant: Tenant, query: Query, request: Request) -> Result<Response, Error> {
+    to_many(api, tenant.everybody(), &[&tenant.stored("all")], query, request).await
 }
 
 async fn to_many(api: Api, target: Target, named: &[&str], query: Query, request: Request) -> Result<Response, Error> {
@@ -119,7 +132,8 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     let mut orders = Vec::with_capacity(items.len());
     let mut results = Vec::with_capacity(items.len());
     for (index, item) in items.into_iter().enumerate() {
-        let order = item_order(item, message_id(&headers, &["batch", &index.to_string()])?, &api);
+        let id = message_id(&headers, &[&caller.tenant.stored("batch"), &index.to_string()])?;
+        let order = item_order(item, id, &caller.tenant, &api);
         let permitted = match order {
             Ok(order) => check_target(&api, &caller, &order.target).await.map(|()| order),
             Err(refused) => Err(refused),
@@ -269,14 +283,14 @@ async fn check_target(api: &Api, caller: &Caller, target: &Target) -> Result<(),
     }
 }
 
-fn item_order(item: PushItem, id: Arc<str>, api: &Api) -> Result<Order, Error> {
+fn item_order(item: PushItem, id: Arc<str>, tenant: &Tenant, api: &Api) -> Result<Order, Error> {
     let target = match (item.user, item.connection, item.topic) {
-        (Some(user), None, None) => Target::User(request::user(user)?.into()),
+        (Some(user), None, None) => Target::User(tenant.user(&user)?),
         (None, Some(text), None) => match request::connection(&text)? {
             Some(connection) => Target::Connection(connection),
             None => return Err(no_such_connection(&text, api.backend.view())),
         },
-        (None, None, Some(topic)) => Target::Topic(request::topic(&topic)?),
+        (None, None, Some(topic)) => Target::Topic(tenant.topic(&topic)?),
         _ => return Err(Error::bad_request("user, connection, topic: an item names exactly one of them")),
     };
     check_data(item.data.as_deref(), item.data_b64.as_deref(), &api.limits)?;
@@ -327,6 +341,7 @@ pub(super) fn order(target: Target, body: PushBody, id: Arc<str>, limits: &ApiLi
         Target::Topic(topic) => Some(Arc::clone(topic)),
         Target::User(_) | Target::Connection(_) | Target::All => None,
     };
+    let target = if topic.as_deref().map(scope::bare) == Some("") { Target::All } else { target };
     let message = Message {
         id,
         topic,
@@ -365,7 +380,7 @@ fn no_such_connection(text: &str, view: &dyn View) -> Error {
 
 /// Creates the id of a message: a new one, or one derived from the `Idempotency-Key` and the
 /// target. The receiving gateway recognises repeated messages by it, and whether their body has
-/// changed.
+/// changed. A part of the target must be a stored name, so that apps share no ids.
 pub(super) fn message_id(headers: &HeaderMap, target: &[&str]) -> Result<Arc<str>, Error> {
     let Some(key) = headers.get("idempotency-key") else { return Ok(format!("m-{}", chance::nonce()).into()) };
     if key.is_empty() || key.len() > KEY_BYTES_MAX {

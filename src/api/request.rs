@@ -12,11 +12,11 @@ use axum::http::HeaderMap;
 use axum::http::header::IF_MATCH;
 use axum::http::request::Parts;
 use switchboard_directory::limits::{NAME_BYTES_MAX, USER_BYTES_MAX, is_name, is_optional_name, is_user};
-use switchboard_directory::{ConnectionId, Epoch};
+use switchboard_directory::{ConnectionId, Epoch, scope};
 
 use super::{ApiLimits, Error};
 
-pub(super) use super::body::{json, json_or_default, raw};
+pub(super) use super::body::{json, json_in_app, json_or_default, raw};
 
 /// Parameter of a path, percent-decoded.
 #[derive(Debug)]
@@ -35,11 +35,6 @@ impl<S: Send + Sync> FromRequestParts<S> for Segment {
 }
 
 impl Segment {
-    /// Parses the segment as a user.
-    pub(super) fn user(self) -> Result<String, Error> {
-        user(self.0)
-    }
-
     /// Parses the segment as a connection id. Ids are opaque to callers, so a text of another form
     /// is not an error: it names no connection (`None`).
     pub(super) fn connection(&self) -> Result<Option<ConnectionId>, Error> {
@@ -86,28 +81,14 @@ pub(super) fn optional_name(field: impl Display, text: &str) -> Result<Arc<str>,
     if is_optional_name(text) { Ok(text.into()) } else { Err(no_name(field, text, 0..=NAME_BYTES_MAX)) }
 }
 
-/// Checks a topic.
-pub(super) fn topic(text: &str) -> Result<Arc<str>, Error> {
-    name("topic", text)
+/// Checks a topic of an app.
+pub(super) fn check_topic(field: impl Display, app: Option<&str>, text: &str) -> Result<(), Error> {
+    if scope::is_topic(app, text) { Ok(()) } else { Err(no_name(field, text, 1..=scope::topic_bytes_max(app))) }
 }
 
 /// Checks a user id.
-pub(super) fn user(text: String) -> Result<String, Error> {
-    if is_user(&text) { Ok(text) } else { Err(no_name("user", &text, 1..=USER_BYTES_MAX)) }
-}
-
-/// Checks the user ids in the field `list`.
-pub(super) fn users(list: &str, names: &[String]) -> Result<Vec<Arc<str>>, Error> {
-    let user = |(index, text): (usize, &String)| match is_user(text) {
-        true => Ok(text.as_str().into()),
-        false => Err(no_name(format_args!("{list}[{index}]"), text, 1..=USER_BYTES_MAX)),
-    };
-    names.iter().enumerate().map(user).collect()
-}
-
-/// Checks the names in the field `list`.
-pub(super) fn names(list: &str, names: &[String]) -> Result<Vec<Arc<str>>, Error> {
-    names.iter().enumerate().map(|(index, text)| name(format_args!("{list}[{index}]"), text)).collect()
+pub(super) fn check_user(field: impl Display, text: &str) -> Result<(), Error> {
+    if is_user(text) { Ok(()) } else { Err(no_name(field, text, 1..=USER_BYTES_MAX)) }
 }
 
 /// Parses a session id in the field `name`.

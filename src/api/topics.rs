@@ -17,11 +17,11 @@ use switchboard_client::wire::http::{
     TopicMember, TopicMembers,
 };
 use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk, Member, Subscribed};
-use switchboard_directory::limits::{NAME_BYTES_MAX, OP_TOPICS_MAX};
-use switchboard_directory::{ConnectionId, Epoch, Session, Topic};
+use switchboard_directory::limits::OP_TOPICS_MAX;
+use switchboard_directory::{ConnectionId, Epoch, Session, Topic, scope};
 use switchboard_push::view::{AtRevision, LocatedConnection};
 
-use super::access::Caller;
+use super::access::{Caller, Tenant};
 use super::answer::RevisionHeaders;
 use super::connections::Cursor;
 use super::read::Freshness;
@@ -38,17 +38,19 @@ const COUNTS_MAX: usize = 1000;
 type Gateway = (Epoch, Arc<Session>);
 
 /// `GET /v1/topics?prefix=&limit=`
-pub(super) async fn list(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+pub(super) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let prefix = query.text("prefix").unwrap_or_default();
-    if prefix.len() > NAME_BYTES_MAX {
-        return Err(Error::bad_request(format!("prefix: at most {NAME_BYTES_MAX} bytes")));
+    let bytes_max = scope::topic_bytes_max(tenant.app());
+    if prefix.len() > bytes_max {
+        return Err(Error::bad_request(format!("prefix: at most {bytes_max} bytes")));
     }
+    let prefix = tenant.prefix(Some(prefix))?.unwrap_or_default();
     if !api.holds_state() {
         return api.pass_on(&uri, &fresh).await;
     }
-    let (list, shows) = largest(&api, &fresh, prefix, limit).await?;
+    let (list, shows) = largest(&api, &fresh, &prefix, limit).await?;
     Ok(shows.json(StatusCode::OK, &list))
 }
 
@@ -98,16 +100,21 @@ pub(super) async fn count(api: &Api, topics: &[Topic], gateways: &[Gateway]) -> 
             at_least |= sessions.iter().any(|epoch| of(epoch).is_none());
             let connections = sessions.iter().map(|epoch| of(epoch).unwrap_or(1)).sum();
             let gateways = sessions.len() as u64;
-            counted.push(TopicCount { topic: topic.to_string(), connections, gateways });
+            counted.push(TopicCount { topic: scope::bare(topic).to_owned(), connections, gateways });
         }
     }
     (counted, at_least)
 }
 
 /// `GET /v1/topics/{topic}`: also answers for a topic without subscribers.
-pub(super) async fn get(State(api): State<Api>, topic: Segment, query: Query) -> Result<Response, Error> {
+pub(super) async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    topic: Segment,
+    query: Query,
+) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let topic = request::topic(topic.text())?;
+    let topic = tenant.topic(topic.text())?;
     let (gateways, revision, shows) = fresh.read(api.backend.view(), |view| view.subscribed(&topic)).await?;
     let (mut connections, mut at_least) = (0, false);
     for (_, answer) in ask_all(&api, &gateways, &GatewayAsk::Counts(vec![Arc::clone(&topic)])).await {
@@ -121,19 +128,25 @@ pub(super) async fn get(State(api): State<Api>, topic: Segment, query: Query) ->
     }
     let mut gateways: Vec<String> = gateways.iter().map(|(_, session)| session.gateway.to_string()).collect();
     gateways.sort();
-    let topic = topic.to_string();
+    let topic = scope::bare(&topic).to_owned();
     Ok(shows.json(StatusCode::OK, &TopicBody { topic, connections, gateways, at_least, revision }))
 }
 
 /// `GET /v1/topics/{topic}/members?limit=&cursor=`
-pub(super) async fn members(State(api): State<Api>, topic: Segment, query: Query) -> Result<Response, Error> {
+pub(super) async fn members(
+    State(api): State<Api>,
+    tenant: Tenant,
+    topic: Segment,
+    query: Query,
+) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let topic = request::topic(topic.text())?;
+    let topic = tenant.topic(topic.text())?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let after = query.parsed::<Cursor>("cursor")?.map(|cursor| cursor.0);
     let (gateways, revision, shows) = fresh.read(api.backend.view(), |view| view.subscribed(&topic)).await?;
     let Page { members, next, unknown } = page(&api, &gateways, &topic, after, limit).await;
-    let member = |member: Member| TopicMember { user: member.user.to_string(), connection: member.id.to_string() };
+    let member =
+        |member: Member| TopicMember { user: scope::bare(&member.user).to_owned(), connection: member.id.to_string() };
     let members = members.into_iter().map(member).collect();
     let next_cursor = next.map(|next| Cursor(next).to_string());
     Ok(shows.json(StatusCode::OK, &TopicMembers { members, next_cursor, unknown, revision }))
@@ -222,12 +235,12 @@ async fn change(
     begins: bool,
 ) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
-    let user = user.user()?;
+    let user = caller.tenant.user(user.text())?;
     let SubscribeBody { topics } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     if topics.is_empty() || topics.len() > OP_TOPICS_MAX {
         return Err(Error::bad_request(format!("topics: {} names; 1 to {OP_TOPICS_MAX} are allowed", topics.len())));
     }
-    let mut topics = request::names("topics", &topics)?;
+    let mut topics = caller.tenant.topics(&topics)?;
     topics.iter().try_for_each(|topic| caller.check_topic(topic))?;
     topics.sort_unstable();
     topics.dedup();

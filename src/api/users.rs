@@ -1,35 +1,46 @@
 //! Routes for looking up users.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use switchboard_client::wire::http::{ErrorCode, HistoryBody, UserBody, UsersBody, UsersQuery};
 use switchboard_deadline::Deadline;
-use switchboard_directory::Revision;
+use switchboard_directory::{Revision, scope};
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
 
-use super::access::Caller;
+use super::access::{Caller, Tenant};
 use super::connections;
 use super::read::Freshness;
 use super::request::{self, Query, Segment};
 use super::{Api, Backend, Error, History};
 
 /// `GET /v1/users/{user}`
-pub(super) async fn get(State(api): State<Api>, user: Segment, query: Query) -> Result<Response, Error> {
-    let user = user.user()?;
+pub(super) async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
     let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
-    let mut body = body(user, &found, revision);
-    tell_last_seen(&*api.backend, &fresh, [&mut body], revision).await;
+    let mut body = body(&user, &found, revision);
+    tell_last_seen(&*api.backend, &tenant, &fresh, [&mut body], revision).await;
     Ok(shows.json(StatusCode::OK, &body))
 }
 
 /// `HEAD /v1/users/{user}`
-pub(super) async fn head(State(api): State<Api>, user: Segment, query: Query) -> Result<Response, Error> {
-    let user = user.user()?;
+pub(super) async fn head(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
     let (found, _, shows) = fresh.read_found(view, view.user(&user)).await?;
     let status = if found.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
@@ -49,17 +60,22 @@ pub(super) async fn lookup(
         let why = format!("users: {}; at most {} a lookup", users.len(), api.limits.lookup_users_max);
         return Err(Error::too_large(why).beyond("lookup_users_max"));
     }
-    request::users("users", &users)?;
+    let users = caller.tenant.users(&users)?;
     users.iter().try_for_each(|user| caller.check_user(user))?;
     let (mut users, revision, shows) = fresh.read_found(view, look_all(view, users)).await?;
     let newest = users.values().filter_map(|body| body.revision).max();
-    tell_last_seen(&*api.backend, &fresh, users.values_mut(), newest.unwrap_or(revision)).await;
+    tell_last_seen(&*api.backend, &caller.tenant, &fresh, users.values_mut(), newest.unwrap_or(revision)).await;
     Ok(shows.json(StatusCode::OK, &UsersBody { users, revision }))
 }
 
 /// `GET /v1/users/{user}/history`
-pub(super) async fn history(State(api): State<Api>, user: Segment, query: Query) -> Result<Response, Error> {
-    let user = user.user()?;
+pub(super) async fn history(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let ((), revision, shows) =
         fresh.read(api.backend.view(), |view| AtRevision { value: (), revision: view.revision() }).await?;
@@ -74,6 +90,7 @@ pub(super) async fn history(State(api): State<Api>, user: Segment, query: Query)
 /// Adds the time of the last connection to the bodies of offline users.
 async fn tell_last_seen<'a>(
     backend: &dyn Backend,
+    tenant: &Tenant,
     fresh: &Freshness,
     bodies: impl IntoIterator<Item = &'a mut UserBody>,
     revision: Revision,
@@ -82,7 +99,8 @@ async fn tell_last_seen<'a>(
     if offline.is_empty() {
         return;
     }
-    let users: Vec<&str> = offline.iter().map(|body| body.user.as_str()).collect();
+    let stored: Vec<_> = offline.iter().map(|body| tenant.stored(&body.user)).collect();
+    let users: Vec<&str> = stored.iter().map(|user| &**user).collect();
     let seen = backend.last_seen(&users, revision, fresh.is_cached()).await;
     for (body, seen) in offline.iter_mut().zip(seen) {
         body.last_seen = seen.map(clock::rfc3339);
@@ -93,22 +111,22 @@ async fn tell_last_seen<'a>(
 /// answer is the oldest of them, which all bodies include.
 async fn look_all(
     view: &dyn View,
-    users: Vec<String>,
+    users: Vec<Arc<str>>,
 ) -> Result<AtRevision<BTreeMap<String, UserBody>>, FreshnessError> {
     let now = view.revision();
-    let found = view.users(&users.iter().map(String::as_str).collect::<Vec<_>>()).await?;
+    let found = view.users(&users.iter().map(|user| &**user).collect::<Vec<_>>()).await?;
     let bodies: BTreeMap<_, _> = users
         .into_iter()
         .zip(found)
-        .map(|(user, AtRevision { value, revision })| (user.clone(), body(user, &value, revision)))
+        .map(|(user, AtRevision { value, revision })| (scope::bare(&user).to_owned(), body(&user, &value, revision)))
         .collect();
     let oldest = bodies.values().filter_map(|body| body.revision).min();
     Ok(AtRevision { value: bodies, revision: oldest.unwrap_or(now) })
 }
 
-fn body(user: String, found: &[LocatedConnection], revision: Revision) -> UserBody {
+fn body(user: &str, found: &[LocatedConnection], revision: Revision) -> UserBody {
     UserBody {
-        user,
+        user: scope::bare(user).to_owned(),
         online: !found.is_empty(),
         connections: found.iter().map(connections::body).collect(),
         last_seen: None,

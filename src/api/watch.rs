@@ -19,8 +19,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use super::access::{self, Caller};
-use super::request::{self, Query};
+use super::access::{self, Caller, Tenant};
+use super::request::Query;
 use super::{Api, Error, Feed, FeedError, FeedItem, FeedRequest, marks};
 
 /// Types of changes.
@@ -53,7 +53,7 @@ pub(super) async fn watch(
     query: Query,
     request: Request,
 ) -> Result<Response, Error> {
-    let wanted = feed_request(&query, request.headers())?;
+    let wanted = feed_request(&caller.tenant, &query, request.headers())?;
     check_users(&caller, &wanted)?;
     let form = StreamFormat::accepted(request.headers());
     let stop = request.extensions().get::<ShutdownToken>().map_or_else(CancellationToken::new, |stop| stop.0.clone());
@@ -75,7 +75,7 @@ pub(super) async fn watch(
 /// Checks that the caller reaches every user whose changes the feed can contain. With a filter for
 /// users, it contains nothing about topics and gateways.
 fn check_users(caller: &Caller, wanted: &FeedRequest) -> Result<(), Error> {
-    match (&wanted.user, &wanted.prefix) {
+    match (&wanted.user, wanted.bare_prefix()) {
         (Some(user), _) => caller.check_user(user),
         (None, Some(prefix)) => caller.check_prefix(prefix),
         (None, None) => caller.check_all(),
@@ -101,7 +101,7 @@ impl From<FeedError> for Error {
     }
 }
 
-fn feed_request(query: &Query, headers: &HeaderMap) -> Result<FeedRequest, Error> {
+fn feed_request(tenant: &Tenant, query: &Query, headers: &HeaderMap) -> Result<FeedRequest, Error> {
     // A browser that reconnects repeats its URL. The header has the last change that it received.
     let from = match headers.get("last-event-id").filter(|id| !id.is_empty()) {
         Some(id) => Some(marks::parse("Last-Event-ID", id.to_str().unwrap_or_default())?),
@@ -113,12 +113,12 @@ fn feed_request(query: &Query, headers: &HeaderMap) -> Result<FeedRequest, Error
         check_type(name)?;
         types.push(name.to_owned());
     }
-    let user = query.text("user").map(|user| request::user(user.to_owned())).transpose()?;
+    let user = query.text("user").map(|user| tenant.user(user)).transpose()?.map(|user| user.to_string());
     let offline_after = query.millis("offline_after_ms")?.unwrap_or_default();
     if offline_after > OFFLINE_AFTER_MAX {
         return Err(Error::bad_request(format!("offline_after_ms: 0 to {}", OFFLINE_AFTER_MAX.as_millis())));
     }
-    let prefix = query.text("prefix").map(str::to_owned);
+    let prefix = tenant.prefix(query.text("prefix"))?.map(|prefix| prefix.to_string());
     Ok(FeedRequest { from, types, user, prefix, offline_after, settled: settled.flatten() })
 }
 

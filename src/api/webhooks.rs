@@ -18,13 +18,14 @@ use switchboard_directory::limits::{
     OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX, is_user,
 };
 use switchboard_directory::{
-    DeadLetter, Directory, FeedPlace, Registered, Revision, Secret, Webhook, WebhookRefused, WebhookReport,
+    DeadLetter, Directory, FeedPlace, Registered, Revision, Secret, Webhook, WebhookRefused, WebhookReport, scope,
 };
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::net::http::{without_password, without_secrets};
 use switchboard_runtime::secrets::is_sealed;
 use switchboard_runtime::{chance, clock};
 
+use super::access::Tenant;
 use super::answer::RevisionHeaders;
 use super::audit::AuditTarget;
 use super::read::Freshness;
@@ -42,13 +43,18 @@ pub fn is_over(report: &WebhookReport) -> bool {
 }
 
 /// `POST /v1/webhooks`
-pub(super) async fn create(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
+pub(super) async fn create(
+    State(api): State<Api>,
+    tenant: Tenant,
+    target: AuditTarget,
+    request: Request,
+) -> Result<Response, Error> {
     let mut body: WebhookBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(without_secrets(&body.url));
     let given = body.secret.take();
     let drawn = given.is_none().then(|| format!("whsec_{}", STANDARD.encode(chance::secret())));
     let secret = given.or_else(|| drawn.clone()).unwrap_or_default();
-    let webhook = webhook(&body, &secret)?;
+    let webhook = webhook(&tenant, &body, &secret)?;
     check_destination(&api, "url", &body.url).await?;
     let answer = match body.offline_after_ms {
         0 => api.ask(RequestBody::PutWebhook(webhook)).await,
@@ -72,7 +78,7 @@ pub(super) async fn create(State(api): State<Api>, target: AuditTarget, request:
     }
 }
 
-fn webhook(body: &WebhookBody, secret: &str) -> Result<Webhook, Error> {
+fn webhook(tenant: &Tenant, body: &WebhookBody, secret: &str) -> Result<Webhook, Error> {
     let WebhookBody { url, types, user, prefix, offline_after_ms, secret: _ } = body;
     check_url("url", url)?;
     if *offline_after_ms > OFFLINE_AFTER_MS_MAX {
@@ -102,8 +108,8 @@ fn webhook(body: &WebhookBody, secret: &str) -> Result<Webhook, Error> {
         url: url.as_str().into(),
         secret: Secret::new(secret),
         types: wanted,
-        user: user.clone().map(request::user).transpose()?.map(Into::into),
-        prefix: prefix.as_deref().map(Into::into),
+        user: user.as_deref().map(|user| tenant.user(user)).transpose()?,
+        prefix: tenant.prefix(prefix.as_deref())?,
     })
 }
 
@@ -127,9 +133,9 @@ pub(super) async fn check_destination(api: &Api, field: &str, url: &str) -> Resu
 }
 
 /// `GET /v1/webhooks`
-pub(super) async fn list(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+pub(super) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
     let all = |directory: &Directory| {
-        let known = directory.webhooks();
+        let known = directory.webhooks().filter(|(_, known)| known.webhook.app() == tenant.app());
         known.map(|(id, known)| status((id, known, directory.offline_after_ms(id)))).collect()
     };
     let (webhooks, revision, shows) = match look(&api, &query, &uri, all).await? {
@@ -140,8 +146,14 @@ pub(super) async fn list(State(api): State<Api>, query: Query, uri: Uri) -> Resu
 }
 
 /// `GET /v1/webhooks/{id}`
-pub(super) async fn get(State(api): State<Api>, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
-    match one(&api, &id, &query, &uri).await? {
+pub(super) async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    id: Segment,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
+    match one(&api, &tenant, &id, &query, &uri).await? {
         LocalOrForwarded::Here((found, _, shows)) => {
             Ok(shows.json(StatusCode::OK, &status((found.0, &found.1, found.2))))
         }
@@ -150,8 +162,14 @@ pub(super) async fn get(State(api): State<Api>, id: Segment, query: Query, uri: 
 }
 
 /// `GET /v1/webhooks/{id}/dead`
-pub(super) async fn dead(State(api): State<Api>, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
-    match one(&api, &id, &query, &uri).await? {
+pub(super) async fn dead(
+    State(api): State<Api>,
+    tenant: Tenant,
+    id: Segment,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
+    match one(&api, &tenant, &id, &query, &uri).await? {
         LocalOrForwarded::Here(((_, known, _), revision, shows)) => {
             let letters = known.letters.iter().rev().map(letter).collect();
             Ok(shows.json(StatusCode::OK, &DeadLetters { letters, dead: known.report.dead, revision }))
@@ -161,8 +179,15 @@ pub(super) async fn dead(State(api): State<Api>, id: Segment, query: Query, uri:
 }
 
 /// `DELETE /v1/webhooks/{id}`
-pub(super) async fn delete(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+pub(super) async fn delete(State(api): State<Api>, tenant: Tenant, id: Segment, uri: Uri) -> Result<Response, Error> {
     let number = id.number("w-").ok_or_else(|| missing(&id).applied(Applied::No))?;
+    if tenant.app().is_some() || !api.backend.apps().is_empty() {
+        // The app of a webhook never changes, and no number is used again.
+        match one(&api, &tenant, &id, &Query::default(), &uri).await.map_err(|error| error.applied(Applied::No))? {
+            LocalOrForwarded::Elsewhere(answer) if !answer.status().is_success() => return Ok(answer),
+            _ => {}
+        }
+    }
     match api.ask(RequestBody::RemoveWebhook(number)).await? {
         Answer::WebhookRemoved(true, revision) => {
             Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
@@ -199,13 +224,16 @@ async fn look<T>(
 
 async fn one(
     api: &Api,
+    tenant: &Tenant,
     id: &Segment,
     query: &Query,
     uri: &Uri,
 ) -> Result<LocalOrForwarded<(Revision, Arc<Registered>, u32)>, Error> {
     let number = id.number("w-").ok_or_else(|| missing(id))?;
-    let known =
-        |directory: &Directory| Some((number, directory.webhook(number)?.clone(), directory.offline_after_ms(number)));
+    let known = |directory: &Directory| {
+        let known = directory.webhook(number).filter(|known| known.webhook.app() == tenant.app())?;
+        Some((number, Arc::clone(known), directory.offline_after_ms(number)))
+    };
     let found = look(api, query, uri, known).await?;
     match found {
         LocalOrForwarded::Here((Some(known), revision, shows)) => Ok(LocalOrForwarded::Here((known, revision, shows))),
@@ -226,8 +254,9 @@ fn name(id: Revision) -> String {
 fn status((id, known, offline_after_ms): (Revision, &Registered, u32)) -> WebhookStatus {
     let Registered { webhook, report, letters: _ } = known;
     let text = |text: &Arc<str>| text.to_string();
+    let bare = |name: &Arc<str>| scope::bare(name).to_owned();
     let behind =
-        report.behind.iter().map(|(user, place)| WebhookBehind { user: user.as_ref().map(text), mark: mark(*place) });
+        report.behind.iter().map(|(user, place)| WebhookBehind { user: user.as_ref().map(bare), mark: mark(*place) });
     let failing = report
         .failing
         .as_ref()
@@ -236,8 +265,8 @@ fn status((id, known, offline_after_ms): (Revision, &Registered, u32)) -> Webhoo
         id: name(id),
         url: without_password(&webhook.url),
         types: webhook.types.iter().map(text).collect(),
-        user: webhook.user.as_ref().map(text),
-        prefix: webhook.prefix.as_ref().map(text),
+        user: webhook.user.as_ref().map(bare),
+        prefix: webhook.prefix.as_ref().map(bare).filter(|prefix| !prefix.is_empty()),
         offline_after_ms,
         signed: !webhook.secret.reveal().is_empty(),
         delivered: report.delivered,

@@ -15,7 +15,7 @@ use switchboard_client::peer::Routes;
 use switchboard_client::wire::http::{HistoryBody, Member};
 use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_deadline::Deadline;
-use switchboard_directory::Revision;
+use switchboard_directory::{Revision, scope};
 use switchboard_runtime::chance;
 use switchboard_runtime::net::CONNECT_TIMEOUT;
 use switchboard_runtime::net::http::{Client, Response, ResponseStream};
@@ -147,7 +147,9 @@ async fn history_at(api: &NodeApi, user: &str, revision: Revision) -> Result<His
     // The node has to show everything that this process has shown. That also makes the answer as
     // fresh as the request demands.
     let knobs = format!("consistency=cached&min_revision={revision}&timeout_ms={}", BEGIN.as_millis());
-    let path = format!("/v1/users/{}/history?{knobs}", utf8_percent_encode(user, NON_ALPHANUMERIC));
+    let (app, user) = scope::split(user);
+    let app = app.map(|app| format!("&app={app}")).unwrap_or_default();
+    let path = format!("/v1/users/{}/history?{knobs}{app}", utf8_percent_encode(user, NON_ALPHANUMERIC));
     let unavailable = |why: String| FeedError::Unavailable(format!("the directory node at {url}: {why}"));
     let answer = http.request(Method::GET, &format!("{url}{path}"), HeaderMap::new(), Bytes::new(), BEGIN).await;
     let answer = answer.map_err(|error| unavailable(error.to_string()))?;
@@ -232,7 +234,8 @@ fn query(request: &FeedRequest) -> String {
     if !request.types.is_empty() {
         pairs.push(format!("types={}", encode(&request.types.join(","))));
     }
-    for (name, value) in [("user", &request.user), ("prefix", &request.prefix)] {
+    let user = request.user.as_deref().map(scope::bare);
+    for (name, value) in [("app", request.app()), ("user", user), ("prefix", request.bare_prefix())] {
         if let Some(value) = value {
             pairs.push(format!("{name}={}", encode(value)));
         }

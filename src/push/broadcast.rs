@@ -96,6 +96,10 @@ impl<V: View, L: Local> Router<V, L> {
             }
             _ => {
                 let AtRevision { mut value, revision } = self.view.sessions();
+                if order.message.topic.is_some() {
+                    // Custom gateways have only clients of the default app.
+                    value.retain(|(_, session, _)| session.addresses.peer.is_some());
+                }
                 if self.view.holds_all() {
                     // A gateway that can't be reached does not matter if it has no connections.
                     value.retain(|(_, session, count)| *count > 0 || session.addresses.peer.is_some());

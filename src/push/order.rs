@@ -64,7 +64,7 @@ pub enum Target {
     Connection(ConnectionId),
     /// Every connection that is subscribed to a topic.
     Topic(Arc<str>),
-    /// Every connection.
+    /// Every connection of the default app, or of the app whose scope is the topic of the message.
     All,
 }
 

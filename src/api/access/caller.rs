@@ -6,24 +6,42 @@ use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use switchboard_client::wire::http::ErrorCode;
-use switchboard_directory::{ApiKey, ConnectionId, Role};
+use switchboard_directory::{ApiKey, ConnectionId, Role, scope};
 
+use super::Tenant;
 use crate::Error;
 use crate::pattern::Pattern;
 
-/// Caller of a request. Without a key, it has all rights.
+/// Caller of a request. Without a key, it has all rights. Patterns apply to names without their
+/// app.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Caller {
     key: Option<Arc<ApiKey>>,
     /// Patterns of the key, parsed once per request.
     users: Vec<Pattern>,
     topics: Vec<Pattern>,
+    /// App of the key, or the app that the request selects.
+    pub(crate) tenant: Tenant,
 }
 
 impl Caller {
     pub(super) fn new(key: Arc<ApiKey>) -> Self {
         let parsed = |patterns: &[Arc<str>]| patterns.iter().map(|text| Pattern::new(text)).collect();
-        Self { users: parsed(&key.users), topics: parsed(&key.topics), key: Some(key) }
+        Self { users: parsed(&key.users), topics: parsed(&key.topics), tenant: Tenant::of(&key.name), key: Some(key) }
+    }
+
+    /// Caller that the middleware has found.
+    pub(super) fn of(parts: &Parts) -> Result<&Self, Error> {
+        parts.extensions.get::<Self>().ok_or_else(|| {
+            // The middleware has not seen the request. Then the request must not have all rights.
+            let why = "the caller of this request was not checked, which is a defect of this version";
+            Error::new(ErrorCode::Unavailable, why).temporary(false).status(StatusCode::INTERNAL_SERVER_ERROR)
+        })
+    }
+
+    /// Whether the key belongs to another app than the default one.
+    pub(crate) fn has_key_of_app(&self) -> bool {
+        self.key.as_ref().is_some_and(|key| scope::app_of(&key.name).is_some())
     }
 
     pub(crate) fn key(&self) -> Option<&Arc<ApiKey>> {
@@ -42,13 +60,14 @@ impl Caller {
             return Ok(());
         }
         let has: Vec<String> = key.roles.iter().map(ToString::to_string).collect();
-        let why = format!("this request needs the role `{role}`; the key {:?} has: {}", key.name, has.join(", "));
+        let name = scope::bare(&key.name);
+        let why = format!("this request needs the role `{role}`; the key {name:?} has: {}", has.join(", "));
         Err(Error::new(ErrorCode::Forbidden, why).with("role", role.to_string()))
     }
 
     /// Whether the key reaches a user.
     pub(crate) fn reaches_user(&self, user: &str) -> bool {
-        self.users.is_empty() || self.users.iter().any(|pattern| pattern.fits(user))
+        self.users.is_empty() || self.users.iter().any(|pattern| pattern.fits(scope::bare(user)))
     }
 
     /// Checks that the key reaches a user.
@@ -56,7 +75,7 @@ impl Caller {
         if self.reaches_user(user) {
             return Ok(());
         }
-        Err(self.refused(&format!("does not reach the user {user:?}")))
+        Err(self.refused(&format!("does not reach the user {:?}", scope::bare(user))))
     }
 
     /// Checks that the key reaches the user of a connection. The error does not name the user.
@@ -67,6 +86,7 @@ impl Caller {
 
     /// Checks that the key reaches all users whose ids begin with `prefix`.
     pub(crate) fn check_prefix(&self, prefix: &str) -> Result<(), Error> {
+        let prefix = scope::bare(prefix);
         if self.users.is_empty() || self.users.iter().any(|pattern| pattern.fits_all_after(prefix)) {
             return Ok(());
         }
@@ -75,6 +95,7 @@ impl Caller {
 
     /// Checks that the key may subscribe its users to a topic.
     pub(crate) fn check_topic(&self, topic: &str) -> Result<(), Error> {
+        let topic = scope::bare(topic);
         if self.topics.is_empty() || self.topics.iter().any(|pattern| pattern.fits(topic)) {
             return Ok(());
         }
@@ -84,6 +105,7 @@ impl Caller {
     /// Checks that the key reaches the subscribers of a topic. They can be any users, so a key that
     /// is limited to users needs the topic by name.
     pub(crate) fn check_subscribers(&self, topic: &str) -> Result<(), Error> {
+        let topic = scope::bare(topic);
         if self.topics.is_empty() && !self.users.is_empty() {
             let why = format!("does not reach the subscribers of {topic:?}, who can be any users");
             return Err(self.refused(&why));
@@ -107,7 +129,7 @@ impl Caller {
         };
         let lists = key.map(|key| [list("users", &key.users), list("topics", &key.topics)]);
         let limits: Vec<String> = lists.into_iter().flatten().flatten().collect();
-        let name = key.map_or("", |key| &*key.name);
+        let name = key.map_or("", |key| scope::bare(&key.name));
         Error::new(ErrorCode::Forbidden, format!("the key {name:?} {why}; it is limited to {}", limits.join(" and ")))
     }
 }
@@ -116,11 +138,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
-        parts.extensions.get::<Self>().cloned().ok_or_else(|| {
-            // The middleware has not seen the request. Then the request must not have all rights.
-            let why = "the caller of this request was not checked, which is a defect of this version";
-            Error::new(ErrorCode::Unavailable, why).temporary(false).status(StatusCode::INTERNAL_SERVER_ERROR)
-        })
+        Self::of(parts).cloned()
     }
 }
 

@@ -1,33 +1,41 @@
 //! Rights to single connections, which belong to users.
 
+use std::sync::Arc;
+
 use switchboard_client::wire::http::{Applied, ErrorCode};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Role};
-use switchboard_push::view::{FreshnessError, View};
+use switchboard_push::view::{FreshnessError, LocatedConnection, View};
 
 use super::Caller;
 use super::rules::Access;
 use crate::{Api, Error};
 
-/// Checks that the key reaches the user of a connection. Returns `false` if no connection has this
-/// id, for a key that is limited to users: it must not act on a connection that opens afterwards.
+/// Checks that the key reaches the user of a connection. Returns `false` if the app has no
+/// connection with this id: a caller with limits must not act on one that opens afterwards.
 pub(crate) async fn check_connection(api: &Api, caller: &Caller, id: ConnectionId) -> Result<bool, Error> {
-    if !caller.is_limited_to_users() {
+    if !caller.is_limited_to_users() && caller.tenant.app().is_none() && api.backend.apps().is_empty() {
         return Ok(true);
     }
     let view = api.backend.view();
+    let user_of = |found: Option<LocatedConnection>| match found {
+        Some(found) => Some(Arc::clone(&found.connection.user)),
+        None if caller.is_limited_to_users() => None,
+        // A push can wait for a detached client.
+        None => view.departed().user_of(id),
+    };
     let look = async {
         // The user of a connection never changes. Only a missing one needs a fresh view.
-        if let Some(found) = view.connection(id).await?.value {
+        if let Some(found) = user_of(view.connection(id).await?.value) {
             return Ok(Some(found));
         }
         view.linearize().await?;
-        Ok::<_, FreshnessError>(view.connection(id).await?.value)
+        Ok::<_, FreshnessError>(user_of(view.connection(id).await?.value))
     };
     let found = Deadline::after(api.limits.read_timeout).limit(look).await;
     match found.map_err(|_| FreshnessError::Timeout)?? {
-        Some(found) => caller.check_owner(id, &found.connection.user).map(|()| true),
-        None => Ok(false),
+        Some(user) if caller.tenant.owns(&user) => caller.check_owner(id, &user).map(|()| true),
+        _ => Ok(false),
     }
 }
 

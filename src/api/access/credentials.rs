@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
 use switchboard_client::wire::http::ErrorCode;
-use switchboard_directory::{ApiKey, KeyHash};
+use switchboard_directory::{ApiKey, KeyHash, scope};
 use switchboard_runtime::clock;
 use tokio::time::sleep;
 
@@ -60,18 +60,24 @@ pub(super) fn find(backend: &dyn Backend, text: &str) -> Result<Arc<ApiKey>, Err
     let key = known.ok_or_else(unknown)?;
     match key.until_ms {
         Some(until_ms) if until_ms <= clock::wall_ms() => {
-            Err(unauthorized(&format!("the key {:?} expired at {}", key.name, clock::rfc3339(until_ms))))
+            Err(unauthorized(&format!("the key {:?} expired at {}", scope::bare(&key.name), clock::rfc3339(until_ms))))
         }
         _ => Ok(key),
     }
 }
 
-/// Waits until a caller's key is revoked or expires, for answers that do not end by themselves.
-/// Never completes for a caller without a key.
+/// Waits until a caller's key is revoked or expires, or its app is disabled or removed, for
+/// answers that do not end by themselves.
 pub(crate) async fn end_of_key(backend: Arc<dyn Backend>, caller: Caller) {
-    let Some(key) = caller.key() else { return pending().await };
+    if caller.key().is_none() && caller.tenant.app().is_none() {
+        return pending().await;
+    }
     loop {
         sleep(LOOK_EVERY).await;
+        if caller.tenant.app().is_some_and(|id| backend.apps().get(id).is_none_or(|app| !app.settings.enabled)) {
+            return;
+        }
+        let Some(key) = caller.key() else { continue };
         let is_over = key.until_ms.is_some_and(|until_ms| until_ms <= clock::wall_ms());
         if is_over || backend.key(&key.hash).is_ok_and(|known| known.is_none()) {
             return;

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use schemars::JsonSchema;
 use serde::Serialize;
-use switchboard_client::wire::http::KeyDetails;
+use switchboard_client::wire::http::{InApp, KeyDetails};
 
 use super::{KeyPolicy, credentials};
 use crate::{Api, Error, answer, keys};
@@ -15,7 +15,7 @@ use crate::{Api, Error, answer, keys};
 pub(crate) struct Rights {
     keys: KeyUse,
     /// Key of the request, if there is one and keys are not ignored.
-    key: Option<KeyDetails>,
+    key: Option<InApp<KeyDetails>>,
 }
 
 /// Use of keys in the answering process.

@@ -34,6 +34,19 @@ pub(crate) enum Reach {
     All,
 }
 
+/// Relation of a route to apps.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Tenancy {
+    /// The route serves the app of the request.
+    App,
+    /// The route manages objects of all apps, or of a selected one. Keys of apps are refused.
+    AllApps,
+    /// The route shows nothing of any app.
+    Process,
+    /// The route concerns the whole cluster. Keys of apps are refused.
+    Cluster,
+}
+
 /// Rule of a route and method.
 #[derive(Debug)]
 pub(crate) struct Rule {
@@ -56,6 +69,24 @@ pub(crate) enum RuleMissing {
 }
 
 impl Rule {
+    /// Relation of the route to apps. A route about a new subject is closed to their keys.
+    pub(crate) fn tenancy(&self) -> Tenancy {
+        let subject = self.path.trim_start_matches("/v1").split(['/', ':']).nth(1).unwrap_or_default();
+        match subject {
+            "users" | "topics" | "connections" | "push" | "broadcast" | "bans" | "stats" | "watch" | "webhooks"
+            | "goim" => Tenancy::App,
+            "gateways" if self.method == "GET" => Tenancy::App,
+            "keys" | "audit" => Tenancy::AllApps,
+            "info" | "livez" | "readyz" => Tenancy::Process,
+            _ => Tenancy::Cluster,
+        }
+    }
+
+    /// Whether a request can select an app.
+    pub(crate) fn takes_app(&self) -> bool {
+        matches!(self.tenancy(), Tenancy::App | Tenancy::AllApps)
+    }
+
     /// Whether the path has a parameter.
     pub(super) fn names_an_object(&self) -> bool {
         self.path.contains('{')

@@ -14,6 +14,7 @@ use switchboard_runtime::{chance, clock};
 use super::GoimNodes;
 use super::envelope::{Refusal, done, unanswered};
 use super::online::{GatewayClients, clients};
+use crate::access::Tenant;
 use crate::read::Freshness;
 use crate::request::Query;
 use crate::{Api, Error};
@@ -122,7 +123,7 @@ pub(super) async fn weighted(State(api): State<Api>, uri: Uri) -> Result<Respons
 }
 
 /// `GET /goim/nodes/instances`
-pub(super) async fn instances(State(api): State<Api>, uri: Uri) -> Result<Response, Refusal> {
+pub(super) async fn instances(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Response, Refusal> {
     let fresh = freshness(&api)?;
     if !api.backend.view().holds_all() {
         return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
@@ -131,7 +132,7 @@ pub(super) async fn instances(State(api): State<Api>, uri: Uri) -> Result<Respon
         Ok(gateways) => gateways,
         Err(error) => return Ok(unanswered(error)),
     };
-    let mut clients = clients(&api).await;
+    let mut clients = clients(&api, &tenant).await;
     let instance = |gateway: Gateway| instance(&gateway, &clients.remove(&gateway.epoch).unwrap_or_default());
     let instances: Vec<Instance> = gateways.into_iter().map(instance).collect();
     // goim has no empty list.

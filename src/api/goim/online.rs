@@ -12,13 +12,12 @@ use serde::Serialize;
 use switchboard_client::wire::goim;
 use switchboard_client::wire::http::TopicCount;
 use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk};
-use switchboard_directory::limits::{NAME_BYTES_MAX, is_name};
 use switchboard_directory::{Epoch, Session, Topic};
 use switchboard_push::view::FreshnessError;
 
 use super::arguments::{integer, require, text};
 use super::envelope::{Refusal, done, unanswered};
-use crate::access::Caller;
+use crate::access::{Caller, Tenant};
 use crate::read::Freshness;
 use crate::request::Query;
 use crate::{Api, Error, topics};
@@ -45,7 +44,7 @@ pub(super) struct GatewayClients {
 }
 
 /// `GET /goim/online/top?type=&limit=`
-pub(super) async fn top(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Refusal> {
+pub(super) async fn top(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Refusal> {
     let kind = text(&query, "type");
     let limit = integer(&query, "limit", 64)?;
     require(&[("Type", !kind.is_empty()), ("Limit", limit != 0)])?;
@@ -57,10 +56,8 @@ pub(super) async fn top(State(api): State<Api>, query: Query, uri: Uri) -> Resul
         return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
     }
     let prefix = goim::topic_of_room(kind, "");
-    if prefix.len() > NAME_BYTES_MAX {
-        return Ok(done(Some([(); 0])));
-    }
-    Ok(match topics::largest(&api, &fresh, &prefix, limit.min(api.limits.page_max)).await {
+    let Ok(stored) = tenant.topic(&prefix) else { return Ok(done(Some([(); 0]))) };
+    Ok(match topics::largest(&api, &fresh, &stored, limit.min(api.limits.page_max)).await {
         Ok((list, _)) => {
             let room = |found: &TopicCount| found.topic.strip_prefix(&*prefix).map(str::to_owned);
             // The directory learns a moment later that everybody has left a room.
@@ -85,9 +82,9 @@ pub(super) async fn room(State(api): State<Api>, caller: Caller, query: Query) -
     }
     let (mut gateways, mut asked) = (BTreeMap::new(), Vec::new());
     // Nobody can be in a room whose topic has no valid name.
-    for topic in rooms.iter().map(|room| topic(room)).filter(|topic| is_name(topic)) {
+    for topic in rooms.iter().filter_map(|room| caller.tenant.topic(&topic(room)).ok()) {
         let subscribed = view.subscribed(&topic).value;
-        asked.push(Topic { topic: topic.into(), sessions: subscribed.iter().map(|(epoch, _)| *epoch).collect() });
+        asked.push(Topic { topic, sessions: subscribed.iter().map(|(epoch, _)| *epoch).collect() });
         gateways.extend(subscribed);
     }
     let (counted, _) = topics::count(&api, &asked, &gateways.into_iter().collect::<Vec<_>>()).await;
@@ -97,7 +94,7 @@ pub(super) async fn room(State(api): State<Api>, caller: Caller, query: Query) -
 }
 
 /// `GET /goim/online/total`
-pub(super) async fn total(State(api): State<Api>, uri: Uri) -> Result<Response, Refusal> {
+pub(super) async fn total(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Response, Refusal> {
     let fresh = freshness(&api)?;
     if !api.backend.view().holds_all() {
         return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
@@ -105,7 +102,7 @@ pub(super) async fn total(State(api): State<Api>, uri: Uri) -> Result<Response, 
     if let Err(error) = fresh.freshen(api.backend.view()).await {
         return Ok(unanswered(error));
     }
-    let clients = clients(&api).await;
+    let clients = clients(&api, &tenant).await;
     let conn_count = clients.values().map(|clients| clients.count).sum();
     let addresses: HashSet<&Arc<str>> = clients.values().flat_map(|clients| &clients.addresses).collect();
     Ok(done(Some(Total { ip_count: addresses.len(), conn_count })))
@@ -118,7 +115,11 @@ fn freshness(api: &Api) -> Result<Freshness, Error> {
 
 /// goim clients of each gateway that has some, for a process that holds the whole directory. The
 /// gateways name their connections, and the directory has the addresses.
-pub(super) async fn clients(api: &Api) -> BTreeMap<Epoch, GatewayClients> {
+pub(super) async fn clients(api: &Api, tenant: &Tenant) -> BTreeMap<Epoch, GatewayClients> {
+    if tenant.app().is_some() {
+        // Clients of goim exist only in the default app.
+        return BTreeMap::new();
+    }
     let gateways = api.backend.view().subscribed(goim::CLIENTS_TOPIC).value;
     let clients =
         gateways.iter().map(|(epoch, session)| async move { (*epoch, clients_of(api, *epoch, session).await) });

@@ -22,7 +22,7 @@ use switchboard_push::{Order, PushRefused, PushReport, Target};
 
 use super::arguments::{integer, integers, require, text};
 use super::envelope::{Code, Refusal, done, failed};
-use crate::access::Caller;
+use crate::access::{Caller, Tenant};
 use crate::push::{Outcome, RESOLVE, message_id, order, within_or_timeout};
 use crate::request::{self, Query};
 use crate::{Api, Error};
@@ -72,12 +72,12 @@ pub(super) async fn to_keys(
 ) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let keys: BTreeSet<&str> = query.values("keys").collect();
-    let message = message(&api, &query, operation, &["users"], request).await?;
+    let message = message(&api, &query, operation, &[&caller.tenant.stored("users")], request).await?;
     if keys.is_empty() {
         return Ok(failed(Code::RequestError, ""));
     }
     // A key that no client can have is nobody's, as in goim.
-    let user = |key: &str| Some((key.to_owned(), Arc::from(goim::user_of_key(key)?)));
+    let user = |key: &str| Some((key.to_owned(), caller.tenant.stored(&goim::user_of_key(key)?)));
     let pushed = to_users(&api, &caller, keys.into_iter().filter_map(user).collect(), message).await?;
     // goim has no message for this failure.
     Ok(pushed.unwrap_or_else(|_| failed(Code::RequestError, "")))
@@ -92,8 +92,8 @@ pub(super) async fn to_mids(
 ) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let mids: BTreeSet<i64> = integers(&query, "mids")?.into_iter().collect();
-    let message = message(&api, &query, operation, &["users"], request).await?;
-    let user = |mid: i64| Some((mid.to_string(), Arc::from(goim::user_of_mid(mid)?)));
+    let message = message(&api, &query, operation, &[&caller.tenant.stored("users")], request).await?;
+    let user = |mid: i64| Some((mid.to_string(), caller.tenant.stored(&goim::user_of_mid(mid)?)));
     let pushed = to_users(&api, &caller, mids.into_iter().filter_map(user).collect(), message).await?;
     Ok(pushed.unwrap_or_else(|refused| failed(Code::ServerError, &refused.to_string())))
 }
@@ -110,8 +110,8 @@ pub(super) async fn to_room(
     require(&[("Op", operation != 0), ("Type", !kind.is_empty()), ("Room", !room.is_empty())])?;
     let topic = goim::topic_of_room(kind, room);
     caller.check_subscribers(&topic)?;
-    let message = message(&api, &query, operation, &["topic", &topic], request).await?;
-    match request::topic(&topic) {
+    let message = message(&api, &query, operation, &[&caller.tenant.stored("topic"), &topic], request).await?;
+    match caller.tenant.topic(&topic) {
         Ok(topic) => to_many(&api, "topic", Target::Topic(topic), message).await,
         // Nobody can be in such a room.
         Err(_) => Ok(done(message.wants_outcome.then(PushTotals::default))),
@@ -119,14 +119,19 @@ pub(super) async fn to_room(
 }
 
 /// `POST /goim/push/all?operation=&speed=`
-pub(super) async fn to_all(State(api): State<Api>, query: Query, request: Request) -> Result<Response, Refusal> {
+pub(super) async fn to_all(
+    State(api): State<Api>,
+    tenant: Tenant,
+    query: Query,
+    request: Request,
+) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let speed = integer(&query, "speed", 32)?;
     require(&[("Op", operation != 0)])?;
-    let message = message(&api, &query, operation, &["all"], request).await?;
+    let message = message(&api, &query, operation, &[&tenant.stored("all")], request).await?;
     // goim takes a negative speed for none.
     let rate_per_s = u64::try_from(speed).unwrap_or(0);
-    to_many(&api, "all", Target::All, Message { rate_per_s, ..message }).await
+    to_many(&api, "all", tenant.everybody(), Message { rate_per_s, ..message }).await
 }
 
 /// Reads the body, which is the message unchanged. `target` distinguishes messages with the same

@@ -6,8 +6,9 @@ use serde_json::{Map, Value, json};
 use switchboard_client::lease;
 use switchboard_directory::Role;
 use switchboard_directory::limits::{
-    APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, DRAIN_TARGETS_MAX, KEY_PATTERNS_MAX,
-    NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
+    APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, CHANNEL_BYTES_MAX, DRAIN_TARGETS_MAX,
+    KEY_PATTERNS_MAX, NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX,
+    WEBHOOK_SECRET_BYTES_MAX,
 };
 
 use crate::apps::fields;
@@ -19,7 +20,12 @@ pub(super) fn text(bytes_min: usize, bytes_max: usize) -> Value {
     json!({"type": "string", "minLength": bytes_min, "maxLength": bytes_max, "pattern": r"^[^\u0000-\u001f\u007f-\u009f]*$"})
 }
 
-/// Name of a topic, gateway, device or connection.
+/// Name of a topic in any app.
+pub(super) fn topic() -> Value {
+    text(1, CHANNEL_BYTES_MAX)
+}
+
+/// Name of a gateway, device or connection.
 pub(super) fn name() -> Value {
     text(1, NAME_BYTES_MAX)
 }
@@ -39,7 +45,7 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
     let users = |most: usize| ("users", json!({"items": text(1, USER_BYTES_MAX), "maxItems": most}));
     match schema {
         "PushBody" => limits_of_pushes(limits),
-        "PushItem" => [limits_of_pushes(limits), vec![("user", text(1, USER_BYTES_MAX)), ("topic", name())]].concat(),
+        "PushItem" => [limits_of_pushes(limits), vec![("user", text(1, USER_BYTES_MAX)), ("topic", topic())]].concat(),
         "UsersPushBody" => {
             let of_push = limits_of_pushes(limits).into_iter().filter(|(field, _)| *field != "rate_per_s");
             of_push.chain([users(limits.push_users_max)]).collect()
@@ -53,7 +59,7 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
             ("timeout_ms", wait),
         ],
         "BanBody" => vec![("reason", text(0, TEXT_BYTES_MAX)), ("timeout_ms", wait)],
-        "SubscribeBody" => vec![("topics", json!({"items": name(), "minItems": 1, "maxItems": OP_TOPICS_MAX}))],
+        "SubscribeBody" => vec![("topics", json!({"items": topic(), "minItems": 1, "maxItems": OP_TOPICS_MAX}))],
         "DrainBody" => vec![
             ("deadline_ms", json!({"minimum": 1, "maximum": 24 * 60 * 60 * 1000})),
             ("redirect_to", json!({"items": name(), "maxItems": DRAIN_TARGETS_MAX})),

@@ -66,7 +66,8 @@ impl Operation {
             operation["security"] = json!([]);
         }
         let of_path = parameter::of_path(self.path);
-        let parameters = of_path.chain(self.parameters.iter().copied().flatten());
+        let app = self.rule().takes_app().then_some(&parameter::APP);
+        let parameters = of_path.chain(self.parameters.iter().copied().flatten()).chain(app);
         let parameters: Vec<Value> = parameters.map(|parameter| parameter.describe(components.limits)).collect();
         if !parameters.is_empty() {
             operation["parameters"] = json!(parameters);
@@ -116,6 +117,9 @@ impl Operation {
         if let Some(body) = &self.body {
             all.extend([failure::LATE_BODY, failure::TOO_LARGE]);
             all.extend(body.schema.map(|_| failure::COMPRESSED));
+        }
+        if self.rule().takes_app() {
+            all.push(failure::NOT_FOUND);
         }
         if self.path.starts_with("/v1/") {
             all.push(failure::UNAVAILABLE);

@@ -1,9 +1,11 @@
 //! Parameters in paths, queries and headers.
 
 use serde_json::{Value, json};
-use switchboard_directory::limits::{NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX};
+use switchboard_directory::limits::{
+    CHANNEL_BYTES_MAX, NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX,
+};
 
-use super::limits::{name, text};
+use super::limits::{name, text, topic};
 use crate::{ApiLimits, push, watch};
 
 /// Parameter of an operation.
@@ -48,7 +50,7 @@ impl Parameter {
 const OF_PATHS: &[(&str, Parameter)] = &[
     ("/v1/users/", path("user", "ID of the user.", |_| user())),
     ("/v1/bans/", path("user", "ID of the user.", |_| user())),
-    ("/v1/topics/", path("topic", "Name of the topic.", |_| name())),
+    ("/v1/topics/", path("topic", "Name of the topic.", |_| topic())),
     ("/v1/connections/", path("id", "ID of the connection, such as `c-812-7`.", |_| name())),
     ("/v1/gateways/", path("id", "Name of the gateway.", |_| name())),
     ("/v1/webhooks/", path("id", "ID of the webhook, such as `w-12`.", |_| name())),
@@ -106,6 +108,14 @@ const LIMIT: Parameter = query(
 pub(super) const PAGE: &[Parameter] =
     &[LIMIT, query("cursor", "`next_cursor` of the page before.", |_| json!({"type": "string"}))];
 
+/// App of a request.
+pub(super) const APP: Parameter =
+    query("app", "App of the request, also as the header `Switchboard-App`; default: the app of the key.", |_| name());
+
+/// Extent of the numbers of connections.
+pub(super) const OF_COUNTS: &[Parameter] =
+    &[query("all_apps", "Whether to count all apps together.", |_| json!({"type": "boolean", "default": false}))];
+
 /// Filter of the list of bans.
 pub(super) const OF_BANS: &[Parameter] = &[query("user", "Only the ban of this user.", |_| user())];
 
@@ -114,12 +124,12 @@ pub(super) const OF_CONNECTIONS: &[Parameter] = &[
     query("user", "Only connections of this user.", |_| user()),
     query("gateway", "Only connections of this gateway.", |_| name()),
     query("device", "Only connections of this device.", |_| name()),
-    query("topic", "Only subscribers of this topic.", |_| name()),
+    query("topic", "Only subscribers of this topic.", |_| topic()),
 ];
 
 /// Filter and length of a list of topics.
 pub(super) const OF_TOPICS: &[Parameter] =
-    &[query("prefix", "Only topics with this start.", |_| text(0, NAME_BYTES_MAX)), LIMIT];
+    &[query("prefix", "Only topics with this start.", |_| text(0, CHANNEL_BYTES_MAX)), LIMIT];
 
 /// Filters of the audit log.
 pub(super) const OF_AUDIT: &[Parameter] = &[

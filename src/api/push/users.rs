@@ -9,10 +9,11 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use switchboard_client::wire::http::{PushBody, UserPushed, UsersPushAnswer, UsersPushBody};
+use switchboard_directory::scope;
 use switchboard_push::{Order, PushRefused, PushReport, Target};
 
 use super::{Outcome, RESOLVE, check_data, message_id, order, outcome_label, within_or_timeout};
-use crate::access::Caller;
+use crate::access::{Caller, Tenant};
 use crate::answer::RevisionHeaders;
 use crate::read::Freshness;
 use crate::request::{self, Query};
@@ -29,10 +30,10 @@ pub(super) async fn to_users(
     request: Request,
 ) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
-    let id = message_id(request.headers(), &["users"])?;
+    let id = message_id(request.headers(), &[&caller.tenant.stored("users")])?;
     let bytes_max = api.limits.push_bytes_max + api.limits.lookup_bytes_max;
     let body: UsersPushBody = request::json(request, bytes_max, &api.limits).await?;
-    let (users, mut orders) = orders(body, Arc::clone(&id), &api.limits)?;
+    let (users, mut orders) = orders(body, &caller.tenant, Arc::clone(&id), &api.limits)?;
     orders.retain(|order| matches!(&order.target, Target::User(user) if caller.reaches_user(user)));
     fresh.freshen(api.backend.view()).await?;
     let pushed = match orders.first() {
@@ -51,14 +52,19 @@ pub(super) async fn to_users(
 }
 
 /// Creates an order for each user. All orders share the message.
-fn orders(body: UsersPushBody, id: Arc<str>, limits: &ApiLimits) -> Result<(Vec<Arc<str>>, Vec<Order>), Error> {
+fn orders(
+    body: UsersPushBody,
+    tenant: &Tenant,
+    id: Arc<str>,
+    limits: &ApiLimits,
+) -> Result<(Vec<Arc<str>>, Vec<Order>), Error> {
     let UsersPushBody { users, data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms } = body;
     if users.len() > limits.push_users_max {
         let why = format!("users: {}; at most {} a push", users.len(), limits.push_users_max);
         return Err(Error::too_large(why).beyond("push_users_max"));
     }
     check_data(data.as_deref(), data_b64.as_deref(), limits)?;
-    let mut users = request::users("users", &users)?;
+    let mut users = tenant.users(&users)?;
     let mut named = HashSet::new();
     users.retain(|user| named.insert(Arc::clone(user)));
     let body = PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s: 0 };
@@ -93,7 +99,7 @@ fn answer(
             caller.reaches_user(user).then(|| pushed.next().expect("every user that the caller reaches has a result"));
         let word = pushed.as_ref().map_or(FORBIDDEN, outcome_label);
         *outcomes.entry(word.to_owned()).or_default() += 1;
-        let told = UserPushed { user: user.to_string(), outcome: word.to_owned(), ..UserPushed::default() };
+        let told = UserPushed { user: scope::bare(user).to_owned(), outcome: word.to_owned(), ..UserPushed::default() };
         let Some(pushed) = pushed else { return told };
         match pushed {
             Ok(pushed) => {

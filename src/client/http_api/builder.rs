@@ -30,6 +30,7 @@ const POOL_IDLE: Duration = Duration::from_secs(4);
 pub struct ClientBuilder {
     addresses: Vec<String>,
     key: Option<String>,
+    app: Option<String>,
     authorities: Vec<u8>,
     within: Duration,
 }
@@ -42,7 +43,7 @@ impl std::fmt::Debug for ClientBuilder {
 
 impl ClientBuilder {
     pub(super) fn new(addresses: &str) -> Self {
-        Self { addresses: Vec::new(), key: None, authorities: Vec::new(), within: WITHIN }.or(addresses)
+        Self { addresses: Vec::new(), key: None, app: None, authorities: Vec::new(), within: WITHIN }.or(addresses)
     }
 
     /// Adds another process of the same cluster. Requests go to the process that answered last, and
@@ -58,6 +59,14 @@ impl ClientBuilder {
     #[must_use]
     pub fn key(mut self, key: impl Into<String>) -> Self {
         self.key = Some(key.into());
+        self
+    }
+
+    /// Selects the app of all requests. A key of an app needs no selection, and other keys need the
+    /// role `admin` for one. Workers exist only in the default app.
+    #[must_use]
+    pub fn app(mut self, id: impl Into<String>) -> Self {
+        self.app = Some(id.into());
         self
     }
 
@@ -80,10 +89,11 @@ impl ClientBuilder {
     /// Creates the client. It connects on the first request.
     ///
     /// # Errors
-    /// If an address, the key or an authority can't be used.
+    /// If an address, the key, the app or an authority can't be used.
     pub fn build(self) -> Result<Client, Error> {
-        let read = |address: &String| Endpoint::read(address, self.key.as_deref()).map_err(Error::argument);
-        let endpoints: Vec<Endpoint> = self.addresses.iter().map(read).collect::<Result<_, _>>()?;
+        let read = |address: &String| Endpoint::read(address, self.key.as_deref())?.in_app(self.app.as_deref());
+        let endpoints: Vec<Endpoint> =
+            self.addresses.iter().map(read).collect::<Result<_, _>>().map_err(Error::argument)?;
         if endpoints.is_empty() {
             return Err(Error::argument("name at least one address of an API, such as http://host:port"));
         }

@@ -8,6 +8,8 @@ use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
 
+use crate::wire::http::APP_HEADER;
+
 /// Address of an API without credentials.
 pub(crate) struct Endpoint {
     /// `scheme://host:port`, with the path of a proxy if there is one.
@@ -51,6 +53,15 @@ impl Endpoint {
             format!("{shown:?} is no address of an API; it is written as http://host:port or https://host")
         })?;
         Ok(Self { url, uri, credentials: credentials(proxy, key)? })
+    }
+
+    /// Selects an app in all requests.
+    pub(super) fn in_app(mut self, app: Option<&str>) -> Result<Self, String> {
+        if let Some(app) = app {
+            let value = HeaderValue::try_from(app.trim()).ok().filter(|value| !value.is_empty());
+            self.credentials.insert(APP_HEADER, value.ok_or_else(|| format!("{app:?} is no id of an app"))?);
+        }
+        Ok(self)
     }
 
     /// Host and port.

@@ -15,7 +15,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use switchboard_client::wire::peer::{Delivery, KEYED_PREFIX, Message, Pick, RESULTS_MAX, Reached, TargetStatus};
-use switchboard_directory::{ConnectionId, Revision, Serial};
+use switchboard_directory::{ConnectionId, Revision, Serial, scope};
 use switchboard_runtime::task_set::TaskSet;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{MissedTickBehavior, interval};
@@ -96,10 +96,12 @@ impl YieldCounter {
 
 impl Audience {
     pub(crate) fn new(sockets: &Sockets, message: &Message, pick: Pick, resolved: Revision) -> Self {
-        let (serials, detached) = match &message.topic {
+        // The topic without a name stands for all clients of its app.
+        let (app, name) = scope::split(message.topic.as_deref().unwrap_or_default());
+        let (serials, detached) = match message.topic.as_ref().filter(|_| !name.is_empty()) {
             Some(topic) => sockets.table.subscriptions().of_and_detached(topic),
             // In this order, a client that leaves meanwhile is in one of the two lists.
-            None => (sockets.table.serials().into(), sockets.table.detached().serials().into()),
+            None => (sockets.table.serials(app).into(), sockets.table.detached().serials(app).into()),
         };
         // Also in this order: a client that moves meanwhile is in one of the lists.
         let mut elsewhere = sockets.table.late_broadcasts().passed_by(message.topic.as_ref(), resolved);

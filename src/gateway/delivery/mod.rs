@@ -352,7 +352,8 @@ pub(super) fn tail_of(message: &Message) -> PushTail {
             ("data_b64", quoted.into())
         }
     };
-    let (topic, event) = (message.topic.as_deref().map(scope::bare), message.event.as_deref());
+    let topic = message.topic.as_deref().map(scope::bare).filter(|topic| !topic.is_empty());
+    let event = message.event.as_deref();
     PushTail::new(&message.id, topic, event, (data.0, &data.1), message.ack == Ack::Client)
 }
 

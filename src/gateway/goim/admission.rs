@@ -67,6 +67,9 @@ pub(super) async fn admit(
         denied.to_string()
     })?;
     let Granted { identity, grant, is_anonymous, silence_max } = granted;
+    if context.find_app(grant.app.as_deref()).await.map_err(|denied| denied.to_string())?.is_some() {
+        return Err(String::from("clients of goim exist only in the default app"));
+    }
     let silence_max = silence_max.unwrap_or(settings.silence_max());
     admitted(context, identity, Some((grant, is_anonymous)), remote, silence_max)
 }

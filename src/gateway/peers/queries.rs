@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Subscribed};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Epoch, Session};
+use switchboard_directory::{ConnectionId, Epoch, Session, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::net::framed::FrameReader;
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
@@ -59,7 +59,9 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
     match ask {
         GatewayAsk::Most { prefix, limit } => {
             let limit = TOPICS_MAX.min(limit as usize);
-            GatewayAnswer::Most(most(subscriptions.counts(&prefix), limit))
+            let mut counts = subscriptions.counts(&prefix);
+            counts.retain(|(topic, _)| scope::has_prefix(topic, &prefix));
+            GatewayAnswer::Most(most(counts, limit))
         }
         GatewayAsk::Counts(topics) => {
             GatewayAnswer::Counts(topics.iter().map(|topic| subscriptions.count(topic) as u64).collect())

@@ -16,7 +16,7 @@ use serde_json::value::RawValue;
 use switchboard_client::wire::client::{Members, PresenceMember, RawValueEq, ServerFrame};
 use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk, Member, PRESENCE_MEMBERS_MAX};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, Session};
+use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, Session, scope};
 use switchboard_push::QueryLinks;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::chance::Hashing;
@@ -258,7 +258,8 @@ impl TopicWatcher {
             PresenceState::Members(members) => (Some(members.clone()), None),
             PresenceState::Count(count) => (None, Some(*count)),
         };
-        ServerFrame::Presence { topic: self.topic.to_string(), state, joins: None, leaves: None, count, revision }
+        let topic = scope::bare(&self.topic).to_owned();
+        ServerFrame::Presence { topic, state, joins: None, leaves: None, count, revision }
     }
 
     fn change(&self, before: &Members, now: &Members, revision: Revision) -> ServerFrame {
@@ -269,7 +270,8 @@ impl TopicWatcher {
         // A subscriber with new metadata appears as a new one.
         let joins = Some(only(now, &|id, member| before.get(id) != Some(member)));
         let leaves = Some(only(before, &|id, _| !now.contains_key(id)));
-        ServerFrame::Presence { topic: self.topic.to_string(), state: None, joins, leaves, count: None, revision }
+        let topic = scope::bare(&self.topic).to_owned();
+        ServerFrame::Presence { topic, state: None, joins, leaves, count: None, revision }
     }
 
     fn send(&self, table: &ConnectionTable, to: &BTreeSet<Serial>, frame: &ServerFrame) {
@@ -298,7 +300,7 @@ fn shown(member: Member) -> (String, PresenceMember) {
     // The metadata came from JSON, so this conversion succeeds.
     let meta = meta.and_then(|meta| RawValue::from_string(meta.to_string()).ok());
     let meta = meta.map(|meta| Arc::new(RawValueEq(meta)));
-    (id.to_string(), PresenceMember { user: user.to_string(), device: device.to_string(), meta })
+    (id.to_string(), PresenceMember { user: scope::bare(&user).to_owned(), device: device.to_string(), meta })
 }
 
 #[cfg(test)]

@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use switchboard_client::wire::client::ServerFrame;
-use switchboard_directory::{Event, Revision, Serial};
+use switchboard_directory::{Event, Revision, Serial, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::chance::Hashing;
 use tokio::sync::Notify;
@@ -235,7 +235,9 @@ async fn tell(following: &UserFollowers, table: &ConnectionTable, replica: &Repl
 }
 
 fn frame(news: &[(Arc<str>, bool)], revision: Revision) -> ServerFrame {
-    let those = |wanted: bool| news.iter().filter(|(_, is)| *is == wanted).map(|(user, _)| user.to_string()).collect();
+    let those = |wanted: bool| {
+        news.iter().filter(|(_, is)| *is == wanted).map(|(user, _)| scope::bare(user).to_owned()).collect()
+    };
     ServerFrame::Users { online: those(true), offline: those(false), revision }
 }
 

@@ -6,7 +6,8 @@ use serde_json::value::RawValue;
 use switchboard_api::pattern::Pattern;
 use switchboard_client::wire::client::{RawValueEq, ServerFrame};
 use switchboard_client::wire::close::CloseCode;
-use switchboard_directory::ConnectionId;
+use switchboard_directory::limits::is_app_id;
+use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::view::View;
 
 use super::context::SocketContext;
@@ -73,21 +74,25 @@ pub(super) async fn authenticate(
     if connect.grant.is_some() {
         return Ok(connect);
     }
-    let token = connect.token.take();
+    let (token, claimed_app) = (connect.token.take(), connect.claimed_app.take());
     let grant = match (&context.admission, &context.tokens, &token) {
         (Some(admission), ..) => {
             let claimed = ClientClaims {
                 token: token.as_deref(),
+                app: claimed_app.as_deref().filter(|id| is_app_id(id)),
                 user: connect.user.as_deref(),
                 device: connect.device.as_deref(),
                 topics: &connect.topics,
                 ..ClientClaims::default()
             };
-            admission.ask(&claimed, attributes.unwrap_or(&RequestAttributes::default())).await?
+            let grant = admission.ask(&claimed, attributes.unwrap_or(&RequestAttributes::default())).await?;
+            connect.app = context.find_app(grant.app.as_deref()).await?;
+            grant
         }
         (None, Some(tokens), Some(token)) => {
             let grant = tokens.verify(token).await?;
-            if context.is_revoked(&grant.user, grant.issued_ms) {
+            connect.app = context.find_app(grant.app.as_deref()).await?;
+            if context.is_revoked(&connect.stored(&grant.user), grant.issued_ms) {
                 return Err(TokenError::Revoked.into());
             }
             if connect.user.as_deref().is_some_and(|user| user != &*grant.user) {
@@ -97,7 +102,12 @@ pub(super) async fn authenticate(
         }
         (None, Some(_), None) => return Err(TokenError::Missing.into()),
         (None, None, Some(_)) => return Err(TokenError::NotConfigured.into()),
-        (None, None, None) => return Ok(connect),
+        (None, None, None) => {
+            if let Some(id) = claimed_app {
+                connect.app = context.find_open_app(&id).await?;
+            }
+            return Ok(connect);
+        }
     };
     connect.user = Some(grant.user.to_string());
     connect.device = grant.device.as_deref().map(str::to_owned).or(connect.device);
@@ -135,7 +145,8 @@ async fn renewed(context: &SocketContext, handle: &Handle, token: Option<&str>) 
             let who = &handle.client;
             let claimed = ClientClaims {
                 token,
-                user: Some(&who.user),
+                app: scope::app_of(&who.user),
+                user: Some(scope::bare(&who.user)),
                 device: Some(&*who.device).filter(|device| !device.is_empty()),
                 topics: &[],
                 connection: handle.grant().map(id),
@@ -147,10 +158,12 @@ async fn renewed(context: &SocketContext, handle: &Handle, token: Option<&str>) 
         (None, Some(_), None) => return Err(TokenError::Missing.into()),
         (None, None, _) => return Err(TokenError::NotConfigured.into()),
     };
-    if context.admission.is_none() && context.is_revoked(&grant.user, grant.issued_ms) {
+    let app = context.known_app(grant.app.as_deref())?;
+    let user = scope::stored(app.as_ref().map(|app| &*app.id), &grant.user);
+    if context.admission.is_none() && context.is_revoked(&user, grant.issued_ms) {
         return Err(TokenError::Revoked.into());
     }
-    if grant.user == handle.client.user { Ok(grant) } else { Err(TokenError::OtherUser.into()) }
+    if user == handle.client.user { Ok(grant) } else { Err(TokenError::OtherUser.into()) }
 }
 
 /// Replaces the token of a client by a newer one of the same user. Returns no answer if the request

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use switchboard_client::wire::client::{RawValueEq, ServerFrame};
 use switchboard_directory::limits::is_user;
+use switchboard_directory::scope;
 use switchboard_push::view::View;
 
 use super::context::SocketContext;
@@ -39,7 +40,8 @@ pub(crate) fn take(context: &SocketContext, handle: &Handle, request: FollowRequ
         let why = format!("the token does not allow following {user:?}; its claim `follow` lists the allowed users");
         return refuse("forbidden", why, false);
     }
-    let users: Vec<Arc<str>> = users.into_iter().map(Arc::from).collect();
+    let app = scope::app_of(&handle.client.user);
+    let users: Vec<Arc<str>> = users.iter().map(|user| scope::stored(app, user)).collect();
     if !begins {
         context.following.unfollow(handle.serial(), &users);
     } else if let Err(refused) = context.following.follow(handle.serial(), &users) {

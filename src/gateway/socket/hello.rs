@@ -122,7 +122,7 @@ pub(super) fn identify(connect: &ConnectRequest, remote: Option<Arc<str>>) -> Re
     let device = connect.device.as_deref().unwrap_or_default();
     let meta = connect.meta.as_deref().filter(|meta| *meta != "null");
     Ok(ClientInfo {
-        user: user.into(),
+        user: connect.stored(user),
         device: device.into(),
         remote,
         meta: meta.map(Arc::from),

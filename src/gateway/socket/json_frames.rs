@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::value::RawValue;
 use switchboard_client::wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame};
 use switchboard_client::wire::close;
-use switchboard_directory::ConnectionId;
+use switchboard_directory::{App, ConnectionId, scope};
 
 use super::context::SocketContext;
 use super::credentials::RefreshRequest;
@@ -36,7 +36,7 @@ pub(crate) fn announce(context: &SocketContext, handle: &Handle, announce: Grant
         connection,
         epoch: grant.epoch,
         granted: grant.granted,
-        user: handle.client.user.to_string(),
+        user: scope::bare(&handle.client.user).to_owned(),
         gateway: context.settings.id.clone(),
         revision,
         resume: resume::token_for(&context.peers, handle),
@@ -155,6 +155,10 @@ pub(crate) struct ConnectRequest {
     pub(crate) device: Option<String>,
     pub(crate) meta: Option<String>,
     pub(crate) token: Option<String>,
+    /// Parameter `app` of the upgrade request, until the gateway has checked the client.
+    pub(crate) claimed_app: Option<String>,
+    /// App of a checked client; `None` for the default app.
+    pub(crate) app: Option<Arc<App>>,
     /// Permissions, once the gateway has checked the token.
     pub(crate) grant: Option<Box<Grant>>,
     /// Topics of the first subscriptions.
@@ -166,11 +170,22 @@ pub(crate) struct ConnectRequest {
 }
 
 impl ConnectRequest {
+    /// Stored form of a checked name in the app of the client.
+    pub(super) fn stored(&self, name: &str) -> Arc<str> {
+        scope::stored(self.app.as_ref().map(|app| &*app.id), name)
+    }
+
     /// Adds the query parameters of the upgrade request. Fields of the frame take precedence.
     pub(crate) fn with(self, query: Option<Box<Self>>) -> Self {
         let Some(query) = query else { return self };
         let topics = self.topics.into_iter().chain(query.topics).collect();
-        Self { device: self.device.or(query.device), resume: self.resume.or(query.resume), topics, ..self }
+        Self {
+            device: self.device.or(query.device),
+            resume: self.resume.or(query.resume),
+            claimed_app: query.claimed_app,
+            topics,
+            ..self
+        }
     }
 }
 
@@ -183,6 +198,8 @@ pub(super) fn read_connect(frame_text: &str) -> Option<ConnectRequest> {
         device: frame.device,
         meta,
         token: frame.token,
+        claimed_app: None,
+        app: None,
         grant: None,
         topics: frame.topics.unwrap_or_default(),
         id: frame.id.map(ToOwned::to_owned),

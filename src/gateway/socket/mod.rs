@@ -17,6 +17,7 @@ pub(super) mod redirects;
 pub(super) mod revocations;
 pub(super) mod subscribe;
 pub(super) mod task;
+mod tenancy;
 #[cfg(test)]
 mod tests;
 pub(super) mod upgrade;

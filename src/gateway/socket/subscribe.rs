@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use switchboard_client::wire::client::{RawValueEq, ServerFrame};
-use switchboard_directory::limits::is_name;
+use switchboard_directory::scope;
 use switchboard_push::view::View;
 
 use super::context::SocketContext;
@@ -34,7 +34,7 @@ pub(crate) struct SubscriptionRequest {
 pub(crate) fn take(context: &SocketContext, handle: &Arc<Handle>, request: SubscriptionRequest) -> Option<ServerFrame> {
     let SubscriptionRequest { id, begins, topics, presence } = request;
     let id = id.map(|id| id.0);
-    let checked = names(topics).and_then(|topics| if begins { allowed(handle, topics) } else { Ok(topics) });
+    let checked = names(handle, topics).and_then(|topics| if begins { allowed(handle, topics) } else { Ok(topics) });
     let topics = match checked {
         Ok(topics) => topics,
         Err(why) => return answer_frame(id, Err(why)),
@@ -74,7 +74,7 @@ pub(super) fn brought(handle: &Handle, id: Option<Box<RawValue>>, topics: Vec<St
     if topics.is_empty() {
         return Vec::new();
     }
-    names(topics).and_then(|topics| allowed(handle, topics)).and_then(fits).unwrap_or_else(|why| {
+    names(handle, topics).and_then(|topics| allowed(handle, topics)).and_then(fits).unwrap_or_else(|why| {
         handle.reply(Reply::refusal(id, why));
         Vec::new()
     })
@@ -93,25 +93,28 @@ pub(crate) fn again(handle: &Handle, mut topics: Vec<Arc<str>>, before: &[Arc<st
     topics
 }
 
-/// Checks topic names and removes duplicates.
-fn names(topics: Vec<String>) -> Result<Vec<Arc<str>>, SubscriptionError> {
+/// Checks topic names, and returns their stored forms without duplicates.
+fn names(handle: &Handle, topics: Vec<String>) -> Result<Vec<Arc<str>>, SubscriptionError> {
     if topics.is_empty() {
         return Err(SubscriptionError::new("bad_request", "the frame names no topics"));
     }
-    if !topics.iter().all(|topic| is_name(topic)) {
-        return Err(SubscriptionError::new("bad_request", BAD_TOPIC));
+    let app = scope::app_of(&handle.client.user);
+    if !topics.iter().all(|topic| scope::is_topic(app, topic)) {
+        return Err(SubscriptionError::new("bad_request", bad_topic(scope::topic_bytes_max(app))));
     }
-    let mut names: Vec<Arc<str>> = topics.into_iter().map(Arc::from).collect();
+    let mut names: Vec<Arc<str>> = topics.into_iter().map(|topic| scope::stored(app, &topic)).collect();
     names.sort_unstable();
     names.dedup();
     Ok(names)
 }
 
 /// Error message for an invalid topic name.
-pub(super) const BAD_TOPIC: &str = "a topic is 1 to 128 bytes of text without control characters";
+pub(super) fn bad_topic(bytes_max: usize) -> String {
+    format!("a topic is 1 to {bytes_max} bytes of text without control characters")
+}
 
 fn allowed(handle: &Handle, topics: Vec<Arc<str>>) -> Result<Vec<Arc<str>>, SubscriptionError> {
-    match topics.iter().find(|topic| !handle.permissions.may_subscribe(topic)) {
+    match topics.iter().map(|topic| scope::bare(topic)).find(|topic| !handle.permissions.may_subscribe(topic)) {
         Some(topic) => {
             Err(SubscriptionError::new("forbidden", format!("the token does not allow a subscription to {topic:?}")))
         }

@@ -11,7 +11,7 @@ use axum::routing::get;
 use hyper_util::rt::TokioIo;
 use switchboard_client::wire::client::{ResumeFrom, SUBPROTOCOL};
 use switchboard_client::wire::http::{ErrorBody, ErrorCode, ErrorDetail};
-use switchboard_directory::limits::{USER_BYTES_MAX, is_name, is_optional_name, is_user};
+use switchboard_directory::limits::{CHANNEL_BYTES_MAX, NAME_BYTES_MAX, USER_BYTES_MAX, is_optional_name, is_user};
 use switchboard_runtime::chance;
 use switchboard_runtime::net::LogThrottle;
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
@@ -21,7 +21,7 @@ use super::context::SocketContext;
 use super::credentials::{authenticate, bearer, has_bearer, is_allowed};
 use super::health;
 use super::json_frames::ConnectRequest;
-use super::subscribe::BAD_TOPIC;
+use super::subscribe::bad_topic;
 use super::task::{self, IncomingClient};
 use crate::connection::read_throttle::ReadThrottle;
 use crate::readiness::NotReady;
@@ -143,8 +143,11 @@ fn admit(state: &UpgradeState, request: &Request) -> Result<(Box<IncomingClient>
     if query.device.as_deref().is_some_and(|device| !is_optional_name(device)) {
         return Err(bad("a device is at most 128 bytes of text without control characters"));
     }
-    if !query.topics.iter().all(|topic| is_name(topic)) {
-        return Err(bad(BAD_TOPIC));
+    // The app of the client is not known yet. Its subscription checks the exact limit.
+    let bytes_max =
+        || if context.replica.directory().apps().current().is_empty() { NAME_BYTES_MAX } else { CHANNEL_BYTES_MAX };
+    if !query.topics.iter().all(|topic| is_user(topic) && topic.len() <= bytes_max()) {
+        return Err(bad(&bad_topic(bytes_max())));
     }
     let permit = take_permit(context, &state.shared_address, headers, address)?;
     let accept = switching(&key, offered.contains(&SUBPROTOCOL));
@@ -235,6 +238,7 @@ fn address_full(
 /// Query parameters of an upgrade request.
 #[derive(Debug, Default)]
 pub(crate) struct UpgradeQuery {
+    app: Option<String>,
     user: Option<String>,
     device: Option<String>,
     token: Option<String>,
@@ -249,6 +253,7 @@ impl UpgradeQuery {
         let mut query = Self::default();
         for (name, value) in pairs {
             match name.as_str() {
+                "app" => query.app = Some(value),
                 "user" => query.user = Some(value),
                 "device" => query.device = Some(value),
                 "token" => query.token = Some(value),
@@ -264,9 +269,9 @@ impl UpgradeQuery {
     /// Converts the parameters into a connect request. Without a user and a token the gateway waits
     /// for a `connect` frame.
     pub(crate) fn connect(self) -> ConnectRequest {
-        let Self { user, device, token, topics, resume, seq } = self;
+        let Self { app: claimed_app, user, device, token, topics, resume, seq } = self;
         let resume = resume.map(|token| ResumeFrom { token, seq });
-        ConnectRequest { user, device, token, topics, resume, ..ConnectRequest::default() }
+        ConnectRequest { user, device, claimed_app, token, topics, resume, ..ConnectRequest::default() }
     }
 }
 

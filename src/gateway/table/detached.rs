@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use std::iter::from_fn;
 use std::sync::Arc;
 
-use switchboard_directory::{ConnectionId, Serial};
+use switchboard_directory::{ConnectionId, Serial, scope};
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
 
@@ -78,10 +78,13 @@ impl DetachedClients {
         }
     }
 
-    /// Serials of all detached clients, ascending.
-    pub(crate) fn serials(&self) -> Vec<Serial> {
+    /// Serials of all detached clients of an app, ascending.
+    pub(crate) fn serials(&self, app: Option<&str>) -> Vec<Serial> {
         let state = self.state.lock();
-        let detached = state.clients.iter().filter(|(_, former)| matches!(former, ClientLocation::Away(_)));
+        let detached = state.clients.iter().filter(|(_, former)| match former {
+            ClientLocation::Away(handle) => scope::app_of(&handle.client.user) == app,
+            ClientLocation::Moved(_) => false,
+        });
         let mut serials: Vec<Serial> = detached.map(|(serial, _)| *serial).collect();
         serials.sort_unstable();
         serials

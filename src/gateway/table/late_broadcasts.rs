@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use switchboard_client::wire::peer::{KEYED_PREFIX, Onward, Pick};
-use switchboard_directory::{ConnectionId, Revision, Serial};
+use switchboard_directory::{ConnectionId, Revision, Serial, scope};
 use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
@@ -132,9 +132,13 @@ impl LateBroadcasts {
         let elsewhere = self.elsewhere.lock();
         let is_unknown =
             |serial: &Serial| elsewhere.clients.get(serial).is_some_and(|gone| resolved < gone.onward.known_at);
-        match topic {
+        let (app, name) = topic.map_or((None, ""), |topic| scope::split(topic));
+        match topic.filter(|_| !name.is_empty()) {
             Some(topic) => elsewhere.by_topic.get(topic).into_iter().flatten().copied().filter(is_unknown).collect(),
-            None => elsewhere.clients.iter().map(|(serial, _)| *serial).filter(is_unknown).collect(),
+            None => {
+                let of_app = elsewhere.clients.iter().filter(|(_, gone)| scope::app_of(&gone.user) == app);
+                of_app.map(|(serial, _)| *serial).filter(is_unknown).collect()
+            }
         }
     }
 

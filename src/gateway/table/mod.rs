@@ -9,7 +9,7 @@ pub(super) mod subscriptions;
 use std::sync::Arc;
 
 use papaya::{HashMap, HashSet};
-use switchboard_directory::Serial;
+use switchboard_directory::{Serial, scope};
 use switchboard_runtime::chance::Hashing;
 
 use crate::connection::close_reason::CloseReason;
@@ -115,9 +115,11 @@ impl ConnectionTable {
         self.draining.expire();
     }
 
-    /// The serials of all clients, ascending: each client counts once.
-    pub(super) fn serials(&self) -> Vec<Serial> {
-        let mut serials: Vec<Serial> = self.handles.pin().keys().copied().collect();
+    /// The serials of all clients of an app, ascending: each client counts once.
+    pub(super) fn serials(&self, app: Option<&str>) -> Vec<Serial> {
+        let handles = self.handles.pin();
+        let of_app = handles.iter().filter(|(_, handle)| scope::app_of(&handle.client.user) == app);
+        let mut serials: Vec<Serial> = of_app.map(|(serial, _)| *serial).collect();
         let aliases = self.aliases.pin();
         if !aliases.is_empty() {
             serials.retain(|serial| !aliases.contains(serial));

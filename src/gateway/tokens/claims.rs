@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use switchboard_api::pattern::{Pattern, escape};
-use switchboard_directory::limits::{TEXT_BYTES_MAX, USER_BYTES_MAX, is_name, is_optional_name, is_user};
-use switchboard_directory::{Handover, Per, Policy};
+use switchboard_directory::limits::{TEXT_BYTES_MAX, USER_BYTES_MAX, is_optional_name, is_user};
+use switchboard_directory::{Handover, Per, Policy, scope};
 
 use super::TokenError;
 
@@ -29,6 +29,8 @@ static NO_RIGHTS: LazyLock<Arc<TokenRights>> = LazyLock::new(Arc::default);
 pub struct Grant {
     /// User id.
     pub user: Arc<str>,
+    /// `app` as text, if present. Only a gateway knows whether the claim names an app.
+    pub app: Option<String>,
     /// `device`, if present.
     pub device: Option<Arc<str>>,
     /// `meta`: a JSON object, shown in lookups.
@@ -144,10 +146,13 @@ impl Claims {
         if meta.as_ref().is_some_and(|meta| meta.len() > TEXT_BYTES_MAX) {
             return Err(wrong("meta", "has to be at most 4096 bytes of JSON"));
         }
-        let (issued_ms, policy, rights) = (self.date_ms("iat")?, self.policy()?, self.rights(&user)?);
+        // Ids of apps are often numbers, and other issuers may use the claim for anything.
+        let app = self.0.remove("app").filter(|app| !app.is_null());
+        let app = app.map(|app| app.as_str().map_or_else(|| app.to_string(), str::to_owned));
+        let (issued_ms, policy, rights) = (self.date_ms("iat")?, self.policy()?, self.rights(app.as_deref(), &user)?);
         let shared = |text: String| Arc::from(text);
         let (device, meta) = (device.map(shared), meta.map(shared));
-        Ok(Grant { user: user.into(), device, meta, expires_ms, issued_ms, policy, rights })
+        Ok(Grant { user: user.into(), app, device, meta, expires_ms, issued_ms, policy, rights })
     }
 
     fn policy(&mut self) -> Result<Option<Policy>, TokenError> {
@@ -170,10 +175,11 @@ impl Claims {
         }))
     }
 
-    fn rights(&mut self, user: &str) -> Result<Arc<TokenRights>, TokenError> {
+    fn rights(&mut self, app: Option<&str>, user: &str) -> Result<Arc<TokenRights>, TokenError> {
         let topics: Vec<String> = self.texts("topics")?.iter().map(|topic| topic.replace(USER, user)).collect();
-        if !topics.iter().all(|topic| is_name(topic)) {
-            return Err(wrong("topics", "has to name topics of 1 to 128 bytes without control characters"));
+        if !topics.iter().all(|topic| scope::is_topic(app, topic)) {
+            let max = scope::topic_bytes_max(app);
+            return Err(wrong("topics", format!("has to name topics of 1 to {max} bytes without control characters")));
         }
         let (subscribe, follow) = (self.texts("subscribe")?, self.texts("follow")?);
         let rights = TokenRights {

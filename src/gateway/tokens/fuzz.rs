@@ -3,7 +3,8 @@
 use std::sync::{Arc, LazyLock};
 
 use serde_json::{Map, Value};
-use switchboard_directory::limits::{TEXT_BYTES_MAX, is_name, is_optional_name, is_user};
+use switchboard_directory::limits::{TEXT_BYTES_MAX, is_optional_name, is_user};
+use switchboard_directory::scope;
 
 use super::{Grant, KeySet, Minter, Settings, TokenError, Verifier};
 
@@ -62,5 +63,5 @@ pub fn tokens(data: &[u8]) {
 fn hold(grant: &Grant) {
     assert!(is_user(&grant.user) && grant.device.as_deref().is_none_or(is_optional_name), "{grant:?}");
     assert!(grant.meta.as_ref().is_none_or(|meta| meta.starts_with('{') && meta.len() <= TEXT_BYTES_MAX), "{grant:?}");
-    assert!(grant.rights.topics.iter().all(|topic| is_name(topic)), "{grant:?}");
+    assert!(grant.rights.topics.iter().all(|topic| scope::is_topic(grant.app.as_deref(), topic)), "{grant:?}");
 }

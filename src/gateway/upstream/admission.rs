@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
-use switchboard_client::wire::http::AdmissionBody;
+use switchboard_client::wire::http::{AdmissionBody, InApp};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::http::{ClientError, Response};
 use switchboard_runtime::{chance, clock};
@@ -50,6 +50,7 @@ pub(crate) struct RequestAttributes {
 #[derive(Debug, Default)]
 pub(crate) struct ClientClaims<'a> {
     pub(crate) token: Option<&'a str>,
+    pub(crate) app: Option<&'a str>,
     pub(crate) user: Option<&'a str>,
     pub(crate) device: Option<&'a str>,
     pub(crate) topics: &'a [String],
@@ -93,7 +94,12 @@ impl From<TokenError> for AdmissionError {
 }
 
 impl AdmissionError {
-    fn for_now(reason: &'static str, message: &str) -> Self {
+    /// Refusal of a client whose app does not admit it.
+    pub(crate) fn of_app(message: String) -> Self {
+        Self { kind: AdmissionErrorKind::Forbidden, reason: "app", message }
+    }
+
+    pub(crate) fn for_now(reason: &'static str, message: &str) -> Self {
         Self { kind: AdmissionErrorKind::ForNow, reason, message: message.to_owned() }
     }
 }
@@ -165,7 +171,7 @@ impl Admission {
         // A message that is no text is encoded.
         let text = claimed.foreign.and_then(|(_, body)| std::str::from_utf8(body).ok());
         let encoded = claimed.foreign.filter(|_| text.is_none()).map(|(_, body)| STANDARD.encode(body));
-        let body = json(&AdmissionBody {
+        let body = AdmissionBody {
             protocol: claimed.foreign.map(|(protocol, _)| protocol),
             body: text,
             body_b64: encoded.as_deref(),
@@ -180,7 +186,8 @@ impl Admission {
             origin: attributes.origin.as_deref(),
             user_agent: attributes.user_agent.as_deref(),
             cookie: attributes.cookie.as_deref(),
-        });
+        };
+        let body = json(&InApp::new(claimed.app, body));
         let no_answer =
             || AdmissionError::for_now("no_answer", "whether you may connect can't be found out now; try again");
         let deadline = Deadline::after(self.within);

@@ -28,7 +28,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use switchboard_client::wire::http::{UpstreamBody, UpstreamKind};
-use switchboard_directory::{ConnectionId, Serial};
+use switchboard_directory::{ConnectionId, Serial, scope};
 use switchboard_runtime::task_set::TaskSet;
 use tokio::time::sleep;
 
@@ -114,7 +114,7 @@ impl Upstream {
     fn body<'a>(&'a self, handle: &'a Handle, bound: ConnectionGrant, kind: UpstreamKind) -> UpstreamBody<'a> {
         let connection = ConnectionId { epoch: bound.epoch, serial: handle.serial() }.to_string();
         let device = Some(&*handle.client.device).filter(|device| !device.is_empty());
-        UpstreamBody::new(kind, &handle.client.user, device, connection, bound.granted, &self.gateway)
+        UpstreamBody::new(kind, scope::bare(&handle.client.user), device, connection, bound.granted, &self.gateway)
     }
 
     fn queue(&self) -> MutexGuard<'_, OrderedQueue<PendingPost>> {

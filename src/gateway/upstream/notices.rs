@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
-use switchboard_client::wire::http::{UpstreamBody, UpstreamKind};
-use switchboard_directory::{ConnectionId, Epoch, Reason, Serial};
+use switchboard_client::wire::http::{InApp, UpstreamBody, UpstreamKind};
+use switchboard_directory::{ConnectionId, Epoch, Reason, Serial, scope};
 use switchboard_runtime::net::http::{ClientError, Response};
 use switchboard_runtime::{chance, clock};
 use tokio::time::{Instant, sleep};
@@ -55,7 +55,7 @@ pub(crate) fn announced(upstream: Option<&Arc<Upstream>>, handle: &Handle, forme
         meta: meta.and_then(|meta| serde_json::from_str::<&RawValue>(meta).ok()),
         ..upstream.body(handle, bound, kind)
     };
-    tell(upstream, handle.serial(), body);
+    tell(upstream, handle, body);
 }
 
 /// Notifies the service that the socket of a client has stopped, with the reason and the close
@@ -75,14 +75,15 @@ pub(crate) fn disconnected(
         code: Some(code()),
         ..upstream.body(handle, bound, UpstreamKind::Disconnect)
     };
-    tell(upstream, handle.serial(), body);
+    tell(upstream, handle, body);
 }
 
-fn tell(upstream: &Arc<Upstream>, serial: Serial, body: UpstreamBody<'_>) {
+fn tell(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
     let body = UpstreamBody { at: Some(clock::rfc3339(clock::wall_ms())), ..body };
-    let (id, kind, body) = (chance::nonce(), body.kind, json(&body));
+    let (id, kind) = (chance::nonce(), body.kind);
+    let body = json(&InApp::new(scope::app_of(&handle.client.user), body));
     let notice = Notice { id, kind, body, happened: Instant::now(), attempts: 0 };
-    if enqueue(upstream, serial, PendingPost::Notice(notice), PostKind::Notice).is_err() {
+    if enqueue(upstream, handle.serial(), PendingPost::Notice(notice), PostKind::Notice).is_err() {
         upstream.meters.upstream_asked(kind.word(), "dropped", None);
     }
 }

@@ -8,7 +8,8 @@ use std::task::Poll;
 
 use serde_json::value::RawValue;
 use switchboard_client::wire::client::{RawValueEq, ServerFrame};
-use switchboard_client::wire::http::{UpstreamBody, UpstreamKind};
+use switchboard_client::wire::http::{InApp, UpstreamBody, UpstreamKind};
+use switchboard_directory::scope;
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
 use tokio::time::Instant;
@@ -93,6 +94,7 @@ async fn pass_on(upstream: &Upstream, message: &Message) -> Result<Option<Box<Ra
         data: sent.data.as_ref().map(|data| &*data.0),
         ..upstream.body(handle, bound, UpstreamKind::Send)
     };
+    let body = InApp::new(scope::app_of(&handle.client.user), body);
     match while_served(handle, upstream.service.post(&chance::nonce(), json(&body), left)).await {
         Some(answered) => verdict::of(answered),
         None => {

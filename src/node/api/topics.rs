@@ -6,7 +6,7 @@ use std::collections::{BinaryHeap, HashSet};
 use std::sync::Arc;
 
 use switchboard_api::{StateError, TopicsRequest};
-use switchboard_directory::{Directory, Topic};
+use switchboard_directory::{Directory, Topic, scope};
 use switchboard_push::view::AtRevision;
 use switchboard_runtime::threads;
 use tokio::sync::Semaphore;
@@ -45,7 +45,9 @@ impl Topics {
 /// `ask.also`. Beside the copy, memory holds only as many topics as were requested.
 fn most(frozen: &Directory, ask: &TopicsRequest) -> AtRevision<Vec<Topic>> {
     let mut most = BinaryHeap::with_capacity(ask.limit + 1);
-    for Topic { topic, sessions } in frozen.topics(&ask.prefix) {
+    for Topic { topic, sessions } in
+        frozen.topics(&ask.prefix).filter(|found| scope::has_prefix(&found.topic, &ask.prefix))
+    {
         // The top of the heap is the last of the list: fewest gateways, then last by name.
         most.push((Reverse(sessions.len()), topic, sessions));
         if most.len() > ask.limit {

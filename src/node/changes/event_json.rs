@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use switchboard_client::wire::http::EventLine;
-use switchboard_directory::scope::Membership;
+use switchboard_directory::scope::{Membership, bare};
 use switchboard_directory::{ConnectionId, Event, Revision};
 
 /// Type of the line about the first connection of a user.
@@ -23,7 +23,7 @@ pub(crate) fn progress(revision: Revision) -> EventLine<'static> {
 
 /// Offline line of a user who left at this time, in this revision.
 pub(crate) fn offline<'a>(user: &'a str, revision: Revision, at: &'a str) -> EventLine<'a> {
-    EventLine { kind: OFFLINE, user: Some(user), at: Some(at), ..blank(revision) }
+    EventLine { kind: OFFLINE, user: Some(bare(user)), at: Some(at), ..blank(revision) }
 }
 
 /// Whether the event closes a connection.
@@ -52,12 +52,12 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
         ..blank(revision)
     };
     let of_connection = |kind, id: &ConnectionId, user: &'a str, gateway: &'a str, granted| EventLine {
-        user: Some(user),
+        user: Some(bare(user)),
         connection: Some(id.to_string()),
         granted: Some(granted),
         ..of(kind, gateway, id.epoch)
     };
-    let of_user = |kind, user: &'a str| EventLine { kind, user: Some(user), at: Some(at), ..blank(revision) };
+    let of_user = |kind, user: &'a str| EventLine { kind, user: Some(bare(user)), at: Some(at), ..blank(revision) };
     match event {
         Event::SessionOpened { epoch, session } => vec![of("gateway.up", &session.gateway, *epoch)],
         Event::SessionEnded { epoch, gateway, reason } => {
@@ -83,10 +83,10 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
             Vec::new()
         }
         Event::TopicJoined { topic, epoch, gateway } => {
-            vec![EventLine { topic: Some(topic), ..of("topic.joined", gateway, *epoch) }]
+            vec![EventLine { topic: Some(bare(topic)), ..of("topic.joined", gateway, *epoch) }]
         }
         Event::TopicLeft { topic, epoch, gateway } => {
-            vec![EventLine { topic: Some(topic), ..of("topic.left", gateway, *epoch) }]
+            vec![EventLine { topic: Some(bare(topic)), ..of("topic.left", gateway, *epoch) }]
         }
         Event::Drained { gateway, epoch, mark } => {
             let kind = if mark.is_some() { "gateway.draining" } else { "gateway.undrained" };

@@ -20,7 +20,7 @@ use switchboard_api::marks::{self, Mark};
 use switchboard_api::{Feed, FeedError, FeedItem, FeedRequest};
 use switchboard_client::wire::http::EventLine;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Event, FeedPlace, Revision};
+use switchboard_directory::{Event, FeedPlace, Revision, scope};
 use switchboard_runtime::clock;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -331,12 +331,18 @@ impl FeedReader {
 fn concerns(request: &FeedRequest, event: &Event) -> bool {
     match event.user() {
         Some(user) => is_of(request, user),
-        None => request.user.is_none() && request.prefix.is_none(),
+        None if request.user.is_some() || request.bare_prefix().is_some() => false,
+        None => match event {
+            Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } => scope::app_of(topic) == request.app(),
+            // All apps share the gateways.
+            _ => true,
+        },
     }
 }
 
 fn is_of(request: &FeedRequest, user: &str) -> bool {
-    request.user.as_deref().is_none_or(|wanted| wanted == user)
+    scope::app_of(user) == request.app()
+        && request.user.as_deref().is_none_or(|wanted| wanted == user)
         && request.prefix.as_deref().is_none_or(|prefix| user.starts_with(prefix))
 }
 

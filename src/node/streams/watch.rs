@@ -13,7 +13,7 @@ use switchboard_client::wire::later::{
 };
 use switchboard_client::wire::peer::{LEADER_FRAME, LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Apps, ConnectionId, Directory, Revision, Revocation, Topic};
+use switchboard_directory::{Apps, ConnectionId, Directory, Revision, Revocation, Topic, scope};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
@@ -312,7 +312,14 @@ impl Watcher<'_> {
         }
     }
 
-    async fn tell_keys(&mut self, changes: KeyChanges) -> io::Result<()> {
+    async fn tell_keys(&mut self, mut changes: KeyChanges) -> io::Result<()> {
+        if self.apps.is_none() {
+            // A release without apps would give their keys the whole cluster.
+            changes.changes.retain(|change| match change {
+                KeyChange::Put(key) => scope::app_of(&key.name).is_none(),
+                KeyChange::Removed(name) => scope::app_of(name).is_none(),
+            });
+        }
         self.write(&mut BytesMut::from(&framed::encode(&(KEYS_FRAME, changes))[..])).await
     }
 

@@ -59,6 +59,11 @@ impl FormerConnections {
         of_user.filter_map(|id| state.absent(*id)).collect()
     }
 
+    /// User of a former connection, if it is remembered.
+    pub fn user_of(&self, id: ConnectionId) -> Option<Arc<str>> {
+        self.0.lock().by_id.get(&id).map(|gone| Arc::clone(&gone.user))
+    }
+
     /// Former connection by id, if it is remembered.
     pub fn connection(&self, id: ConnectionId) -> Option<FormerConnection> {
         self.0.lock().absent(id)

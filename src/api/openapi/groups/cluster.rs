@@ -1,8 +1,8 @@
 //! Directory nodes, snapshots, backups, keys and the audit log.
 
 use switchboard_client::wire::http::{
-    AddMemberBody, AuditList, Cluster, KeyBody, KeyCreated, KeyList, LeaderAnswer, MemberAnswer, SnapshotTaken,
-    StateHash, TransferLeaderBody,
+    AddMemberBody, AuditEntry, AuditList, Cluster, InApp, KeyBody, KeyCreated, KeyDetails, KeyList, LeaderAnswer,
+    MemberAnswer, SnapshotTaken, StateHash, TransferLeaderBody,
 };
 
 use crate::openapi::failure::{COMPACTED, CONFLICT, NOT_FOUND, NOT_OFFERED, TIMEOUT};
@@ -70,14 +70,14 @@ pub(super) const CLUSTER: &[Operation] = &[
 pub(super) const KEYS: &[Operation] = &[
     Operation {
         parameters: &[OF_READS],
-        answers: &[Answer::json::<KeyList>(200, "Keys without their texts, ordered by name.")],
+        answers: &[Answer::json::<KeyList<InApp<KeyDetails>>>(200, "Keys without their texts, ordered by name.")],
         failures: &[TIMEOUT],
         ..Operation::new("GET", "/v1/keys", "listKeys", "List keys")
     },
     Operation {
         description: "The response has the text of the key, which no other response shows.",
-        body: Some(Body::of::<KeyBody>(r#"{"name":"chat","roles":["push","read"],"ttl":"90d"}"#)),
-        answers: &[Answer::json::<KeyCreated>(201, "The new key.")],
+        body: Some(Body::of::<InApp<KeyBody>>(r#"{"name":"chat","roles":["push","read"],"ttl":"90d"}"#)),
+        answers: &[Answer::json::<InApp<KeyCreated>>(201, "The new key.")],
         failures: &[CONFLICT, TIMEOUT],
         ..Operation::new("POST", "/v1/keys", "createKey", "Create a key")
     },
@@ -88,7 +88,7 @@ pub(super) const KEYS: &[Operation] = &[
     },
     Operation {
         parameters: &[OF_AUDIT, PAGE, OF_READS],
-        answers: &[Answer::json::<AuditList>(200, "Page of entries, the newest first.")],
+        answers: &[Answer::json::<AuditList<InApp<AuditEntry>>>(200, "Page of entries, the newest first.")],
         failures: &[TIMEOUT],
         ..Operation::new("GET", "/v1/audit", "listAudit", "Read the audit log")
     },

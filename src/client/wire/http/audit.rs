@@ -27,9 +27,9 @@ pub struct AuditEntry {
 /// Page of the audit log.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct AuditList {
+pub struct AuditList<E = AuditEntry> {
     /// Entries, the newest first.
-    pub entries: Vec<AuditEntry>,
+    pub entries: Vec<E>,
     /// Cursor of the next page; null on the last.
     pub next_cursor: Option<String>,
     /// Revision that this page shows.

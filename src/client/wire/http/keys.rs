@@ -61,9 +61,9 @@ pub struct KeyCreated {
 /// List of keys.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct KeyList {
+pub struct KeyList<K = KeyDetails> {
     /// Keys, ordered by name.
-    pub keys: Vec<KeyDetails>,
+    pub keys: Vec<K>,
     /// Revision that this list shows.
     pub revision: u64,
 }

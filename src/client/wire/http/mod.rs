@@ -17,6 +17,7 @@ mod sessions;
 mod state;
 #[cfg(feature = "directory")]
 mod sync;
+mod tenancy;
 mod topics;
 #[cfg(feature = "directory")]
 mod upstream;
@@ -55,6 +56,7 @@ pub use sessions::{BatchBody, OpBody};
 pub use state::{INVARIANTS_HOLD, SnapshotTaken, StateHash, cluster_id, hex};
 #[cfg(feature = "directory")]
 pub use sync::{SyncAnswer, SyncBody};
+pub use tenancy::{APP_HEADER, InApp};
 pub use topics::{
     SubscribeAnswer, SubscribeBody, SubscribeRefused, TopicBody, TopicCount, TopicList, TopicMember, TopicMembers,
 };

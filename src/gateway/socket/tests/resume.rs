@@ -155,7 +155,7 @@ async fn a_client_that_resumes_gets_its_missed_messages_in_order_and_once() {
     assert_eq!(bench.leave_word(serial, "h").await, Whereabouts::Moved(moved));
     let (_, welcome) = bench.come(&format!("resume={token}&seq=1")).await;
     assert_eq!(welcome["resumed"], false, "missed messages are sent once");
-    assert_eq!(bench.context.table.detached().serials().len(), 0);
+    assert_eq!(bench.context.table.detached().serials(None).len(), 0);
 }
 
 #[tokio::test]
