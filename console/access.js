@@ -27,6 +27,9 @@ export function reachesAll() {
   return access.key === null || access.key.users.length + access.key.topics.length === 0;
 }
 
+/** Whether the key may see what all apps share. */
+export const reachesCluster = () => access.key?.app === undefined;
+
 /** The key, or `null` if the cluster needs none. */
 export const current = () => access.key;
 

@@ -1,6 +1,7 @@
 /** Requests to the API of the process that served this page, with the key of the user. */
 
 const KEY = 'switchboard.key';
+const APP = 'switchboard.app';
 
 /** Longest wait for an answer that needs a majority of the directory nodes. */
 const EXACT_WITHIN_MS = 2000;
@@ -34,10 +35,17 @@ export const key = {
   set: (text) => (text === '' ? sessionStorage.removeItem(KEY) : sessionStorage.setItem(KEY, text)),
 };
 
+/** Selected app, kept until the tab is closed; empty for the app of the key. */
+export const app = {
+  get: () => sessionStorage.getItem(APP) ?? '',
+  /** @param {string} id */
+  set: (id) => (id === '' ? sessionStorage.removeItem(APP) : sessionStorage.setItem(APP, id)),
+};
+
 /** @param {Record<string, string>} [more] */
 function headers(more = {}) {
-  const text = key.get();
-  return text === '' ? more : { ...more, Authorization: `Bearer ${text}` };
+  const [text, id] = [key.get(), app.get()];
+  return { ...more, ...(text && { Authorization: `Bearer ${text}` }), ...(id && { 'Switchboard-App': id }) };
 }
 
 /**

@@ -1,6 +1,6 @@
 /** Start of the console: sign-in, frame and navigation. */
 import * as access from './access.js';
-import { ApiError, get, key, keyEvents } from './api.js';
+import { ApiError, app, cached, get, key, keyEvents } from './api.js';
 import { resultRegion } from './confirm.js';
 import { address, failure, field, fill, h, name, plain } from './dom.js';
 import { page as reference } from './pages/api.js';
@@ -39,21 +39,30 @@ import { page as webhooks } from './pages/webhooks.js';
  * @property {PageFunction} [detail] page with a name behind the path
  * @property {import('./bodies.js').Role | null} role
  * @property {boolean} [needsAll] whether the key must reach all users and topics
+ * @property {boolean} [isShared] whether the page is closed to the keys of apps
  */
 
 /** @type {Place[]} */
 const PLACES = [
-  { path: '', label: 'Overview', page: overview, role: 'read' },
-  { path: 'nodes', label: 'Directory nodes', page: nodes, role: 'read' },
-  { path: 'gateways', label: 'Gateways', page: gateways, detail: gateway, role: 'read', needsAll: true },
+  { path: '', label: 'Overview', page: overview, role: 'read', isShared: true },
+  { path: 'nodes', label: 'Directory nodes', page: nodes, role: 'read', isShared: true },
+  {
+    path: 'gateways',
+    label: 'Gateways',
+    page: gateways,
+    detail: gateway,
+    role: 'read',
+    needsAll: true,
+    isShared: true,
+  },
   { path: 'users', label: 'Users', page: users, detail: user, role: 'read' },
   { path: 'topics', label: 'Topics', page: topics, detail: topics, role: 'read' },
   { path: 'changes', label: 'Changes', page: changes, role: 'read' },
   { path: 'push', label: 'Push', page: push, role: 'push' },
   { path: 'bans', label: 'Bans', page: bans, role: 'control', needsAll: true },
   { path: 'webhooks', label: 'Webhooks', page: webhooks, role: 'control', needsAll: true },
-  { path: 'keys', label: 'Keys', page: keys, role: 'admin', needsAll: true },
-  { path: 'audit', label: 'Audit log', page: audit, role: 'admin', needsAll: true },
+  { path: 'keys', label: 'Keys', page: keys, role: 'admin', needsAll: true, isShared: true },
+  { path: 'audit', label: 'Audit log', page: audit, role: 'admin', needsAll: true, isShared: true },
   { path: 'api', label: 'API', page: reference, role: null },
 ];
 
@@ -74,8 +83,9 @@ function toggle() {
 let leaving = new AbortController();
 
 /** @param {Place} place */
-function isAllowed({ role, needsAll = false }) {
-  return (role === null || access.can(role)) && (!needsAll || access.reachesAll());
+function isAllowed({ role, needsAll = false, isShared = false }) {
+  const reaches = (!needsAll || access.reachesAll()) && (!isShared || access.reachesCluster());
+  return (role === null || access.can(role)) && reaches;
 }
 
 /** Shows the page of the address. */
@@ -109,6 +119,10 @@ function pageOf(place, context) {
   if (!place) {
     return { title: 'No such page', content: [h('p', {}, 'The address names no page of this console.')] };
   }
+  if (place.isShared && !access.reachesCluster()) {
+    const why = `This page is about the whole cluster. Your key belongs to the app ${access.current()?.app}.`;
+    return { title: place.label, content: [h('p', { class: 'notice' }, why)] };
+  }
   if (!isAllowed(place)) {
     const { role, label } = place;
     const why =
@@ -129,8 +143,40 @@ function decoded(part) {
   }
 }
 
-/** Frame of all pages. */
-function frame() {
+/** Ids of the apps that the key may select. Forgets a selection that is not among them. */
+async function selectableApps() {
+  if (!access.can('admin') || !access.reachesAll() || !access.reachesCluster()) {
+    app.set('');
+    return [];
+  }
+  try {
+    const { body } = /** @type {{ body: { apps: { id: string }[] } }} */ (await cached('v1/apps'));
+    const ids = body.apps.map(({ id }) => id);
+    app.set(ids.includes(app.get()) ? app.get() : '');
+    return ids;
+  } catch {
+    return [app.get()].filter(Boolean);
+  }
+}
+
+/** @param {string[]} ids */
+function appSelector(ids) {
+  const options = ['', ...ids].map((id) => h('option', { value: id }, id || 'default'));
+  const select = h('select', { id: 'app', onchange: choose }, options);
+  select.value = app.get();
+  function choose() {
+    app.set(select.value);
+    show();
+  }
+  return h('div', { class: 'find' }, h('label', { for: 'app' }, 'App'), select);
+}
+
+/**
+ * Frame of all pages.
+ *
+ * @param {string[]} apps
+ */
+function frame(apps) {
   const search = h('input', {
     id: 'find',
     type: 'search',
@@ -167,6 +213,7 @@ function frame() {
     mark,
     cluster,
     menu,
+    apps.length > 0 && appSelector(apps),
     access.can('read') && find,
     navigation,
     h('div', { class: 'signed' }, whoami(), leave),
@@ -183,7 +230,8 @@ function toContent(event) {
 /** Name and roles of the key. */
 function whoami() {
   const key = access.current();
-  return key && h('p', {}, name(key.name), h('span', { class: 'hint' }, key.roles.join(', ')));
+  const where = key?.app ? ` in the app ${key.app}` : '';
+  return key && h('p', {}, name(key.name), h('span', { class: 'hint' }, key.roles.join(', ') + where));
 }
 
 /**
@@ -232,7 +280,7 @@ async function start() {
     }
     return;
   }
-  frame();
+  frame(await selectableApps());
   show();
   if (access.can('read')) {
     await showCluster().catch(() => null);

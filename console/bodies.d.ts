@@ -3,6 +3,7 @@
 export type Role = 'read' | 'push' | 'control' | 'gateway' | 'admin';
 
 export interface Key {
+  app?: string;
   name: string;
   roles: Role[];
   users: string[];
@@ -130,6 +131,7 @@ export interface Webhook {
 }
 
 export interface AuditEntry {
+  app?: string;
   at: string;
   key: string | null;
   from: string;

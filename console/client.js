@@ -1,6 +1,6 @@
 /** Test client: connects through a gateway and shows the messages that arrive. */
-import { can, reachesAll } from './access.js';
-import { cached } from './api.js';
+import { can, current, reachesAll } from './access.js';
+import { app, cached } from './api.js';
 import { failure, field, fill, h, name, plain } from './dom.js';
 import { time } from './format.js';
 import { mark } from './marks.js';
@@ -68,7 +68,11 @@ export function testClient(signal, onConnected) {
   function start() {
     go.textContent = 'Disconnect';
     fill(state, 'Connecting …');
-    client = new Switchboard(url.value, token.value === '' ? { user: user.value } : { token: token.value });
+    const [target, id] = [new URL(url.value), current()?.app ?? app.get()];
+    if (id !== '') {
+      target.searchParams.set('app', id);
+    }
+    client = new Switchboard(target.href, token.value === '' ? { user: user.value } : { token: token.value });
     client.on('connected', (event) => {
       fill(state, mark('good', `connected to ${plain(event.gateway)} as ${plain(event.user)}`));
       onConnected(event.user);

@@ -1,5 +1,5 @@
 /** Audit log: who changed what. */
-import { cached } from '../api.js';
+import { app as selected, cached } from '../api.js';
 import { address, field, h, link, name } from '../dom.js';
 import { time } from '../format.js';
 import { mark } from '../marks.js';
@@ -59,7 +59,10 @@ export function page({ query, signal }) {
 }
 
 /** @param {Entry} entry */
-function target({ action, target }) {
+function target({ action, app, target }) {
+  if (app !== undefined && app !== selected.get()) {
+    return name(`${app}/${target}`);
+  }
   const [kind] = action.split('.');
   const page = kind === 'user' ? 'users' : kind === 'gateway' ? 'gateways' : null;
   return page === null ? name(target) : link([page, target], name(target));

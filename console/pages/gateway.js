@@ -30,7 +30,7 @@ export function page({ names: [id = '', topic, revision], signal }) {
   let all = [];
   void repeat(REFRESH_MS, signal, async () => {
     const { body } = /** @type {{ body: { gateways: Gateway[] } }} */ (
-      await cached('v1/gateways', signal).catch(() => ({ body: { gateways: all } }))
+      await cached('v1/gateways?all_apps=true', signal).catch(() => ({ body: { gateways: all } }))
     );
     all = body.gateways;
     const gateway = all.find((gateway) => gateway.id === id);

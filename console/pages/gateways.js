@@ -75,7 +75,7 @@ export function page({ signal }) {
 
   void repeat(REFRESH_MS, signal, async () => {
     try {
-      const { body } = /** @type {{ body: Stats }} */ (await cached('v1/stats', signal));
+      const { body } = /** @type {{ body: Stats }} */ (await cached('v1/stats?all_apps=true', signal));
       all = worstFirst(body.gateways);
       fill(facts, `${count(all.length, 'gateway')} with ${count(body.connections, 'connection')}.`);
       show();

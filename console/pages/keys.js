@@ -21,10 +21,10 @@ export function page({ signal }) {
   const made = h('div', { role: 'status' });
   const keys = table({
     caption: 'Keys',
-    key: (/** @type {Key} */ key) => key.name,
+    key: (/** @type {Key} */ key) => JSON.stringify([key.app, key.name]),
     empty: 'There is no key.',
     columns: [
-      { title: 'Name', kind: 'wide', cell: (key) => name(key.name) },
+      { title: 'Name', kind: 'wide', cell: (key) => name(fullName(key)) },
       { title: 'Roles', cell: (key) => key.roles.join(', ') },
       { title: 'Reaches', kind: 'wide', cell: reaches },
       { title: 'Created', cell: (key) => time(key.created) },
@@ -45,8 +45,9 @@ export function page({ signal }) {
   }
 
   /** @param {Key} key */
-  function revokeButton({ name: id }) {
-    const ask = () => void revoke(id).then((isDone) => (isDone ? refresh() : undefined));
+  function revokeButton(key) {
+    const id = fullName(key);
+    const ask = () => void revoke(key).then((isDone) => (isDone ? refresh() : undefined));
     return h('button', { type: 'button', onclick: ask, 'aria-label': `Revoke ${plain(id)}` }, 'Revoke');
   }
 
@@ -132,8 +133,14 @@ function create(show) {
   });
 }
 
-/** @param {string} id */
-function revoke(id) {
+/** @param {Key} key */
+function fullName({ app, name }) {
+  return app === undefined ? name : `${app}/${name}`;
+}
+
+/** @param {Key} key */
+function revoke(key) {
+  const id = fullName(key);
   const own = current()?.name === id ? ' It is the key that you use now, so you are signed out.' : '';
   return confirm({
     title: `Revoke the key ${plain(id)}?`,
@@ -141,7 +148,7 @@ function revoke(id) {
     verb: 'Revoke the key',
     isHarmful: true,
     run: async () => {
-      await change('DELETE', path`v1/keys/${id}`);
+      await change('DELETE', path`v1/keys/${key.name}?app=${key.app ?? 'default'}`);
       return `The key ${plain(id)} is revoked.`;
     },
   });

@@ -156,7 +156,7 @@ function clusterOf(signal) {
  * @returns {Promise<{ body: Stats, ageMs: number | null }>}
  */
 function statsOf(signal) {
-  return cached('v1/stats', signal);
+  return cached('v1/stats?all_apps=true', signal);
 }
 
 /**

@@ -55,6 +55,7 @@ const commands = {
   misses: (text) => page.getByText(text).first().waitFor({ state: 'hidden' }),
   click: (role, name) => page.getByRole(role, { name, exact: true }).first().click(),
   fill: (label, text) => page.getByLabel(label, { exact: true }).first().fill(text),
+  select: (label, option) => page.getByLabel(label, { exact: true }).selectOption(option),
   press: (key) => page.keyboard.press(key),
   type: (text) => page.keyboard.type(text),
   /** Texts of all elements that a selector finds. */

@@ -1,7 +1,7 @@
 //! `switchboard audit`: control and admin requests with their callers.
 
 use clap::Args;
-use switchboard_client::wire::http::AuditList;
+use switchboard_client::wire::http::{AuditEntry, AuditList, InApp};
 
 use super::completion::Name;
 use super::http::{ApiClient, query};
@@ -40,16 +40,14 @@ pub(super) async fn run(args: &AuditArgs) -> Result<(), CommandError> {
     ]);
     let answer = ApiClient::new(api)?.get(&format!("/v1/audit{query}")).await?;
     api.output.body(&answer.body)?;
-    let list: AuditList = print::body("audit", &answer)?;
+    let list: AuditList<InApp<AuditEntry>> = print::body("audit", &answer)?;
     if api.output.is_text() {
         let columns = ["at", "key", "from", "process", "action", "target", "status"];
         let mut table = api.output.table(&columns, &["request"]);
-        for entry in list.entries {
+        for InApp { app, value: entry } in list.entries {
+            let target = app.map(|app| format!("{app}/{}", entry.target)).unwrap_or(entry.target);
             let (key, status) = (or_none(entry.key), entry.status.to_string());
-            table.row(
-                [entry.at, key, entry.from, entry.process, entry.action, entry.target, status],
-                [entry.request_id],
-            );
+            table.row([entry.at, key, entry.from, entry.process, entry.action, target, status], [entry.request_id]);
         }
         table.show()?;
         if let Some(cursor) = list.next_cursor {

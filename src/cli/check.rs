@@ -226,7 +226,7 @@ impl LiveCheck {
     /// still the same.
     async fn stats(&self, hashed: Option<&StateHash>, problems: &mut Vec<String>) {
         let Some(hashed) = hashed else { return };
-        let path = format!("/v1/stats?consistency=cached&min_revision={}", hashed.revision);
+        let path = format!("/v1/stats?all_apps=true&consistency=cached&min_revision={}", hashed.revision);
         for (member, answer) in self.members.iter().zip(self.ask_all::<Stats>(&path, STATUS_WITHIN).await) {
             match answer {
                 Ok(stats) if stats.revision != hashed.revision || stats.connections == hashed.connections => {}

@@ -88,7 +88,7 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
 async fn wait(caller: &ApiClient, begun: &DrainAnswer, deadline: Duration) -> Result<u64, CommandError> {
     let shows = io::stderr().is_terminal();
     let until = Instant::now() + deadline + SLACK;
-    let path = format!("/v1/gateways?min_revision={}", begun.revision);
+    let path = format!("/v1/gateways?all_apps=true&min_revision={}", begun.revision);
     let mut left = begun.connections;
     loop {
         // The request fails during a change of leader, which is temporary.

@@ -8,6 +8,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use switchboard_bridge::api::ApiTarget;
+use switchboard_client::wire::http::APP_HEADER;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net;
 use switchboard_runtime::net::http::{
@@ -99,6 +100,7 @@ pub(super) struct ApiClient {
     apis: Vec<String>,
     /// Header for the key, as `Bearer KEY` and as the key alone.
     key: Option<[HeaderValue; 2]>,
+    app: Option<HeaderValue>,
     /// Time limit of each request at all APIs together, if the user names one.
     timeout: Option<Duration>,
 }
@@ -118,7 +120,8 @@ impl ApiClient {
             None => None,
         };
         let apis = apis.map(|api| with_scheme(api, SCHEME)).collect();
-        Ok(Self { client: Client::new(), apis, key, timeout: options.timeout })
+        let app = options.app().map(|id| HeaderValue::try_from(id).expect("the id of an app is ASCII"));
+        Ok(Self { client: Client::new(), apis, key, app, timeout: options.timeout })
     }
 
     /// Changes the time limit that replaces those of the verbs.
@@ -132,7 +135,8 @@ impl ApiClient {
             true => (AUTHORIZATION, bearer),
             false => (HeaderName::from_static("x-api-key"), alone),
         });
-        header.into_iter().collect()
+        let app = self.app.clone().map(|id| (HeaderName::from_static(APP_HEADER), id));
+        header.into_iter().chain(app).collect()
     }
 
     /// APIs with their headers, for a process that calls them all the time.

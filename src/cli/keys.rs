@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::http::Method;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use switchboard_client::wire::http::{KeyBody, KeyCreated, KeyList};
+use switchboard_client::wire::http::{InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 
 use super::completion::Name;
 use super::http::{ApiClient, WITHIN, encoded};
@@ -95,15 +95,16 @@ pub(super) async fn run(args: &KeysArgs) -> Result<(), CommandError> {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/keys").await?;
     api.output.body(&answer.body)?;
-    let list: KeyList = print::body("keys list", &answer)?;
+    let list: KeyList<InApp<KeyDetails>> = print::body("keys list", &answer)?;
     if api.output.is_text() {
         let mut table = api.output.table(&["name", "roles", "users", "topics", "rate", "until", "created"], &[]);
         let all = |patterns: &[String]| if patterns.is_empty() { String::from("all") } else { patterns.join(",") };
-        for key in list.keys {
+        for InApp { app, value: key } in list.keys {
             let rate = Some(key.rate_per_second).filter(|rate| *rate > 0).map(|rate| format!("{rate}/s"));
             let (users, topics) = (all(&key.users), all(&key.topics));
             let roles = key.roles.join(",");
-            table.row([key.name, roles, users, topics, or_none(rate), or_none(key.expires), key.created], []);
+            let name = app.map(|app| format!("{app}/{}", key.name)).unwrap_or(key.name);
+            table.row([name, roles, users, topics, or_none(rate), or_none(key.expires), key.created], []);
         }
         table.show()?;
     }
@@ -121,7 +122,8 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
         users: users.clone(),
         topics: topics.clone(),
     };
-    let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
+    // A release without apps ignores the header, but refuses this field.
+    let body = serde_json::to_vec(&InApp::new(api.app(), body)).expect("a body of ours has a JSON form");
     let answer = ApiClient::new(api)?.post("/v1/keys", body.into(), None, WITHIN).await?;
     api.output.body(&answer.body)?;
     let KeyCreated { key, details, .. } = print::body("keys create", &answer)?;

@@ -13,6 +13,7 @@ use std::time::Duration;
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde::{Deserialize, Serialize};
+use switchboard_directory::limits::is_app_key;
 use switchboard_runtime::net::http::Authorities;
 use switchboard_runtime::net::read_text;
 
@@ -66,6 +67,9 @@ struct ApiFlags {
     #[arg(long, value_name = "FILE", env = "SWITCHBOARD_KEY_FILE")]
     key_file: Option<PathBuf>,
 
+    /// App of the users, topics and keys. By default, the app of the key
+    #[arg(long, value_name = "ID", env = "SWITCHBOARD_APP", value_parser = app_id)]
+    app: Option<String>,
     /// Profile with the URL and the key of an API, see `switchboard profiles`
     #[arg(long, value_name = "NAME", env = "SWITCHBOARD_PROFILE", add = Name::Profile)]
     profile: Option<String>,
@@ -76,6 +80,11 @@ struct ApiFlags {
 
     #[command(flatten)]
     output: OutputOptions,
+}
+
+/// Parses the value of `--app`.
+pub(super) fn app_id(text: &str) -> Result<String, &'static str> {
+    if is_app_key(text) { Ok(text.to_owned()) } else { Err("the id of an app has letters, digits, `_`, `-` and `.`") }
 }
 
 /// Text of a key.
@@ -176,9 +185,14 @@ impl ApiOptions {
     pub(super) fn of(api: &str) -> Self {
         let output = OutputOptions::default();
         let api = vec![api.to_owned()];
-        let flags = ApiFlags { api, key: None, key_file: None, profile: None, timeout: None, output };
+        let flags = ApiFlags { api, key: None, app: None, key_file: None, profile: None, timeout: None, output };
         let [key, key_file] = [Source::Default; 2];
         Self { flags, api: Source::Flag, key, key_file, timeout: None, output }
+    }
+
+    /// Selected app, if any.
+    pub(super) fn app(&self) -> Option<&str> {
+        self.flags.app.as_deref()
     }
 
     /// API to call, from all sources. Trusts the authorities of the profile.

@@ -150,7 +150,7 @@ async fn show(found: &GroupReport, leads: &str, caller: &ApiClient, output: Outp
     let head = format!("cluster {}   {leads}   term {}   {}", cluster.cluster, cluster.term, members::votes(cluster));
     print::line(head.as_bytes())?;
     // Cached counts are useful even without a quorum.
-    let stats = caller.get_at(&found.api, "/v1/stats?consistency=cached", WITHIN).await;
+    let stats = caller.get_at(&found.api, "/v1/stats?all_apps=true&consistency=cached", WITHIN).await;
     let stats = stats.map(|stats| Answer::new(&found.api, stats));
     let stats = stats.map_err(|error| CommandError::new(Exit::Failed, error.to_string()));
     if let Ok(Stats { connections, users, gateways, revision, .. }) =

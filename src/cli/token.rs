@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use humantime::format_duration;
 use serde_json::{Map, Value, json};
+use switchboard_client::wire::http::InApp;
 use switchboard_gateway::tokens::{
     ANY_AUDIENCE, Grant, JwksLocation, KeySet, Minter, Secret, Settings, TOKEN_BYTES_MAX, TokenError, Verifier,
 };
@@ -43,6 +44,9 @@ pub struct MintArgs {
     /// User of the token
     #[arg(long)]
     pub user: String,
+    /// App of the user
+    #[arg(long, value_name = "ID", env = "SWITCHBOARD_APP", value_parser = super::options::app_id)]
+    pub app: Option<String>,
     /// Device of the user
     #[arg(long)]
     pub device: Option<String>,
@@ -182,6 +186,9 @@ pub(super) fn claims(args: &MintArgs) -> Result<Map<String, Value>, CommandError
     claims.insert(args.user_claim.clone(), json!(args.user));
     claims.entry("iat").or_insert_with(|| json!(now_s));
     claims.insert(String::from("exp"), json!(now_s.saturating_add(args.expires.as_secs())));
+    if let Some(app) = &args.app {
+        claims.insert(String::from("app"), json!(app));
+    }
     if let Some(device) = &args.device {
         claims.insert(String::from("device"), json!(device));
     }
@@ -257,7 +264,7 @@ async fn settings(args: &VerifyArgs) -> Result<Settings, CommandError> {
 fn described(grant: &Grant) -> Value {
     let meta: Option<Value> = grant.meta.as_deref().and_then(|meta| serde_json::from_str(meta).ok());
     let rights = &grant.rights;
-    json!({
+    let described = json!({
         "valid": true,
         "user": &*grant.user,
         "device": grant.device.as_deref(),
@@ -265,7 +272,8 @@ fn described(grant: &Grant) -> Value {
         "topics": rights.topics.iter().map(|topic| &**topic).collect::<Vec<_>>(),
         "subscribe": rights.subscribe.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "meta": meta,
-    })
+    });
+    json!(InApp::new(grant.app.as_deref(), described))
 }
 
 fn show(grant: &Grant) -> Result<(), CommandError> {
@@ -273,6 +281,7 @@ fn show(grant: &Grant) -> Result<(), CommandError> {
     let listed = |texts: Vec<String>| or_none((!texts.is_empty()).then(|| texts.join(" ")));
     print::facts([
         ("user", grant.user.to_string()),
+        ("app", or_none(grant.app.as_deref())),
         ("device", or_none(grant.device.as_deref())),
         ("expires", grant.expires_ms.map_or_else(|| String::from("never"), clock::rfc3339)),
         ("topics", listed(rights.topics.iter().map(ToString::to_string).collect())),

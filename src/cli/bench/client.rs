@@ -39,6 +39,8 @@ pub(super) struct WebSocketUrl {
     host: String,
     port: u16,
     path: String,
+    /// App of clients without a token.
+    app: Option<String>,
 }
 
 impl FromStr for WebSocketUrl {
@@ -55,7 +57,7 @@ impl FromStr for WebSocketUrl {
         let host = uri.host().filter(|host| !host.is_empty()).ok_or_else(wrong)?.to_owned();
         let port = uri.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 });
         let path = if uri.path().len() > 1 { uri.path() } else { "/ws" };
-        Ok(Self { is_encrypted, host, port, path: path.to_owned() })
+        Ok(Self { is_encrypted, host, port, path: path.to_owned(), app: None })
     }
 }
 
@@ -67,10 +69,15 @@ impl fmt::Display for WebSocketUrl {
 }
 
 impl WebSocketUrl {
+    pub(super) fn in_app(self, app: Option<&str>) -> Self {
+        Self { app: app.map(str::to_owned), ..self }
+    }
+
     /// Opens a WebSocket for a user, with a token or by name.
     async fn open(&self, user: &str, token: Option<String>) -> Result<WebSocketStream<Stream>, Error> {
         let address = format!("{}:{}", self.host, self.port);
-        let query = if token.is_some() { String::new() } else { format!("&user={}", encoded(user)) };
+        let app = self.app.as_ref().map(|id| format!("&app={id}")).unwrap_or_default();
+        let query = if token.is_some() { String::new() } else { format!("&user={}{app}", encoded(user)) };
         let mut request = format!("{self}?device=bench{query}").into_client_request()?;
         if let Some(token) = token {
             let token = HeaderValue::try_from(format!("Bearer {token}")).expect("a token is ASCII");

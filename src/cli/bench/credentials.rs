@@ -37,13 +37,14 @@ pub struct CredentialsArgs {
 pub(super) struct Credentials(Option<(Minter, MintArgs)>);
 
 impl Credentials {
-    pub(super) fn new(args: &CredentialsArgs) -> Result<Self, CommandError> {
+    pub(super) fn new(args: &CredentialsArgs, app: Option<&str>) -> Result<Self, CommandError> {
         let CredentialsArgs { secret, token_key_file, audience, issuer, user_claim } = args.clone();
         if secret.secret_file.is_empty() && secret.secret.is_none() && token_key_file.is_none() {
             return Ok(Self(None));
         }
         let args = MintArgs {
             user: String::new(),
+            app: app.map(str::to_owned),
             device: None,
             topics: Vec::new(),
             subscribe: Vec::new(),

@@ -110,7 +110,7 @@ impl BenchArgs {
 /// Runs a load test. It is an error if a client or a message was lost.
 pub(super) async fn run(args: &BenchArgs) -> Result<(), CommandError> {
     args.check()?;
-    let credentials = Credentials::new(&args.credentials)?;
+    let credentials = Credentials::new(&args.credentials, args.api.app())?;
     let caller = ApiClient::new(&args.api)?;
     let urls = urls(args, &caller).await?;
     let users = format!("{USER_PREFIX}-{:016x}", chance::number());
@@ -153,7 +153,8 @@ async fn urls(args: &BenchArgs, caller: &ApiClient) -> Result<Vec<WebSocketUrl>,
             "no gateway announces a URL for clients; name one with --url ws://HOST:PORT/ws",
         )));
     }
-    given.iter().map(|url| url.trim().parse().map_err(|why| usage(format!("--url: {why}")))).collect()
+    let parse = |url: &str| url.parse().map(|url: WebSocketUrl| url.in_app(args.api.app()));
+    given.iter().map(|url| parse(url.trim()).map_err(|why| usage(format!("--url: {why}")))).collect()
 }
 
 /// Sentence that says what the test will do.
