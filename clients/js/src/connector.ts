@@ -40,6 +40,8 @@ export function createConnector(
   let turn = Math.floor(Math.random() * urls.length);
   /** URLs that a gateway has named. They are tried first. */
   let hints: string[] = [];
+  /** Parameter `app`, which the URLs from gateways lack. */
+  const app = /[?&](app=[^&]*)/.exec(urls[0] ?? '')?.[1];
   /** Connection attempt, from the request for a token until `welcome`. */
   let attempt: { _since: number; _link?: Link } | undefined;
   /** End of a connection during a move. It is reported only if the move fails. */
@@ -116,7 +118,9 @@ export function createConnector(
       if (attempt !== current) return;
       const { WebSocket = (globalThis as Partial<typeof globalThis>).WebSocket } = options;
       if (!WebSocket) throw new Error('the option WebSocket is missing');
-      current._link = openLink(WebSocket, hints.shift() ?? urls[turn++ % urls.length] ?? '', {
+      let hint = hints.shift();
+      if (hint && app) hint += (hint.includes('?') ? '&' : '?') + app;
+      current._link = openLink(WebSocket, hint ?? urls[turn++ % urls.length] ?? '', {
         _received: received,
         _ended: ended,
       });

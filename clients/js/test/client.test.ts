@@ -68,6 +68,14 @@ test('a draining gateway is left only when the next one has welcomed the client'
   assert.deepEqual(events, ['connecting 0', 'connected', 'push 1', 'push 2', 'resumed', 'push 3', 'push 4', 'push 5']);
 });
 
+test('a client stays in its app at another gateway', async () => {
+  await start({}, 'ws://one/ws?x=1&app=shop');
+  await latest().welcome();
+  await latest().receive({ type: 'goodbye', code: 4200, reason: 'drain', reconnect: true, after_ms: 800, redirect: 'ws://two/ws' });
+  await pass(800);
+  assert.equal(latest().url, 'ws://two/ws?app=shop');
+});
+
 test('a loss during a move is reported only if the move fails', async () => {
   const [client, events] = await start();
   for (const isFailing of [false, true]) {
