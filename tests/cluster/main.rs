@@ -46,6 +46,7 @@ mod settings;
 mod soak;
 mod state;
 mod stop;
+mod tenancy;
 mod tokens;
 mod topics;
 mod twins;

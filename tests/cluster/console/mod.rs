@@ -91,6 +91,34 @@ async fn a_key_shows_what_it_allows_and_its_end_leads_back_to_the_form() {
     browser.expect_no_problems().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_admin_selects_an_app_and_a_key_of_an_app_stays_in_it() {
+    let Some(mut browser) = Browser::start().await else { return };
+    let cluster = Cluster::start_secured(1, 1).await;
+    let of_shop = crate::tenancy::create_app(&cluster, "shop").await;
+    let _clients = (cluster.connect("gw-1", "alice").await, cluster.connect("gw-1", "bob&app=shop").await);
+    let sign_in = async |browser: &mut Browser, key: &str| {
+        browser.open(&cluster.node(1).api(), "light", DESKTOP).await;
+        browser.fill("Key", key).await;
+        browser.press("Sign in").await;
+    };
+    sign_in(&mut browser, cluster.http.key().unwrap()).await;
+    browser.go("#/users").await;
+    browser.sees(&["alice"]).await;
+    browser.run(json!(["select", "App", "shop"])).await;
+    browser.sees(&["bob"]).await;
+    browser.run(json!(["misses", "alice"])).await;
+    assert_eq!(browser.run(json!(["violations"])).await, json!([]));
+    browser.go("#/gateways").await;
+    browser.sees(&["1 gateway with 2 connections"]).await;
+
+    sign_in(&mut browser, of_shop.key().unwrap()).await;
+    browser.sees(&["admin in the app shop", "bob"]).await;
+    browser.go("#/keys").await;
+    browser.sees(&["This page is about the whole cluster"]).await;
+    browser.expect_no_problems().await;
+}
+
 fn encoded(name: &str) -> String {
     name.bytes().map(|byte| format!("%{byte:02X}")).collect()
 }
