@@ -18,6 +18,7 @@ pub(super) mod removed_apps;
 pub(super) mod revocations;
 pub(super) mod subscribe;
 pub(super) mod task;
+mod tenancy;
 #[cfg(test)]
 mod tests;
 pub(super) mod upgrade;
