@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, ready};
 use switchboard_client::wire::http::{Info, SnapshotTaken, StateHash};
 use switchboard_client::wire::later::LaterRequest;
 use switchboard_client::wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
-use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic, scope};
+use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Order, PushRefused, PushReport};
 
@@ -95,7 +95,7 @@ pub trait Backend: Send + Sync + 'static {
     }
 
     /// Members of all presence channels, as new as [`Self::view`].
-    fn members(&self) -> switchboard_directory::Members {
+    fn members(&self) -> Members {
         self.state().map(|state| state.members().clone()).unwrap_or_default()
     }
 

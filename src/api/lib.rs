@@ -80,7 +80,7 @@ use switchboard_client::wire::http::{Applied, ErrorCode};
 use switchboard_client::wire::later::LaterRequest;
 use switchboard_client::wire::peer::{Answer, Failure, RequestBody};
 use switchboard_deadline::Deadline;
-use switchboard_directory::Directory;
+use switchboard_directory::{Directory, KeyHash};
 use switchboard_runtime::net::LogThrottle;
 use tokio::sync::Semaphore;
 
@@ -206,7 +206,7 @@ struct Api {
     asks: Arc<Semaphore>,
     /// Value of the label `process` in metrics.
     process: Arc<str>,
-    rates: Arc<token_bucket::Rates<switchboard_directory::KeyHash>>,
+    rates: Arc<token_bucket::Rates<KeyHash>>,
     /// Rates of events, by app.
     event_rates: Arc<token_bucket::Rates<Arc<str>>>,
     audit: Arc<audit::AuditLog>,

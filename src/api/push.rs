@@ -30,6 +30,7 @@ use tokio::time::Instant;
 
 use super::access::{self, Caller, Tenant};
 use super::answer::{self, RevisionHeaders};
+use super::pusher::cache;
 use super::read::Freshness;
 use super::request::{self, Query, Segment};
 use super::{Api, ApiLimits, Error};
@@ -168,6 +169,7 @@ pub(super) async fn within_or_timeout(
     orders: Vec<Order>,
 ) -> Vec<Result<PushReport, PushRefused>> {
     let (began, count) = (Instant::now(), orders.len());
+    cache::remember(&*api.backend, &orders).await;
     let pushed = Deadline::after(within).limit(api.backend.push_many(orders)).await;
     let pushed = pushed.unwrap_or_else(|_| vec![Err(PushRefused::Timeout); count]);
     telemetry::push_took(&api.process, route, began.elapsed());
@@ -186,6 +188,7 @@ async fn push(api: &Api, order: Order) -> Result<Response, Error> {
     };
     let (began, id, accepted) = (Instant::now(), Arc::clone(&order.message.id), is_accepted(&order));
     let within = Duration::from_millis(order.message.timeout_ms.into()) + RESOLVE;
+    cache::remember(&*api.backend, std::slice::from_ref(&order)).await;
     let pushed = Deadline::after(within).limit(api.backend.push(order)).await.unwrap_or(Err(PushRefused::Timeout));
     telemetry::push_took(&api.process, route, began.elapsed());
     telemetry::push_request(&api.process, route, outcome_label(&pushed));

@@ -1,6 +1,7 @@
 //! Last events of cache channels. A few gateways, chosen by the name of the channel, hold each in
 //! memory: the log stays free of events, and a lost copy is only a cache miss.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,16 +24,21 @@ const COPIES: usize = 3;
 /// Longest wait for a gateway.
 const TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Stores the message of a push, if it is for a cache channel. Call this before the push, so that a
-/// new subscriber gets the message in one of the two ways.
-pub(crate) async fn remember(backend: &dyn Backend, order: &Order) {
-    if let Target::Topic(topic) = &order.target
-        && let (Some(_), channel) = scope::split(topic)
-        && is_cache(channel)
-    {
-        let event = CachedEvent { message: Arc::clone(&order.message), at_ms: clock::wall_ms() };
-        Box::pin(ask(backend, topic, Some(event))).await;
+/// Stores the last of these messages for each cache channel. Call this before the pushes, so that a
+/// new subscriber gets a message in one of the two ways.
+pub(crate) async fn remember(backend: &dyn Backend, orders: &[Order]) {
+    let mut last = BTreeMap::new();
+    // A message for some devices is not for every new subscriber.
+    for Order { target, message, .. } in orders.iter().filter(|order| order.devices.is_empty()) {
+        if let Target::Topic(topic) = target
+            && let (Some(_), channel) = scope::split(topic)
+            && is_cache(channel)
+        {
+            last.insert(topic, CachedEvent { message: Arc::clone(message), at_ms: clock::wall_ms() });
+        }
     }
+    let stores: Vec<_> = last.into_iter().map(|(topic, event)| ask(backend, topic, Some(event))).collect();
+    join_all(stores).await;
 }
 
 /// Last event of a channel, if a gateway has it.

@@ -1,9 +1,9 @@
 //! Events of services and clients, as pushes.
 //!
 //! *No confirmed subscriber is missed.* The protocol has no revisions by which a sender could wait
-//! for a subscription. So a sender resolves channels in a view that is at most [`VIEW_AGE_MAX`] old,
-//! and a gateway confirms a new channel that long after its commit. A busy sender pays for this with
-//! 50 linearizable reads a second, and no event waits for one.
+//! for a subscription. So a sender resolves channels in a view that is at most [`VIEW_AGE_MAX`]
+//! old, and a gateway confirms a new channel that long after its commit. A busy sender pays for
+//! this with 50 linearizable reads a second, and no event waits for one.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -126,9 +126,6 @@ async fn send(api: &Api, app: &App, orders: Vec<Order>) -> Result<(), Refusal> {
         return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, why));
     }
     crate::telemetry::app_events(&api.process, &app.id, "service", orders.len());
-    // Of several events for a channel, the last one counts.
-    let last: BTreeMap<_, _> = orders.iter().map(|order| (&order.target, order)).collect();
-    let stores: Vec<_> = last.into_values().map(|order| cache::remember(&*api.backend, order)).collect();
-    join_all(stores).await;
+    cache::remember(&*api.backend, &orders).await;
     Ok(publish(&*api.backend, orders).await?)
 }

@@ -2,7 +2,8 @@
 //!
 //! A user is a member while any session has joined one of the user's memberships. Unlike a topic, a
 //! membership outlives its session until the log removes it, so that the client can reconnect
-//! elsewhere unnoticed. The log alone decides, so all gateways see the same arrivals and departures.
+//! elsewhere unnoticed. The log alone decides, so all gateways see the same arrivals and
+//! departures.
 
 use std::sync::Arc;
 

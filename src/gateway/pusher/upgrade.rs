@@ -1,5 +1,5 @@
-//! Upgrades at `/app/{key}`. A refused client gets its upgrade, too, and then a close code: browsers
-//! do not show the status of a response, and the libraries act on the code.
+//! Upgrades at `/app/{key}`. A refused client gets its upgrade, too, and then a close code:
+//! browsers do not show the status of a response, and the libraries act on the code.
 
 use std::sync::Arc;
 

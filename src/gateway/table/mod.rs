@@ -9,7 +9,7 @@ pub(super) mod subscriptions;
 use std::sync::Arc;
 
 use papaya::{HashMap, HashSet};
-use switchboard_directory::{Serial, scope};
+use switchboard_directory::{ConnectionId, Epoch, Serial, scope};
 use switchboard_runtime::chance::Hashing;
 
 use crate::connection::close_reason::CloseReason;
@@ -30,7 +30,7 @@ pub(super) struct ConnectionTable {
     /// Aliases that the directory lists in place of a connection, by the serial of that one.
     successors: HashMap<Serial, Arc<Handle>, Hashing>,
     /// All sessions that this process has had. A serial names the same client in each of them.
-    epochs: HashSet<switchboard_directory::Epoch, Hashing>,
+    epochs: HashSet<Epoch, Hashing>,
     pub(super) draining: DrainingClients,
     subscriptions: Subscriptions,
     detached: DetachedClients,
@@ -73,12 +73,12 @@ impl ConnectionTable {
     }
 
     /// Records a new session of this process.
-    pub(super) fn add_epoch(&self, epoch: switchboard_directory::Epoch) {
+    pub(super) fn add_epoch(&self, epoch: Epoch) {
         self.epochs.pin().insert(epoch);
     }
 
     /// Whether an id names the client with this serial, or did so in an earlier session.
-    pub(super) fn names(&self, id: switchboard_directory::ConnectionId, serial: Serial) -> bool {
+    pub(super) fn names(&self, id: ConnectionId, serial: Serial) -> bool {
         let is_successor = || self.successors.pin().get(&serial).is_some_and(|alias| alias.serial() == id.serial);
         (id.serial == serial || is_successor()) && self.epochs.pin().contains(&id.epoch)
     }

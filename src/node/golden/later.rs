@@ -3,12 +3,17 @@
 use std::sync::Arc;
 
 use switchboard_client::wire::later::{
-    KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, Numbered, REVOCATIONS_FRAME, Revocations,
+    APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, Numbered, REVOCATIONS_FRAME, Revocations,
 };
-use switchboard_client::wire::peer::{Delivered, Delivery, Request, RequestBody, TargetStatus};
+use switchboard_client::wire::peer::{
+    Ack, CachedEvent, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Payload, Request, RequestBody,
+    TargetStatus,
+};
 use switchboard_directory::limits::USER_BYTES_MAX;
+use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
-    ApiKey, AuditRecord, Batch, Command, Directory, Entry, KeyHash, Op, Revocation, Role, Secret,
+    ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, AuditRecord, Batch, Command, Directory,
+    Entry, KeyHash, Op, Revocation, Role, Secret,
 };
 
 use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
@@ -43,6 +48,23 @@ fn applied(commands: Vec<Vec<Command>>) -> (Vec<Entry>, Directory) {
     (entries, directory)
 }
 
+/// Compares entries, which have these `forms`, and a state with the golden files of a format.
+/// Returns the state as it is read again.
+fn check_form(form: u8, entries: &[Entry], forms: &[u8], directory: &Directory) -> Directory {
+    let bytes: Vec<Vec<u8>> = entries.iter().map(encode_entry).collect();
+    assert_eq!(bytes.iter().map(|bytes| bytes[0]).collect::<Vec<_>>(), forms);
+    for (entry, bytes) in entries.iter().zip(&bytes) {
+        assert_eq!(decode_entry(bytes).as_ref(), Ok(entry));
+    }
+    fixture::check(&at(&format!("entry-{form}.hex")), &bytes.concat());
+    let mut bytes = Vec::new();
+    directory.write_to(&mut bytes).unwrap();
+    let read = Directory::read_from(&mut bytes.as_slice()).unwrap();
+    assert_eq!((read.digest(), read.check_invariants()), (directory.digest(), Ok(())));
+    fixture::check(&at(&format!("state-{form}.hex")), &bytes);
+    read
+}
+
 fn key(name: &str) -> ApiKey {
     ApiKey {
         name: name.into(),
@@ -72,18 +94,8 @@ fn audit_record(target: &str) -> AuditRecord {
 #[test]
 fn form_4_keeps_its_form_and_is_written_only_where_it_is_needed() {
     let (entries, directory) = applied_of_form_4();
-    let bytes: Vec<Vec<u8>> = entries.iter().map(encode_entry).collect();
-    assert_eq!(bytes.iter().map(|bytes| bytes[0]).collect::<Vec<_>>(), [4, 4, 4, 4, 3, 3]);
-    for (entry, bytes) in entries.iter().zip(&bytes) {
-        assert_eq!(decode_entry(bytes).as_ref(), Ok(entry));
-    }
-    fixture::check(&at("entry-4.hex"), &bytes.concat());
-    let mut bytes = Vec::new();
-    directory.write_to(&mut bytes).unwrap();
-    let read = Directory::read_from(&mut bytes.as_slice()).unwrap();
-    assert_eq!((read.digest(), read.check_invariants()), (directory.digest(), Ok(())));
+    let read = check_form(4, &entries, &[4, 4, 4, 4, 3, 3], &directory);
     assert_eq!(read.connections_of(&"u".repeat(USER_BYTES_MAX)).len(), 1);
-    fixture::check(&at("state-4.hex"), &bytes);
 }
 
 #[test]
@@ -97,19 +109,53 @@ fn form_5_keeps_its_form_and_is_written_only_where_it_is_needed() {
         vec![Command::PutWebhook(webhook(1))],
         vec![Command::SealWebhook { id: 6, secret: Secret::new("swsealed1:AAAA") }],
     ]);
-    let bytes: Vec<Vec<u8>> = entries.iter().map(encode_entry).collect();
-    assert_eq!(bytes.iter().map(|bytes| bytes[0]).collect::<Vec<_>>(), [5, 5, 5, 5, 5, 3, 5]);
-    for (entry, bytes) in entries.iter().zip(&bytes) {
-        assert_eq!(decode_entry(bytes).as_ref(), Ok(entry));
-    }
-    fixture::check(&at("entry-5.hex"), &bytes.concat());
-    let mut bytes = Vec::new();
-    directory.write_to(&mut bytes).unwrap();
-    let read = Directory::read_from(&mut bytes.as_slice()).unwrap();
-    assert_eq!((read.digest(), read.check_invariants()), (directory.digest(), Ok(())));
+    let read = check_form(5, &entries, &[5, 5, 5, 5, 5, 3, 5], &directory);
     assert_eq!(read.keys().map(|key| &*key.name).collect::<Vec<_>>(), ["first", "shop"]);
     assert_eq!(read.webhook(6).unwrap().webhook.secret.reveal(), "swsealed1:AAAA");
-    fixture::check(&at("state-5.hex"), &bytes);
+}
+
+fn app(id: &str) -> Arc<App> {
+    let events = vec![AppEvent::ChannelOccupied, AppEvent::MemberRemoved, AppEvent::SubscriptionCount];
+    let webhook = AppWebhook { url: "https://example.com/".into(), events, channel_prefix: "p".into(), batch: true };
+    let settings =
+        AppSettings { connections_max: 7, events_per_second: 8, batch_events_max: 9, ..AppSettings::default() };
+    let previous_secret = Some((Secret::new("former"), 1_800_000_000_000));
+    Arc::new(App {
+        previous_secret,
+        settings,
+        webhooks: vec![webhook],
+        ..App::new(id, id, "secret", 1_700_000_000_000)
+    })
+}
+
+#[test]
+fn form_6_keeps_its_form_and_is_written_only_where_it_is_needed() {
+    let member = Membership { app: "shop", channel: "presence-a", user: "alice", info: "{}" };
+    let topics = vec![scoped("shop", "presence-a"), member.topic()];
+    let ops = vec![Op::Join { topics }, Op::Register(register(1, &scoped("shop", "alice")))];
+    let (entries, directory) = applied(vec![
+        vec![Command::OpenSession(open("gw-1"))],
+        ["shop", "chat"].map(|id| Command::App(AppCommand::Put(app(id)))).into(),
+        vec![Command::Batch(Batch { epoch: 1, seq: Some(1), ops })],
+        vec![Command::App(AppCommand::Remove("chat".into()))],
+        vec![Command::App(AppCommand::DropMembers { app: "chat".into(), epoch: 1 })],
+        vec![Command::App(AppCommand::ReportWebhooks { app: "shop".into(), posted: 3 })],
+    ]);
+    let read = check_form(6, &entries, &[3, 6, 3, 6, 6, 6], &directory);
+    assert!(read.members().contains(&member));
+    assert_eq!((read.apps().len(), read.posted("shop"), read.stats_of(Some("shop")).users), (1, 3, 1));
+}
+
+#[test]
+fn what_version_7_adds_keeps_its_form() {
+    check("later-request-7.hex", &[LaterRequest::PutApp(app("shop")), LaterRequest::RemoveApp("shop".into())]);
+    let changes = vec![AppChange::Put(app("shop")), AppChange::Removed("chat".into())];
+    check("apps-7.hex", &[(APPS_FRAME, AppChanges { anew: true, more: false, revision: 9, changes })]);
+    let (id, data) = ("m-1".into(), Payload::Json("1".into()));
+    let message = Arc::new(Message { id, topic: None, event: None, data, ack: Ack::None, timeout_ms: 5, keep_ms: 6 });
+    let event = Some(CachedEvent { message, at_ms: 1_700_000_000_000 });
+    let ask = GatewayAsk::Cache { topic: scoped("shop", "cache-a"), store: event.clone() };
+    check("cache-7.hex", &[(ask, GatewayAnswer::Cached(event))]);
 }
 
 #[test]

@@ -15,7 +15,7 @@ use switchboard_api::pusher::names::socket_id;
 use switchboard_api::token_bucket::TokenBucket;
 use switchboard_client::wire::close::CloseCode;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{App, ConnectionId, Policy, scope};
+use switchboard_directory::{App, ConnectionId, Per, Policy, scope};
 use switchboard_runtime::{chance, clock};
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ use work::Work;
 const ANONYMOUS: &str = "pusher:";
 
 /// The protocol has no limit for the connections of a user.
-const POLICY: Policy = Policy::Multi { max: u32::MAX, per: switchboard_directory::Per::User };
+const POLICY: Policy = Policy::Multi { max: u32::MAX, per: Per::User };
 
 /// Result of a step: the error ends the connection.
 type Step = Result<(), DisconnectCause>;
