@@ -19,7 +19,7 @@ use crate::blocking;
 use crate::counters::ReplicaCounters;
 use crate::disk::failure::{is_of_disk, of_disk};
 use crate::entry::{Entry, LogId, MemberRecord, SnapshotMeta, StoredMembership, TypeConfig};
-use crate::machine::{Frozen, StateMachine};
+use crate::machine::{FrozenState, StateMachine};
 use crate::member_history::MemberHistory;
 use crate::settings::NodeId;
 use crate::snapshot::{Head, SnapshotFile, Snapshots};
@@ -268,7 +268,7 @@ impl RaftStateMachine<TypeConfig> for Applier {
 /// Writes a frozen state to a snapshot file, while the machine applies further entries.
 pub(crate) struct Builder {
     head: Head,
-    frozen: Mutex<Option<Box<dyn Frozen>>>,
+    frozen: Mutex<Option<Box<dyn FrozenState>>>,
     snapshots: Arc<Snapshots>,
     counters: Arc<ReplicaCounters>,
 }

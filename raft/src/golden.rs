@@ -145,7 +145,7 @@ fn messages_of_version_1_keep_their_form() {
     check("founding-1.hex", &[FoundingMessage { founders: BTreeSet::from([1, 2, 3]) }]);
     let answers = [
         FoundingAnswer::Empty { nonce: 1001, addresses: record(1).addresses },
-        FoundingAnswer::Founded { seated: true },
+        FoundingAnswer::Founded { is_member: true },
         FoundingAnswer::Underway,
         FoundingAnswer::OtherFounders { founders: BTreeSet::from([1, 2]) },
     ];

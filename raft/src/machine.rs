@@ -27,16 +27,16 @@ pub trait StateMachine: Send + Sync + 'static {
 
     /// Copies the current state, between two applies. The copy must be cheap, O(1) at best:
     /// applying waits for the copy, but not for its serialisation.
-    fn freeze(&self) -> Box<dyn Frozen>;
+    fn freeze(&self) -> Box<dyn FrozenState>;
 
-    /// Replaces the state, up to and including `index`, by the output of [`Frozen::write_to`].
+    /// Replaces the state, up to and including `index`, by the output of [`FrozenState::write_to`].
     /// Called off the async workers. After an error the new state is unreliable: the caller goes on
     /// only after a success.
     fn restore(&self, index: u64, from: &mut dyn io::Read) -> io::Result<()>;
 }
 
 /// Copy of a state that no longer changes, to be written out.
-pub trait Frozen: Send {
+pub trait FrozenState: Send {
     /// Writes the whole state in bounded memory: `to` is a buffered file. Called off the async
     /// workers. Equal states must give equal bytes, so that members can be compared.
     fn write_to(&self, to: &mut dyn io::Write) -> io::Result<()>;

@@ -18,7 +18,7 @@ use crate::settings::{Addresses, Limits, NodeId};
 
 /// A proposal that was committed and applied on this member.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Proposed {
+pub struct ProposalReply {
     /// Index in the log, which is the revision of its changes.
     pub index: u64,
     /// Reply that [`StateMachine::apply`](crate::StateMachine::apply) wrote for the proposer.
@@ -27,7 +27,7 @@ pub struct Proposed {
 
 /// Whether a failed proposal may still take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Applied {
+pub enum ProposalEffect {
     /// The proposal was not appended and never will be. Proposing it again is safe.
     No,
     /// The proposal may be applied now or later. Proposing it again must be idempotent.
@@ -82,15 +82,15 @@ pub enum ProposeError {
 
 impl ProposeError {
     /// Whether the proposal may have been applied nevertheless.
-    pub fn applied(&self) -> Applied {
+    pub fn applied(&self) -> ProposalEffect {
         match self {
-            ProposeError::Unknown => Applied::Unknown,
+            ProposeError::Unknown => ProposalEffect::Unknown,
             ProposeError::NotLeader { .. }
             | ProposeError::NoQuorum
             | ProposeError::Overloaded
             | ProposeError::NoSpace { .. }
             | ProposeError::TooLarge { .. }
-            | ProposeError::Stopped => Applied::No,
+            | ProposeError::Stopped => ProposalEffect::No,
         }
     }
 }
@@ -120,7 +120,7 @@ impl Proposals {
         counters: &ReplicaCounters,
         leadership: Option<&Leadership>,
         data: Bytes,
-    ) -> Result<Proposed, ProposeError> {
+    ) -> Result<ProposalReply, ProposeError> {
         if data.len() > self.bytes_max {
             return Err(ProposeError::TooLarge { bytes: data.len(), bytes_max: self.bytes_max });
         }
@@ -145,7 +145,7 @@ impl Proposals {
         let Ok(Ok(outcome)) = Deadline::after(self.within).limit(answer).await else {
             return Err(ProposeError::Unknown);
         };
-        outcome.map(|written| Proposed { index: written.log_id.index, reply: written.data }).map_err(propose_error)
+        outcome.map(|written| ProposalReply { index: written.log_id.index, reply: written.data }).map_err(propose_error)
     }
 }
 

@@ -28,7 +28,7 @@ use crate::membership::error::ChangeError;
 use crate::membership::roll_call::{self, Absentee};
 use crate::net::local_member::LocalMember;
 use crate::observer::{self, Observer};
-use crate::propose::{Proposals, ProposeError, Proposed};
+use crate::propose::{ProposalReply, Proposals, ProposeError};
 use crate::reads::{ReadError, Reads};
 use crate::server::{Admission, Server};
 use crate::settings::{NodeId, Settings};
@@ -202,25 +202,25 @@ impl Raft {
     /// Proposes an entry and waits until it is committed and applied here. Only the leader accepts
     /// proposals, and concurrent ones share flushes. If a task awaits each of its proposals, they
     /// are applied in their order; concurrent ones are applied in any order.
-    pub async fn propose(&self, data: Bytes) -> Result<Proposed, ProposeError> {
+    pub async fn propose(&self, data: Bytes) -> Result<ProposalReply, ProposeError> {
         self.check_space(self.inner.local.disk_pressure.refuses())?;
         self.propose_on(None, data).await
     }
 
     /// As [`propose`](Raft::propose), for an entry that ends or frees something. Such an entry may
     /// use a part of the disk reserve.
-    pub async fn propose_essential(&self, data: Bytes) -> Result<Proposed, ProposeError> {
+    pub async fn propose_essential(&self, data: Bytes) -> Result<ProposalReply, ProposeError> {
         self.propose_on(None, data).await
     }
 
     /// As [`propose_essential`](Raft::propose_essential), on the condition that this member still
     /// leads in the term of `leadership`. The condition is checked at the moment of appending, and
     /// the proposal is never forwarded to another leader.
-    pub async fn propose_as(&self, leadership: &Leadership, data: Bytes) -> Result<Proposed, ProposeError> {
+    pub async fn propose_as(&self, leadership: &Leadership, data: Bytes) -> Result<ProposalReply, ProposeError> {
         self.propose_on(Some(leadership), data).await
     }
 
-    async fn propose_on(&self, leadership: Option<&Leadership>, data: Bytes) -> Result<Proposed, ProposeError> {
+    async fn propose_on(&self, leadership: Option<&Leadership>, data: Bytes) -> Result<ProposalReply, ProposeError> {
         let Inner { raft, local, counters, proposals, .. } = &*self.inner;
         self.check_space(local.disk_pressure.exhausted())?;
         proposals.propose(raft, counters, leadership, data).await

@@ -7,7 +7,7 @@ use crate::settings::{Addresses, NodeId};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
     /// The member has or had a place in a founded cluster: its directory is not empty.
-    Seated,
+    Member,
     /// The directory is empty, and not all founders have answered or contacted this member yet.
     Founding,
     /// The directory is empty, and the member waits to be added to an existing cluster.

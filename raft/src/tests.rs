@@ -24,7 +24,7 @@ use crate::entry::{LogId, TypeConfig, Vote};
 use crate::net::frame::{self, AppendAnswer, AppendMessage, Purpose};
 use crate::net::link::{Destination, Link};
 use crate::{
-    Addresses, ChangeError, Connect, Frozen, NodeId, PREAMBLE, ProposeError, Raft, Settings, StateMachine, Stream,
+    Addresses, ChangeError, Connect, FrozenState, NodeId, PREAMBLE, ProposeError, Raft, Settings, StateMachine, Stream,
 };
 
 #[path = "../../src/test_timeouts.rs"]
@@ -43,7 +43,7 @@ impl StateMachine for LastValue {
 
     fn applied(&self, _: u64) {}
 
-    fn freeze(&self) -> Box<dyn Frozen> {
+    fn freeze(&self) -> Box<dyn FrozenState> {
         Box::new(LastValue(Mutex::new(self.0.lock().unwrap().clone())))
     }
 
@@ -52,7 +52,7 @@ impl StateMachine for LastValue {
     }
 }
 
-impl Frozen for LastValue {
+impl FrozenState for LastValue {
     fn write_to(&self, to: &mut dyn Write) -> io::Result<()> {
         to.write_all(&self.0.lock().unwrap())
     }

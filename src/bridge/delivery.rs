@@ -119,7 +119,7 @@ pub struct Deliveries<R> {
     limits: DeliveryLimits,
     /// Messages by their receiver. Those without one have a queue of their own.
     queue: KeyedQueue<Option<Receiver>, Job<R>>,
-    in_flight: JoinSet<Settled<R>>,
+    in_flight: JoinSet<DeliveryOutcome<R>>,
     bytes: usize,
 }
 
@@ -131,7 +131,7 @@ struct Job<R> {
     since: Instant,
 }
 
-struct Settled<R> {
+struct DeliveryOutcome<R> {
     receiver: Option<Receiver>,
     bytes: usize,
     receipt: R,
@@ -181,7 +181,8 @@ impl<R: Send + 'static> Deliveries<R> {
     /// If a delivery panicked.
     pub async fn settled(&mut self) -> R {
         let Some(settled) = self.in_flight.join_next().await else { return std::future::pending().await };
-        let Settled { receiver, bytes, receipt } = settled.expect("deliveries are only aborted with their source");
+        let DeliveryOutcome { receiver, bytes, receipt } =
+            settled.expect("deliveries are only aborted with their source");
         self.bytes -= bytes;
         gauge!("switchboard_bridge_waiting").decrement(1);
         self.queue.end_turn(receiver);
@@ -197,7 +198,7 @@ impl<R> Drop for Deliveries<R> {
     }
 }
 
-async fn settle<R>(outlet: Outlet, receiver: Option<Receiver>, job: Job<R>) -> Settled<R> {
+async fn settle<R>(outlet: Outlet, receiver: Option<Receiver>, job: Job<R>) -> DeliveryOutcome<R> {
     let Job { message, no_receiver, receipt, since } = job;
     let push = match (&receiver, no_receiver) {
         (Some(receiver), _) => outlet.rules.push(receiver.clone(), &message),
@@ -216,7 +217,7 @@ async fn settle<R>(outlet: Outlet, receiver: Option<Receiver>, job: Job<R>) -> S
     };
     counter!("switchboard_bridge_messages_total", "outcome" => outcome.label()).increment(1);
     histogram!("switchboard_bridge_delivery_duration_seconds").record(since.elapsed());
-    Settled { receiver, bytes: message.size(), receipt }
+    DeliveryOutcome { receiver, bytes: message.size(), receipt }
 }
 
 impl Outlet {

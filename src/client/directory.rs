@@ -16,7 +16,7 @@ use super::revoked::RevokedTokens;
 use super::trouble::{Cause, Trouble};
 use super::watch::WatchStream;
 use crate::peer::{BrokenStream, PersistentStream, Reply, RequestStream, Routes};
-use crate::wire::later::{AnyRequest, LaterRequest, Numbered};
+use crate::wire::later::{AnyRequest, LaterRequest, NumberedRequest};
 use crate::wire::peer::{Answer, ChangeRefusal, Failure, GroupChange, Hello, Leader, Purpose, RequestBody, WatchFrom};
 
 type Control = RequestStream<Reply>;
@@ -217,7 +217,7 @@ impl Directory {
                     format!("the directory node at {} runs an earlier release, which can't do this", control.address());
                 return Err(Failure::Refused { why: format!("{why}; upgrade all directory nodes first") });
             }
-            let sent = control.send(|id| Numbered { id, request }).await;
+            let sent = control.send(|id| NumberedRequest { id, request }).await;
             (control, term, sent)
         };
         let answered = tokio::select! {
@@ -392,7 +392,8 @@ mod tests {
         reader.expect::<Hello>().await.unwrap();
         let answer = HelloAnswer::Accepted { name: "node 1".to_owned(), nonce: "n".into(), version, cluster: None };
         framed::write(&mut writer, &answer).await.unwrap();
-        let Numbered { id, request } = Numbered::read(&reader.next_bytes().await.unwrap().unwrap()).unwrap();
+        let NumberedRequest { id, request } =
+            NumberedRequest::read(&reader.next_bytes().await.unwrap().unwrap()).unwrap();
         framed::write(&mut writer, &Response { id, result: Ok(Answer::Changed(Ok(7))) }).await.unwrap();
         request
     }

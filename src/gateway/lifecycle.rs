@@ -164,7 +164,7 @@ impl Listeners {
         end: &CancellationToken,
     ) {
         let settings = &context.settings;
-        tasks.spawn(resume::tell_strays(Arc::clone(&context.peers), end.clone()));
+        tasks.spawn(resume::report_late_broadcasts(Arc::clone(&context.peers), end.clone()));
         tasks.spawn(peers::listen(self.peer, me, Arc::clone(&context.peers), deliveries, end.clone()));
         let of_api = settings.api.listener(&telemetry::process_name("gateway", &settings.id));
         let limits = ServeLimits {
@@ -342,9 +342,14 @@ impl Parts {
             no_quorum: Arc::new(Mutex::new(None)),
             obstacles: Arc::clone(&context.readiness.obstacles),
         };
-        let lines = RegistrarChannels { commands: commands_out, session: session_out, fenced };
-        let registrar =
-            Registrar::new(directory.clone(), Arc::clone(&table), settings.registrar.clone(), settings.policy, lines);
+        let channels = RegistrarChannels { commands: commands_out, session: session_out, fenced };
+        let registrar = Registrar::new(
+            directory.clone(),
+            Arc::clone(&table),
+            settings.registrar.clone(),
+            settings.policy,
+            channels,
+        );
         let deliveries = Arc::new(Deliveries::new(table, lease, Arc::clone(&replica), meters, settings.peers.clone()));
         let links = Links::new(&settings.cluster, &name, directory.routes().clone());
         let serving = backend(&context, &directory, &deliveries, links, &nonce);

@@ -424,7 +424,7 @@ fn questions_to_gateways_of_version_3_keep_their_form() {
         GatewayAsk::Presence { topic: Arc::clone(&topic), known: Some(7), timeout_ms: 10_000 },
         GatewayAsk::Resumable { serial: 1, proof: [7; 16], user: "alice".into(), stops: true },
         GatewayAsk::Resume { serial: 1, proof: [7; 16], user: "alice".into(), seq: 41, onward },
-        GatewayAsk::Astray { serial: 1, user: "alice".into(), known_at: 900, messages: vec!["m-1".into()] },
+        GatewayAsk::LateBroadcasts { serial: 1, user: "alice".into(), known_at: 900, messages: vec!["m-1".into()] },
     ];
     check("gateway-request-3.hex", &asks.map(|ask| GatewayRequest { id: 1, ask }));
     let refused = Subscribed::Refused { code: "limit".to_owned(), why: "too many".to_owned(), temporary: false };

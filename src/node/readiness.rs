@@ -61,7 +61,7 @@ impl Readiness {
     /// Whether the node belongs to a founded cluster. Otherwise it waits for other nodes, which may
     /// be started later.
     pub fn is_member(&self) -> bool {
-        self.raft.standing() == Standing::Seated
+        self.raft.standing() == Standing::Member
     }
 
     /// Probes the other members while this node has no quorum.

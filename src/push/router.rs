@@ -42,17 +42,17 @@ pub trait Local: Send + Sync + 'static {
     fn epoch(&self) -> Option<Epoch>;
 
     /// Message that is in the outboxes.
-    type Entered: Send;
+    type PendingDelivery: Send;
 
     /// Puts messages into the outboxes of this process's sockets, in this order. After the return
     /// no later message can overtake them. Returns one value for each message.
-    fn enter(&self, deliveries: Vec<Deliver>) -> impl Future<Output = Vec<Self::Entered>> + Send;
+    fn enter(&self, deliveries: Vec<Deliver>) -> impl Future<Output = Vec<Self::PendingDelivery>> + Send;
 
     /// Waits for the result of a message.
-    fn outcome(&self, entered: Self::Entered) -> impl Future<Output = Delivery> + Send;
+    fn outcome(&self, entered: Self::PendingDelivery) -> impl Future<Output = Delivery> + Send;
 
     /// As `enter`, for one message.
-    fn enter_one(&self, delivery: Deliver) -> impl Future<Output = Self::Entered> + Send {
+    fn enter_one(&self, delivery: Deliver) -> impl Future<Output = Self::PendingDelivery> + Send {
         async { self.enter(vec![delivery]).await.pop().expect("there is one answer per message") }
     }
 }

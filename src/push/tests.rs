@@ -228,7 +228,7 @@ impl Local for Sockets {
         *self.epoch.lock().unwrap()
     }
 
-    type Entered = Delivery;
+    type PendingDelivery = Delivery;
 
     async fn enter(&self, deliveries: Vec<Deliver>) -> Vec<Delivery> {
         deliveries.iter().map(|delivery| self.take(delivery)).collect()

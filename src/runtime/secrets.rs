@@ -122,14 +122,14 @@ impl ClusterSecrets {
 
     /// Decrypts a text of [`Self::seal`] with any of the secrets; `None` if none of them fits, or
     /// if the text is not sealed.
-    pub fn open(&self, purpose: &str, sealed: &str) -> Option<Opened> {
+    pub fn open(&self, purpose: &str, sealed: &str) -> Option<Plaintext> {
         let bytes = STANDARD_NO_PAD.decode(sealed.strip_prefix(SEALED_PREFIX)?).ok()?;
         let (nonce, encrypted) = bytes.split_first_chunk::<{ aead::NONCE_LEN }>()?;
         self.keys(purpose).iter().enumerate().find_map(|(position, key)| {
             let mut text = encrypted.to_vec();
             let nonce = aead::Nonce::assume_unique_for_key(*nonce);
             let opened = cipher(key).open_in_place(nonce, aead::Aad::empty(), &mut text).ok()?;
-            Some(Opened { text: String::from_utf8(opened.to_vec()).ok()?, is_current: position == 0 })
+            Some(Plaintext { text: String::from_utf8(opened.to_vec()).ok()?, is_current: position == 0 })
         })
     }
 }
@@ -156,14 +156,14 @@ pub fn is_sealed(text: &str) -> bool {
 
 /// Decrypted text.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Opened {
+pub struct Plaintext {
     /// The text.
     pub text: String,
     /// Whether it was sealed with the secret that is in use. Otherwise it should be sealed again.
     pub is_current: bool,
 }
 
-impl fmt::Debug for Opened {
+impl fmt::Debug for Plaintext {
     /// Omits the text.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Opened").field("is_current", &self.is_current).finish_non_exhaustive()
@@ -231,7 +231,7 @@ mod tests {
         let here = secrets(&file);
         let sealed = here.seal("webhooks", "hush");
         assert!(is_sealed(&sealed) && !sealed.contains("hush") && sealed != here.seal("webhooks", "hush"));
-        assert_eq!(here.open("webhooks", &sealed), Some(Opened { text: String::from("hush"), is_current: true }));
+        assert_eq!(here.open("webhooks", &sealed), Some(Plaintext { text: String::from("hush"), is_current: true }));
         assert_eq!(here.open("another purpose", &sealed), None);
         assert_eq!(here.open("webhooks", "hush"), None);
         for (text, opened) in [

@@ -30,7 +30,7 @@ use super::identity::Identity;
 use crate::disk::space::Headroom;
 use crate::disk::sync_dir;
 use crate::entry::{LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership};
-use crate::machine::Frozen;
+use crate::machine::FrozenState;
 use crate::member_history::MemberHistory;
 use crate::settings::{Addresses, NodeId, Settings};
 use crate::snapshot::{self, Head, SnapshotFile, Snapshots};
@@ -46,7 +46,7 @@ const NAME: &str = "seed";
 ///
 /// # Errors
 /// `DirectoryNotEmpty`, or an error of the disk. Nothing is left behind but an empty directory.
-pub fn write_seed(dir: &Path, cluster: &str, cluster_id: u64, index: u64, frozen: &dyn Frozen) -> io::Result<()> {
+pub fn write_seed(dir: &Path, cluster: &str, cluster_id: u64, index: u64, frozen: &dyn FrozenState) -> io::Result<()> {
     std::fs::create_dir_all(dir)?;
     if std::fs::read_dir(dir)?.next().is_some() {
         return Err(io::Error::new(io::ErrorKind::DirectoryNotEmpty, format!("{} is not empty", dir.display())));
@@ -179,7 +179,7 @@ fn clear(dir: &Path) -> io::Result<()> {
 /// State of a snapshot file, as it was written.
 struct SeedState<'a>(&'a SnapshotFile);
 
-impl Frozen for SeedState<'_> {
+impl FrozenState for SeedState<'_> {
     fn write_to(&self, to: &mut dyn io::Write) -> io::Result<()> {
         self.0.copy_state(to)
     }

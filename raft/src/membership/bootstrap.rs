@@ -13,9 +13,9 @@
 //!   anything: it can't vote a second time, nor acknowledge what only the lost one had.
 //! - *A founder that others contact late is not shut out.* Its nonce is in the membership, so it
 //!   may vote and receive entries, however long after the founding. When it asks, it learns
-//!   `Founded { seated: true }` and waits.
-//! - *A founder whose directory was lost after the founding* learns `seated: false`, logs an error,
-//!   and stays out. It must start under a new id with `join`.
+//!   `Founded { is_member: true }` and waits.
+//! - *A founder whose directory was lost after the founding* learns `is_member: false`, logs an
+//! error,   and stays out. It must start under a new id with `join`.
 //! - *Restarts.* If the lowest founder restarts before the first entry is durable, it is empty and
 //!   asks again. Nobody has seen the entry, because it comes before any vote in the same durable
 //!   stream. Afterwards the lowest founder has the membership and stands for election. The others
@@ -59,7 +59,7 @@ impl Bootstrap {
     /// `founders` is empty for a member that joins.
     pub(crate) fn new(local: Arc<LocalMember>, founders: BTreeMap<NodeId, Addresses>, pristine: bool) -> Bootstrap {
         let standing = match (pristine, founders.is_empty()) {
-            (false, _) => Standing::Seated,
+            (false, _) => Standing::Member,
             (true, false) => Standing::Founding,
             (true, true) => Standing::Joining,
         };
@@ -122,7 +122,7 @@ impl Bootstrap {
             return Ok(FoundingAnswer::Underway);
         }
         let record = metrics.membership_config.get_node(&hello.from);
-        Ok(FoundingAnswer::Founded { seated: record.is_some_and(|record| record.nonce == hello.from_nonce) })
+        Ok(FoundingAnswer::Founded { is_member: record.is_some_and(|record| record.nonce == hello.from_nonce) })
     }
 
     /// Introduces this member to a leader that was told to add it, or to any other node that asks.
@@ -155,7 +155,7 @@ impl Bootstrap {
         let mut pause = FIRST_PAUSE;
         loop {
             match raft.is_initialized().await {
-                Ok(true) => return self.set_standing(Standing::Seated),
+                Ok(true) => return self.set_standing(Standing::Member),
                 Ok(false) => {}
                 Err(_stopped) => return,
             }
@@ -197,7 +197,7 @@ impl Bootstrap {
                 Err(refusal) => return self.set_standing(Standing::ShutOut(self.mismatch(*id, refusal))),
             };
             match answer {
-                FoundingAnswer::Founded { seated: false } => {
+                FoundingAnswer::Founded { is_member: false } => {
                     return self.set_standing(Standing::ShutOut(format!(
                         "node {id} says that the cluster is founded, with another data directory of node {here} or \
                          without it. If the directory was lost, start with an empty one, --join and a new id",
@@ -210,7 +210,9 @@ impl Bootstrap {
                         ours = self.founder_ids()
                     )));
                 }
-                FoundingAnswer::Empty { .. } | FoundingAnswer::Founded { seated: true } | FoundingAnswer::Underway => {}
+                FoundingAnswer::Empty { .. }
+                | FoundingAnswer::Founded { is_member: true }
+                | FoundingAnswer::Underway => {}
             }
         }
         self.set_standing(Standing::Founding);

@@ -221,8 +221,8 @@ pub(crate) struct FoundingMessage {
 pub(crate) enum FoundingAnswer {
     /// Nothing was ever stored in the acceptor's directory, which has this nonce.
     Empty { nonce: u64, addresses: Addresses },
-    /// The cluster is founded. `seated` says whether the asking directory belongs to a member.
-    Founded { seated: bool },
+    /// The cluster is founded. `is_member` says whether the asking directory belongs to a member.
+    Founded { is_member: bool },
     /// The acceptor has voted or received something, but has no membership yet.
     Underway,
     /// The acceptor has other founders in its settings, or is to join.

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 
 use crate::disk::space::Headroom;
 use crate::entry::LogId;
-use crate::machine::{Frozen, StateMachine};
+use crate::machine::{FrozenState, StateMachine};
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use file::fuzz;
 pub(crate) use file::{BlockReader, BlockWriter, FORMAT, Head};
@@ -169,7 +169,7 @@ impl Snapshots {
 
     /// Writes a frozen state to a file and makes it the current snapshot. Blocks until it is
     /// durable.
-    pub(crate) fn write(&self, head: Head, frozen: &dyn Frozen) -> io::Result<SnapshotFile> {
+    pub(crate) fn write(&self, head: Head, frozen: &dyn FrozenState) -> io::Result<SnapshotFile> {
         let temporary = TemporaryFile(self.temporary());
         let file = write_file(&temporary.0, &head, frozen, &self.space)?;
         let path = temporary.0.clone();
@@ -230,7 +230,7 @@ impl IncomingSnapshot {
 
 /// Writes a snapshot to a new file. Blocks until its contents are durable; the caller syncs the
 /// name.
-pub(crate) fn write_file(path: &Path, head: &Head, frozen: &dyn Frozen, space: &Headroom) -> io::Result<File> {
+pub(crate) fn write_file(path: &Path, head: &Head, frozen: &dyn FrozenState, space: &Headroom) -> io::Result<File> {
     let file = BufWriter::with_capacity(BUFFER_BYTES, space.checked(create(path)?));
     let mut writer = BlockWriter::new(file, head)?;
     frozen.write_to(&mut writer)?;

@@ -214,7 +214,7 @@ async fn a_leader_that_is_cut_off_loses_its_office() {
     cluster.network.heal();
     until("the old leader knows", || cluster.raft(old).leadership().borrow().is_none().then_some(())).await;
     let late = cluster.raft(old).propose_as(&office, set("x", "late")).await.unwrap_err();
-    assert_eq!(late.applied(), Applied::No);
+    assert_eq!(late.applied(), ProposalEffect::No);
     cluster.reaches(old, written.index).await;
     let index = cluster.raft(old).read_index().await.unwrap();
     assert!(index >= written.index);

@@ -146,7 +146,7 @@ async fn a_log_without_space_waits_writes_votes_and_can_be_stopped() {
     until("its vote is written, and it leads", || (raft.status().role == Role::Leader).then_some(())).await;
     let refused = raft.propose(bytes::Bytes::from_static(b"x")).await.unwrap_err();
     assert!(matches!(&refused, ProposeError::NoSpace { node: 1, .. }), "{refused}");
-    assert_eq!(refused.applied(), Applied::No);
+    assert_eq!(refused.applied(), ProposalEffect::No);
     assert_eq!(*raft.leadership().borrow(), None, "its first entry waits for space");
     tokio::time::timeout(patience(), cluster.stop(1)).await.expect("it does not wait for space when it is stopped");
 

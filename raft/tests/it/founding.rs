@@ -36,7 +36,7 @@ async fn waits_for_every_founder() {
     for id in 1..=3 {
         until("every founder is seated", || {
             let status = cluster.raft(id).status();
-            (status.standing == Standing::Seated && status.members.len() == 3).then_some(())
+            (status.standing == Standing::Member && status.members.len() == 3).then_some(())
         })
         .await;
     }
@@ -130,5 +130,5 @@ async fn a_joining_node_waits() {
     cluster.start(4).await;
     assert_eq!(cluster.raft(4).status().standing, Standing::Joining);
     assert!(nobody_leads(&cluster, &[4]).await);
-    assert_eq!(cluster.raft(4).propose(set("x", "1")).await.unwrap_err().applied(), Applied::No);
+    assert_eq!(cluster.raft(4).propose(set("x", "1")).await.unwrap_err().applied(), ProposalEffect::No);
 }

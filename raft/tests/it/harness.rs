@@ -308,7 +308,7 @@ impl Cluster {
     }
 
     /// Sets a register, on the node that leads by then.
-    pub(crate) async fn set(&self, name: &str, value: &str) -> Proposed {
+    pub(crate) async fn set(&self, name: &str, value: &str) -> ProposalReply {
         let deadline = Instant::now() + patience();
         loop {
             let leader = self.leader().await;

@@ -166,7 +166,7 @@ async fn a_removed_member_is_told_disturbs_nobody_and_does_not_start_again() {
     let (leader, term) = (cluster.leader().await, cluster.raft(cluster.leader().await).status().term);
     cluster.start(away).await;
     is_removed(&cluster, away).await;
-    assert_eq!(cluster.raft(away).propose(set("x", "1")).await.unwrap_err().applied(), Applied::No);
+    assert_eq!(cluster.raft(away).propose(set("x", "1")).await.unwrap_err().applied(), ProposalEffect::No);
     assert!(cluster.raft(away).read_index().await.is_err());
     cluster.set("x", "2").await;
     assert_eq!(cluster.raft(leader).status().term, term, "nobody had to be elected");

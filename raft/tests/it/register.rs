@@ -6,7 +6,7 @@ use std::io::{self, Read, Write};
 use std::sync::Mutex;
 
 use bytes::Bytes;
-use switchboard_raft::{Frozen, StateMachine};
+use switchboard_raft::{FrozenState, StateMachine};
 
 type Map = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -78,7 +78,7 @@ impl StateMachine for Registers {
         self.state.lock().unwrap().advance(index);
     }
 
-    fn freeze(&self) -> Box<dyn Frozen> {
+    fn freeze(&self) -> Box<dyn FrozenState> {
         assert!(self.get("unfreezable").is_none(), "a machine that can't be frozen");
         Box::new(FrozenRegisters(self.map()))
     }
@@ -96,7 +96,7 @@ impl StateMachine for Registers {
 
 struct FrozenRegisters(Map);
 
-impl Frozen for FrozenRegisters {
+impl FrozenState for FrozenRegisters {
     fn write_to(&self, to: &mut dyn Write) -> io::Result<()> {
         to.write_all(&postcard::to_allocvec(&self.0).map_err(io::Error::other)?)
     }

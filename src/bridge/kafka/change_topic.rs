@@ -37,13 +37,13 @@ pub(super) struct ChangeTopic {
 
 /// Fields of a change that identify it.
 #[derive(Debug, Deserialize)]
-struct Written {
+struct ChangeIdentity {
     revision: u64,
     n: u32,
 }
 
 /// Offsets of all partitions and the position that they stand for.
-struct Committed {
+struct Checkpoint {
     ends: BTreeMap<i32, i64>,
     position: Option<Position>,
 }
@@ -82,7 +82,7 @@ impl ChangeTopic {
 }
 
 /// Committed position. A new topic begins with its next record.
-fn committed(producer: &FutureProducer, consumer: &BaseConsumer, topic: &str) -> Result<Committed, KafkaError> {
+fn committed(producer: &FutureProducer, consumer: &BaseConsumer, topic: &str) -> Result<Checkpoint, KafkaError> {
     // If the brokers create missing topics, they do so for a producer only.
     let metadata = producer.client().fetch_metadata(Some(topic), WITHIN)?;
     let found = metadata.topics().first().filter(|topic| topic.error().is_none());
@@ -108,7 +108,7 @@ fn committed(producer: &FutureProducer, consumer: &BaseConsumer, topic: &str) ->
         };
         ends.insert(place.partition(), end);
     }
-    Ok(Committed { ends, position })
+    Ok(Checkpoint { ends, position })
 }
 
 /// Reads the changes after these offsets, and moves the offsets to the ends.
@@ -127,8 +127,8 @@ fn read(
         match consumer.poll(WITHIN) {
             Some(Ok(record)) => {
                 // Gaps have no number, and are written again at worst.
-                let change = record.payload().and_then(|json| serde_json::from_slice::<Written>(json).ok());
-                written.extend(change.map(|Written { revision, n }| (revision, n)));
+                let change = record.payload().and_then(|json| serde_json::from_slice::<ChangeIdentity>(json).ok());
+                written.extend(change.map(|ChangeIdentity { revision, n }| (revision, n)));
                 ends.insert(record.partition(), record.offset() + 1);
             }
             Some(Err(KafkaError::PartitionEOF(_))) => unread -= 1,
@@ -149,7 +149,7 @@ impl ChangeLog for ChangeTopic {
     async fn position(&mut self) -> Result<Option<Position>, String> {
         let (producer, consumer, topic) = (self.producer.clone(), Arc::clone(&self.consumer), Arc::clone(&self.topic));
         let found = apart(move || {
-            let Committed { mut ends, position } = committed(&producer, &consumer, &topic)?;
+            let Checkpoint { mut ends, position } = committed(&producer, &consumer, &topic)?;
             let written = read(&consumer, &topic, &mut ends)?;
             Ok((ends, written, position))
         });

@@ -119,12 +119,12 @@ fn letter_command(key: &str, entries_max: u64, DeadLetter { message, reason }: &
 }
 
 /// Sources that this bridge reads.
-struct Running {
+struct SourceReaders {
     tasks: JoinSet<()>,
     sources: BTreeMap<String, (CancellationToken, AbortHandle)>,
 }
 
-impl Running {
+impl SourceReaders {
     /// Removes sources that have ended.
     fn reap(&mut self) {
         while let Some(ended) = self.tasks.try_join_next() {
@@ -155,7 +155,7 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     let mut leases = Leases::new(settings.server.clone(), &settings.group, &names);
     let health = bridge.health.part(format!("Redis {}", settings.server));
     let bury = settings.bury();
-    let mut running = Running { tasks: JoinSet::new(), sources: BTreeMap::new() };
+    let mut running = SourceReaders { tasks: JoinSet::new(), sources: BTreeMap::new() };
     loop {
         running.reap();
         gauge!("switchboard_bridge_sources").set(u32::try_from(running.sources.len()).unwrap_or(u32::MAX));
@@ -197,7 +197,7 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     let _ = leases.leave(&uses(&names, &running)).await;
 }
 
-fn uses<'a>(names: &'a [String], running: &Running) -> Vec<SourceUse<'a>> {
+fn uses<'a>(names: &'a [String], running: &SourceReaders) -> Vec<SourceUse<'a>> {
     names.iter().map(|name| (name.as_str(), running.sources.contains_key(name))).collect()
 }
 

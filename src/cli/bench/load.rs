@@ -30,7 +30,7 @@ pub(super) struct Load {
 
 /// Result of the pushes.
 #[derive(Debug, Default)]
-pub(super) struct Pushed {
+pub(super) struct PushTotals {
     /// Number of sent messages.
     pub(super) sent: u64,
     /// Number of messages that gateways wrote into sockets.
@@ -45,8 +45,8 @@ pub(super) struct Pushed {
 
 impl Load {
     /// Pushes to the users in turn. An API that is too slow for the rate gets fewer pushes.
-    pub(super) async fn run(self, caller: ApiClient, users: Vec<String>, stop: &CancellationToken) -> Pushed {
-        let (caller, mut waiting, mut pushed) = (Arc::new(caller), JoinSet::new(), Pushed::default());
+    pub(super) async fn run(self, caller: ApiClient, users: Vec<String>, stop: &CancellationToken) -> PushTotals {
+        let (caller, mut waiting, mut pushed) = (Arc::new(caller), JoinSet::new(), PushTotals::default());
         let (begin, padding) = (Instant::now(), "x".repeat(self.size));
         let messages = if users.is_empty() { 0 } else { u64::try_from(self.messages).unwrap_or(u64::MAX) };
         while pushed.sent < messages && !stop.is_cancelled() {
@@ -75,7 +75,7 @@ impl Load {
     }
 }
 
-impl Pushed {
+impl PushTotals {
     fn count(&mut self, done: Option<Result<Result<Duration, CommandError>, tokio::task::JoinError>>) {
         match done.map(|done| done.expect("no push panics")) {
             Some(Ok(took)) => {

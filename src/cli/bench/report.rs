@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use super::super::{CommandError, Exit, OutputOptions};
 use super::BenchArgs;
-use super::load::Pushed;
+use super::load::PushTotals;
 
 /// Result of a load test.
 #[derive(Debug, Serialize)]
@@ -59,7 +59,7 @@ impl Report {
     pub(super) fn new(
         args: &BenchArgs,
         (connected, connecting): (Vec<Duration>, Duration),
-        pushed: Pushed,
+        pushed: PushTotals,
         received: Vec<Duration>,
         is_interrupted: bool,
     ) -> Self {

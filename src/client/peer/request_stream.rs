@@ -84,7 +84,7 @@ pub struct BrokenStream;
 /// Stream for requests that are answered by `A`. Dropping it closes the stream.
 #[derive(Debug)]
 pub struct RequestStream<A> {
-    shared: Arc<Shared<A>>,
+    shared: Arc<StreamState<A>>,
     queue: mpsc::Sender<Bytes>,
     address: String,
     cluster: Option<ClusterMark>,
@@ -94,7 +94,7 @@ pub struct RequestStream<A> {
 }
 
 #[derive(Debug)]
-struct Shared<A> {
+struct StreamState<A> {
     waiting: Mutex<HashMap<u64, oneshot::Sender<A>>>,
     next: AtomicU64,
     received: AtomicU64,
@@ -121,7 +121,7 @@ impl<A: TaggedAnswer> RequestStream<A> {
     /// Sends requests over a stream to `address` that the other side has accepted.
     pub fn over(dialed: OutgoingStream, address: &str) -> Self {
         let (queue, writes) = mpsc::channel(QUEUE);
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(StreamState {
             waiting: Mutex::default(),
             next: AtomicU64::new(1),
             received: AtomicU64::new(0),
@@ -199,7 +199,7 @@ impl<A: TaggedAnswer> RequestStream<A> {
     }
 }
 
-impl<A> Shared<A> {
+impl<A> StreamState<A> {
     /// Marks the stream as broken. Dropping the senders ends the wait of all callers.
     fn give_up(&self) {
         self.broken.store(true, Ordering::Release);
@@ -207,14 +207,14 @@ impl<A> Shared<A> {
     }
 }
 
-async fn write<A>(to: WriteHalf, mut queue: mpsc::Receiver<Bytes>, shared: Arc<Shared<A>>) {
+async fn write<A>(to: WriteHalf, mut queue: mpsc::Receiver<Bytes>, shared: Arc<StreamState<A>>) {
     if let Err(error) = framed::write_all(to, &mut queue, WRITE_STALL).await {
         tracing::debug!(%error, "a stream of requests broke while writing");
     }
     shared.give_up();
 }
 
-async fn read<A: TaggedAnswer>(mut from: FrameReader<ReadHalf>, shared: Arc<Shared<A>>) {
+async fn read<A: TaggedAnswer>(mut from: FrameReader<ReadHalf>, shared: Arc<StreamState<A>>) {
     loop {
         match from.next_bytes().await.and_then(|frame| frame.map(|frame| A::read(&frame)).transpose()) {
             Ok(Some(answer)) => {

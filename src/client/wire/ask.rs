@@ -88,7 +88,7 @@ pub enum GatewayAsk {
     },
     /// Reports broadcasts that came too late to the old gateway of a client that has resumed here.
     /// If this gateway did not get them either, the client starts without replay.
-    Astray {
+    LateBroadcasts {
         /// Serial of the new connection.
         serial: Serial,
         /// User of the client.
@@ -176,7 +176,7 @@ pub enum GatewayAnswer {
     Resumable(Option<Vec<Arc<str>>>),
     /// To `Resume`.
     Resumed(Missed),
-    /// To `Astray`: the report was handled.
+    /// To `LateBroadcasts`: the report was handled.
     Noted,
     /// To `Cache`: the event that was read, if any.
     Cached(Option<CachedEvent>),

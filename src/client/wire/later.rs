@@ -107,14 +107,14 @@ impl From<LaterRequest> for AnyRequest {
 
 /// Request with its number, in the form that is sent.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Numbered {
+pub struct NumberedRequest {
     /// Number of the request, chosen by the caller, unique on the stream.
     pub id: u64,
     /// Contents of the request.
     pub request: AnyRequest,
 }
 
-impl Serialize for Numbered {
+impl Serialize for NumberedRequest {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.request {
             AnyRequest::First(request) => (self.id, request).serialize(serializer),
@@ -123,7 +123,7 @@ impl Serialize for Numbered {
     }
 }
 
-impl Numbered {
+impl NumberedRequest {
     /// Reads a request of any version.
     ///
     /// # Errors

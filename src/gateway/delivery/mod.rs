@@ -252,7 +252,7 @@ impl Sockets {
 }
 
 impl Local for Deliveries {
-    type Entered = PendingDelivery;
+    type PendingDelivery = PendingDelivery;
 
     fn epoch(&self) -> Option<Epoch> {
         self.lease.epoch()

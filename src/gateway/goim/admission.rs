@@ -27,7 +27,7 @@ const PROTOCOL: &str = "goim";
 const KEY_POLICY: Policy = Policy::NewestWins { per: Per::User, handover: Handover::Immediate };
 
 /// Client that may connect.
-pub(super) struct Admitted {
+pub(super) struct AdmittedClient {
     pub(super) handle: Handle,
     /// Registration of the key, if the client has a user as well.
     pub(super) key: Option<Handle>,
@@ -41,7 +41,7 @@ pub(super) struct Admitted {
 
 /// Permissions that the authorization service grants.
 #[derive(Debug)]
-struct Granted {
+struct GoimGrant {
     identity: Identity,
     /// User and permissions in our own terms.
     grant: Grant,
@@ -56,7 +56,7 @@ pub(super) async fn admit(
     body: &[u8],
     attributes: &RequestAttributes,
     remote: Option<&Arc<str>>,
-) -> Result<Admitted, String> {
+) -> Result<AdmittedClient, String> {
     let Some(service) = &context.admission else {
         let identity = Identity::read(body)?;
         return admitted(context, identity, None, remote, settings.silence_max());
@@ -66,7 +66,7 @@ pub(super) async fn admit(
         context.meters.auth_failed(denied.reason);
         denied.to_string()
     })?;
-    let Granted { identity, grant, is_anonymous, silence_max } = granted;
+    let GoimGrant { identity, grant, is_anonymous, silence_max } = granted;
     if context.find_app(grant.app.as_deref()).await.map_err(|denied| denied.to_string())?.is_some() {
         return Err(String::from("clients of goim exist only in the default app"));
     }
@@ -75,7 +75,7 @@ pub(super) async fn admit(
 }
 
 /// Reads the answer of the authorization service: the fields of goim, and any claims of a token.
-fn read_grant(mut claims: Map<String, Value>) -> Decision<Granted> {
+fn read_grant(mut claims: Map<String, Value>) -> Decision<GoimGrant> {
     let mut take = |names: &[&str]| names.iter().filter_map(|name| claims.remove(*name)).find(|value| !value.is_null());
     let text = |value: Option<Value>, name: &str| match value {
         None => Ok(String::new()),
@@ -105,7 +105,7 @@ fn read_grant(mut claims: Map<String, Value>) -> Decision<Granted> {
     // goim lets every client change its room, so only an explicit claim restricts that.
     claims.entry("subscribe").or_insert_with(|| "*".into());
     let identity = Identity { mid, key, room, accepts };
-    Ok(granted(claims)?.map(|grant| Granted { identity, grant, is_anonymous, silence_max }))
+    Ok(granted(claims)?.map(|grant| GoimGrant { identity, grant, is_anonymous, silence_max }))
 }
 
 fn read_seconds(seconds: &Value) -> Option<Duration> {
@@ -119,7 +119,7 @@ fn admitted(
     grant: Option<(Grant, bool)>,
     remote: Option<&Arc<str>>,
     silence_max: Duration,
-) -> Result<Admitted, String> {
+) -> Result<AdmittedClient, String> {
     let Identity { mid, key, room, accepts: wanted } = identity;
     let user = match &grant {
         Some((grant, is_anonymous)) => (!is_anonymous).then(|| grant.user.to_string()),
@@ -170,7 +170,7 @@ fn admitted(
     topics.extend(grant.iter().flat_map(|grant| grant.rights.topics.iter().cloned()));
     topics.sort_unstable();
     topics.dedup();
-    Ok(Admitted { handle, key, room, topics, accepts, silence_max })
+    Ok(AdmittedClient { handle, key, room, topics, accepts, silence_max })
 }
 
 /// Random UUID, version 4.
@@ -187,7 +187,7 @@ mod tests {
 
     use super::*;
 
-    fn read(answer: Value) -> Result<Granted, String> {
+    fn read(answer: Value) -> Result<GoimGrant, String> {
         let Value::Object(claims) = answer else { panic!("{answer}") };
         read_grant(claims).map(|granted| granted.unwrap())
     }

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::Goim;
 use super::accepts::{Accepts, read_list};
-use super::admission::{self, Admitted};
+use super::admission::{self, AdmittedClient};
 use super::frame::{Frame, operation};
 use super::sockets::{Event, GoimSocket};
 use crate::connection::close_reason::CloseReason;
@@ -59,7 +59,7 @@ pub(super) async fn serve<S: GoimSocket>(goim: Arc<Goim>, mut socket: S, arrival
     let (permit, entered) = Box::pin(enter(&goim, &mut socket, &mut rate, *arrival)).await;
     match entered {
         Ok((auth, admitted)) => {
-            let Admitted { handle, key, room, topics, accepts, silence_max } = admitted;
+            let AdmittedClient { handle, key, room, topics, accepts, silence_max } = admitted;
             let client = ForeignClient::new(context, handle, &mut socket, began, silence_max);
             let mut session = Session { goim: &goim, client, rate, accepts, room };
             let end = match Box::pin(session.begin(&auth, topics, key)).await {
@@ -89,7 +89,7 @@ async fn enter<S: GoimSocket>(
     socket: &mut S,
     rate: &mut TokenBucket,
     arrival: Arrival,
-) -> (ConnectionPermit, Result<(Frame, Admitted), DisconnectCause>) {
+) -> (ConnectionPermit, Result<(Frame, AdmittedClient), DisconnectCause>) {
     let (context, limits) = (&goim.context, &goim.context.settings.clients);
     let Arrival { permit, remote, attributes, deadline } = arrival;
     if permit.is_over_limit() {

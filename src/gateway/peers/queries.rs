@@ -91,7 +91,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             context.event_cache.lock().store(topic, event, context.common.now_ms());
             GatewayAnswer::Cached(None)
         }
-        GatewayAsk::Astray { serial, user, known_at, messages } => {
+        GatewayAsk::LateBroadcasts { serial, user, known_at, messages } => {
             resume::look_into(&context.table, serial, &user, known_at, &messages);
             GatewayAnswer::Noted
         }

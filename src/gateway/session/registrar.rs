@@ -87,7 +87,7 @@ pub(crate) struct Registrar<A> {
     table: Arc<ConnectionTable>,
     limits: RegistrarLimits,
     policy: Policy,
-    lines: RegistrarChannels,
+    channels: RegistrarChannels,
     epoch: Option<Epoch>,
     last_serial: Serial,
     last_seq: u64,
@@ -138,14 +138,14 @@ impl<A: DirectoryClient> Registrar<A> {
         table: Arc<ConnectionTable>,
         limits: RegistrarLimits,
         policy: Policy,
-        lines: RegistrarChannels,
+        channels: RegistrarChannels,
     ) -> Self {
         Self {
             ask,
             table,
             limits,
             policy,
-            lines,
+            channels,
             epoch: None,
             last_serial: 0,
             last_seq: 0,
@@ -173,11 +173,11 @@ impl<A: DirectoryClient> Registrar<A> {
             let wake_at = self.wake_at();
             tokio::select! {
                 () = stop.cancelled() => return,
-                Ok(()) = self.lines.session.changed() => self.session_changed(),
+                Ok(()) = self.channels.session.changed() => self.session_changed(),
                 Some((seq, result)) = self.asked.next() => self.answered(seq, result),
-                Some(command) = self.lines.commands.recv() => {
+                Some(command) = self.channels.commands.recv() => {
                     self.take(command);
-                    while let Ok(more) = self.lines.commands.try_recv() {
+                    while let Ok(more) = self.channels.commands.try_recv() {
                         self.take(more);
                     }
                 }
@@ -432,7 +432,7 @@ impl<A: DirectoryClient> Registrar<A> {
     fn fenced(&mut self, why: &str) {
         if let Some(epoch) = self.epoch {
             tracing::warn!(epoch, why, "registrations wait for a new session");
-            self.lines.fenced.send_replace(epoch);
+            self.channels.fenced.send_replace(epoch);
         }
         self.forget();
     }
@@ -452,7 +452,7 @@ impl<A: DirectoryClient> Registrar<A> {
     }
 
     fn session_changed(&mut self) {
-        let session = *self.lines.session.borrow_and_update();
+        let session = *self.channels.session.borrow_and_update();
         if session == self.epoch {
             return;
         }

@@ -12,7 +12,7 @@ use crate::settings::Settings;
 /// Directory that gives scripted answers in turn, repeats the last one, and records its requests.
 #[derive(Clone)]
 struct Script {
-    lines: Arc<Mutex<ScriptState>>,
+    state: Arc<Mutex<ScriptState>>,
     /// Delay of the answers to renewals, on the clock of leases.
     late: Duration,
 }
@@ -24,7 +24,7 @@ struct ScriptState {
 
 impl Script {
     fn asked(&self) -> Vec<RequestBody> {
-        self.lines.lock().unwrap().asked.clone()
+        self.state.lock().unwrap().asked.clone()
     }
 
     fn attempts(&self) -> Vec<u64> {
@@ -38,11 +38,11 @@ impl DirectoryClient for Script {
         tokio::task::yield_now().await;
         let answer_at =
             clock::boottime() + if matches!(body, RequestBody::Renew { .. }) { self.late } else { Duration::ZERO };
-        self.lines.lock().unwrap().asked.push(body);
+        self.state.lock().unwrap().asked.push(body);
         while clock::boottime() < answer_at {
             tokio::task::yield_now().await;
         }
-        let mut script = self.lines.lock().unwrap();
+        let mut script = self.state.lock().unwrap();
         if script.answers.len() > 1 { script.answers.pop_front().unwrap() } else { script.answers[0].clone() }
     }
 }
@@ -62,8 +62,8 @@ fn start(answers: impl IntoIterator<Item = Result<Answer, Failure>>) -> Bench {
 }
 
 fn start_late(answers: impl IntoIterator<Item = Result<Answer, Failure>>, late: Duration) -> Bench {
-    let lines = ScriptState { answers: answers.into_iter().collect(), asked: Vec::new() };
-    let script = Script { lines: Arc::new(Mutex::new(lines)), late };
+    let state = ScriptState { answers: answers.into_iter().collect(), asked: Vec::new() };
+    let script = Script { state: Arc::new(Mutex::new(state)), late };
     let (lease, table) = (Arc::<Lease>::default(), Arc::<ConnectionTable>::default());
     let (session, session_out) = watch::channel(None);
     let (fenced, fenced_out) = watch::channel(0);

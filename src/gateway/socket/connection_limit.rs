@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seats_are_limited_in_all_and_by_address_and_come_back() {
+    fn connections_are_limited_in_all_and_by_address_and_come_back() {
         let limit = ConnectionLimit::new(3, 2);
         let [a, b] = ["192.0.2.1", "192.0.2.2"].map(|text| text.parse::<IpAddr>().unwrap());
         let first = limit.take(a).unwrap();

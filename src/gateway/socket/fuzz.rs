@@ -39,11 +39,11 @@ pub fn frames(data: &[u8]) {
 
 fn check_answer(asked: &str, answer: &str) {
     #[derive(Deserialize)]
-    struct Asked<'a> {
+    struct RequestId<'a> {
         #[serde(borrow, default)]
         id: Option<&'a RawValue>,
     }
-    let Asked { id } = serde_json::from_str(asked).expect("only what is JSON is answered");
+    let RequestId { id } = serde_json::from_str(asked).expect("only what is JSON is answered");
     let Answer { kind, re } = serde_json::from_str(answer).expect("an answer is JSON");
     assert_eq!((kind, re.map(RawValue::get)), ("error", id.map(RawValue::get)), "{answer}");
 }
@@ -52,9 +52,9 @@ fn check_answer(asked: &str, answer: &str) {
 /// bytes.
 pub fn sockets(data: &[u8]) {
     let limits = ClientLimits { frame_bytes_max: 1024, ..ClientLimits::default() };
-    let mut wire = WebSocket::new(tokio::io::join(data, tokio::io::sink()), &limits);
+    let mut socket = WebSocket::new(tokio::io::join(data, tokio::io::sink()), &limits);
     for _ in 0..=data.len() {
-        match at_once(wire.receive()) {
+        match at_once(socket.receive()) {
             SocketEvent::Text(text) => {
                 assert!(text.len() <= limits.frame_bytes_max, "a message of {} bytes", text.len());
                 frames(text.as_bytes());

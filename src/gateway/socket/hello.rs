@@ -19,7 +19,7 @@ use crate::connection::websocket::{FrameError, Frames, SocketEvent, WebSocket};
 /// Sends `hello` and waits for a valid `connect` frame.
 pub(super) async fn introduce<S>(
     context: &SocketContext,
-    wire: &mut WebSocket<S>,
+    socket: &mut WebSocket<S>,
     rate: &mut TokenBucket,
 ) -> Result<ConnectRequest, DisconnectCause>
 where
@@ -27,13 +27,13 @@ where
 {
     let limits = &context.settings.clients;
     let deadline = Deadline::after(limits.connect_timeout);
-    send(context, wire, &json_frames::hello(context).to_json()).await?;
+    send(context, socket, &json_frames::hello(context).to_json()).await?;
     loop {
         let received = tokio::select! {
             () = context.table.draining.begun() => {
                 return Err(DisconnectCause::Closed(context.close_reason(CloseCode::Drain)));
             }
-            received = deadline.limit(wire.receive()) => {
+            received = deadline.limit(socket.receive()) => {
                 received.map_err(|_| DisconnectCause::Closed(CloseReason::unintroduced(limits)))?
             }
         };
@@ -49,45 +49,45 @@ where
         };
         if let Some(connect) = json_frames::read_connect(&text) {
             let Some(why) = describe_error(context, &connect, &text) else { return Ok(connect) };
-            send(context, wire, &json_frames::error(connect.id.as_deref(), "bad_request", why).to_json()).await?;
+            send(context, socket, &json_frames::error(connect.id.as_deref(), "bad_request", why).to_json()).await?;
             continue;
         }
         match json_frames::read(&text) {
             ClientRequest::Garbage(why) => {
                 return Err(DisconnectCause::Closed(CloseReason::because(CloseCode::BadProtocol, why)));
             }
-            ClientRequest::Answer(answer) => send(context, wire, &answer.to_json()).await?,
+            ClientRequest::Answer(answer) => send(context, socket, &answer.to_json()).await?,
             ClientRequest::Topics(request) => {
                 let why = "send a connect frame first; it can name topics";
                 let error = json_frames::error(request.id.as_ref().map(|id| &*id.0), "bad_request", why);
-                send(context, wire, &error.to_json()).await?;
+                send(context, socket, &error.to_json()).await?;
             }
             ClientRequest::Follow(request) => {
                 let why = "send a connect frame before you follow users";
                 let error = json_frames::error(request.id.as_ref().map(|id| &*id.0), "bad_request", why);
-                send(context, wire, &error.to_json()).await?;
+                send(context, socket, &error.to_json()).await?;
             }
             ClientRequest::Send(sent) => {
                 let why = "send a connect frame before you send messages";
                 let error = json_frames::error(sent.id.as_ref().map(|id| &*id.0), "bad_request", why);
-                send(context, wire, &error.to_json()).await?;
+                send(context, socket, &error.to_json()).await?;
             }
             ClientRequest::Refresh(refresh) => {
                 let why = "send a connect frame first; it can contain the token";
-                send(context, wire, &json_frames::error(refresh.id.as_deref(), "bad_request", why).to_json()).await?;
+                send(context, socket, &json_frames::error(refresh.id.as_deref(), "bad_request", why).to_json()).await?;
             }
             ClientRequest::Pong | ClientRequest::Ack(..) => {}
         }
     }
 }
 
-async fn send<S>(context: &SocketContext, wire: &mut WebSocket<S>, text: &str) -> Result<(), DisconnectCause>
+async fn send<S>(context: &SocketContext, socket: &mut WebSocket<S>, text: &str) -> Result<(), DisconnectCause>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut frames = Frames::default();
     frames.text(text);
-    wire.write(frames, context.settings.clients.write_stall).await.map_err(|_| DisconnectCause::Gone(None))
+    socket.write(frames, context.settings.clients.write_stall).await.map_err(|_| DisconnectCause::Gone(None))
 }
 
 /// Describes the error in a `connect` frame, if there is one.

@@ -73,19 +73,27 @@ where
 {
     // These are created here and captured by the block below. As arguments of an `async fn` they
     // would take up memory twice: as arguments, and as the variables to which they are moved.
-    let mut wire = WebSocket::new(stream, &context.settings.clients);
+    let mut socket = WebSocket::new(stream, &context.settings.clients);
     let mut rate = TokenBucket::new(context.settings.clients.messages_burst, context.now_ms());
     async move {
         let began = Instant::now();
         // Boxed, as is the close: the state of these short phases must not enlarge every idle
         // connection.
-        let (permit, introduced) = Box::pin(enter(&context, &mut wire, &mut rate, arrival)).await;
+        let (permit, introduced) = Box::pin(enter(&context, &mut socket, &mut rate, arrival)).await;
         match introduced {
             Ok((handle, back)) => {
                 context.wheel.add(Arc::clone(&handle), context.now_ms());
                 let (has_retried, is_announced) = (false, false);
-                let mut client =
-                    Client { context: &context, handle, wire: &mut wire, rate, back, began, has_retried, is_announced };
+                let mut client = Client {
+                    context: &context,
+                    handle,
+                    socket: &mut socket,
+                    rate,
+                    back,
+                    began,
+                    has_retried,
+                    is_announced,
+                };
                 let end = client.serve().await;
                 let Client { handle, is_announced, .. } = client;
                 if handle.grant().is_none() && matches!(end, DisconnectCause::Closed(_) | DisconnectCause::Cut(_)) {
@@ -100,11 +108,11 @@ where
                 }
                 context.finish(&handle, closing::may_return(&end));
                 let forgotten = context.unregister(handle, closing::reason(&end)).await;
-                Box::pin(closing::part(&context, &mut wire, end, Some(forgotten))).await;
+                Box::pin(closing::part(&context, &mut socket, end, Some(forgotten))).await;
             }
             Err(end) => {
                 context.meters.turned_away(closing::turned_away(&end));
-                Box::pin(closing::part(&context, &mut wire, end, None)).await;
+                Box::pin(closing::part(&context, &mut socket, end, None)).await;
             }
         }
         drop(permit);
@@ -115,7 +123,7 @@ where
 /// returns its earlier connection.
 async fn enter<S>(
     context: &SocketContext,
-    wire: &mut WebSocket<S>,
+    socket: &mut WebSocket<S>,
     rate: &mut TokenBucket,
     arrival: Box<IncomingClient>,
 ) -> (ConnectionPermit, Result<(Arc<Handle>, Option<Box<ResumableClient>>), DisconnectCause>)
@@ -128,7 +136,7 @@ where
     }
     let connect = match connect {
         Some(connect) => Ok(connect),
-        None => introduce(context, wire, rate).await.map(|connect| connect.with(query)),
+        None => introduce(context, socket, rate).await.map(|connect| connect.with(query)),
     };
     let connect = match connect {
         Ok(connect) => {
@@ -181,7 +189,7 @@ async fn register(
 struct Client<'a, S> {
     context: &'a SocketContext,
     handle: Arc<Handle>,
-    wire: &'a mut WebSocket<S>,
+    socket: &'a mut WebSocket<S>,
     rate: TokenBucket,
     /// Earlier connection that the client resumes.
     back: Option<Box<ResumableClient>>,
@@ -209,7 +217,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Client<'_, S> {
                 DisconnectCause::Cut(_) => Duration::ZERO,
                 _ => return end,
             };
-            let code = Box::pin(self.wire.unread_close(within)).await;
+            let code = Box::pin(self.socket.unread_close(within)).await;
             return code.map_or(end, |code| DisconnectCause::Gone(Some(code)));
         }
     }
@@ -232,7 +240,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Client<'_, S> {
     async fn read_and_write(&mut self) -> DisconnectCause {
         loop {
             let received = {
-                let receiving = pin!(self.wire.receive());
+                let receiving = pin!(self.socket.receive());
                 tokio::select! {
                     received = served(&self.handle, receiving) => Some(received),
                     () = self.handle.woken() => None,
@@ -325,13 +333,15 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Client<'_, S> {
     async fn write(&mut self, frames: &mut Frames) -> Result<(), DisconnectCause> {
         let at_once = poll_fn(|context| {
             Poll::Ready(match self.handle.may_serve() {
-                true => self.wire.poll_write(frames, context),
+                true => self.socket.poll_write(frames, context),
                 false => Poll::Pending,
             })
         });
         match at_once.await {
             Poll::Ready(written) => written.map_err(|_| DisconnectCause::Gone(None)),
-            Poll::Pending => Box::pin(write_rest(self.context, &self.handle, self.wire, std::mem::take(frames))).await,
+            Poll::Pending => {
+                Box::pin(write_rest(self.context, &self.handle, self.socket, std::mem::take(frames))).await
+            }
         }
     }
 }

@@ -38,7 +38,7 @@ use crate::delivery::Deliveries;
 use crate::lease::Lease;
 use crate::lifecycle::look_after;
 use crate::metrics::GatewayMetrics;
-use crate::peers::resume::tell_strays;
+use crate::peers::resume::report_late_broadcasts;
 use crate::replica::Replica;
 use crate::session::directory_events::DirectoryEventHandler;
 use crate::session::registrar::{Registrar, RegistrarChannels};
@@ -82,7 +82,7 @@ impl Bench {
         let replica = Arc::new(Replica::alone(ReplicaMode::Full));
         let (commands, commands_out) = mpsc::channel(1000);
         let (session, session_out) = watch::channel(None);
-        let lines = RegistrarChannels { commands: commands_out, session: session_out, fenced: watch::channel(0).0 };
+        let channels = RegistrarChannels { commands: commands_out, session: session_out, fenced: watch::channel(0).0 };
         let ours = Arc::new(DirectoryEventHandler::new(Arc::clone(&table), Arc::clone(&lease), commands.clone()));
         world.watched_by(Some(Arc::clone(&ours)));
         let context = Arc::new(SocketContext::new(
@@ -95,14 +95,14 @@ impl Bench {
             QueryLinks::for_questions("test", "a test", Routes::new("test", "a test")),
         ));
         let registrar =
-            Registrar::new(world.clone(), Arc::clone(&table), settings.registrar.clone(), settings.policy, lines);
+            Registrar::new(world.clone(), Arc::clone(&table), settings.registrar.clone(), settings.policy, channels);
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.address();
         let mut tasks = JoinSet::new();
         let never = CancellationToken::new;
         tasks.spawn(registrar.run(never()));
         tasks.spawn(look_after(Arc::clone(&context), never()));
-        tasks.spawn(tell_strays(Arc::clone(&context.peers), never()));
+        tasks.spawn(report_late_broadcasts(Arc::clone(&context.peers), never()));
         tasks.spawn(Arc::clone(&context).keep_keys(never()));
         let limits = ServeLimits { proxies: settings.proxies.clone(), ..ServeLimits::default() };
         tasks.spawn(serve(listener, router(Arc::clone(&context)), limits, never()));

@@ -70,7 +70,7 @@ pub(crate) struct MovedClient {
     /// New connection of the client, and its gateway.
     pub(crate) onward: Onward,
     /// Broadcasts that the client may have missed, and that were not reported yet.
-    pub(crate) astray: Vec<Arc<str>>,
+    pub(crate) late: Vec<Arc<str>>,
 }
 
 /// Report to the new gateway of one client.
@@ -159,18 +159,18 @@ impl LateBroadcasts {
         if resolved >= gone.onward.known_at || !is_meant || is_excepted {
             return true;
         }
-        let is_first = gone.astray.is_empty();
+        let is_first = gone.late.is_empty();
         for id in messages {
-            if gone.astray.len() == MISSED_MAX {
+            if gone.late.len() == MISSED_MAX {
                 // The new gateway then takes all of them for missed.
                 gone.onward.known_at = Revision::MAX;
                 break;
             }
-            if !gone.astray.contains(id) {
-                gone.astray.push(Arc::clone(id));
+            if !gone.late.contains(id) {
+                gone.late.push(Arc::clone(id));
             }
         }
-        if is_first && !gone.astray.is_empty() {
+        if is_first && !gone.late.is_empty() {
             untold.push(serial);
             self.news.notify_one();
         }
@@ -181,12 +181,12 @@ impl LateBroadcasts {
     pub(crate) fn take(&self) -> Vec<LateBroadcastReport> {
         let mut elsewhere = self.elsewhere.lock();
         let MovedClients { clients, untold, .. } = &mut *elsewhere;
-        let stray = |serial| {
+        let report = |serial| {
             let gone = clients.get_mut(&serial)?;
             let (user, onward) = (Arc::clone(&gone.user), gone.onward.clone());
-            Some(LateBroadcastReport { user, onward, messages: std::mem::take(&mut gone.astray) })
+            Some(LateBroadcastReport { user, onward, messages: std::mem::take(&mut gone.late) })
         };
-        untold.drain(..).filter_map(stray).collect()
+        untold.drain(..).filter_map(report).collect()
     }
 
     /// Removes clients whose time is over.
@@ -223,14 +223,15 @@ mod tests {
             device: "web".into(),
             topics: topics.iter().map(|topic| Arc::from(*topic)).collect(),
             onward: Onward { connection, gateway: "gw-2".into(), known_at },
-            astray: Vec::new(),
+            late: Vec::new(),
         }
     }
 
     fn told(late_broadcasts: &LateBroadcasts) -> Vec<(Serial, Revision, usize)> {
-        let stray =
-            |stray: LateBroadcastReport| (stray.onward.connection.serial, stray.onward.known_at, stray.messages.len());
-        late_broadcasts.take().into_iter().map(stray).collect()
+        let report = |report: LateBroadcastReport| {
+            (report.onward.connection.serial, report.onward.known_at, report.messages.len())
+        };
+        late_broadcasts.take().into_iter().map(report).collect()
     }
 
     #[test]

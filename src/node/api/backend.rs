@@ -59,7 +59,7 @@ impl Local for NoSockets {
         None
     }
 
-    type Entered = Deliver;
+    type PendingDelivery = Deliver;
 
     async fn enter(&self, deliveries: Vec<Deliver>) -> Vec<Deliver> {
         deliveries

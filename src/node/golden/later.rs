@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use switchboard_client::wire::later::{
-    APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, Numbered, REVOCATIONS_FRAME, Revocations,
+    APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest, REVOCATIONS_FRAME,
+    Revocations,
 };
 use switchboard_client::wire::peer::{
     Ack, CachedEvent, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Payload, Request, RequestBody,
@@ -167,9 +168,9 @@ fn what_version_6_adds_keeps_its_form() {
     ];
     let mut bytes = Vec::new();
     for request in requests {
-        let numbered = Numbered { id: 7, request: request.into() };
+        let numbered = NumberedRequest { id: 7, request: request.into() };
         let frame = postcard::to_allocvec(&numbered).unwrap();
-        assert_eq!(Numbered::read(&frame).unwrap(), numbered);
+        assert_eq!(NumberedRequest::read(&frame).unwrap(), numbered);
         bytes.extend(frame);
     }
     fixture::check(&at("later-request-6.hex"), &bytes);
@@ -186,15 +187,15 @@ fn what_version_5_adds_keeps_its_form() {
     ];
     let mut bytes = Vec::new();
     for request in requests {
-        let numbered = Numbered { id: 7, request: request.into() };
+        let numbered = NumberedRequest { id: 7, request: request.into() };
         let frame = postcard::to_allocvec(&numbered).unwrap();
-        assert_eq!(Numbered::read(&frame).unwrap(), numbered);
+        assert_eq!(NumberedRequest::read(&frame).unwrap(), numbered);
         bytes.extend(frame);
     }
     fixture::check(&at("later-request-5.hex"), &bytes);
-    let first = Numbered { id: 7, request: RequestBody::Leases.into() };
+    let first = NumberedRequest { id: 7, request: RequestBody::Leases.into() };
     let former = postcard::to_allocvec(&Request { id: 7, body: RequestBody::Leases }).unwrap();
-    assert_eq!((postcard::to_allocvec(&first).unwrap(), Numbered::read(&former).unwrap()), (former, first));
+    assert_eq!((postcard::to_allocvec(&first).unwrap(), NumberedRequest::read(&former).unwrap()), (former, first));
     let revocations = Revocations { anew: true, users: vec![("alice".into(), revocation)] };
     check("revocations-5.hex", &[(REVOCATIONS_FRAME, revocations)]);
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_directory::{Command, Entry, Epoch, Outcome, Reason, Revision};
-use switchboard_raft::{Applied, Leadership, Raft, ReadError};
+use switchboard_raft::{Leadership, ProposalEffect, Raft, ReadError};
 use switchboard_runtime::clock;
 use tokio::time::Instant;
 
@@ -156,7 +156,7 @@ impl Expiry {
             Ok(_) => {}
             Err(error) => {
                 tracing::info!(%gateway, epoch, %error, "the end of a gateway's session could not be decided; it is tried again");
-                if error.applied() == Applied::Unknown {
+                if error.applied() == ProposalEffect::Unknown {
                     self.outlive(leadership).await;
                 }
             }

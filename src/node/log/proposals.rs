@@ -17,7 +17,7 @@ use metrics::Histogram;
 use switchboard_client::wire::peer::Failure;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::{AppCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision};
-use switchboard_raft::{ProposeError, Proposed, Raft, Space};
+use switchboard_raft::{ProposalReply, ProposeError, Raft, Space};
 use switchboard_runtime::clock;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
@@ -90,7 +90,7 @@ impl Proposals {
     }
 }
 
-type EntryInFlight = Pin<Box<dyn Future<Output = (EntryCallers, Result<Proposed, ProposeError>)> + Send>>;
+type EntryInFlight = Pin<Box<dyn Future<Output = (EntryCallers, Result<ProposalReply, ProposeError>)> + Send>>;
 
 /// Callers whose commands share an entry.
 #[derive(Debug, Default)]
@@ -260,9 +260,9 @@ fn propose(raft: Raft, entry: Entry, share: EntryCallers, duration: Histogram) -
     })
 }
 
-fn decide(EntryCallers { deciders, .. }: EntryCallers, result: Result<Proposed, ProposeError>) {
+fn decide(EntryCallers { deciders, .. }: EntryCallers, result: Result<ProposalReply, ProposeError>) {
     match result {
-        Ok(Proposed { index, reply }) => {
+        Ok(ProposalReply { index, reply }) => {
             for (decider, outcome) in deciders.into_iter().zip(decode_reply(&reply)) {
                 // The caller may have stopped waiting.
                 let _ = decider.send(Ok((index, outcome)));

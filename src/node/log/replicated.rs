@@ -10,7 +10,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use switchboard_client::wire::later::KeyChange;
 use switchboard_directory::{Command, Directory, Entry, FORM_3, FORM_6, Outcome, Revision, Revocation};
 use switchboard_push::view::FormerConnections;
-use switchboard_raft::{Formats, Frozen, StateMachine};
+use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
 use tokio::sync::{Notify, broadcast, oneshot};
 use tokio::time::Instant;
@@ -261,7 +261,7 @@ impl StateMachine for ReplicatedDirectory {
         self.hub.advance(index);
     }
 
-    fn freeze(&self) -> Box<dyn Frozen> {
+    fn freeze(&self) -> Box<dyn FrozenState> {
         Box::new(FrozenDirectory(self.frozen()))
     }
 
@@ -288,7 +288,7 @@ impl StateMachine for ReplicatedDirectory {
 /// Copy of the state, to write to a snapshot.
 pub(crate) struct FrozenDirectory(pub(crate) Directory);
 
-impl Frozen for FrozenDirectory {
+impl FrozenState for FrozenDirectory {
     fn write_to(&self, to: &mut dyn io::Write) -> io::Result<()> {
         self.0.write_to(to)
     }

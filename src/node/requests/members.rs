@@ -16,7 +16,7 @@ pub(crate) fn shut_out(raft: &Raft) -> Option<String> {
     match raft.standing() {
         Standing::ShutOut(why) => Some(why),
         Standing::Removed => Some(REMOVED.to_owned()),
-        Standing::Seated | Standing::Founding | Standing::Joining => None,
+        Standing::Member | Standing::Founding | Standing::Joining => None,
     }
 }
 

@@ -14,7 +14,7 @@ use axum::{Extension, Router};
 use bytes::Bytes;
 use switchboard_api::TrustedProcess;
 use switchboard_client::peer::{CallerLimit, Identity, IncomingStream, greet};
-use switchboard_client::wire::later::{AnyRequest, Numbered};
+use switchboard_client::wire::later::{AnyRequest, NumberedRequest};
 use switchboard_client::wire::peer::{ClusterMark, Failure, Hello, Purpose, RequestBody, Response, Term};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
@@ -214,8 +214,8 @@ impl Streams {
                 Some(_) = under_way.join_next() => {}
                 frame = reader.next_bytes(), if under_way.len() < REQUESTS_IN_FLIGHT_MAX => {
                     let Some(frame) = frame? else { return Ok(()) };
-                    let read = Numbered::read(&frame);
-                    let Numbered { id, request } = read.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+                    let read = NumberedRequest::read(&frame);
+                    let NumberedRequest { id, request } = read.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
                     if let AnyRequest::First(body) = &request {
                         kept.note(body);
                     }

@@ -94,13 +94,13 @@ impl GatewayHandle {
 }
 
 /// Running gateway process. Dropping it kills the process.
-struct Running {
+struct RunningProcess {
     child: Child,
     requests: ChildStdin,
     reports: Lines<BufReader<ChildStdout>>,
 }
 
-impl Running {
+impl RunningProcess {
     fn spawn(order: &GatewayOrder) -> io::Result<Self> {
         let mut arguments = std::env::args_os();
         let mut child = Command::new(OWN_PROGRAM)
@@ -151,7 +151,7 @@ impl Running {
 /// Supervisor of one gateway. Dropping it kills the process.
 pub(super) struct Supervisor {
     order: GatewayOrder,
-    process: Option<Running>,
+    process: Option<RunningProcess>,
     thaw_at: Option<Instant>,
     status: watch::Sender<GatewayStatus>,
     requests: mpsc::Receiver<ActionRequest>,
@@ -159,7 +159,7 @@ pub(super) struct Supervisor {
 
 /// Starts a gateway, and waits until it listens.
 pub(super) async fn start(order: GatewayOrder) -> Result<(GatewayHandle, Supervisor), CommandError> {
-    let mut process = Running::spawn(&order).map_err(failed)?;
+    let mut process = RunningProcess::spawn(&order).map_err(failed)?;
     let addresses = process.listening().await.map_err(failed)?;
     let obstacle = Some(starting(&order.id));
     let status = GatewayStatus { state: ProcessState::Running, pid: process.child.id(), obstacle };
@@ -263,7 +263,7 @@ impl Supervisor {
             }
             (ProcessAction::Start, None) => {
                 let started = Instant::now();
-                let mut process = Running::spawn(&self.order).map_err(|error| error.to_string())?;
+                let mut process = RunningProcess::spawn(&self.order).map_err(|error| error.to_string())?;
                 process.listening().await?;
                 self.process = Some(process);
                 self.status.send_modify(|status| status.obstacle = Some(starting(&self.order.id)));
@@ -287,7 +287,7 @@ impl Supervisor {
     /// Ends the process in order, or at once after a second request.
     async fn end(mut self, shutdown: &Shutdown) -> Result<(), String> {
         self.thaw();
-        let Some(Running { mut child, mut requests, mut reports }) = self.process.take() else { return Ok(()) };
+        let Some(RunningProcess { mut child, mut requests, mut reports }) = self.process.take() else { return Ok(()) };
         // A process that can't read the request has ended.
         let _ = requests.write_all(&[STOP]).await;
         let ended = async {

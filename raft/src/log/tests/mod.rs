@@ -17,7 +17,7 @@ use crate::apply::{Applier, Progress};
 use crate::counters::ReplicaCounters;
 use crate::disk::space::Headroom;
 use crate::entry::{Data, Entry, LeaderId, LogId, TypeConfig, Vote};
-use crate::machine::{Frozen, StateMachine};
+use crate::machine::{FrozenState, StateMachine};
 use crate::settings::{Limits, LogEngine};
 use crate::snapshot::Snapshots;
 
@@ -100,7 +100,7 @@ impl StateMachine for EmptyMachine {
 
     fn applied(&self, _: u64) {}
 
-    fn freeze(&self) -> Box<dyn Frozen> {
+    fn freeze(&self) -> Box<dyn FrozenState> {
         Box::new(EmptyMachine)
     }
 
@@ -109,7 +109,7 @@ impl StateMachine for EmptyMachine {
     }
 }
 
-impl Frozen for EmptyMachine {
+impl FrozenState for EmptyMachine {
     fn write_to(&self, _: &mut dyn Write) -> io::Result<()> {
         Ok(())
     }

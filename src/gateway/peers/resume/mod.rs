@@ -274,7 +274,7 @@ pub(crate) async fn hand_over(
     if !stays {
         let id = ConnectionId { epoch: handle.grant().map_or(0, |bound| bound.epoch), serial };
         let (user, device) = (Arc::clone(&handle.client.user), Arc::clone(&handle.client.device));
-        let gone = MovedClient { id, user, device, topics, onward, astray: Vec::new() };
+        let gone = MovedClient { id, user, device, topics, onward, late: Vec::new() };
         context.table.late_broadcasts().left(gone, until_ms, context.settings.clients.connections_max);
     }
     context.table.detached().moved(serial, to, until_ms);
@@ -289,7 +289,7 @@ pub(crate) async fn hand_over(
 }
 
 /// Reports late broadcasts to the new gateways of their clients, until `stop`.
-pub(crate) async fn tell_strays(context: Arc<PeerContext>, stop: CancellationToken) {
+pub(crate) async fn report_late_broadcasts(context: Arc<PeerContext>, stop: CancellationToken) {
     let late_broadcasts = context.table.late_broadcasts();
     // At most one report for each client that has moved to another gateway.
     let mut telling = FuturesUnordered::new();
@@ -297,7 +297,7 @@ pub(crate) async fn tell_strays(context: Arc<PeerContext>, stop: CancellationTok
         loop {
             tokio::select! {
                 () = late_broadcasts.news.notified() => {
-                    telling.extend(late_broadcasts.take().into_iter().map(|stray| send(&context, stray)));
+                    telling.extend(late_broadcasts.take().into_iter().map(|report| send(&context, report)));
                 }
                 Some(()) = telling.next() => {}
             }
@@ -310,7 +310,7 @@ pub(crate) async fn tell_strays(context: Arc<PeerContext>, stop: CancellationTok
 async fn send(context: &PeerContext, LateBroadcastReport { user, onward, messages }: LateBroadcastReport) {
     let deadline = Deadline::after(context.settings.clients.resume_window);
     let serial = onward.connection.serial;
-    let ask = GatewayAsk::Astray { serial, user, known_at: onward.known_at, messages };
+    let ask = GatewayAsk::LateBroadcasts { serial, user, known_at: onward.known_at, messages };
     let mut pause = TELL_PAUSE.0;
     loop {
         let sessions = context.replica.sessions().value.into_iter();
@@ -330,8 +330,8 @@ async fn send(context: &PeerContext, LateBroadcastReport { user, onward, message
     }
 }
 
-/// Answers `Astray`: broadcasts that came too late to the old gateway of a client. If this gateway
-/// did not get them either, the client has to start without replay.
+/// Answers `LateBroadcasts`: broadcasts that came too late to the old gateway of a client. If this
+/// gateway did not get them either, the client has to start without replay.
 pub(crate) fn look_into(
     table: &ConnectionTable,
     mut serial: Serial,

@@ -36,7 +36,7 @@ impl Bench {
         let (commands, commands_out) = mpsc::channel(10_000);
         let (session, session_out) = watch::channel(None);
         let (fenced, fenced_out) = watch::channel(0);
-        let lines = RegistrarChannels { commands: commands_out, session: session_out, fenced };
+        let channels = RegistrarChannels { commands: commands_out, session: session_out, fenced };
         let limits = RegistrarLimits { batch_ops: 16, batch_ops_max: 40, ..RegistrarLimits::default() };
         let settings = Settings { registrar: limits.clone(), ..Settings::default() };
         let lease = Arc::<Lease>::default();
@@ -47,7 +47,7 @@ impl Bench {
             commands.clone(),
         ))));
         let stop = CancellationToken::new();
-        let registrar = Registrar::new(world.clone(), Arc::clone(&table), limits, policy, lines);
+        let registrar = Registrar::new(world.clone(), Arc::clone(&table), limits, policy, channels);
         tokio::spawn(registrar.run(stop.clone()));
         Self { world, table, common, commands, session, lease, fenced: fenced_out, attempts: 0, stop }
     }

@@ -65,7 +65,7 @@ impl DisconnectCause {
 /// limited.
 pub(super) async fn part<S>(
     context: &SocketContext,
-    wire: &mut WebSocket<S>,
+    socket: &mut WebSocket<S>,
     end: DisconnectCause,
     forgotten: Option<oneshot::Receiver<()>>,
 ) where
@@ -83,7 +83,7 @@ pub(super) async fn part<S>(
         Ok(words) => words,
         Err(code) => {
             context.meters.disconnected(code.unwrap_or(NO_CODE));
-            wire.answer_close(wait).await;
+            socket.answer_close(wait).await;
             return;
         }
     };
@@ -93,8 +93,8 @@ pub(super) async fn part<S>(
         frames.text(&goodbye.to_json());
     }
     frames.close(code, &text);
-    if wire.write(frames, wait).await.is_ok() {
-        wire.linger(wait).await;
+    if socket.write(frames, wait).await.is_ok() {
+        socket.linger(wait).await;
     }
 }
 

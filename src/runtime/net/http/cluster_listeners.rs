@@ -38,18 +38,18 @@ pub(super) struct ClusterListeners {
     /// Listeners of this process. An unspecified address stands for all addresses of the machine.
     bound: Vec<SocketAddr>,
     list: ListAddresses,
-    listed: Mutex<Option<Aged<Arc<[String]>>>>,
+    listed: Mutex<Option<CachedValue<Arc<[String]>>>>,
     resolve: ResolveFn,
-    names: Lock<HashMap<String, Aged<Arc<[SocketAddr]>>>>,
+    names: Lock<HashMap<String, CachedValue<Arc<[SocketAddr]>>>>,
 }
 
 /// Value with the time at which it was read.
-struct Aged<T> {
+struct CachedValue<T> {
     value: T,
     since: Instant,
 }
 
-impl<T: Clone> Aged<T> {
+impl<T: Clone> CachedValue<T> {
     fn new(value: T) -> Self {
         Self { value, since: Instant::now() }
     }
@@ -84,7 +84,7 @@ impl ClusterListeners {
             return known;
         }
         let fresh: Arc<[String]> = (self.list)().await.into();
-        *listed = Some(Aged::new(Arc::clone(&fresh)));
+        *listed = Some(CachedValue::new(Arc::clone(&fresh)));
         self.names.lock().retain(|_, known| known.since.elapsed() < 2 * NAME_AGE_MAX);
         fresh
     }
@@ -103,7 +103,7 @@ impl ClusterListeners {
             Ok(Ok(addresses)) => addresses.into(),
             _ => names.get(listener).map(|known| Arc::clone(&known.value)).unwrap_or_default(),
         };
-        names.insert(listener.to_owned(), Aged::new(Arc::clone(&addresses)));
+        names.insert(listener.to_owned(), CachedValue::new(Arc::clone(&addresses)));
         addresses
     }
 }

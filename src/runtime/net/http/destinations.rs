@@ -51,10 +51,10 @@ pub(super) type ResolveFn = Arc<dyn Fn(String) -> BoxFuture<'static, io::Result<
 /// Destination that an operator allows: a network such as `10.0.0.0/8`, an address, a host name, or
 /// all hosts of a domain as `*.example.com`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AllowedDestination(Allowed);
+pub struct AllowedDestination(DestinationPattern);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-enum Allowed {
+enum DestinationPattern {
     Network(IpNet),
     Host(String),
     /// Domain with a leading dot.
@@ -63,19 +63,19 @@ enum Allowed {
 
 impl AllowedDestination {
     fn is_network(&self) -> bool {
-        matches!(self.0, Allowed::Network(_))
+        matches!(self.0, DestinationPattern::Network(_))
     }
 
     fn contains(&self, ip: IpAddr) -> bool {
-        matches!(&self.0, Allowed::Network(network) if network.contains(&ip))
+        matches!(&self.0, DestinationPattern::Network(network) if network.contains(&ip))
     }
 
     fn names(&self, host: &str) -> bool {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         match &self.0 {
-            Allowed::Network(_) => false,
-            Allowed::Host(name) => host == *name,
-            Allowed::HostsOf(domain) => host.ends_with(domain.as_str()),
+            DestinationPattern::Network(_) => false,
+            DestinationPattern::Host(name) => host == *name,
+            DestinationPattern::HostsOf(domain) => host.ends_with(domain.as_str()),
         }
     }
 }
@@ -87,14 +87,14 @@ impl FromStr for AllowedDestination {
         let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
         let address = || bare.parse::<IpAddr>().ok().map(|ip| IpNet::from(ip.to_canonical()));
         if let Some(network) = bare.parse().ok().or_else(address) {
-            return Ok(Self(Allowed::Network(network)));
+            return Ok(Self(DestinationPattern::Network(network)));
         }
         let name = text.trim_end_matches('.').to_ascii_lowercase();
         match name.strip_prefix('*') {
             Some(domain) if domain.strip_prefix('.').is_some_and(is_host_name) => {
-                Ok(Self(Allowed::HostsOf(domain.to_owned())))
+                Ok(Self(DestinationPattern::HostsOf(domain.to_owned())))
             }
-            None if is_host_name(&name) => Ok(Self(Allowed::Host(name))),
+            None if is_host_name(&name) => Ok(Self(DestinationPattern::Host(name))),
             _ => Err(format!(
                 "{text:?} is neither a network such as 10.0.0.0/8, nor an address, nor a host such as hooks.example.com \
                  or *.example.com; it has no scheme and no port"
@@ -106,10 +106,12 @@ impl FromStr for AllowedDestination {
 impl fmt::Display for AllowedDestination {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {
-            Allowed::Network(network) if network.prefix_len() == network.max_prefix_len() => network.addr().fmt(f),
-            Allowed::Network(network) => network.fmt(f),
-            Allowed::Host(name) => f.write_str(name),
-            Allowed::HostsOf(domain) => write!(f, "*{domain}"),
+            DestinationPattern::Network(network) if network.prefix_len() == network.max_prefix_len() => {
+                network.addr().fmt(f)
+            }
+            DestinationPattern::Network(network) => network.fmt(f),
+            DestinationPattern::Host(name) => f.write_str(name),
+            DestinationPattern::HostsOf(domain) => write!(f, "*{domain}"),
         }
     }
 }
