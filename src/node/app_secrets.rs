@@ -36,13 +36,18 @@ impl AppSecrets {
         };
         let Some(cluster) = &self.cluster else { return (apps, revision) };
         let open = |text: &str| cluster.open(PURPOSE, text).map(|opened| opened.text);
-        for change in apps.changes_since(stored) {
-            plain.change(match change {
-                AppChange::Put(app) => AppChange::Put(with_secrets(&app, open)),
-                removed => removed,
-            });
-        }
+        let changes = apps.changes_since(stored);
         *stored = apps;
+        for mut change in changes {
+            if let AppChange::Put(app) = &mut change {
+                *app = with_secrets(app, open);
+                if is_sealed(app.secret.reveal()) {
+                    // A difference makes the next call try again: the cluster secret may be there then.
+                    stored.change(AppChange::Put(Arc::new(App { version: 0, ..App::clone(app) })));
+                }
+            }
+            plain.change(change);
+        }
         (plain.clone(), revision)
     }
 

@@ -101,3 +101,24 @@ fn tell(viewers: &BTreeMap<Serial, Viewer>, changes: &[Change<'_>]) {
         handle.notice(&if users.contains(&**user) { without(Some(user)) } else { Arc::clone(&all) });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_gives_the_users_who_came_and_left_but_not_those_who_moved() {
+        let members = |list: &[(&str, &str, u64)]| {
+            let mut members = Members::default();
+            for (app, user, epoch) in list {
+                members.insert(&Membership { app, channel: "room", user, info: &epoch.to_string() }.topic(), *epoch);
+            }
+            members
+        };
+        let before = members(&[("a", "ann", 1), ("a", "bob", 1), ("a", "bob", 2)]);
+        let now = members(&[("a", "ann", 3), ("a", "cy", 3), ("b", "bob", 3)]);
+        let changes = differences(&scope::scoped("a", "room"), &before, &now);
+        let changes: Vec<_> = changes.iter().map(|(member, is_added)| (member.user, *is_added)).collect();
+        assert_eq!(changes, [("bob", false), ("cy", true)]);
+    }
+}
