@@ -40,7 +40,7 @@ pub(super) struct Sockudo {
 }
 
 impl Sockudo {
-    /// Starts the processes in the loopback network of a cluster. The error names a missing program.
+    /// Starts the processes in the loopback network of a cluster. An error names the program.
     pub(super) async fn start(cluster: &Cluster) -> Result<Self, String> {
         let spawn = |program: &str, arguments: &[&str], variables: &[(&str, &str)]| {
             let mut command = Command::new(program);
