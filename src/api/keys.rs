@@ -193,7 +193,7 @@ mod tests {
         let lasting = KeyBody { ttl: Some("1h 30m".into()), ..body() };
         assert_eq!(made(&lasting).until_ms, Some(NOW_MS + 5_400_000));
         let ending = KeyBody { expires: Some("2030-01-31".into()), ..body() };
-        assert_eq!(details(&made(&ending)).expires.as_deref(), Some("2030-01-31T00:00:00.000Z"));
+        assert_eq!(details(&made(&ending)).value.expires.as_deref(), Some("2030-01-31T00:00:00.000Z"));
     }
 
     #[test]
