@@ -15,7 +15,7 @@
 //!   may vote and receive entries, however long after the founding. When it asks, it learns
 //!   `Founded { is_member: true }` and waits.
 //! - *A founder whose directory was lost after the founding* learns `is_member: false`, logs an
-//! error,   and stays out. It must start under a new id with `join`.
+//!   error, and stays out. It must start under a new id with `join`.
 //! - *Restarts.* If the lowest founder restarts before the first entry is durable, it is empty and
 //!   asks again. Nobody has seen the entry, because it comes before any vote in the same durable
 //!   stream. Afterwards the lowest founder has the membership and stands for election. The others
@@ -149,7 +149,7 @@ impl Bootstrap {
         }
     }
 
-    /// Founds the cluster, or waits until it is founded. Returns when this member is seated or the
+    /// Founds the cluster, or waits until it is founded. Returns when this node is a member or the
     /// replica stops.
     pub(crate) async fn found(&self, raft: &OpenRaft, links: &LinkPool) {
         let mut pause = FIRST_PAUSE;

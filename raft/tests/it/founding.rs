@@ -34,7 +34,7 @@ async fn waits_for_every_founder() {
     cluster.start(3).await;
     cluster.leader().await;
     for id in 1..=3 {
-        until("every founder is seated", || {
+        until("every founder is a member", || {
             let status = cluster.raft(id).status();
             (status.standing == Standing::Member && status.members.len() == 3).then_some(())
         })

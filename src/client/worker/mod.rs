@@ -27,7 +27,7 @@ pub use owned_name::{Loss, OwnedName};
 use crate::chance::jittered;
 use crate::http_api::{ChangeKind, Client, Error, WatchItem};
 use names::Names;
-use operation::Registration;
+use operation::{Registration, RegistrationResult};
 use session::Session;
 
 /// First and longest pause before a name is claimed again that is free soon.
@@ -94,11 +94,13 @@ impl Worker {
             let (answer, registered) = oneshot::channel();
             self.names.claim(Registration { claim: claim.clone(), answer, place: None })?;
             match deadline.limit(registered).await {
-                Ok(Ok(Registration { revision, name: Ok(name) })) if name.granted() == 0 => {
+                Ok(Ok(RegistrationResult { revision, name: Ok(name) })) if name.granted() == 0 => {
                     return self.grant(name, revision).await;
                 }
-                Ok(Ok(Registration { name: Ok(name), .. })) => return Ok(name),
-                Ok(Ok(Registration { revision, name: Err(error) })) => return Err(ClaimError::new(error, revision)),
+                Ok(Ok(RegistrationResult { name: Ok(name), .. })) => return Ok(name),
+                Ok(Ok(RegistrationResult { revision, name: Err(error) })) => {
+                    return Err(ClaimError::new(error, revision));
+                }
                 // The session ended before the answer. The next one claims the name again.
                 Ok(Err(_)) => {}
                 Err(_) => return Err(Error::without_answer(self.names.why_silent(), false).into()),

@@ -27,14 +27,14 @@ pub(super) enum Operation {
 #[derive(Debug)]
 pub(super) struct Registration {
     pub(super) claim: Claim,
-    pub(super) answer: oneshot::Sender<Registration>,
+    pub(super) answer: oneshot::Sender<RegistrationResult>,
     /// Place of the name, from the moment when the registration is sent.
     pub(super) place: Option<OwnedName>,
 }
 
 /// Result of a registration.
 #[derive(Debug)]
-pub(super) struct Registration {
+pub(super) struct RegistrationResult {
     pub(super) revision: u64,
     /// The name. Without a `granted` revision it waits for its present owner.
     pub(super) name: Result<OwnedName, ErrorDetail>,
@@ -115,7 +115,7 @@ impl Operation {
                     }
                     None => Ok(place.granted_at(result.granted.unwrap_or_default())),
                 };
-                let _ = answer.send(Registration { revision, name });
+                let _ = answer.send(RegistrationResult { revision, name });
             }
             Self::Meta { answer, .. } => {
                 let _ = answer.send(result.error.map_or(Ok(result.meta_version.unwrap_or_default()), Err));
