@@ -22,8 +22,8 @@ use crate::table::{Table, Target};
 const APP: PusherApp = PusherApp { id: "1", key: "key-1", secret: "secret-1" };
 const WITHOUT_GRACE: PusherApp = PusherApp { id: "2", key: "key-2", secret: "secret-2" };
 
-/// Idle connections, and their public channels.
-const IDLE: usize = 10_000;
+/// Idle connections, and their public channels. A debug build only shows that the part runs.
+const IDLE: usize = if cfg!(debug_assertions) { 1000 } else { 10_000 };
 const CHANNELS: usize = 100;
 
 /// Connections that create threads, pools and channels before the measurement.
