@@ -1,10 +1,6 @@
 //! Apps, as received by watches.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
-
-use switchboard_directory::limits::APPS_MAX;
-use switchboard_directory::{AppChange, Apps, Revision};
+use switchboard_directory::{Apps, Revision};
 use switchboard_runtime::lock::Lock;
 use tokio::sync::watch;
 
@@ -16,8 +12,6 @@ pub struct AppReplica {
     /// Apps according to the current watch, and the revision of `shown`.
     incoming: Lock<(Apps, Revision)>,
     shown: watch::Sender<Apps>,
-    /// Ids of the latest removed apps, the newest first.
-    removed: Lock<VecDeque<Arc<str>>>,
 }
 
 impl AppReplica {
@@ -31,24 +25,13 @@ impl AppReplica {
         changes.into_iter().for_each(|change| apps.change(change));
         if !more && revision >= *shown_revision {
             *shown_revision = revision;
-            self.note_removals(apps);
             self.shown.send_replace(apps.clone());
         }
     }
 
-    fn note_removals(&self, apps: &Apps) {
-        let mut removed = self.removed.lock();
-        for change in apps.changes_since(&self.current()) {
-            if let AppChange::Removed(id) = change {
-                removed.push_front(id);
-            }
-        }
-        removed.truncate(APPS_MAX);
-    }
-
-    /// Whether this process has seen the removal of an app with this id.
-    pub fn was_removed(&self, id: &str) -> bool {
-        self.removed.lock().iter().any(|removed| **removed == *id)
+    /// Whether the cluster has or had an app. Only then do watches report apps.
+    pub fn is_in_use(&self) -> bool {
+        self.incoming.lock().1 > 0
     }
 
     /// Current apps. They are at least as new as the changes that the watch has delivered.

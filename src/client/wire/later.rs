@@ -171,8 +171,8 @@ pub enum KeyChange {
     Removed(Arc<str>),
 }
 
-/// Changes of apps. A watch starts with all apps and continues with changes, each time in one or
-/// several frames.
+/// Changes of apps, once the cluster has had one. A watch starts with all apps and continues with
+/// changes, each time in one or several frames.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppChanges {
     /// Whether this is the first frame of a watch.

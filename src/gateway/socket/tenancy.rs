@@ -23,12 +23,12 @@ impl SocketContext {
     pub(super) fn known_app(&self, named: Option<&str>) -> Result<Option<Arc<App>>, AdmissionError> {
         let Some(id) = named.filter(|id| *id != DEFAULT_APP) else { return Ok(None) };
         let replica = self.replica.directory().apps();
-        let apps = replica.current();
+        let (apps, is_in_use) = (replica.current(), replica.is_in_use());
         match apps.get(id) {
             Some(app) if app.settings.enabled => Ok(Some(Arc::clone(app))),
             Some(_) => Err(AdmissionError::of_app(format!("the app {id} is disabled"))),
-            // In a cluster without apps, tokens and URLs may use `app` for something else.
-            None if apps.is_empty() && !replica.was_removed(id) => Ok(None),
+            // Before the first app of a cluster, tokens and URLs may use `app` for something else.
+            None if !is_in_use => Ok(None),
             None => Err(AdmissionError::of_app(String::from("the app of this client does not exist"))),
         }
     }

@@ -13,7 +13,7 @@ use switchboard_client::wire::later::{
 };
 use switchboard_client::wire::peer::{LEADER_FRAME, LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Apps, ConnectionId, Directory, Revision, Revocation, Topic, scope};
+use switchboard_directory::{Apps, ConnectionId, Directory, FORM_6, Revision, Revocation, Topic, scope};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
@@ -86,7 +86,8 @@ struct Watcher<'a> {
     revocations: Option<broadcast::Receiver<(Arc<str>, Revocation)>>,
     /// Changes of keys, for a watcher that understands them.
     keys: Option<broadcast::Receiver<KeyChange>>,
-    /// Apps that were sent, for a watcher that understands them.
+    version: u8,
+    /// Apps that were sent; `None` before the first frame about them.
     apps: Option<Apps>,
 }
 
@@ -109,13 +110,11 @@ impl Watches {
         let lag = metrics::histogram!("switchboard_watch_lag_revisions", "process" => Arc::clone(&self.process));
         let (said, revocations, keys) = (Instant::now(), None, None);
         let mut watcher =
-            Watcher { of: self, writer, cursor, position, restarts, said, lag, revocations, keys, apps: None };
+            Watcher { of: self, writer, cursor, position, restarts, said, lag, revocations, keys, version, apps: None };
         if version >= REVOKES {
             watcher.send_revocations().await?;
         }
-        if version >= APPS {
-            watcher.send_apps().await?;
-        }
+        watcher.send_apps().await?;
         if version >= KEYS {
             watcher.send_keys().await?;
         }
@@ -138,9 +137,7 @@ impl Watcher<'_> {
             return self.end("this node can't confirm what it knows").await;
         }
         let frozen = self.of.state.frozen();
-        if self.apps.is_some() {
-            self.send_apps().await?;
-        }
+        self.send_apps().await?;
         self.send(&sessions(&frozen)).await?;
         let mut of_topics = frozen.topics("");
         while let Some(chunk) = topics(&mut of_topics) {
@@ -149,7 +146,7 @@ impl Watcher<'_> {
         drop(of_topics);
         let mut memberships =
             frozen.members().pairs().map(|(topic, epoch)| Topic { topic: Arc::clone(topic), sessions: vec![*epoch] });
-        while self.apps.is_some()
+        while self.version >= APPS
             && let Some(chunk) = topics(&mut memberships.by_ref().take(MEMBERSHIPS_CHUNK))
         {
             self.send(&chunk).await?;
@@ -313,7 +310,7 @@ impl Watcher<'_> {
     }
 
     async fn tell_keys(&mut self, mut changes: KeyChanges) -> io::Result<()> {
-        if self.apps.is_none() {
+        if self.version < APPS {
             // A release without apps would give their keys the whole cluster.
             changes.changes.retain(|change| match change {
                 KeyChange::Put(key) => scope::app_of(&key.name).is_none(),
@@ -323,8 +320,11 @@ impl Watcher<'_> {
         self.write(&mut BytesMut::from(&framed::encode(&(KEYS_FRAME, changes))[..])).await
     }
 
-    /// Sends all apps at the first call, and then their changes.
+    /// Sends all apps once the cluster has had one, and then their changes.
     async fn send_apps(&mut self) -> io::Result<()> {
+        if self.version < APPS || self.of.state.read().form() < FORM_6 {
+            return Ok(());
+        }
         let (apps, revision) = self.of.app_secrets.plain_apps();
         let mut anew = self.apps.is_none();
         let mut changes = apps.changes_since(&self.apps.replace(apps.clone()).unwrap_or_default());
@@ -349,9 +349,7 @@ impl Watcher<'_> {
             // keys revoked before it.
             self.send_new_revocations().await?;
             self.send_new_keys().await?;
-            if self.apps.is_some() {
-                self.send_apps().await?;
-            }
+            self.send_apps().await?;
             if restarts != self.restarts {
                 return Ok(Some("this node installed a snapshot"));
             }
