@@ -29,6 +29,9 @@ async fn against(nodes: u64, gateways: u64, folder: &Path, program: &mut Command
         if number == 2 {
             flags.extend(["--replica", "lru:1000"]);
         }
+        if number > 2 {
+            flags.push("--pusher-only");
+        }
         cluster.start_gateway_with(&format!("gw-{number}"), &flags).await;
     }
     cluster.wait_ready().await;

@@ -30,7 +30,7 @@ pub struct App {
     pub webhooks: Vec<AppWebhook>,
     /// Whether a file defines the app.
     pub is_fixed: bool,
-    /// Time at which the app was made, in ms since 1970. For display only.
+    /// Time at which the app was made or its file was read, in ms since 1970. No rule reads it.
     pub created_ms: u64,
     /// Revision of the last change. A request names the version that it replaces, 0 for a new app.
     pub version: Revision,

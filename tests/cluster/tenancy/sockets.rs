@@ -116,6 +116,9 @@ async fn a_token_names_its_app() {
     expect(204, call(&cluster.http, &api, "DELETE /v1/apps/shop", Value::Null).await);
     catch_up(&cluster).await;
     assert_eq!(refusal(gateway, &format!("token={of_shop}")).await, 403);
+    cluster.start_gateway_with("gw-2", &["--client-token-hmac-secret-file", &file]).await;
+    cluster.wait_ready().await;
+    assert_eq!(refusal(cluster.gateway("gw-2"), &format!("token={of_shop}")).await, 403);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
