@@ -42,7 +42,8 @@ impl AppSecrets {
             if let AppChange::Put(app) = &mut change {
                 *app = with_secrets(app, open);
                 if is_sealed(app.secret.reveal()) {
-                    // A difference makes the next call try again: the cluster secret may be there then.
+                    // A difference makes the next call try again: the cluster secret may be there
+                    // then.
                     stored.change(AppChange::Put(Arc::new(App { version: 0, ..App::clone(app) })));
                 }
             }
