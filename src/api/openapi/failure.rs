@@ -52,7 +52,8 @@ impl Failure {
 /// Reference to the response for failures with one status. The response is added to the components
 /// if it is new.
 pub(super) fn response(failures: &[Failure], is_for_goim: bool, components: &mut Components<'_>) -> Value {
-    let is_enveloped = is_for_goim && !failures.iter().any(|failure| failure.is_of_listener());
+    let is_of_listener = failures.iter().any(|failure| failure.is_of_listener());
+    let is_enveloped = is_for_goim && !is_of_listener;
     let codes: Vec<Value> = failures.iter().map(|failure| json!(failure.code)).collect();
     let name = name(failures[0].status, &codes, is_enveloped);
     if !components.responses.contains_key(&name) {
@@ -69,7 +70,7 @@ pub(super) fn response(failures: &[Failure], is_for_goim: bool, components: &mut
         let meanings: Vec<&str> = failures.iter().map(|failure| failure.meaning).collect();
         let mut response = json!({"description": meanings.join(" ")});
         // The parser of requests refuses some of them without a body.
-        if !failures.contains(&LARGE_HEADERS) {
+        if !is_of_listener {
             response["content"] = content;
         }
         if failures.contains(&RATE_LIMITED) || failures.contains(&UNAVAILABLE) {

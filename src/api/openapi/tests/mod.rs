@@ -40,6 +40,15 @@ fn every_route_is_described_once() {
 }
 
 #[test]
+fn refusals_of_the_parser_promise_no_body() {
+    let description = description(&ApiLimits::default());
+    for name in ["414_too_large", "431_too_large"] {
+        let response = &description["components"]["responses"][name];
+        assert!(response["description"].is_string() && response["content"].is_null(), "{name}: {response}");
+    }
+}
+
+#[test]
 fn references_lead_somewhere() {
     let description = description(&ApiLimits::default());
     check_references(&description, &description);
