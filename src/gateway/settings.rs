@@ -320,7 +320,7 @@ impl Default for ClientLimits {
             resume_bytes_max: 256 << 10,
             resume_bytes_in_all_max: 256 << 20,
             burst_bytes: 64 << 10,
-            read_buffer_bytes: 512,
+            read_buffer_bytes: 256,
             write_stall: Duration::from_secs(30),
             welcome_wait: Duration::from_millis(250),
             lease_wait: Duration::from_secs(2),
