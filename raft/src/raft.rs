@@ -361,13 +361,14 @@ impl Raft {
     /// at `peer` under this id, with an empty directory, and wait to be added. The membership then
     /// records the nonce of that directory. Only the leader can add a node. Returns the index of
     /// the membership; the learner may then take long to catch up, see [`Raft::status`]. A repeated
-    /// call changes nothing.
+    /// call changes nothing, and succeeds only if the node answers with that directory.
     pub async fn add_learner(&self, id: NodeId, peer: &str) -> Result<u64, ChangeError> {
         self.inner.members.add(id, peer).await
     }
 
     /// Makes a learner a voter. Waits up to [`Limits::catch_up_within`](crate::Limits) until the
-    /// learner has nearly caught up. Only the leader can promote. A repeated call changes nothing.
+    /// learner has nearly caught up. Only the leader can promote. A repeated call changes nothing,
+    /// and succeeds only if the voter answers with the data directory that it was added with.
     pub async fn promote(&self, id: NodeId) -> Result<u64, ChangeError> {
         self.inner.members.promote(id).await
     }

@@ -202,11 +202,12 @@ fn tell<T: serde::de::DeserializeOwned>(
 /// Adds a node. A voter that has to catch up becomes a learner first, and the request is repeated
 /// when it has caught up.
 async fn add(wanted: AddMemberBody, waits: bool, api: &ApiOptions) -> Result<(), CommandError> {
-    if let Some(member) = member_already(&wanted, api).await {
-        return tell_of_member(member, api);
-    }
+    let before = member_already(&wanted, api).await;
     let body = Bytes::from(serde_json::to_vec(&wanted).expect("a body of ours has a JSON form"));
     let mut answer = change(api, Method::POST, "/v1/cluster/members", body.clone()).await?;
+    if let Some(member) = before.filter(|_| answer.status == StatusCode::OK) {
+        return tell_of_member(member, api);
+    }
     let caught_up = if waits && answer.status.is_success() {
         if answer.status == StatusCode::ACCEPTED || wanted.role == MemberRole::Learner {
             catch_up(wanted.id, api).await?;
@@ -227,15 +228,15 @@ async fn add(wanted: AddMemberBody, waits: bool, api: &ApiOptions) -> Result<(),
     })
 }
 
-/// Returns the node if it is already a member with this address, answers, and needs no change.
-/// Otherwise the request is sent, because its answer explains the problem: a silent member may have
-/// lost its data directory.
+/// Returns the node if it is listed with this address, and needs neither a change nor a wait. The
+/// list only chooses the words: it also shows a member that has just lost its data directory, which
+/// the leader finds out when it gets the request.
 async fn member_already(wanted: &AddMemberBody, api: &ApiOptions) -> Option<(Member, u64)> {
     let answer = ApiClient::new(api).ok()?.get("/v1/cluster").await.ok()?;
     let cluster: Cluster = print::body("members add", &answer).ok()?;
     let member = cluster.members.into_iter().find(|member| member.id == wanted.id && member.peer == wanted.peer)?;
-    let is_done = member.role == "voter" || wanted.role == MemberRole::Learner;
-    (is_done && member.state != "unknown").then_some((member, cluster.applied))
+    let is_done = member.role == "voter" || (wanted.role == MemberRole::Learner && member.state != "unknown");
+    is_done.then_some((member, cluster.applied))
 }
 
 fn tell_of_member((member, revision): (Member, u64), api: &ApiOptions) -> Result<(), CommandError> {

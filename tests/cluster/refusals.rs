@@ -193,6 +193,10 @@ async fn a_lost_directory_does_not_come_back_under_its_id_by_joining() {
     .await;
     let (code, _, err) = cluster.run(&["members", "add", &lost.to_string(), &cluster.peer(lost)]).await;
     assert!(code == 1 && err.contains("never used again"), "{err}");
+    for verb in ["promote", "transfer-leader"] {
+        let (code, out, err) = cluster.run(&["members", verb, &lost.to_string()]).await;
+        assert!(code == 1 && err.contains("never used again"), "{verb}: {out}{err}");
+    }
     // The remedy: remove the node, and add it with a new id.
     cluster.remove(lost).await;
     drop(wiped);

@@ -10,6 +10,9 @@
 //! - *No id is used twice.* The member history has every id that ever belonged to a member, with
 //!   its directory. The same id with the same directory is a repeated request. Anything else is
 //!   refused.
+//! - *No success from the membership alone.* The membership still lists a member whose directory is
+//!   lost. So a request that changes nothing succeeds only after the node has shown the directory
+//!   that the membership records.
 //! - *No change takes the majority away.* A joint membership counts from the moment it is appended.
 //!   If one of its majorities did not answer, the group would stand still with no way back. So a
 //!   change is refused unless enough of the remaining voters follow the leader now.
@@ -37,7 +40,7 @@ use crate::apply::{OpenRaft, Progress};
 use crate::entry::{MemberRecord, StoredMembership, TypeConfig};
 use crate::leadership::{Leadership, leader_of};
 use crate::net::frame::{JoinAnswer, Purpose, Refusal};
-use crate::net::link::{Destination, LinkError, LinkPool};
+use crate::net::link::{Destination, Link, LinkError, LinkPool};
 use crate::net::local_member::LocalMember;
 use crate::settings::{Addresses, NodeId};
 use crate::tasks::Tasks;
@@ -78,6 +81,14 @@ impl ChangeBasis {
     }
 }
 
+/// A member that no change in progress concerns.
+struct SettledMember {
+    record: MemberRecord,
+    votes: bool,
+    /// Index of the committed membership.
+    index: u64,
+}
+
 /// Membership changes of this member as the leader.
 pub(crate) struct Members {
     pub(super) raft: OpenRaft,
@@ -104,19 +115,19 @@ impl Members {
 
     /// See [`Raft::add_learner`](crate::Raft::add_learner).
     pub(crate) async fn add(&self, id: NodeId, peer: &str) -> Result<u64, ChangeError> {
+        if let Some(SettledMember { record, index, .. }) = self.settled(id) {
+            return self.confirm_member(id, peer, &record).await.map(|()| index);
+        }
         let _guard = self.lock()?;
         let basis = self.stable_basis().await?;
-        let existing = basis.members.get_node(&id);
-        if let Some(record) = existing.filter(|record| record.addresses.peer != peer) {
-            return Err(ChangeError::Elsewhere { id, address: record.addresses.peer.clone() });
+        if let Some(record) = basis.members.get_node(&id) {
+            return self.confirm_member(id, peer, record).await.map(|()| basis.index());
         }
         let known = self.progress.history().directories.get(&id).copied();
         let record = match self.identify(id, peer).await? {
             JoinAnswer::Waiting { nonce, addresses } if known.is_none_or(|known| known == nonce) => {
                 MemberRecord { addresses: Addresses { peer: peer.to_owned(), ..addresses }, nonce }
             }
-            // The node was added before, and the answer got lost.
-            JoinAnswer::Stored { nonce, .. } if existing.is_some() && known == Some(nonce) => return Ok(basis.index()),
             JoinAnswer::Stored { nonce, .. } if known == Some(nonce) => return Err(ChangeError::Removed(id)),
             _ if known.is_some() => return Err(ChangeError::IdUsed(id)),
             JoinAnswer::Waiting { .. } => return Err(ChangeError::IdUsed(id)),
@@ -132,23 +143,23 @@ impl Members {
                 return Err(ChangeError::WrongNewcomer { id, address: peer.to_owned(), why });
             }
         };
-        if existing.is_some() {
-            return Ok(basis.index());
-        }
         info!(id, addresses = %record.addresses, "adding a node as a learner");
         self.change(&basis, Change::AddNodes(BTreeMap::from([(id, record)])), true).await
     }
 
     /// See [`Raft::promote`](crate::Raft::promote).
     pub(crate) async fn promote(&self, id: NodeId) -> Result<u64, ChangeError> {
+        if let Some(SettledMember { record, votes: true, index }) = self.settled(id) {
+            return self.confirm_voter(id, &record).await.map(|()| index);
+        }
         let _guard = self.lock()?;
         let basis = self.stable_basis().await?;
-        self.member(&basis, id)?;
+        let record = self.member(&basis, id)?;
         let mut voters = basis.voters();
         if !voters.insert(id) {
-            return Ok(basis.index());
+            return self.confirm_voter(id, record).await.map(|()| basis.index());
         }
-        self.await_catch_up(id, self.local.limits.promote_lag_max).await?;
+        self.await_fitness(id, record).await?;
         self.check_majority(&voters).await?;
         info!(id, "promoting a learner to a voter");
         self.change(&basis, Change::AddVoterIds(BTreeSet::from([id])), true).await
@@ -187,14 +198,14 @@ impl Members {
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), ChangeError> {
         let _guard = self.lock()?;
         let basis = self.stable_basis().await?;
-        self.member(&basis, to)?;
+        let record = self.member(&basis, to)?;
         if !basis.voters().contains(&to) {
             return Err(ChangeError::NotVoter(to));
         }
         if to == self.local.id {
             return Ok(());
         }
-        self.await_catch_up(to, self.local.limits.promote_lag_max).await?;
+        self.await_fitness(to, record).await?;
         self.transfer(to).await
     }
 
@@ -267,24 +278,55 @@ impl Members {
         basis.members.get_node(&id).ok_or_else(missing)
     }
 
+    /// The member with this id, if this member leads and no change in progress concerns it. A
+    /// repeated request for such a member need not wait for changes of others.
+    fn settled(&self, id: NodeId) -> Option<SettledMember> {
+        self.leadership.borrow().as_ref()?;
+        let metrics = self.raft.server_metrics();
+        let metrics = metrics.borrow_watched();
+        let (effective, committed) = (&metrics.membership_config, &metrics.committed_membership_config);
+        let record = effective.get_node(&id).and(committed.get_node(&id))?.clone();
+        let mut sets = effective.get_joint_config().iter().chain(committed.get_joint_config());
+        let votes = sets.next()?.contains(&id);
+        let index = committed.log_id().index().unwrap_or(0);
+        sets.all(|voters| voters.contains(&id) == votes).then_some(SettledMember { record, votes, index })
+    }
+
+    /// Checks a request to add a node that is a member already.
+    async fn confirm_member(&self, id: NodeId, peer: &str, record: &MemberRecord) -> Result<(), ChangeError> {
+        if record.addresses.peer != peer {
+            return Err(ChangeError::Elsewhere { id, address: record.addresses.peer.clone() });
+        }
+        if self.has_directory(id, record).await? { Ok(()) } else { Err(ChangeError::IdUsed(id)) }
+    }
+
+    /// Checks a request to promote a member that votes already.
+    async fn confirm_voter(&self, id: NodeId, record: &MemberRecord) -> Result<(), ChangeError> {
+        match self.has_directory(id, record).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(ChangeError::DirectoryLost(id)),
+            Err(_) => Err(ChangeError::SilentVoter(id)),
+        }
+    }
+
+    /// Asks a member whether it runs with the data directory that the membership records.
+    async fn has_directory(&self, id: NodeId, record: &MemberRecord) -> Result<bool, ChangeError> {
+        if id == self.local.id {
+            return Ok(true);
+        }
+        // The node compares the nonce in the hello with its own.
+        match Link::open(&self.local, &Destination::member(id, record), Purpose::Heartbeat).await {
+            Ok(_) => Ok(true),
+            Err(LinkError::Refused { refusal: Refusal::OtherDirectory(_), .. }) => Ok(false),
+            Err(e) => Err(unanswered(id, &record.addresses.peer, e)),
+        }
+    }
+
     /// Asks the node at an address for its identity.
     async fn identify(&self, id: NodeId, peer: &str) -> Result<JoinAnswer, ChangeError> {
         let (to, within) = (Destination::node(id, peer), self.local.limits.answer_within);
         let answer = self.links.call(&self.local, &to, Purpose::Join, &(), within).await;
-        let address = peer.to_owned();
-        answer.map_err(|e| match e {
-            LinkError::Unreachable { source, .. } => ChangeError::NobodyThere { id, address, why: source.to_string() },
-            LinkError::Refused { refusal, .. } => {
-                let why = match refusal {
-                    Refusal::WrongNode { here, .. } => format!("node {here} answers there; is it the right address?"),
-                    Refusal::Cluster { theirs, ours } => {
-                        format!("it belongs to cluster {ours:?}, not to {theirs:?}; start it with --cluster {theirs}")
-                    }
-                    other => other.to_string(),
-                };
-                ChangeError::WrongNewcomer { id, address, why }
-            }
-        })
+        answer.map_err(|e| unanswered(id, peer, e))
     }
 
     /// Proposes a change, and waits until it is complete and this member acts on it.
@@ -368,6 +410,17 @@ impl Members {
         last.saturating_sub(matched.unwrap_or(0))
     }
 
+    /// Waits until a member is fit to vote or to lead. A member with another data directory never
+    /// will be, and must not pass for one that is merely slow.
+    async fn await_fitness(&self, id: NodeId, record: &MemberRecord) -> Result<(), ChangeError> {
+        let caught_up = self.await_catch_up(id, self.local.limits.promote_lag_max);
+        tokio::select! {
+            biased;
+            Ok(false) = self.has_directory(id, record) => Err(ChangeError::DirectoryLost(id)),
+            caught_up = caught_up => caught_up,
+        }
+    }
+
     /// Waits up to `catch_up_within` until the member follows and lacks no more than `lag_max`
     /// entries.
     async fn await_catch_up(&self, id: NodeId, lag_max: u64) -> Result<(), ChangeError> {
@@ -442,6 +495,24 @@ impl Members {
             // A change in progress here holds the lock, and changes the metrics again when it is
             // done.
             tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+/// Error for a node that was to be added, and can't be reached or refuses the connection.
+fn unanswered(id: NodeId, peer: &str, error: LinkError) -> ChangeError {
+    let address = peer.to_owned();
+    match error {
+        LinkError::Unreachable { source, .. } => ChangeError::NobodyThere { id, address, why: source.to_string() },
+        LinkError::Refused { refusal, .. } => {
+            let why = match refusal {
+                Refusal::WrongNode { here, .. } => format!("node {here} answers there; is it the right address?"),
+                Refusal::Cluster { theirs, ours } => {
+                    format!("it belongs to cluster {ours:?}, not to {theirs:?}; start it with --cluster {theirs}")
+                }
+                other => other.to_string(),
+            };
+            ChangeError::WrongNewcomer { id, address, why }
         }
     }
 }

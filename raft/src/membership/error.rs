@@ -59,6 +59,17 @@ pub enum ChangeError {
     /// The member does not answer the leader. Not applied.
     #[error("node {0} does not answer the leader; start it, or choose another one")]
     Silent(NodeId),
+    /// The member votes already, but does not answer, so it may have lost its data directory. Not
+    /// applied.
+    #[error("node {0} is a voter already, but does not answer the leader; start it, or remove it if its data is lost")]
+    SilentVoter(NodeId),
+    /// The member runs with another data directory than the one that it was added with. Not
+    /// applied.
+    #[error(
+        "node {0} runs with another data directory than the cluster knows, and ids are never used again: remove node {0}, \
+         and add it with an empty directory and a new id"
+    )]
+    DirectoryLost(NodeId),
     /// The member lacks too many entries. Not applied; a later attempt may succeed.
     #[error("node {id} lacks {lag} entries, and {lag_max} are allowed; repeat this when it has caught up")]
     Behind {

@@ -113,6 +113,30 @@ async fn whoever_can_not_be_added_is_refused_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_request_succeeds_for_a_member_whose_directory_was_not_seen() {
+    let mut cluster = Cluster::of_three().await;
+    cluster.join(4).await;
+    let leader = cluster.leader().await;
+    let (voter, learner) = (leader % 3 + 1, 4);
+    let add =
+        async |cluster: &Cluster, id| cluster.change(|raft| async move { raft.add_learner(id, &name(id)).await }).await;
+    let promote = async |cluster: &Cluster, id| cluster.change(|raft| async move { raft.promote(id).await }).await;
+    cluster.stop(voter).await;
+    assert!(matches!(add(&cluster, voter).await, Err(ChangeError::NobodyThere { .. })));
+    assert_eq!(promote(&cluster, voter).await, Err(ChangeError::SilentVoter(voter)));
+    // The voter comes back as a founder, and the learner as a newcomer.
+    cluster.stop(learner).await;
+    for id in [voter, learner] {
+        std::fs::remove_dir_all(cluster.data_dir(id)).unwrap();
+        cluster.start(id).await;
+        assert_eq!(add(&cluster, id).await, Err(ChangeError::IdUsed(id)));
+        assert_eq!(promote(&cluster, id).await, Err(ChangeError::DirectoryLost(id)));
+    }
+    let transferred = cluster.change(|raft| async move { raft.transfer_leader(voter).await }).await;
+    assert_eq!(transferred, Err(ChangeError::DirectoryLost(voter)));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_id_that_was_used_is_never_used_again() {
     let mut cluster = Cluster::of_three().await;
     // A member loses its directory, and comes back under its id as a newcomer.
