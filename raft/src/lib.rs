@@ -23,6 +23,7 @@
 //! member_history status        all former members; state of the group, as the owner sees it
 //! disk/ counters delays        disks that fill up or fail; metrics; measured delays
 //! entry runtime tasks blocking openraft's types; tokio for openraft; tasks; blocking work
+//! log_throttle                 limit for log lines that a lasting fault would repeat
 //! settings machine stream      settings and limits; what the owner passes in
 //! simulation                   whole clusters on one thread
 //! fuzz damage golden tests     fuzz targets; formats compared with fixtures; tests of internals
@@ -41,7 +42,7 @@
 //!   never votes again.
 //! - Heartbeats and votes never wait behind entries or snapshots, and only operations that must be
 //!   durable wait for the disk.
-//! - Every queue and every wait has a limit.
+//! - Every queue and every wait has a limit, and so have the attempts to reach an absent member.
 
 mod apply;
 mod blocking;
@@ -61,6 +62,7 @@ pub mod fuzz;
 mod golden;
 mod leadership;
 mod log;
+mod log_throttle;
 mod machine;
 mod member_history;
 mod membership;

@@ -21,6 +21,7 @@ use crate::machine::StateMachine;
 use crate::membership::removal;
 use crate::net::link::LinkPool;
 use crate::net::local_member::{LocalMember, PeerFormats};
+use crate::net::pacing::Pacing;
 use crate::net::peer::Peers;
 use crate::settings::Settings;
 use crate::snapshot::Snapshots;
@@ -112,6 +113,7 @@ pub(crate) async fn build(
         peer_formats: PeerFormats::default(),
         limits: settings.limits.clone(),
         connect,
+        pacing: Pacing::default(),
         disk_pressure: Arc::new(DiskPressure::new(settings.id, directory.space)),
         lagging: LaggingMembers::default(),
         removed: watch::Sender::new(false),

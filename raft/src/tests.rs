@@ -5,6 +5,8 @@
 mod elections;
 #[cfg(feature = "simulation")]
 mod links;
+#[cfg(feature = "simulation")]
+mod outages;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

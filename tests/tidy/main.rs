@@ -191,7 +191,7 @@ const PUSH_ARROWS: [(&str, &[&str]); 11] = [
 ];
 
 /// Parts of `raft/` that each part may import, in the same order.
-const RAFT_ARROWS: [(&str, &[&str]); 31] = [
+const RAFT_ARROWS: [(&str, &[&str]); 32] = [
     ("settings", &[]),
     ("machine", &[]),
     ("stream", &[]),
@@ -199,6 +199,7 @@ const RAFT_ARROWS: [(&str, &[&str]); 31] = [
     ("runtime", &[]),
     ("blocking", &[]),
     ("damage", &[]),
+    ("log_throttle", &[]),
     ("delays", &["settings"]),
     ("counters", &["delays"]),
     ("disk", &["settings"]),
@@ -213,7 +214,10 @@ const RAFT_ARROWS: [(&str, &[&str]); 31] = [
     ("leadership", &["apply", "entry", "settings"]),
     ("compaction", &["apply", "counters", "settings"]),
     ("elections", &["apply", "delays", "entry", "leadership", "log", "runtime", "settings", "tasks"]),
-    ("net", &["blocking", "compaction", "disk", "elections", "entry", "settings", "snapshot", "stream"]),
+    (
+        "net",
+        &["blocking", "compaction", "disk", "elections", "entry", "log_throttle", "settings", "snapshot", "stream"],
+    ),
     ("propose", &["apply", "counters", "disk", "entry", "leadership", "settings"]),
     ("reads", &["apply", "counters", "entry", "leadership", "net", "settings", "tasks"]),
     (
@@ -222,7 +226,20 @@ const RAFT_ARROWS: [(&str, &[&str]); 31] = [
     ),
     (
         "server",
-        &["apply", "counters", "entry", "log", "membership", "net", "reads", "settings", "snapshot", "stream", "tasks"],
+        &[
+            "apply",
+            "counters",
+            "entry",
+            "log",
+            "log_throttle",
+            "membership",
+            "net",
+            "reads",
+            "settings",
+            "snapshot",
+            "stream",
+            "tasks",
+        ],
     ),
     ("observer", &["apply", "counters", "entry", "leadership", "membership", "net", "settings", "status", "tasks"]),
     ("offline", &["counters", "data_dir", "disk", "entry", "log", "machine", "member_history", "settings", "snapshot"]),

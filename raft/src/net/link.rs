@@ -48,7 +48,7 @@ pub(crate) enum LinkError {
 }
 
 impl LinkError {
-    pub(super) fn unreachable(to: &Destination, source: io::Error) -> LinkError {
+    fn unreachable(to: &Destination, source: io::Error) -> LinkError {
         LinkError::Unreachable { to: to.id, address: to.address.clone(), source }
     }
 
@@ -67,9 +67,40 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Connects and greets.
+    /// Connects and greets, when it is the turn of this attempt.
     pub(crate) async fn open(local: &LocalMember, to: &Destination, purpose: Purpose) -> Result<Link, LinkError> {
-        let greeted = Deadline::after(local.limits.connect_within).limit(Link::greet(local, to, purpose));
+        Link::open_within(local, to, purpose, local.limits.connect_within).await
+    }
+
+    /// As [`open`](Link::open), with a shorter limit for the attempt itself.
+    pub(super) async fn open_within(
+        local: &LocalMember,
+        to: &Destination,
+        purpose: Purpose,
+        within: Duration,
+    ) -> Result<Link, LinkError> {
+        let (pace, connect_within) = (local.pacing.of(to.id, &to.address), local.limits.connect_within);
+        Deadline::after(connect_within)
+            .limit(pace.turn())
+            .await
+            .map_err(|late| LinkError::unreachable(to, late.into()))?;
+        let opened = Link::attempt(local, to, purpose, within.min(connect_within)).await;
+        match &opened {
+            // A member without disk space welcomes every snapshot, and then refuses it.
+            Ok(_) if purpose == Purpose::Snapshot => {}
+            Ok(_) => pace.welcomed(),
+            Err(e) => pace.failed(e),
+        }
+        opened
+    }
+
+    async fn attempt(
+        local: &LocalMember,
+        to: &Destination,
+        purpose: Purpose,
+        within: Duration,
+    ) -> Result<Link, LinkError> {
+        let greeted = Deadline::after(within).limit(Link::greet(local, to, purpose));
         let greeted = greeted.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         match greeted.map_err(|source| LinkError::unreachable(to, source))? {
             (Greeting::Welcome { version }, mut wire) => {
@@ -158,7 +189,15 @@ pub(crate) struct LinkPool {
 impl LinkPool {
     fn link(&self, to: &Destination, purpose: Purpose) -> PooledLink {
         let mut links = self.links.lock().expect("nothing panics while it holds the links");
-        links.entry((to.clone(), purpose)).or_default().clone()
+        let key = (to.clone(), purpose);
+        if !links.contains_key(&key) {
+            // No call ever finds the closed connections to a former member.
+            links.retain(|_, pooled| match Arc::get_mut(pooled) {
+                Some(idle) => idle.get_mut().as_mut().is_some_and(|link| link.is_open(Duration::MAX)),
+                None => true,
+            });
+        }
+        links.entry(key).or_default().clone()
     }
 
     /// Sends a request and waits for the answer, on an open connection or a new one. An error or a

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::pacing::Pacing;
 use crate::compaction::LaggingMembers;
 use crate::disk::pressure::DiskPressure;
 use crate::elections::Elections;
@@ -27,6 +28,7 @@ pub(crate) struct LocalMember {
     pub(crate) peer_formats: PeerFormats,
     pub(crate) limits: Limits,
     pub(crate) connect: Arc<dyn Connect>,
+    pub(crate) pacing: Pacing,
     pub(crate) disk_pressure: Arc<DiskPressure>,
     pub(crate) lagging: LaggingMembers,
     /// Whether another member said that this one was removed, which is final.

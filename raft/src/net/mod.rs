@@ -8,9 +8,11 @@
 //!   the purpose. Nothing else on a stream is trusted before that. A refused peer receives the
 //!   reason before the stream closes.
 //! - Every wait has a limit, because a cut connection gives no sign of it.
+//! - Every attempt to connect waits for its turn in `pacing`.
 
 pub(crate) mod frame;
 pub(crate) mod link;
 pub(crate) mod local_member;
+pub(crate) mod pacing;
 pub(crate) mod peer;
 pub(crate) mod transfer;

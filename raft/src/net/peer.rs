@@ -21,7 +21,6 @@ use openraft::raft::{
     VoteRequest, VoteResponse,
 };
 use openraft::{LogIdOptionExt, OptionalSend};
-use switchboard_deadline::Deadline;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::frame::{self, AppendAnswer, AppendMessage, Purpose, VoteAnswer, VoteMessage};
@@ -29,13 +28,14 @@ use super::link::{Destination, Link, LinkError, LinkPool};
 use super::local_member::LocalMember;
 use super::transfer;
 use crate::entry::{MemberRecord, TypeConfig, Vote};
+use crate::log_throttle::LogThrottle;
 use crate::settings::NodeId;
 use crate::snapshot::SnapshotFile;
 
 /// Appends on the way to one member at once. openraft on the accepting side takes as many.
 const PIPELINE_MAX: usize = 64;
-/// Pauses between attempts to reach a member. They are short at first, so that a restarted one is
-/// back quickly.
+/// Pauses of openraft before it repeats an append or a snapshot that failed. They do not limit
+/// attempts to connect, which `pacing` does.
 const BACKOFF: [Duration; 4] =
     [Duration::from_millis(20), Duration::from_millis(50), Duration::from_millis(100), Duration::from_millis(200)];
 
@@ -54,7 +54,14 @@ impl Peers {
 
     fn peer(&self, id: NodeId, record: &MemberRecord, purpose: Purpose) -> Peer {
         let to = Destination::member(id, record);
-        Peer { local: self.local.clone(), links: self.links.clone(), to, purpose, link: Mutex::new(None) }
+        Peer {
+            local: self.local.clone(),
+            links: self.links.clone(),
+            to,
+            purpose,
+            link: Mutex::new(None),
+            failed_snapshots: LogThrottle::default(),
+        }
     }
 }
 
@@ -83,10 +90,11 @@ pub(crate) struct Peer {
     /// Connection that is kept between sessions. The lock is never contended; it is there because
     /// streams need not be `Sync`.
     link: Mutex<Option<Link>>,
+    failed_snapshots: LogThrottle,
 }
 
-/// Error for a member that can't be reached or refuses: openraft tries again after a pause. After a
-/// [`broken`] connection, it tries again at once.
+/// Error for a member that can't be reached or refuses: openraft pauses before its next request.
+/// After a [`broken`] connection it does not, unless that happens again and again.
 fn unreachable(e: &LinkError) -> Unreachable<TypeConfig> {
     tracing::debug!(error = %e, "no connection");
     Unreachable::from_string(e)
@@ -104,10 +112,7 @@ impl Peer {
         let idle = self.idle_link().take();
         match idle.and_then(|mut link| link.is_open(within).then_some(link)) {
             Some(link) => Ok(link),
-            None => {
-                let opened = Deadline::after(within).limit(Link::open(&self.local, &self.to, self.purpose)).await;
-                opened.unwrap_or_else(|_| Err(LinkError::unreachable(&self.to, io::ErrorKind::TimedOut.into())))
-            }
+            None => Link::open_within(&self.local, &self.to, self.purpose, within).await,
         }
     }
 
@@ -187,7 +192,9 @@ impl NetSnapshot<TypeConfig> for Peer {
             let _in_transit = self.local.lagging.sending();
             let sent = transfer::send(&mut link.wire, vote, snapshot.snapshot, &self.local.limits).await;
             let answer = sent.map_err(|e| {
-                tracing::warn!(to = self.to.id, error = %e, "a snapshot could not be sent");
+                if self.failed_snapshots.is_due() {
+                    tracing::warn!(to = self.to.id, error = %e, "a snapshot could not be sent");
+                }
                 // `Unreachable` makes openraft pause. Otherwise the whole file would travel again
                 // and again.
                 Unreachable::from_string(format!("a snapshot for node {}: {e}", self.to.id))

@@ -21,6 +21,7 @@ use crate::apply::{OpenRaft, Progress, snapshot_error};
 use crate::counters::{ReplicaCounters, count};
 use crate::entry::TypeConfig;
 use crate::log::LogReader;
+use crate::log_throttle::LogThrottle;
 use crate::membership::bootstrap::Bootstrap;
 use crate::net::frame::{
     self, AppendAnswer, AppendMessage, FoundingMessage, FramedStream, Greeting, Hello, Purpose, ReadAnswer, Refusal,
@@ -60,6 +61,7 @@ pub(crate) struct Admission {
     streams: Arc<Semaphore>,
     snapshots: Semaphore,
     refusals: Mutex<HashSet<String>>,
+    failed_snapshots: LogThrottle,
 }
 
 impl Admission {
@@ -68,6 +70,7 @@ impl Admission {
             streams: Arc::new(Semaphore::new(limits.accepted_streams_max)),
             snapshots: Semaphore::new(SNAPSHOTS_AT_ONCE),
             refusals: Mutex::default(),
+            failed_snapshots: LogThrottle::default(),
         }
     }
 
@@ -263,7 +266,9 @@ impl Server {
             let answer = match answer {
                 Ok(response) => SnapshotAnswer::Installed(response),
                 Err(e) => {
-                    warn!(error = %e, "a snapshot could not be received");
+                    if self.admission.failed_snapshots.is_due() {
+                        warn!(error = %e, "a snapshot could not be received");
+                    }
                     SnapshotAnswer::Failed(e.to_string())
                 }
             };

@@ -17,7 +17,7 @@ const MS: Duration = Duration::from_millis(1);
 
 /// Size, delays and timers of a cluster.
 #[derive(Clone, Copy)]
-struct Plan {
+pub(super) struct Plan {
     members: u64,
     flush: Duration,
     round_trip: Duration,
@@ -25,23 +25,23 @@ struct Plan {
 }
 
 /// Three members close together, with fast disks and the default timers.
-const NEARBY: Plan =
+pub(super) const NEARBY: Plan =
     Plan { members: 3, flush: MS, round_trip: Duration::from_micros(200), election: (ms(300), ms(600)) };
 
 const fn ms(ms: u64) -> Duration {
     Duration::from_millis(ms)
 }
 
-struct SimulatedCluster {
+pub(super) struct SimulatedCluster {
     dir: TempDir,
-    links: Arc<Links>,
+    pub(super) links: Arc<Links>,
     plan: Plan,
-    nodes: BTreeMap<NodeId, Raft>,
+    pub(super) nodes: BTreeMap<NodeId, Raft>,
 }
 
 impl SimulatedCluster {
     /// Starts a cluster for the first time.
-    async fn start(plan: Plan) -> SimulatedCluster {
+    pub(super) async fn start(plan: Plan) -> SimulatedCluster {
         simulation::enter();
         let (dir, links) = (tempfile::tempdir().unwrap(), Links::new(plan.round_trip));
         let mut world = SimulatedCluster { dir, links, plan, nodes: BTreeMap::new() };
@@ -49,18 +49,31 @@ impl SimulatedCluster {
         world
     }
 
-    async fn start_one(&mut self, id: NodeId) {
+    /// Settings of a founder whose data directory has this name.
+    pub(super) fn settings(&self, id: NodeId, directory: &str) -> Settings {
         let addresses = |id: NodeId| Addresses { peer: id.to_string(), api: String::new() };
-        let mut settings = Settings::new(id, "test", self.dir.path().join(id.to_string()), id);
+        let mut settings = Settings::new(id, "test", self.dir.path().join(format!("{directory}-{id}")), id);
         let flush = self.plan.flush;
         Disk::of(&settings.data_dir).set_pace(move || flush);
         settings.founders = (1..=self.plan.members).map(|id| (id, addresses(id))).collect();
+        settings.advertise = addresses(id);
         settings.election = self.plan.election;
         settings.engine = LogEngine::Memory;
         settings.limits.disk_reserve_bytes = 0;
+        settings
+    }
+
+    /// Starts a replica that answers at the address of its id.
+    pub(super) async fn launch(&self, settings: Settings) -> Raft {
+        let id = settings.id;
         let dialer = Arc::new(Dialer { links: self.links.clone(), from: id });
         let raft = Raft::start(settings, Arc::new(LastValue::default()), dialer).await.unwrap();
         self.links.nodes.lock().unwrap().insert(id, raft.clone());
+        raft
+    }
+
+    pub(super) async fn start_one(&mut self, id: NodeId) {
+        let raft = self.launch(self.settings(id, "data")).await;
         self.nodes.insert(id, raft);
     }
 
@@ -70,12 +83,12 @@ impl SimulatedCluster {
         }
     }
 
-    async fn stop(&mut self, id: NodeId) {
+    pub(super) async fn stop(&mut self, id: NodeId) {
         self.links.nodes.lock().unwrap().remove(&id);
         self.nodes.remove(&id).unwrap().shutdown().await;
     }
 
-    fn term(&self) -> u64 {
+    pub(super) fn term(&self) -> u64 {
         self.nodes.values().map(|raft| raft.status().term).max().unwrap()
     }
 
@@ -94,7 +107,7 @@ impl SimulatedCluster {
         }
     }
 
-    async fn leader(&self) -> (NodeId, Duration) {
+    pub(super) async fn leader(&self) -> (NodeId, Duration) {
         self.leader_without(&[]).await
     }
 
@@ -109,7 +122,7 @@ impl SimulatedCluster {
     }
 
     /// Waits until every member follows the same leader.
-    async fn calm_down(&self) {
+    pub(super) async fn calm_down(&self) {
         let began = Instant::now();
         loop {
             let (leader, _) = self.leader().await;

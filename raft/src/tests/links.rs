@@ -21,11 +21,18 @@ pub(super) struct Links {
     pub(super) nodes: Mutex<BTreeMap<NodeId, Raft>>,
     /// Pairs of members that do not reach each other.
     cut: Mutex<BTreeSet<(NodeId, NodeId)>>,
+    /// Attempts to connect, by both ends.
+    attempts: Mutex<BTreeMap<(NodeId, NodeId), u64>>,
 }
 
 impl Links {
     pub(super) fn new(round_trip: Duration) -> Arc<Links> {
-        Arc::new(Links { round_trip, nodes: Mutex::default(), cut: Mutex::default() })
+        Arc::new(Links { round_trip, nodes: Mutex::default(), cut: Mutex::default(), attempts: Mutex::default() })
+    }
+
+    /// Attempts to connect since the last call.
+    pub(super) fn take_attempts(&self) -> BTreeMap<(NodeId, NodeId), u64> {
+        std::mem::take(&mut self.attempts.lock().unwrap())
     }
 
     /// Cuts a member off from `others`. Data that is sent meanwhile arrives when the link is whole
@@ -57,6 +64,7 @@ impl Connect for Dialer {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn Stream>>> {
         Box::pin(async move {
             let (links, ends) = (&self.links, (self.from, address.parse().unwrap()));
+            *links.attempts.lock().unwrap().entry(ends).or_default() += 1;
             sleep(links.round_trip).await;
             links.healed(ends).await;
             let raft = links.nodes.lock().unwrap().get(&ends.1).cloned().ok_or(io::ErrorKind::ConnectionRefused)?;
