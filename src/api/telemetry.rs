@@ -62,6 +62,11 @@ const METRICS_HELP: &[(Kind, &str, &str)] = {
             "switchboard_limits_exceeded_total",
             "Refused requests and closed clients, by the setting of the limit.",
         ),
+        (
+            Counter,
+            "switchboard_undecodable_frames_total",
+            "Frames of other processes that can't be decoded, by stream.",
+        ),
         (Gauge, "switchboard_raft_is_leader", "1 on the leader."),
         (Gauge, "switchboard_raft_term", "Term of the group, as this node knows it."),
         (Gauge, "switchboard_raft_commit_index", "Log index up to which entries are known to be committed."),

@@ -15,21 +15,20 @@ pub struct AppReplica {
 }
 
 impl AppReplica {
-    /// Applies a frame of a watch. The apps of a node that lags are not shown: an app that seems to
-    /// be removed would lose its clients.
+    /// Applies a frame of a watch.
     pub(crate) fn learn(&self, AppChanges { anew, more, revision, changes }: AppChanges) {
         let (apps, shown_revision) = &mut *self.incoming.lock();
         if anew {
             *apps = Apps::default();
         }
         changes.into_iter().for_each(|change| apps.change(change));
-        if !more && revision >= *shown_revision {
+        if !more {
             *shown_revision = revision;
             self.shown.send_replace(apps.clone());
         }
     }
 
-    /// Whether the cluster has or had an app. Only then do watches report apps.
+    /// Whether the cluster has or had an app.
     pub fn is_in_use(&self) -> bool {
         self.incoming.lock().1 > 0
     }
@@ -52,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_lags_removes_no_app() {
+    fn apps_are_replaced_once_all_of_them_have_arrived() {
         let replica = AppReplica::default();
         let learn = |anew, more, revision, ids: &[&str]| {
             let changes = ids.iter().map(|id| AppChange::Put(App::new(id, id, "s", 0).into())).collect();
@@ -61,8 +60,10 @@ mod tests {
         };
         assert_eq!(learn(true, true, 9, &["a"]), 0);
         assert_eq!(learn(false, false, 9, &["b"]), 2);
-        assert_eq!(learn(true, false, 3, &[]), 2);
-        assert_eq!(learn(false, false, 5, &["a"]), 2);
+        assert_eq!(learn(true, true, 12, &["a"]), 2);
         assert_eq!(learn(false, false, 12, &["b", "c"]), 3);
+        assert!(replica.is_in_use());
+        assert_eq!(learn(true, false, 0, &[]), 0, "a backup from before the first app was restored");
+        assert!(!replica.is_in_use());
     }
 }

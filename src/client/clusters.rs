@@ -43,8 +43,10 @@ impl FollowedCluster {
                         node,
                         cluster_id = format!("{:016x}", met.id),
                         followed = format!("{:016x}", followed.id),
+                        revision = followed.revision,
                         "this directory node is ignored: its cluster was replaced, or the node started without its \
-                         old data. Stop the node. If its data was removed on purpose, restart this process"
+                         old data. Stop the node. If its data was removed on purpose, restart this process. If it was \
+                         restored with a wrong clock, restore it again with --revision-above"
                     );
                 }
                 return Err(replaced);

@@ -9,7 +9,7 @@ use switchboard_runtime::chance;
 use switchboard_runtime::net::tls::PeerTls;
 
 use super::apps::AppReplica;
-use super::clusters::FollowedCluster;
+use super::clusters::{FollowedCluster, ReplacedCluster};
 use super::elected::LeaderTracker;
 use super::keys::KeyRing;
 use super::revoked::RevokedTokens;
@@ -17,7 +17,9 @@ use super::trouble::{Cause, Trouble};
 use super::watch::WatchStream;
 use crate::peer::{BrokenStream, PersistentStream, Reply, RequestStream, Routes};
 use crate::wire::later::{AnyRequest, LaterRequest, NumberedRequest};
-use crate::wire::peer::{Answer, ChangeRefusal, Failure, GroupChange, Hello, Leader, Purpose, RequestBody, WatchFrom};
+use crate::wire::peer::{
+    Answer, ChangeRefusal, ClusterMark, Failure, GroupChange, Hello, Leader, Purpose, RequestBody, WatchFrom,
+};
 
 type Control = RequestStream<Reply>;
 
@@ -269,8 +271,19 @@ impl Directory {
         // Any node is suitable, so this one is skipped if there is no direct connection to it.
         let opened = WatchStream::open(node.clone(), &hello, Deadline::after(CONNECT_TIMEOUT), self.clone()).await;
         let watch = opened.inspect_err(|error| self.trouble.note(&node, error.into()))?;
-        let met = self.known().clusters.meet(watch.node(), watch.cluster());
+        let met = self.meet(watch.node(), watch.cluster());
         met.inspect(|()| self.trouble.reached(&node)).map(|()| watch).map_err(std::io::Error::other)
+    }
+
+    /// Checks the cluster of a node. The terms of a restored cluster begin again.
+    fn meet(&self, node: &str, cluster: Option<ClusterMark>) -> Result<(), ReplacedCluster> {
+        let clusters = &mut self.known().clusters;
+        let former = clusters.followed();
+        clusters.meet(node, cluster)?;
+        if former.is_some() && former != clusters.followed() {
+            self.elected.forget();
+        }
+        Ok(())
     }
 
     /// Id of the followed cluster, once a node has reported it.
@@ -287,7 +300,7 @@ impl Directory {
         let address = leader.unwrap_or_else(|| self.next_node());
         let hello = self.hello(self.purpose.clone());
         match PersistentStream::open(&self.routes, &address, &hello, CONNECT_TIMEOUT).await {
-            Ok(line) if self.known().clusters.meet(&address, line.cluster()).is_ok() => {
+            Ok(line) if self.meet(&address, line.cluster()).is_ok() => {
                 self.trouble.reached(&address);
                 return Ok(line);
             }
@@ -392,9 +405,9 @@ mod tests {
         reader.expect::<Hello>().await.unwrap();
         let answer = HelloAnswer::Accepted { name: "node 1".to_owned(), nonce: "n".into(), version, cluster: None };
         framed::write(&mut writer, &answer).await.unwrap();
-        let NumberedRequest { id, request } =
-            NumberedRequest::read(&reader.next_bytes().await.unwrap().unwrap()).unwrap();
-        framed::write(&mut writer, &Response { id, result: Ok(Answer::Changed(Ok(7))) }).await.unwrap();
+        let NumberedRequest { id, request } = reader.expect().await.unwrap();
+        let response = Response { id, result: Ok(Answer::Changed(Ok(7))) };
+        framed::write(&mut writer, &Reply { response, term: None }).await.unwrap();
         request
     }
 
@@ -410,6 +423,16 @@ mod tests {
         let revoke = LaterRequest::RevokeTokens { user: "ann".into(), revocation };
         assert_eq!(directory.ask_later(revoke.clone(), ANSWER_TIMEOUT).await, Ok(Answer::Changed(Ok(7))));
         assert_eq!(node.await.unwrap(), revoke.into());
+    }
+
+    #[tokio::test]
+    async fn the_first_leader_of_a_restored_cluster_is_news() {
+        let directory = Directory::new(Settings { cluster: "test".into(), name: "a test".into(), nodes: Vec::new() });
+        for (id, term) in [(1, 300), (2, 1)] {
+            directory.meet("a", Some(ClusterMark { id, revision: id << 40 })).unwrap();
+            directory.learn_leader(Leader { term, peer: "a".into() });
+            assert_eq!(directory.elected.term(), term);
+        }
     }
 
     #[test]

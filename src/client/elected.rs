@@ -35,6 +35,11 @@ impl LeaderTracker {
         })
     }
 
+    /// Forgets the leader, so that any term is news.
+    pub(super) fn forget(&self) {
+        self.0.send_replace(None);
+    }
+
     /// Newest term with a known leader; 0 if there is none.
     pub(super) fn term(&self) -> u64 {
         self.0.borrow().as_ref().map_or(0, |leader| leader.term)

@@ -3,16 +3,16 @@
 use std::io;
 use std::time::Duration;
 
-use bytes::Bytes;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::ReadHalf;
-use switchboard_runtime::net::framed::{self, FrameReader, LIVELY_SILENCE_MAX};
+use switchboard_runtime::net::framed::{self, Encoded, FrameReader, LIVELY_SILENCE_MAX};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::Directory;
-use crate::wire::later::{APPS_FRAME, KEYS, KEYS_FRAME, REVOCATIONS_FRAME};
-use crate::wire::peer::{ClusterMark, Hello, LEADER_FRAME, Stamp, WatchFrame};
+use crate::wire::frames::{EarlierWatchMessage, WatchMessage};
+use crate::wire::later::{CONFIRMED_WATCHES, KEYS};
+use crate::wire::peer::{ClusterMark, Hello, Purpose, Stamp, WatchFrame, WatchFrom};
 
 /// Maximum time of a write. After it the node counts as not reading.
 const WRITE_STALL: Duration = Duration::from_secs(5);
@@ -22,17 +22,20 @@ const WRITE_STALL: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub struct WatchStream {
     reader: FrameReader<ReadHalf>,
-    stamps: mpsc::Sender<Bytes>,
+    version: u8,
+    stamps: mpsc::Sender<Encoded<Stamp>>,
     node: String,
     cluster: Option<ClusterMark>,
     /// Gets the leaders, revocations, keys and apps that the watch reports.
     directory: Directory,
+    /// Whether the list of all revocations has begun and not ended.
+    lists_revocations: bool,
     _writer: JoinSet<()>,
 }
 
 /// Sender of stamps from the watcher's clock, which the node echoes.
 #[derive(Debug, Clone)]
-pub struct Stamper(mpsc::Sender<Bytes>);
+pub struct Stamper(mpsc::Sender<Encoded<Stamp>>);
 
 impl Stamper {
     /// Sends a stamp, unless too many are waiting; then a later one serves the same purpose.
@@ -52,7 +55,15 @@ impl WatchStream {
         let mut dialed = directory.routes().without_relays().dial(&node, hello, deadline).await?;
         // Nodes of every release send at least one frame every half second.
         dialed.reader.set_silence_max(LIVELY_SILENCE_MAX);
-        if dialed.version < KEYS {
+        let (version, cluster) = (dialed.version, dialed.cluster);
+        // A node of an earlier release would send its keys, revocations and apps however old.
+        if let Purpose::Watch(WatchFrom::After(seen)) = hello.purpose
+            && version < CONFIRMED_WATCHES
+            && cluster.is_none_or(|cluster| cluster.revision < seen)
+        {
+            return Err(io::Error::other("it has not caught up with this process yet"));
+        }
+        if version < KEYS {
             directory.keys().learn_of_earlier_release();
         }
         let (stamps, mut waiting) = mpsc::channel(16);
@@ -61,7 +72,8 @@ impl WatchStream {
             // The reader notices a broken stream, too.
             let _ = framed::write_all(dialed.writer, &mut waiting, WRITE_STALL).await;
         });
-        Ok(Self { reader: dialed.reader, stamps, node, cluster: dialed.cluster, directory, _writer: tasks })
+        let reader = dialed.reader;
+        Ok(Self { reader, version, stamps, node, cluster, directory, lists_revocations: false, _writer: tasks })
     }
 
     /// Waits for the next frame. Cancel-safe.
@@ -70,9 +82,12 @@ impl WatchStream {
     /// If the node is gone or silent for too long.
     pub async fn next(&mut self) -> io::Result<WatchFrame> {
         loop {
-            let read = self.reader.next_bytes().await.and_then(|frame| frame.ok_or_else(framed::closed));
-            let bytes = read.inspect_err(|error| self.directory.trouble().note(&self.node, error.into()))?;
-            if let Some(frame) = self.read(&bytes)? {
+            let read = match self.version {
+                CONFIRMED_WATCHES.. => self.reader.expect().await,
+                _ => self.reader.expect().await.map(|EarlierWatchMessage(message)| message),
+            };
+            let message = read.inspect_err(|error| self.directory.trouble().note(&self.node, error.into()))?;
+            if let Some(frame) = self.take(message) {
                 return Ok(frame);
             }
         }
@@ -83,34 +98,34 @@ impl WatchStream {
     /// # Errors
     /// If the frame is invalid.
     pub fn buffered(&mut self) -> io::Result<Option<WatchFrame>> {
-        while let Some(bytes) = self.reader.buffered_bytes()? {
-            if let Some(frame) = self.read(&bytes)? {
+        loop {
+            let message = match self.version {
+                CONFIRMED_WATCHES.. => self.reader.buffered()?,
+                _ => self.reader.buffered()?.map(|EarlierWatchMessage(message)| message),
+            };
+            let Some(message) = message else { return Ok(None) };
+            if let Some(frame) = self.take(message) {
                 return Ok(Some(frame));
             }
         }
-        Ok(None)
     }
 
-    /// Decodes a frame. Reports of leaders, revocations, keys and apps go to the client and not to
-    /// the watcher.
-    fn read(&self, bytes: &[u8]) -> io::Result<Option<WatchFrame>> {
-        if let Some((&LEADER_FRAME, leader)) = bytes.split_first() {
-            self.directory.learn_leader(framed::decode(leader)?);
-            return Ok(None);
+    /// Returns a frame for the watcher. Reports of leaders, revocations, keys and apps go to the
+    /// client instead.
+    fn take(&mut self, message: WatchMessage) -> Option<WatchFrame> {
+        if let WatchMessage::Revocations(revocations) = &message {
+            self.lists_revocations |= revocations.anew;
+        } else if std::mem::take(&mut self.lists_revocations) {
+            self.directory.revoked().end_list();
         }
-        if let Some((&REVOCATIONS_FRAME, revocations)) = bytes.split_first() {
-            self.directory.revoked().learn(framed::decode(revocations)?);
-            return Ok(None);
+        match message {
+            WatchMessage::Directory(frame) => return Some(frame),
+            WatchMessage::Leader(leader) => self.directory.learn_leader(leader),
+            WatchMessage::Revocations(revocations) => self.directory.revoked().learn(revocations),
+            WatchMessage::Keys(changes) => self.directory.keys().learn(changes),
+            WatchMessage::Apps(changes) => self.directory.apps().learn(changes),
         }
-        if let Some((&KEYS_FRAME, changes)) = bytes.split_first() {
-            self.directory.keys().learn(framed::decode(changes)?);
-            return Ok(None);
-        }
-        if let Some((&APPS_FRAME, changes)) = bytes.split_first() {
-            self.directory.apps().learn(framed::decode(changes)?);
-            return Ok(None);
-        }
-        framed::decode(bytes).map(Some)
+        None
     }
 
     /// Returns a sender of stamps.

@@ -42,6 +42,10 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
         self.by_user.get_key_value(user)
     }
 
+    pub(super) fn by_user(&self) -> &OrdMap<Arc<str>, T> {
+        &self.by_user
+    }
+
     pub(super) fn len(&self) -> usize {
         self.by_user.len()
     }

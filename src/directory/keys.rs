@@ -11,6 +11,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::changes::changes;
 use super::limits::{FIRST_KEYS_MAX, KEY_PATTERNS_MAX, KEYS_MAX, is_name, is_user};
 use super::scope;
 use super::state::Directory;
@@ -193,6 +194,14 @@ impl ApiKeys {
         self.by_name.values()
     }
 
+    /// Names whose keys differ from those of `former`, each with its key; `None` if it was removed.
+    pub fn changes_since<'a>(
+        &'a self,
+        former: &'a Self,
+    ) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a Arc<ApiKey>>)> {
+        changes(&former.by_name, &self.by_name)
+    }
+
     pub(super) fn len(&self) -> usize {
         self.by_name.len()
     }
@@ -217,6 +226,11 @@ impl ApiKeys {
 }
 
 impl Directory {
+    /// Copy of all keys.
+    pub fn api_keys(&self) -> ApiKeys {
+        self.keys.clone()
+    }
+
     /// Stores a new key, and returns whether this changed anything.
     pub(super) fn put_key(&mut self, key: &ApiKey) -> Result<bool, KeyRefused> {
         match self.keys.named(&key.name) {

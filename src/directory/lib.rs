@@ -15,6 +15,7 @@ mod apps;
 mod audit;
 mod bans;
 mod batch;
+mod changes;
 mod command;
 mod drains;
 mod expiring;
@@ -62,7 +63,7 @@ pub use outcome::{
 };
 pub use read::{Asked, BannedUser, EndedSession, Gateway, LiveConnection, LiveSession, Stats, Topic};
 pub use restore::{NoRevisionsLeft, RESTORE_DISTANCE, REVISION_MAX};
-pub use revocations::{Revocation, RevocationRefused};
+pub use revocations::{Revocation, RevocationRefused, RevokedUsers};
 pub use snapshot::SnapshotError;
 pub use state::Directory;
 pub use webhooks::{

@@ -6,8 +6,10 @@
 
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::changes::changes;
 use super::expiring::ExpiringEntry;
 use super::ids::Revision;
 use super::limits::REVOCATIONS_MAX;
@@ -51,7 +53,24 @@ impl ExpiringEntry for RevocationEntry {
     }
 }
 
+/// Revocations of one state. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct RevokedUsers(OrdMap<Arc<str>, RevocationEntry>);
+
+impl RevokedUsers {
+    /// Users whose revocations differ from those of `former`, each with its revocation; `None` if
+    /// it was removed.
+    pub fn changes_since<'a>(&'a self, former: &'a Self) -> impl Iterator<Item = (&'a Arc<str>, Option<Revocation>)> {
+        changes(&former.0, &self.0).map(|(user, entry)| (user, entry.map(|entry| entry.revocation)))
+    }
+}
+
 impl Directory {
+    /// Copy of all revocations.
+    pub fn revoked_users(&self) -> RevokedUsers {
+        RevokedUsers(self.revocations.by_user().clone())
+    }
+
     /// Revokes tokens of a user. Tokens that were revoked before stay revoked.
     pub(super) fn revoke_tokens(
         &mut self,

@@ -7,14 +7,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use switchboard_client::peer::{Reply, TaggedAnswer};
 use switchboard_client::wire::client::PushTail;
+use switchboard_client::wire::frames::{EarlierWatchMessage, Reply, WatchMessage};
 use switchboard_client::wire::http;
 use switchboard_client::wire::peer::{
     Ack, Answer, ChangeRefusal, ChangeRefused, ClusterMark, Deliver, Delivered, Delivery, Failure, FoundUser,
-    FoundUsers, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, GroupChange, Hello, HelloAnswer,
-    LEADER_FRAME, Leader, Member, Message, Missed, Onward, Payload, Pick, Purpose, Reached, Request, RequestBody,
-    Response, Stamp, Subscribed, TargetStatus, Targets, Term, WatchFrame, WatchFrom, Whereabouts, Who,
+    FoundUsers, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, GroupChange, Hello, HelloAnswer, Leader,
+    Member, Message, Missed, Onward, Payload, Pick, Purpose, Reached, Request, RequestBody, Response, Stamp,
+    Subscribed, TargetStatus, Targets, Term, WatchFrame, WatchFrom, Whereabouts, Who,
 };
 use switchboard_directory::{
     Applied, Ban, Batch, BatchDone, BatchRefused, Command, Connection, ConnectionId, DeadLetter, Directory, Disconnect,
@@ -22,6 +22,7 @@ use switchboard_directory::{
     OpOutcome, OpRefused, OpenSession, Owner, Per, Policy, Reason, Register, Release, Secret, Session, Webhook,
     WebhookRefused, WebhookReport, Whom,
 };
+use switchboard_runtime::net::framed::{self, Frame};
 
 use crate::log::replicated::{decode_entry, encode_entry};
 
@@ -36,6 +37,12 @@ fn at(name: &str) -> PathBuf {
 
 fn check<T: Serialize + DeserializeOwned>(name: &str, messages: &[T]) {
     fixture::check_messages(&at(name), messages);
+}
+
+/// Compares a frame, as streams write and read it, with a golden file.
+fn check_frame<T: Frame + PartialEq + std::fmt::Debug>(name: &str, frame: &T) {
+    fixture::check(&at(name), &framed::encode(frame)[4..]);
+    assert_eq!(framed::decode(&fixture::read(&at(name))).as_ref(), Ok(frame));
 }
 
 const EPOCH: u64 = 5;
@@ -221,12 +228,12 @@ fn what_version_4_adds_keeps_its_form() {
     let purpose = Purpose::Relay { to: "node-2:7200".to_owned(), hops: 1, within_ms: 700 };
     check("hello-4.hex", &[Hello { speaks: (3, 4), ..Hello::new("prod", "gateway gw-1", purpose) }]);
     let refused = Response { id: 7, result: Err(Failure::Overloaded) };
-    check("response-4.hex", &[(refused.clone(), Term(9))]);
-    let reply = Reply::read(&postcard::to_allocvec(&(refused.clone(), Term(9))).unwrap()).unwrap();
-    assert_eq!(reply, Reply { response: refused.clone(), term: Some(Term(9)) });
-    let former = Reply::read(&postcard::to_allocvec(&refused).unwrap()).unwrap();
-    assert_eq!(former, Reply { response: refused, term: None });
-    check("leader-4.hex", &[(LEADER_FRAME, Leader { term: 9, peer: "node-2:7200".to_owned() })]);
+    check_frame("response-4.hex", &Reply { response: refused.clone(), term: Some(Term(9)) });
+    let former = framed::decode(&postcard::to_allocvec(&refused).unwrap());
+    assert_eq!(former, Ok(Reply { response: refused, term: None }));
+    let leader = WatchMessage::Leader(Leader { term: 9, peer: "node-2:7200".to_owned() });
+    check_frame("leader-4.hex", &leader);
+    check_frame("leader-7.hex", &EarlierWatchMessage(leader));
 }
 
 #[test]

@@ -33,7 +33,7 @@ pub type QueryLinks = Streams<GatewayResponse>;
 
 /// Streams to gateways that answer with `A`. Cheap to clone; clones share the streams.
 #[derive(Debug)]
-pub struct Streams<A> {
+pub struct Streams<A: TaggedAnswer> {
     hello: Arc<Hello>,
     routes: Routes,
     slots: Arc<Mutex<Slots<A>>>,
@@ -42,7 +42,7 @@ pub struct Streams<A> {
 /// Slots of all gateways, by address.
 type Slots<A> = HashMap<Arc<str>, Arc<Slot<A>>>;
 
-impl<A> Clone for Streams<A> {
+impl<A: TaggedAnswer> Clone for Streams<A> {
     fn clone(&self) -> Self {
         Self { hello: Arc::clone(&self.hello), routes: self.routes.clone(), slots: Arc::clone(&self.slots) }
     }
@@ -51,10 +51,10 @@ impl<A> Clone for Streams<A> {
 /// Slot for the stream to one gateway. The first caller opens the stream; the others wait for the
 /// result.
 #[derive(Debug)]
-struct Slot<A>(tokio::sync::Mutex<State<A>>);
+struct Slot<A: TaggedAnswer>(tokio::sync::Mutex<State<A>>);
 
 #[derive(Debug)]
-enum State<A> {
+enum State<A: TaggedAnswer> {
     None,
     Open(PersistentStream<A>),
     FailedAt(Instant),

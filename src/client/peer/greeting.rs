@@ -202,7 +202,7 @@ async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<Cluste
     }
     let Some(version) = common_version(hello.speaks) else {
         let why = format!("{} speaks versions {SPEAKS:?} of the protocol, the caller {:?}", me.name, hello.speaks);
-        return refuse(&mut writer, &hello.from, format!("{why}; run releases that follow each other")).await;
+        return refuse(&mut writer, &hello.from, format!("{why}; upgrade the older process")).await;
     };
     let answer = HelloAnswer::Accepted { name: me.name.clone(), nonce: Arc::clone(&me.nonce), version, cluster };
     framed::write(&mut writer, &answer).await?;

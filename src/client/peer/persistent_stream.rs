@@ -18,7 +18,7 @@ const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Persistent stream for requests to one process. A relayed stream is replaced by a direct one when
 /// the direct route works again.
 #[derive(Debug)]
-pub struct PersistentStream<A> {
+pub struct PersistentStream<A: TaggedAnswer> {
     calls: Arc<RequestStream<A>>,
     /// Task that tries the direct route for a relayed stream, and returns a stream on it.
     direct: JoinSet<RequestStream<A>>,

@@ -1,21 +1,22 @@
 //! Requests multiplexed over one stream: many are in flight, and the answers arrive in any order.
 
 use std::collections::HashMap;
+use std::fmt::Debug;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
-use serde::Serialize;
 use switchboard_deadline::Deadline;
-use switchboard_runtime::net::framed::{self, FrameReader};
+use switchboard_runtime::net::framed::{self, Encoded, Frame, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::{OutgoingStream, Routes};
-use crate::wire::peer::{ClusterMark, Delivered, GatewayResponse, Hello, Response, Term};
+use crate::wire::frames::Reply;
+use crate::wire::later::NumberedRequest;
+use crate::wire::peer::{ClusterMark, Deliver, Delivered, GatewayRequest, GatewayResponse, Hello};
 
 /// Requests that wait to be written: enough to fill a write, few enough to notice a stalled stream.
 const QUEUE: usize = 256;
@@ -24,32 +25,16 @@ const QUEUE: usize = 256;
 const WRITE_STALL: Duration = Duration::from_secs(5);
 
 /// Answer that carries the id of its request.
-pub trait TaggedAnswer: Sized + Send + 'static {
-    /// Decodes an answer from a frame.
-    ///
-    /// # Errors
-    /// If the frame holds something else.
-    fn read(frame: &[u8]) -> io::Result<Self>;
+pub trait TaggedAnswer: Frame + Send + 'static {
+    /// Frames in the other direction of the stream.
+    type Request: Frame + Debug + 'static;
 
     /// Id of the request.
     fn id(&self) -> u64;
 }
 
-/// Answer of a directory node.
-#[derive(Debug, Clone, PartialEq)]
-pub struct Reply {
-    /// The answer itself.
-    pub response: Response,
-    /// Term of the node. `None` for releases that do not send it.
-    pub term: Option<Term>,
-}
-
 impl TaggedAnswer for Reply {
-    fn read(frame: &[u8]) -> io::Result<Self> {
-        let (response, rest) = framed::decode_first(frame)?;
-        let term = if rest.is_empty() { None } else { Some(framed::decode(rest)?) };
-        Ok(Self { response, term })
-    }
+    type Request = NumberedRequest;
 
     fn id(&self) -> u64 {
         self.response.id
@@ -57,9 +42,7 @@ impl TaggedAnswer for Reply {
 }
 
 impl TaggedAnswer for Delivered {
-    fn read(frame: &[u8]) -> io::Result<Self> {
-        framed::decode(frame)
-    }
+    type Request = Deliver;
 
     fn id(&self) -> u64 {
         self.id
@@ -67,9 +50,7 @@ impl TaggedAnswer for Delivered {
 }
 
 impl TaggedAnswer for GatewayResponse {
-    fn read(frame: &[u8]) -> io::Result<Self> {
-        framed::decode(frame)
-    }
+    type Request = GatewayRequest;
 
     fn id(&self) -> u64 {
         self.id
@@ -83,9 +64,9 @@ pub struct BrokenStream;
 
 /// Stream for requests that are answered by `A`. Dropping it closes the stream.
 #[derive(Debug)]
-pub struct RequestStream<A> {
+pub struct RequestStream<A: TaggedAnswer> {
     shared: Arc<StreamState<A>>,
-    queue: mpsc::Sender<Bytes>,
+    queue: mpsc::Sender<Encoded<A::Request>>,
     address: String,
     cluster: Option<ClusterMark>,
     version: u8,
@@ -166,12 +147,12 @@ impl<A: TaggedAnswer> RequestStream<A> {
     }
 
     /// Sends the request that `body` makes from its id. Requests leave in the order of these calls.
-    pub async fn send<Q: Serialize>(&self, body: impl FnOnce(u64) -> Q) -> PendingRequest<A> {
+    pub async fn send<Q: Into<A::Request>>(&self, body: impl FnOnce(u64) -> Q) -> PendingRequest<A> {
         let id = self.shared.next.fetch_add(1, Ordering::Relaxed);
         let (tell, answer) = oneshot::channel();
         self.shared.waiting.lock().expect("no code panics while holding this lock").insert(id, tell);
         let received_before = self.shared.received.load(Ordering::Acquire);
-        let queued = self.queue.send(framed::encode(&body(id))).await;
+        let queued = self.queue.send(framed::encode(&body(id).into())).await;
         if queued.is_err() || !self.is_open() {
             // The reader may have cleared the table before this request entered it.
             self.shared.give_up();
@@ -207,7 +188,7 @@ impl<A> StreamState<A> {
     }
 }
 
-async fn write<A>(to: WriteHalf, mut queue: mpsc::Receiver<Bytes>, shared: Arc<StreamState<A>>) {
+async fn write<Q, A>(to: WriteHalf, mut queue: mpsc::Receiver<Encoded<Q>>, shared: Arc<StreamState<A>>) {
     if let Err(error) = framed::write_all(to, &mut queue, WRITE_STALL).await {
         tracing::debug!(%error, "a stream of requests broke while writing");
     }
@@ -216,7 +197,7 @@ async fn write<A>(to: WriteHalf, mut queue: mpsc::Receiver<Bytes>, shared: Arc<S
 
 async fn read<A: TaggedAnswer>(mut from: FrameReader<ReadHalf>, shared: Arc<StreamState<A>>) {
     loop {
-        match from.next_bytes().await.and_then(|frame| frame.map(|frame| A::read(&frame)).transpose()) {
+        match from.next::<A>().await {
             Ok(Some(answer)) => {
                 shared.received.fetch_add(1, Ordering::Release);
                 let id = answer.id();

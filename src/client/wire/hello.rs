@@ -14,9 +14,9 @@ pub const PREAMBLE: [u8; 5] = *b"SWBP\x02";
 /// Oldest and newest supported version of everything after the hello.
 pub type Versions = (u8, u8);
 
-/// Versions that this release supports. They include the newest version of the release before, so
-/// that processes can be replaced one by one.
-pub const SPEAKS: Versions = (3, 7);
+/// Versions that this release supports. They include the newest version of every earlier release,
+/// so that processes can be replaced one by one.
+pub const SPEAKS: Versions = (3, 8);
 
 /// First version with these additions: each process sends a heartbeat every half second on each
 /// stream, a `Term` follows a `Response`, and watches contain `Leader` frames.

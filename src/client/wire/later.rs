@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize, Serializer};
 use switchboard_directory::{ApiKey, App, AppChange, AuditRecord, Revision, Revocation, Webhook};
 
-use super::peer::RequestBody;
+use super::peer::{Request, RequestBody};
 
 /// First version in which nodes accept a [`LaterRequest`], and watches report revoked tokens.
 pub const REVOKES: u8 = 5;
@@ -19,6 +19,10 @@ pub const KEYS: u8 = 6;
 
 /// First version with apps.
 pub const APPS: u8 = 7;
+
+/// First version in which a node confirms its state before a watch begins, and writes the leader as
+/// watchers of all versions read it.
+pub const CONFIRMED_WATCHES: u8 = 8;
 
 /// First version in which gateways pass on the answers of clients to a message.
 pub const REPLIES: u8 = 5;
@@ -114,6 +118,12 @@ pub struct NumberedRequest {
     pub request: AnyRequest,
 }
 
+impl From<Request> for NumberedRequest {
+    fn from(Request { id, body }: Request) -> Self {
+        Self { id, request: body.into() }
+    }
+}
+
 impl Serialize for NumberedRequest {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match &self.request {
@@ -123,27 +133,12 @@ impl Serialize for NumberedRequest {
     }
 }
 
-impl NumberedRequest {
-    /// Reads a request of any version.
-    ///
-    /// # Errors
-    /// If the frame is no valid request.
-    pub fn read(frame: &[u8]) -> Result<Self, postcard::Error> {
-        let (id, body) = postcard::take_from_bytes(frame)?;
-        let request = match body {
-            [LATER_REQUEST, later @ ..] => AnyRequest::Later(postcard::from_bytes(later)?),
-            first => AnyRequest::First(postcard::from_bytes(first)?),
-        };
-        Ok(Self { id, request })
-    }
-}
-
 /// Users with revoked tokens. A watch starts with all of them, in one or several frames, and
-/// continues with changes.
+/// continues with changes. A revocation that is over has the times 0.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocations {
-    /// Whether this is the first frame of a watch. Users who are not named from here on have no
-    /// revocation.
+    /// Whether this is the first frame of a watch. Users who are not named before the next frame of
+    /// another kind have no revocation.
     pub anew: bool,
     /// Revocation of each user.
     pub users: Vec<(Arc<str>, Revocation)>,
@@ -171,15 +166,15 @@ pub enum KeyChange {
     Removed(Arc<str>),
 }
 
-/// Changes of apps, once the cluster has had one. A watch starts with all apps and continues with
-/// changes, each time in one or several frames.
+/// Changes of apps. A watch starts with all apps and continues with changes, each time in one or
+/// several frames.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AppChanges {
     /// Whether this is the first frame of a watch.
     pub anew: bool,
     /// Whether another frame with the same revision follows.
     pub more: bool,
-    /// Revision of the apps after the last of these frames.
+    /// Revision of the apps after the last of these frames; 0 if the cluster never had an app.
     pub revision: Revision,
     /// Changes, with plain secrets.
     pub changes: Vec<AppChange>,

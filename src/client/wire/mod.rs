@@ -8,6 +8,7 @@
 //!
 //! - `peer`: internal binary protocol (sessions, watches, delivery); `raft/` has its own frames
 //! - `later`: additions of later versions to that protocol
+//! - `frames`: the one type that both ends of each of its streams use
 //! - `client`: JSON frames of client WebSockets
 //! - `goim`: names of goim's clients and services
 //!
@@ -21,6 +22,8 @@ pub mod client;
 pub mod close;
 #[cfg(feature = "directory")]
 mod deliver;
+#[cfg(feature = "directory")]
+pub mod frames;
 #[cfg(feature = "directory")]
 pub mod goim;
 #[cfg(feature = "directory")]

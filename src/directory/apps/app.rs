@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use imbl::OrdMap;
-use imbl::ordmap::DiffItem;
 use serde::{Deserialize, Serialize};
 
+use crate::changes::changes;
 use crate::ids::Revision;
 use crate::limits::{
     APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, PRESENCE_GRACE_MS_MAX, TEXT_BYTES_MAX, is_app_id, is_app_key,
@@ -234,10 +234,9 @@ impl Apps {
 
     /// Changes that lead from `former` to these apps.
     pub fn changes_since(&self, former: &Self) -> Vec<AppChange> {
-        let change = |item: DiffItem<'_, '_, Arc<str>, Arc<App>>| match item {
-            DiffItem::Add(_, app) | DiffItem::Update { new: (_, app), .. } => AppChange::Put(Arc::clone(app)),
-            DiffItem::Remove(id, _) => AppChange::Removed(Arc::clone(id)),
+        let change = |(id, app): (&Arc<str>, Option<&Arc<App>>)| {
+            app.cloned().map_or_else(|| AppChange::Removed(Arc::clone(id)), AppChange::Put)
         };
-        former.by_id.diff(&self.by_id).map(change).collect()
+        changes(&former.by_id, &self.by_id).map(change).collect()
     }
 }

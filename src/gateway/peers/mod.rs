@@ -11,9 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
-use switchboard_client::peer::{CallerLimit, CallerPermit, Identity, IncomingStream, greet};
+use switchboard_client::peer::{CallerLimit, CallerPermit, Identity, IncomingStream, TaggedAnswer, greet};
 use switchboard_client::wire::peer::{Deliver, Delivered, Purpose};
 use switchboard_push::Local;
 use switchboard_runtime::net::framed::{self, FrameReader};
@@ -115,24 +113,24 @@ async fn serve_link(
 /// Begins the requests of a stream in the order in which they arrive, and answers each when it is
 /// done. `begin` gets all requests that have arrived by now. With `open_max` open requests the
 /// stream is not read.
-pub(super) async fn answer_each<Q, B, I, F>(
+pub(super) async fn answer_each<A, B, I, F>(
     mut reader: FrameReader<ReadHalf>,
     writer: WriteHalf,
     open_max: usize,
-    begin: impl Fn(Vec<Q>) -> B,
+    begin: impl Fn(Vec<A::Request>) -> B,
     finish: impl Fn(I) -> F,
 ) -> io::Result<()>
 where
-    Q: DeserializeOwned,
+    A: TaggedAnswer,
     B: Future<Output: IntoIterator<Item = I>>,
-    F: Future<Output: Serialize>,
+    F: Future<Output = A>,
 {
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
     let read = async move {
         let mut open = FuturesUnordered::new();
         loop {
             tokio::select! {
-                asked = reader.next::<Q>(), if open.len() < open_max => {
+                asked = reader.next(), if open.len() < open_max => {
                     let Some(first) = asked? else { return Ok(()) };
                     let mut asked = vec![first];
                     while open.len() + asked.len() < open_max

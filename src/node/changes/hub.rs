@@ -6,11 +6,11 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, OnceLock};
 
-use bytes::Bytes;
 use postcard::ser_flavors;
+use switchboard_client::wire::frames::WatchMessage;
 use switchboard_client::wire::peer::WatchFrame;
 use switchboard_directory::{Directory, Event, Revision, SessionEnd};
-use switchboard_runtime::net::framed;
+use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_runtime::threads;
 use tokio::sync::{Notify, watch};
 
@@ -50,7 +50,7 @@ pub(crate) struct Change {
     pub(crate) events: Vec<Event>,
     /// Ends of sessions among the events, in order.
     pub(crate) ends: Vec<RetainedSessionEnd>,
-    frame: OnceLock<Bytes>,
+    frame: OnceLock<Encoded<WatchMessage>>,
 }
 
 impl Change {
@@ -60,12 +60,12 @@ impl Change {
     }
 
     /// Frame for watchers. The first watcher encodes it, all others share it.
-    pub(crate) fn frame(&self) -> Bytes {
+    pub(crate) fn frame(&self) -> &Encoded<WatchMessage> {
         let encode = || {
             let events = self.events.clone();
-            framed::encode(&WatchFrame::Events { revision: self.revision, at_ms: self.at_ms, events })
+            framed::encode(&WatchFrame::Events { revision: self.revision, at_ms: self.at_ms, events }.into())
         };
-        self.frame.get_or_init(encode).clone()
+        self.frame.get_or_init(encode)
     }
 
     /// Details of an event that is the end of a session.

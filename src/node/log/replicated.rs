@@ -7,12 +7,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use switchboard_client::wire::later::KeyChange;
-use switchboard_directory::{Command, Directory, Entry, FORM_3, FORM_6, Outcome, Revision, Revocation};
+use switchboard_directory::{Command, Directory, Entry, FORM_3, FORM_6, Outcome, Revision};
 use switchboard_push::view::FormerConnections;
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
-use tokio::sync::{Notify, broadcast, oneshot};
+use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::apply_rate::ApplyRate;
@@ -26,10 +25,6 @@ use crate::metrics::OpMetrics;
 /// a state without them.
 pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_6, writes: FORM_3 };
 
-/// Revocations, or changes of keys, that a watcher may fall behind before it gets all of them
-/// again.
-const CHANGES_BEHIND_MAX: usize = 1024;
-
 /// The directory behind the log. Readers share a lock with the only writer, which holds the lock
 /// for one entry at a time. The lock is fair, so readers get their turn between consecutive
 /// entries.
@@ -41,10 +36,6 @@ pub(crate) struct ReplicatedDirectory {
     meters: OpMetrics,
     departed: FormerConnections,
     pace: ApplyRate,
-    /// Token revocations, sent before their entry counts as applied.
-    revocations: broadcast::Sender<(Arc<str>, Revocation)>,
-    /// Changes of keys, sent before their entry counts as applied.
-    keys: broadcast::Sender<KeyChange>,
     backlogs: Lock<ChannelBacklogs>,
     session_ended: Notify,
 }
@@ -75,10 +66,8 @@ impl ReplicatedDirectory {
     pub(crate) fn new(hub: Arc<WatchHub>, process: &Arc<str>) -> Self {
         let (meters, departed) = (OpMetrics::new(process), FormerConnections::default());
         let (directory, awaited, pace) = (RwLock::default(), RevisionWaiters::default(), ApplyRate::default());
-        let (revocations, keys) =
-            (broadcast::Sender::new(CHANGES_BEHIND_MAX), broadcast::Sender::new(CHANGES_BEHIND_MAX));
         let (backlogs, session_ended) = (Lock::default(), Notify::new());
-        Self { directory, awaited, hub, meters, departed, pace, revocations, keys, backlogs, session_ended }
+        Self { directory, awaited, hub, meters, departed, pace, backlogs, session_ended }
     }
 
     /// Changes of channels that wait for the webhooks of their apps.
@@ -94,35 +83,6 @@ impl ReplicatedDirectory {
     /// Measured rate at which entries are applied.
     pub(crate) fn pace(&self) -> &ApplyRate {
         &self.pace
-    }
-
-    /// Subscribes to the token revocations from now on.
-    pub(crate) fn follow_revocations(&self) -> broadcast::Receiver<(Arc<str>, Revocation)> {
-        self.revocations.subscribe()
-    }
-
-    /// Subscribes to the changes of keys from now on.
-    pub(crate) fn follow_keys(&self) -> broadcast::Receiver<KeyChange> {
-        self.keys.subscribe()
-    }
-
-    /// Sends revocations and changes of keys to the watches. Sending fails only when there is no
-    /// watcher.
-    fn tell_watches(&self, entry: &Entry, outcomes: &[Outcome]) {
-        for command_and_outcome in entry.commands.iter().zip(outcomes) {
-            match command_and_outcome {
-                (Command::RevokeTokens { user, .. }, Outcome::TokensRevoked(Ok(revocation))) => {
-                    let _ = self.revocations.send((Arc::clone(user), *revocation));
-                }
-                (Command::PutKey(key) | Command::FirstKey(key), Outcome::KeyPut(Ok(true))) => {
-                    let _ = self.keys.send(KeyChange::Put(Arc::new(key.clone())));
-                }
-                (Command::RemoveKey { name }, Outcome::KeyRemoved(true)) => {
-                    let _ = self.keys.send(KeyChange::Removed(Arc::clone(name)));
-                }
-                _ => {}
-            }
-        }
     }
 
     /// Connections that ended recently.
@@ -229,7 +189,6 @@ impl StateMachine for ReplicatedDirectory {
             self.awaited.reached(&directory);
             applied
         };
-        self.tell_watches(&entry, &applied.outcomes);
         #[cfg(feature = "simulation")]
         if let Some(world) = switchboard_runtime::simulation::world() {
             world.applied(index, &entry);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use switchboard_client::peer::{Identity, Routes};
-use switchboard_client::wire::peer::{HelloAnswer, SPEAKS};
+use switchboard_client::wire::peer::HelloAnswer;
 use switchboard_deadline::Deadline;
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
@@ -51,6 +51,7 @@ impl Relay {
     pub(crate) async fn serve(
         &self,
         (to, hops, within): (&str, u8, Duration),
+        version: u8,
         reader: FrameReader<ReadHalf>,
         mut writer: WriteHalf,
     ) -> io::Result<()> {
@@ -66,7 +67,7 @@ impl Relay {
             Err(_) => Err(refuse(format!("{} passes on {STREAMS_MAX} streams already", self.identity.name))),
         };
         let (answer, reached) = match reached {
-            Ok(reached) => (self.accept(), Some(reached)),
+            Ok(reached) => (self.accept(version), Some(reached)),
             Err(refused) => (refused, None),
         };
         framed::write(&mut writer, &answer).await?;
@@ -93,9 +94,9 @@ impl Relay {
         members::addresses(&self.raft).iter().any(|member| member == to) || is_gateway()
     }
 
-    fn accept(&self) -> HelloAnswer {
+    fn accept(&self, version: u8) -> HelloAnswer {
         let Identity { name, nonce, .. } = &*self.identity;
-        HelloAnswer::Accepted { name: name.clone(), nonce: Arc::clone(nonce), version: SPEAKS.1, cluster: None }
+        HelloAnswer::Accepted { name: name.clone(), nonce: Arc::clone(nonce), version, cluster: None }
     }
 }
 

@@ -1,4 +1,11 @@
 //! Watches: a snapshot, then every change, in order, at the watcher's own pace.
+//!
+//! *No copy goes back in time.* A watch sends nothing before a linearizable read that began after
+//! the watcher connected. So all that it sends is at least as new as all that the watcher has from
+//! other nodes: connections, keys, revocations, apps, members and the leader.
+
+mod access;
+mod writer;
 
 use std::future::Future;
 use std::io;
@@ -6,18 +13,16 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{BufMut, BytesMut};
 use metrics::Histogram;
-use switchboard_client::wire::later::{
-    APPS, APPS_FRAME, AppChanges, KEYS, KEYS_FRAME, KeyChange, KeyChanges, REVOCATIONS_FRAME, REVOKES, Revocations,
-};
-use switchboard_client::wire::peer::{LEADER_FRAME, LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
+use switchboard_client::wire::frames::WatchMessage;
+use switchboard_client::wire::later::APPS;
+use switchboard_client::wire::peer::{LIVELY, Stamp, WatchFrame, WatchFrom};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Apps, ConnectionId, Directory, FORM_6, Revision, Revocation, Topic, scope};
+use switchboard_directory::{ConnectionId, Directory, Revision, Topic};
 use switchboard_raft::Raft;
-use switchboard_runtime::net::framed::{self, FrameReader};
+use switchboard_runtime::net::framed::{Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
-use tokio::sync::{broadcast, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::app_secrets::AppSecrets;
@@ -26,16 +31,14 @@ use crate::log::replicated::ReplicatedDirectory;
 use crate::log::view::LastConfirmedRead;
 use crate::metrics::WatchGauge;
 use crate::requests::members;
+use access::SentAccess;
+use writer::WatchWriter;
 
 /// Maximum connections, or topics, in one chunk of a snapshot.
 const CHUNK: usize = 1024;
 
-/// Maximum keys in one frame. With the longest patterns, they take a quarter of the largest frame.
-const KEYS_CHUNK: usize = 64;
-
-/// Maximum apps, and maximum memberships, in one frame. With the longest texts, they take about a
-/// quarter of the largest frame.
-const APPS_CHUNK: usize = 32;
+/// Maximum memberships in one frame. With the longest texts, they take about a quarter of the
+/// largest frame.
 const MEMBERSHIPS_CHUNK: usize = 256;
 
 /// Maximum changes gathered into one write, by number and by bytes.
@@ -48,9 +51,8 @@ const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 /// Pause after a read that was not confirmed.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
 
-/// Longest time for a write. A watcher that takes longer does not read. It loses only its stream,
-/// and can come back.
-const WRITE_STALL: Duration = Duration::from_secs(10);
+/// Reason for the end of a watch at a node without a majority.
+const UNCONFIRMED: &str = "this node can't confirm what it knows";
 
 /// Server of watches.
 #[derive(Debug, Clone)]
@@ -74,21 +76,14 @@ type Confirmation = Pin<Box<dyn Future<Output = (u64, Option<Revision>)> + Send>
 /// State of one watch.
 struct Watcher<'a> {
     of: &'a Watches,
-    writer: WriteHalf,
+    writer: WatchWriter,
     /// Revision up to which everything was sent.
     cursor: Revision,
     position: watch::Receiver<Position>,
     restarts: u64,
-    /// Time of the latest write.
-    said: Instant,
     lag: Histogram,
-    /// Token revocations, for a watcher that understands them.
-    revocations: Option<broadcast::Receiver<(Arc<str>, Revocation)>>,
-    /// Changes of keys, for a watcher that understands them.
-    keys: Option<broadcast::Receiver<KeyChange>>,
     version: u8,
-    /// Apps that were sent; `None` before the first frame about them.
-    apps: Option<Apps>,
+    access: SentAccess,
 }
 
 impl Watches {
@@ -101,6 +96,8 @@ impl Watches {
         writer: WriteHalf,
     ) -> io::Result<()> {
         let _watching = WatchGauge::begin(&self.process);
+        let mut writer = WatchWriter::new(writer);
+        self.catch_up(version, &mut writer).await?;
         let position = self.hub.follow();
         let restarts = position.borrow().restarts;
         let cursor = match start {
@@ -108,40 +105,55 @@ impl Watches {
             WatchFrom::After(revision) => revision,
         };
         let lag = metrics::histogram!("switchboard_watch_lag_revisions", "process" => Arc::clone(&self.process));
-        let (said, revocations, keys) = (Instant::now(), None, None);
-        let mut watcher =
-            Watcher { of: self, writer, cursor, position, restarts, said, lag, revocations, keys, version, apps: None };
-        if version >= REVOKES {
-            watcher.send_revocations().await?;
-        }
-        watcher.send_apps().await?;
-        if version >= KEYS {
-            watcher.send_keys().await?;
-        }
+        let access = SentAccess::new(version);
+        let mut watcher = Watcher { of: self, writer, cursor, position, restarts, lag, version, access };
         match start {
             WatchFrom::Snapshot => watcher.send_snapshot(true).await?,
             WatchFrom::Sessions => watcher.send_snapshot(false).await?,
             WatchFrom::After(_) => {}
         }
-        watcher.follow(version, &mut stamps).await
+        watcher.follow(&mut stamps).await
+    }
+
+    /// Waits until this node has applied all that was committed before the call. Ends the watch if
+    /// that takes longer than an election.
+    async fn catch_up(&self, version: u8, writer: &mut WatchWriter) -> io::Result<()> {
+        let deadline = Deadline::after(self.confirm_within);
+        let confirmed = async {
+            loop {
+                let began = Instant::now();
+                if self.raft.read_index().await.is_ok() {
+                    self.confirmed.note(began);
+                    return Ok(());
+                }
+                if let Some(why) = members::shut_out(&self.raft) {
+                    return Err(why);
+                }
+                tokio::time::sleep(CONFIRM_PAUSE).await;
+            }
+        };
+        tokio::pin!(confirmed);
+        loop {
+            match deadline.min(Deadline::after(PROGRESS_EVERY)).limit(&mut confirmed).await {
+                Ok(Ok(())) => return Ok(()),
+                Ok(Err(why)) => return writer.end(&why).await,
+                Err(_) if deadline.has_passed() => return writer.end(UNCONFIRMED).await,
+                Err(_) if version >= LIVELY => writer.write([&Encoded::HEARTBEAT]).await?,
+                Err(_) => {}
+            }
+        }
     }
 }
 
 impl Watcher<'_> {
     /// Sends the current state from a frozen copy, in chunks, with or without the connections.
     async fn send_snapshot(&mut self, with_connections: bool) -> io::Result<()> {
-        // A node that has just started may be far behind, but a snapshot must show a committed and
-        // recent state.
-        let confirmed = Deadline::after(self.of.confirm_within).limit(self.of.raft.read_index()).await;
-        if !matches!(confirmed, Ok(Ok(_))) {
-            return self.end("this node can't confirm what it knows").await;
-        }
         let frozen = self.of.state.frozen();
-        self.send_apps().await?;
-        self.send(&sessions(&frozen)).await?;
+        self.send_access().await?;
+        self.writer.send(sessions(&frozen)).await?;
         let mut of_topics = frozen.topics("");
         while let Some(chunk) = topics(&mut of_topics) {
-            self.send(&chunk).await?;
+            self.writer.send(chunk).await?;
         }
         drop(of_topics);
         let mut memberships =
@@ -149,32 +161,30 @@ impl Watcher<'_> {
         while self.version >= APPS
             && let Some(chunk) = topics(&mut memberships.by_ref().take(MEMBERSHIPS_CHUNK))
         {
-            self.send(&chunk).await?;
+            self.writer.send(chunk).await?;
         }
         let mut after = None;
         while with_connections && let Some((last, chunk)) = chunk(&frozen, after) {
-            self.send(&chunk).await?;
+            self.writer.send(chunk).await?;
             after = Some(last);
         }
         self.cursor = frozen.revision();
-        self.send(&WatchFrame::SnapshotEnd { revision: self.cursor }).await
+        self.writer.send(WatchFrame::SnapshotEnd { revision: self.cursor }).await
     }
 
     /// Sends changes as they come, and answers stamps.
-    async fn follow(&mut self, version: u8, stamps: &mut FrameReader<ReadHalf>) -> io::Result<()> {
+    async fn follow(&mut self, stamps: &mut FrameReader<ReadHalf>) -> io::Result<()> {
         let mut newest_stamp: Option<u64> = None;
         let mut confirming: Option<(Instant, Confirmation)> = None;
-        let began = Instant::now();
         let mut status = self.of.raft.status_changes();
         status.mark_changed();
         let (mut known, mut leader) = (Vec::new(), None);
         loop {
-            // A node that has just started gets the same time for its first confirmed read.
-            if self.of.confirmed.age().unwrap_or_else(|| began.elapsed()) > self.of.confirm_within {
-                return self.end("this node can't confirm what it knows").await;
+            if self.of.confirmed.age().is_none_or(|age| age > self.of.confirm_within) {
+                return self.writer.end(UNCONFIRMED).await;
             }
             if let Some(why) = self.send_changes().await? {
-                return self.end(why).await;
+                return self.writer.end(why).await;
             }
             if confirming.is_none() {
                 confirming = newest_stamp.take().map(|stamp| (Instant::now(), self.confirm(stamp)));
@@ -182,25 +192,27 @@ impl Watcher<'_> {
             tokio::select! {
                 changed = self.position.changed() => {
                     if changed.is_err() {
-                        return self.end("this node is shutting down").await;
+                        return self.writer.end("this node is shutting down").await;
                     }
                 }
                 changed = status.changed() => {
                     if changed.is_err() {
-                        return self.end("this node is shutting down").await;
+                        return self.writer.end("this node is shutting down").await;
                     }
                     if let Some(why) = members::shut_out(&self.of.raft) {
-                        return self.end(&why).await;
+                        return self.writer.end(&why).await;
                     }
                     let members = members::addresses(&self.of.raft);
                     if members != known {
-                        self.send(&WatchFrame::Members(members.clone())).await?;
+                        self.writer.send(WatchFrame::Members(members.clone())).await?;
                         known = members;
                     }
-                    let leads = members::leader(&self.of.raft);
-                    if version >= LIVELY && leads.is_some() && leads != leader {
-                        leader = leads;
-                        self.tell_leader(leader.as_ref()).await?;
+                    if let Some(leads) = members::leader(&self.of.raft)
+                        && self.version >= LIVELY
+                        && leader.as_ref() != Some(&leads)
+                    {
+                        leader = Some(leads.clone());
+                        self.writer.send(WatchMessage::Leader(leads)).await?;
                     }
                 }
                 stamp = stamps.next::<Stamp>() => match stamp? {
@@ -216,7 +228,7 @@ impl Watcher<'_> {
                         newest_stamp = newest_stamp.or(Some(stamp));
                     }
                 }
-                () = tokio::time::sleep_until(self.said + PROGRESS_EVERY) => self.progress(None).await?,
+                () = tokio::time::sleep_until(self.writer.written_at() + PROGRESS_EVERY) => self.progress(None).await?,
             }
         }
     }
@@ -237,108 +249,15 @@ impl Watcher<'_> {
     /// Echoes a stamp, after everything that its read saw has been sent.
     async fn answer(&mut self, stamp: u64, seen: Revision) -> io::Result<()> {
         if let Some(why) = self.send_changes().await? {
-            return self.end(why).await;
+            return self.writer.end(why).await;
         }
         debug_assert!(self.cursor >= seen, "a read index is applied before it is given");
         self.progress(Some(stamp)).await
     }
 
-    /// Sends all revocations, and subscribes to later ones.
-    async fn send_revocations(&mut self) -> io::Result<()> {
-        self.revocations = Some(self.of.state.follow_revocations());
-        let frozen = self.of.state.frozen();
-        let mut all = frozen.revocations().map(|(user, revocation)| (Arc::clone(user), revocation));
-        let mut anew = true;
-        loop {
-            let users: Vec<_> = all.by_ref().take(CHUNK).collect();
-            if users.is_empty() && !anew {
-                return Ok(());
-            }
-            self.tell_revocations(Revocations { anew, users }).await?;
-            anew = false;
-        }
-    }
-
-    /// Sends the revocations since the last call.
-    async fn send_new_revocations(&mut self) -> io::Result<()> {
-        let Some(revocations) = &mut self.revocations else { return Ok(()) };
-        let mut users = Vec::new();
-        loop {
-            match revocations.try_recv() {
-                Ok(revoked) => users.push(revoked),
-                Err(broadcast::error::TryRecvError::Lagged(_)) => return self.send_revocations().await,
-                Err(_) => break,
-            }
-        }
-        if users.is_empty() { Ok(()) } else { self.tell_revocations(Revocations { anew: false, users }).await }
-    }
-
-    async fn tell_revocations(&mut self, revocations: Revocations) -> io::Result<()> {
-        self.write(&mut BytesMut::from(&framed::encode(&(REVOCATIONS_FRAME, revocations))[..])).await
-    }
-
-    /// Sends all keys, and subscribes to later changes.
-    async fn send_keys(&mut self) -> io::Result<()> {
-        self.keys = Some(self.of.state.follow_keys());
-        let mut changes: Vec<_> = self.of.state.read().keys().cloned().map(KeyChange::Put).collect();
-        let mut anew = true;
-        while anew || !changes.is_empty() {
-            let rest = changes.split_off(changes.len().min(KEYS_CHUNK));
-            self.tell_keys(KeyChanges { anew, more: !rest.is_empty(), changes }).await?;
-            (changes, anew) = (rest, false);
-        }
-        Ok(())
-    }
-
-    /// Sends the changes of keys since the last call.
-    async fn send_new_keys(&mut self) -> io::Result<()> {
-        loop {
-            let Some(keys) = &mut self.keys else { return Ok(()) };
-            let mut changes = Vec::new();
-            while changes.len() < KEYS_CHUNK {
-                match keys.try_recv() {
-                    Ok(change) => changes.push(change),
-                    Err(broadcast::error::TryRecvError::Lagged(_)) => return self.send_keys().await,
-                    Err(_) => break,
-                }
-            }
-            if changes.is_empty() {
-                return Ok(());
-            }
-            self.tell_keys(KeyChanges { anew: false, more: false, changes }).await?;
-        }
-    }
-
-    async fn tell_keys(&mut self, mut changes: KeyChanges) -> io::Result<()> {
-        if self.version < APPS {
-            // A release without apps would give their keys the whole cluster.
-            changes.changes.retain(|change| match change {
-                KeyChange::Put(key) => scope::app_of(&key.name).is_none(),
-                KeyChange::Removed(name) => scope::app_of(name).is_none(),
-            });
-        }
-        self.write(&mut BytesMut::from(&framed::encode(&(KEYS_FRAME, changes))[..])).await
-    }
-
-    /// Sends all apps once the cluster has had one, and then their changes.
-    async fn send_apps(&mut self) -> io::Result<()> {
-        if self.version < APPS || self.of.state.read().form() < FORM_6 {
-            return Ok(());
-        }
-        let (apps, revision) = self.of.app_secrets.plain_apps();
-        let mut anew = self.apps.is_none();
-        let mut changes = apps.changes_since(&self.apps.replace(apps.clone()).unwrap_or_default());
-        if !anew && !changes.is_empty() {
-            // An app may have been removed with its keys, and even made again.
-            self.send_keys().await?;
-        }
-        while anew || !changes.is_empty() {
-            let last = changes.split_off(changes.len().saturating_sub(APPS_CHUNK));
-            let frame = AppChanges { anew, more: !changes.is_empty(), revision, changes: last };
-            self.write(&mut BytesMut::from(&framed::encode(&(APPS_FRAME, frame))[..])).await?;
-            anew = false;
-        }
-        Ok(())
+    /// Sends the changes of revocations, keys and apps.
+    async fn send_access(&mut self) -> io::Result<()> {
+        self.access.update(&self.of.state, &self.of.app_secrets, &mut self.writer).await
     }
 
     /// Sends every retained change after the cursor. Returns a sentence if the watch can't go on.
@@ -347,9 +266,7 @@ impl Watcher<'_> {
             let Position { applied, restarts } = *self.position.borrow_and_update();
             // Revocations and keys go first, so that a watcher at a revision knows all tokens and
             // keys revoked before it.
-            self.send_new_revocations().await?;
-            self.send_new_keys().await?;
-            self.send_apps().await?;
+            self.send_access().await?;
             if restarts != self.restarts {
                 return Ok(Some("this node installed a snapshot"));
             }
@@ -360,56 +277,30 @@ impl Watcher<'_> {
             let changes = match self.of.hub.after(self.cursor, GATHER) {
                 Ok(changes) => changes,
                 Err(CompactedError { floor }) => {
-                    self.send(&WatchFrame::Compacted { oldest: floor }).await?;
+                    self.writer.send(WatchFrame::Compacted { oldest: floor }).await?;
                     return Err(io::Error::other("the watcher needs changes that are no longer retained"));
                 }
             };
-            let mut gathered = BytesMut::new();
-            let mut sent = None;
-            for change in &changes {
-                if gathered.len() > GATHER_BYTES {
-                    break;
-                }
-                gathered.put(change.frame());
-                sent = Some(change.revision);
-            }
-            if !gathered.is_empty() {
-                self.write(&mut gathered).await?;
-            }
-            match sent {
-                Some(revision) => self.cursor = revision,
+            let mut bytes = 0;
+            let fit = changes.iter().take_while(|change| {
+                let has_room = bytes <= GATHER_BYTES;
+                bytes += if has_room { change.frame().len() } else { 0 };
+                has_room
+            });
+            let gathered = &changes[..fit.count()];
+            let Some(last) = gathered.last() else {
                 // The revisions up to the applied one changed nothing.
-                None => self.cursor = applied,
-            }
+                self.cursor = applied;
+                continue;
+            };
+            let frames: Vec<_> = gathered.iter().map(|change| change.frame()).collect();
+            self.writer.write(frames).await?;
+            self.cursor = last.revision;
         }
-    }
-
-    async fn tell_leader(&mut self, leader: Option<&Leader>) -> io::Result<()> {
-        self.write(&mut BytesMut::from(&framed::encode(&(LEADER_FRAME, leader))[..])).await
     }
 
     async fn progress(&mut self, stamp: Option<u64>) -> io::Result<()> {
-        self.send(&WatchFrame::Progress { revision: self.cursor, stamp }).await
-    }
-
-    /// Ends the watch and tells the watcher the reason.
-    async fn end(&mut self, why: &str) -> io::Result<()> {
-        self.send(&WatchFrame::Ended { why: why.to_owned() }).await?;
-        Err(io::Error::other(why.to_owned()))
-    }
-
-    async fn send(&mut self, frame: &WatchFrame) -> io::Result<()> {
-        self.write(&mut BytesMut::from(&framed::encode(frame)[..])).await
-    }
-
-    async fn write(&mut self, bytes: &mut BytesMut) -> io::Result<()> {
-        match Deadline::after(WRITE_STALL).limit(framed::write_out(&mut self.writer, bytes)).await {
-            Ok(written) => {
-                self.said = Instant::now();
-                written
-            }
-            Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, "the watcher does not read")),
-        }
+        self.writer.send(WatchFrame::Progress { revision: self.cursor, stamp }).await
     }
 }
 

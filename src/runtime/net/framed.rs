@@ -7,16 +7,19 @@
 //! every half second, which readers skip. A reader that receives nothing for longer closes the
 //! stream.
 
+mod frame;
+
 use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use switchboard_deadline::Deadline;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
+
+pub use frame::{Encoded, Frame, decode, encode};
+use frame::{HEARTBEAT, undecodable};
 
 /// Maximum bytes gathered into one write.
 const WRITE_BYTES_MAX: usize = 256 << 10;
@@ -32,23 +35,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(16);
 /// unreachable. Two heartbeats may be late on a busy machine.
 pub const LIVELY_SILENCE_MAX: Duration = Duration::from_secs(2);
 
-/// Heartbeat: a frame without content.
-const HEARTBEAT: Bytes = Bytes::from_static(&[0; 4]);
-
 /// Capacity reserved for each read, in bytes.
 const READ_BYTES: usize = 64 << 10;
-
-/// Encodes a frame with its length prefix.
-///
-/// # Panics
-/// If the value can't be encoded or exceeds the range of a `u32`, which no wire type does.
-pub fn encode<T: Serialize>(value: &T) -> Bytes {
-    let mut frame = vec![0; 4];
-    frame = postcard::to_extend(value, frame).expect("wire types have a binary form");
-    let length = u32::try_from(frame.len() - 4).expect("a frame is far shorter than 4 GiB");
-    frame[..4].copy_from_slice(&length.to_be_bytes());
-    frame.into()
-}
 
 /// Reader of frames from a stream.
 #[derive(Debug)]
@@ -59,12 +47,15 @@ pub struct FrameReader<R> {
     /// Time of the last received bytes.
     heard: Instant,
     silence_max: Duration,
+    /// Whether a frame has arrived. Until then the other side may speak another protocol.
+    has_begun: bool,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// Creates a reader that refuses frames longer than `frame_bytes_max`.
     pub fn new(from: R, frame_bytes_max: usize) -> Self {
-        Self { from, buffer: BytesMut::new(), frame_bytes_max, heard: Instant::now(), silence_max: SILENCE_MAX }
+        let (buffer, heard) = (BytesMut::new(), Instant::now());
+        Self { from, buffer, frame_bytes_max, heard, silence_max: SILENCE_MAX, has_begun: false }
     }
 
     /// Replaces the source and keeps the buffered bytes.
@@ -72,8 +63,8 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// # Errors
     /// Those of `replace`.
     pub fn replaced<S>(self, replace: impl FnOnce(R) -> io::Result<S>) -> io::Result<FrameReader<S>> {
-        let Self { from, buffer, frame_bytes_max, heard, silence_max } = self;
-        Ok(FrameReader { from: replace(from)?, buffer, frame_bytes_max, heard, silence_max })
+        let Self { from, buffer, frame_bytes_max, heard, silence_max, has_begun } = self;
+        Ok(FrameReader { from: replace(from)?, buffer, frame_bytes_max, heard, silence_max, has_begun })
     }
 
     /// Changes the size limit. Unauthenticated peers get a small one.
@@ -94,14 +85,9 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
 
     /// Reads the next frame; `None` when the other side has closed the stream between two frames.
     /// Cancel-safe. Silence is an error, see the head of this file.
-    pub async fn next<T: DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
-        self.next_bytes().await?.map(|frame| decode(&frame)).transpose()
-    }
-
-    /// Like [`Self::next`], for a frame that the caller decodes.
-    pub async fn next_bytes(&mut self) -> io::Result<Option<Bytes>> {
+    pub async fn next<T: Frame>(&mut self) -> io::Result<Option<T>> {
         loop {
-            if let Some(frame) = self.buffered_bytes()? {
+            if let Some(frame) = self.buffered()? {
                 return Ok(Some(frame));
             }
             self.buffer.reserve(READ_BYTES);
@@ -119,17 +105,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     }
 
     /// Like [`Self::next`], but a closed stream is an error.
-    pub async fn expect<T: DeserializeOwned>(&mut self) -> io::Result<T> {
+    pub async fn expect<T: Frame>(&mut self) -> io::Result<T> {
         self.next().await?.ok_or_else(closed)
     }
 
     /// Returns a frame that has arrived completely, without waiting.
-    pub fn buffered<T: DeserializeOwned>(&mut self) -> io::Result<Option<T>> {
-        self.buffered_bytes()?.map(|frame| decode(&frame)).transpose()
-    }
-
-    /// Like [`Self::buffered`], for a frame that the caller decodes.
-    pub fn buffered_bytes(&mut self) -> io::Result<Option<Bytes>> {
+    pub fn buffered<T: Frame>(&mut self) -> io::Result<Option<T>> {
         while self.buffer.starts_with(&HEARTBEAT) {
             self.buffer.advance(HEARTBEAT.len());
         }
@@ -137,13 +118,17 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         let length = u32::from_be_bytes(*prefix) as usize;
         if length > self.frame_bytes_max {
             let why = format!("a frame of {length} bytes; the limit is {}", self.frame_bytes_max);
-            return Err(io::Error::new(io::ErrorKind::InvalidData, why));
+            return Err(match self.has_begun {
+                true => undecodable(T::STREAM, why),
+                false => io::Error::new(io::ErrorKind::InvalidData, why),
+            });
         }
         if self.buffer.len() < 4 + length {
             return Ok(None);
         }
         self.buffer.advance(4);
-        Ok(Some(self.buffer.split_to(length).freeze()))
+        self.has_begun = true;
+        decode(&self.buffer.split_to(length)).map(Some).map_err(|why| undecodable(T::STREAM, why))
     }
 }
 
@@ -152,19 +137,8 @@ pub fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "the other side closed the stream")
 }
 
-/// Decodes the value of a frame. Further bytes are ignored, because a later release may add fields.
-pub fn decode<T: DeserializeOwned>(frame: &[u8]) -> io::Result<T> {
-    decode_first(frame).map(|(value, _)| value)
-}
-
-/// Decodes the value at the start of a frame, and returns the remaining bytes.
-pub fn decode_first<T: DeserializeOwned>(frame: &[u8]) -> io::Result<(T, &[u8])> {
-    let unreadable = |error| io::Error::new(io::ErrorKind::InvalidData, format!("a frame that can't be read: {error}"));
-    postcard::take_from_bytes(frame).map_err(unreadable)
-}
-
 /// Writes one frame immediately.
-pub async fn write<T: Serialize>(to: &mut (impl AsyncWrite + Unpin), value: &T) -> io::Result<()> {
+pub async fn write<T: Frame>(to: &mut (impl AsyncWrite + Unpin), value: &T) -> io::Result<()> {
     to.write_all(&encode(value)).await?;
     to.flush().await
 }
@@ -177,21 +151,21 @@ pub async fn write_out(to: &mut (impl AsyncWrite + Unpin), bytes: &mut BytesMut)
 
 /// Writes the frames of `queue` until it is closed, and gathers all waiting frames into one write.
 /// A write that takes longer than `stall` is an error: the other side does not read.
-pub async fn write_all(
+pub async fn write_all<T>(
     mut to: impl AsyncWrite + Unpin,
-    queue: &mut mpsc::Receiver<Bytes>,
+    queue: &mut mpsc::Receiver<Encoded<T>>,
     stall: Duration,
 ) -> io::Result<()> {
     let mut gathered = BytesMut::new();
     loop {
         match Deadline::after(HEARTBEAT_PERIOD).limit(queue.recv()).await {
-            Ok(Some(first)) => gathered.put(first),
+            Ok(Some(first)) => gathered.put(&*first),
             Ok(None) => break,
             Err(_) => gathered.put(HEARTBEAT),
         }
         while gathered.len() < WRITE_BYTES_MAX {
             let Ok(more) = queue.try_recv() else { break };
-            gathered.put(more);
+            gathered.put(&*more);
         }
         match Deadline::after(stall).limit(write_out(&mut to, &mut gathered)).await {
             Ok(written) => written?,
@@ -206,12 +180,32 @@ pub async fn write_all(
 mod tests {
     use super::*;
 
+    impl Frame for String {
+        const STREAM: &'static str = "test";
+
+        fn append_to(&self, bytes: Vec<u8>) -> postcard::Result<Vec<u8>> {
+            postcard::to_extend(self, bytes)
+        }
+
+        fn take_from(bytes: &[u8]) -> postcard::Result<(Self, &[u8])> {
+            postcard::take_from_bytes(bytes)
+        }
+    }
+
+    #[tokio::test]
+    async fn a_frame_with_bytes_left_over_is_refused() {
+        let mut reader = FrameReader::new(&[0, 0, 0, 2, 1, b'a', 0, 0, 0, 3, 1, b'a', 0][..], 100);
+        assert_eq!(reader.expect::<String>().await.unwrap(), "a");
+        let refused = reader.expect::<String>().await.unwrap_err();
+        assert!(refused.to_string().contains("1 of its 3 bytes are left over"), "{refused}");
+    }
+
     #[tokio::test]
     async fn frames_cross_a_stream_whole_and_long_ones_are_refused() {
         let (mut a, b) = tokio::io::duplex(16);
         let sender = tokio::spawn(async move {
-            write(&mut a, &"one").await.unwrap();
-            write(&mut a, &"two, longer than the pipe is wide").await.unwrap();
+            write(&mut a, &String::from("one")).await.unwrap();
+            write(&mut a, &String::from("two, longer than the pipe is wide")).await.unwrap();
             write(&mut a, &"x".repeat(200)).await.unwrap_err();
         });
         let mut reader = FrameReader::new(b, 100);
@@ -230,7 +224,7 @@ mod tests {
         let mut reader = FrameReader::new(b, 100);
         let reading = tokio::spawn(async move { reader.next::<String>().await });
         tokio::time::sleep(SILENCE_MAX * 10).await;
-        queue.send(encode(&"late")).await.unwrap();
+        queue.send(encode(&String::from("late"))).await.unwrap();
         assert_eq!(reading.await.unwrap().unwrap().unwrap(), "late");
         drop(queue);
         writer.await.unwrap().unwrap();
@@ -245,7 +239,7 @@ mod tests {
         let (mut a, b) = tokio::io::duplex(64);
         let mut reader = FrameReader::new(b, 100);
         reader.set_silence_max(LIVELY_SILENCE_MAX);
-        write(&mut a, &"one").await.unwrap();
+        write(&mut a, &String::from("one")).await.unwrap();
         assert_eq!(reader.next::<String>().await.unwrap().unwrap(), "one");
         let heard = Instant::now();
         let given_up = loop {

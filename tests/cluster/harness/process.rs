@@ -13,11 +13,16 @@ use super::patience;
 /// Path of the program under test.
 pub const PROGRAM: &str = env!("CARGO_BIN_EXE_switchboard");
 
-/// Switchboard process. Dropping it kills the process.
+/// Warning of a process that has misunderstood another.
+const UNDECODABLE: &str = "a frame can't be decoded";
+
+/// Switchboard process. Dropping it kills the process, and fails the test if the process could not
+/// decode a frame.
 pub struct Process {
     program: Program,
     ready: Value,
     has_certificate: bool,
+    allows_undecodable_frames: bool,
 }
 
 impl Process {
@@ -45,7 +50,8 @@ impl Process {
             environment: environment.to_vec(),
             log: log.to_owned(),
         });
-        let mut process = Self { program, ready: Value::Null, has_certificate: false };
+        let mut process =
+            Self { program, ready: Value::Null, has_certificate: false, allows_undecodable_frames: false };
         process.restart().await;
         process
     }
@@ -64,6 +70,11 @@ impl Process {
         let environment = &self.program.launch().environment;
         self.has_certificate = environment.iter().any(|(name, _)| name == "SWITCHBOARD_TLS_CERT_FILE");
         self.ready = self.program.start(patience()).await.unwrap_or_else(|error| panic!("{error}"));
+    }
+
+    /// Announces that the test sends invalid frames to this process.
+    pub fn allow_undecodable_frames(&mut self) {
+        self.allows_undecodable_frames = true;
     }
 
     /// Settings of the next start.
@@ -212,6 +223,10 @@ impl Drop for Process {
             let (log, name) = (self.log(), self.program.launch().log.display().to_string());
             let lines: Vec<&str> = log.lines().collect();
             eprintln!("--- {name} ---\n{}", lines[lines.len().saturating_sub(40)..].join("\n"));
+        } else if !self.allows_undecodable_frames
+            && let Some(line) = self.log().lines().find(|line| line.contains(UNDECODABLE))
+        {
+            panic!("{}: {line}", self.program.launch().log.display());
         }
     }
 }

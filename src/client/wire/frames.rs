@@ -1,0 +1,177 @@
+//! Frame types of all streams of the internal protocol.
+//!
+//! | stream | from the caller | to the caller |
+//! |---|---|---|
+//! | start of every stream | [`Hello`] | [`HelloAnswer`] |
+//! | control, leases | [`NumberedRequest`] | [`Reply`] |
+//! | watch | [`Stamp`] | [`WatchMessage`] |
+//! | link | [`Deliver`] | [`Delivered`] |
+//! | queries | [`GatewayRequest`] | [`GatewayResponse`] |
+
+use postcard::{Result, take_from_bytes, to_extend};
+use serde::de::DeserializeOwned;
+use switchboard_runtime::net::framed::Frame;
+
+use super::later::{
+    APPS_FRAME, AnyRequest, AppChanges, KEYS_FRAME, KeyChanges, LATER_REQUEST, NumberedRequest, REVOCATIONS_FRAME,
+    Revocations,
+};
+use super::peer::{
+    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader, Response, Stamp,
+    Term, WatchFrame,
+};
+
+/// Implements [`Frame`] for types whose frames are their plain postcard form.
+macro_rules! plain_frames {
+    ($($stream:literal: $($frame:ty),+;)+) => {$($(
+        impl Frame for $frame {
+            const STREAM: &'static str = $stream;
+
+            fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
+                to_extend(self, bytes)
+            }
+
+            fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+                take_from_bytes(bytes)
+            }
+        }
+    )+)+};
+}
+
+plain_frames! {
+    "hello": Hello, HelloAnswer;
+    "watch": Stamp;
+    "link": Deliver, Delivered;
+    "queries": GatewayRequest, GatewayResponse;
+}
+
+/// Reads the contents of an enum's variant.
+fn take_as<T: DeserializeOwned, E>(variant: fn(T) -> E, bytes: &[u8]) -> Result<(E, &[u8])> {
+    take_from_bytes(bytes).map(|(contents, rest)| (variant(contents), rest))
+}
+
+impl Frame for NumberedRequest {
+    const STREAM: &'static str = "control";
+
+    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
+        to_extend(self, bytes)
+    }
+
+    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+        let (id, body) = take_from_bytes(bytes)?;
+        let (request, rest) = match body {
+            [LATER_REQUEST, later @ ..] => take_as(AnyRequest::Later, later)?,
+            first => take_as(AnyRequest::First, first)?,
+        };
+        Ok((Self { id, request }, rest))
+    }
+}
+
+impl NumberedRequest {
+    /// Reads a request of any version.
+    ///
+    /// # Errors
+    /// If the frame is no valid request.
+    pub fn read(frame: &[u8]) -> Result<Self> {
+        Self::take_from(frame).map(|(request, _)| request)
+    }
+}
+
+/// Answer of a directory node.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Reply {
+    /// The answer itself.
+    pub response: Response,
+    /// Term of the node. `None` for releases that do not send it.
+    pub term: Option<Term>,
+}
+
+impl Frame for Reply {
+    const STREAM: &'static str = "control";
+
+    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
+        let bytes = to_extend(&self.response, bytes)?;
+        self.term.iter().try_fold(bytes, |bytes, term| to_extend(term, bytes))
+    }
+
+    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+        let (response, rest) = take_from_bytes(bytes)?;
+        let (term, rest) = if rest.is_empty() { (None, rest) } else { take_as(Some, rest)? };
+        Ok((Self { response, term }, rest))
+    }
+}
+
+/// Frame from a node to a watcher.
+#[derive(Debug, Clone, PartialEq)]
+pub enum WatchMessage {
+    /// Snapshot, change or progress of the directory.
+    Directory(WatchFrame),
+    /// Elected leader. Since version 4.
+    Leader(Leader),
+    /// Revoked tokens. Since version 5.
+    Revocations(Revocations),
+    /// Keys of services. Since version 6.
+    Keys(KeyChanges),
+    /// Apps. Since version 7.
+    Apps(AppChanges),
+}
+
+impl From<WatchFrame> for WatchMessage {
+    fn from(frame: WatchFrame) -> Self {
+        Self::Directory(frame)
+    }
+}
+
+impl Frame for WatchMessage {
+    const STREAM: &'static str = "watch";
+
+    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
+        match self {
+            Self::Directory(frame) => to_extend(frame, bytes),
+            Self::Leader(leader) => to_extend(&(LEADER_FRAME, leader), bytes),
+            Self::Revocations(revocations) => to_extend(&(REVOCATIONS_FRAME, revocations), bytes),
+            Self::Keys(changes) => to_extend(&(KEYS_FRAME, changes), bytes),
+            Self::Apps(changes) => to_extend(&(APPS_FRAME, changes), bytes),
+        }
+    }
+
+    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+        match bytes {
+            [LEADER_FRAME, leader @ ..] => take_as(Self::Leader, leader),
+            [REVOCATIONS_FRAME, revocations @ ..] => take_as(Self::Revocations, revocations),
+            [KEYS_FRAME, changes @ ..] => take_as(Self::Keys, changes),
+            [APPS_FRAME, changes @ ..] => take_as(Self::Apps, changes),
+            frame => take_as(Self::Directory, frame),
+        }
+    }
+}
+
+/// Frame from a node whose newest version is below 8. Such a node writes the leader as an `Option`,
+/// although watchers of its own release read a plain [`Leader`].
+#[derive(Debug, Clone, PartialEq)]
+pub struct EarlierWatchMessage(pub WatchMessage);
+
+impl Frame for EarlierWatchMessage {
+    const STREAM: &'static str = WatchMessage::STREAM;
+
+    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
+        match &self.0 {
+            WatchMessage::Leader(leader) => to_extend(&(LEADER_FRAME, Some(leader)), bytes),
+            message => message.append_to(bytes),
+        }
+    }
+
+    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+        const SOME: u8 = 1;
+        let (message, rest) = match bytes {
+            [LEADER_FRAME, SOME, leader @ ..] => take_as(WatchMessage::Leader, leader)?,
+            message => WatchMessage::take_from(message)?,
+        };
+        Ok((Self(message), rest))
+    }
+}
+
+#[cfg(test)]
+mod random_values;
+#[cfg(test)]
+mod tests;

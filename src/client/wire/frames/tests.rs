@@ -1,0 +1,64 @@
+//! Round trips of every frame type, over all variants and the whole range of every number.
+
+use std::fmt::Debug;
+
+use switchboard_runtime::net::framed::{decode, encode};
+
+use super::random_values::RandomValues;
+use super::*;
+
+const CASES: usize = 3000;
+
+fn round_trips<T: Frame + Debug + PartialEq>(make: impl Fn(&mut RandomValues) -> T) {
+    let seed = std::env::var("SWITCHBOARD_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let mut values = RandomValues::new(seed);
+    let mut cases = 0;
+    while cases < CASES || !values.missing_variants().is_empty() {
+        cases += 1;
+        assert!(cases < 50 * CASES, "no frame had {:?}", values.missing_variants());
+        let frame = make(&mut values);
+        let bytes = encode(&frame)[4..].to_vec();
+        assert_eq!(decode::<T>(&bytes).as_ref(), Ok(&frame));
+        for damaged in [&bytes[..bytes.len() - 1], &[&bytes[..], &[0]].concat()] {
+            assert_ne!(decode::<T>(damaged).as_ref(), Ok(&frame), "every byte counts");
+        }
+    }
+}
+
+fn watch_message(values: &mut RandomValues) -> WatchMessage {
+    match values.value::<u8>() % 8 {
+        1 => WatchMessage::Leader(values.value()),
+        2 => WatchMessage::Revocations(values.value()),
+        3 => WatchMessage::Keys(values.value()),
+        4 => WatchMessage::Apps(values.value()),
+        _ => WatchMessage::Directory(values.value()),
+    }
+}
+
+#[test]
+fn hellos_read_back() {
+    round_trips(RandomValues::value::<Hello>);
+    round_trips(RandomValues::value::<HelloAnswer>);
+}
+
+#[test]
+fn requests_and_replies_read_back() {
+    round_trips(|values| NumberedRequest { id: values.value(), request: AnyRequest::First(values.value()) });
+    round_trips(|values| NumberedRequest { id: values.value(), request: AnyRequest::Later(values.value()) });
+    round_trips(|values| Reply { response: values.value(), term: values.value() });
+}
+
+#[test]
+fn watches_read_back() {
+    round_trips(RandomValues::value::<Stamp>);
+    round_trips(watch_message);
+    round_trips(|values| EarlierWatchMessage(watch_message(values)));
+}
+
+#[test]
+fn deliveries_and_queries_read_back() {
+    round_trips(RandomValues::value::<Deliver>);
+    round_trips(RandomValues::value::<Delivered>);
+    round_trips(RandomValues::value::<GatewayRequest>);
+    round_trips(RandomValues::value::<GatewayResponse>);
+}

@@ -1,0 +1,118 @@
+//! Revocations, keys and apps on a watch. The node remembers the copy that the watcher has, and
+//! sends the difference to its own state. The copies share their memory with that state.
+
+use std::io;
+use std::sync::Arc;
+
+use switchboard_client::wire::frames::WatchMessage;
+use switchboard_client::wire::later::{APPS, AppChanges, KEYS, KeyChange, KeyChanges, REVOKES, Revocations};
+use switchboard_directory::{ApiKey, ApiKeys, Apps, FORM_6, Revision, Revocation, RevokedUsers, scope};
+
+use super::writer::WatchWriter;
+use crate::app_secrets::AppSecrets;
+use crate::log::replicated::ReplicatedDirectory;
+
+/// Maximum changes in one frame. With the longest texts, they take at most a quarter of the largest
+/// frame.
+const REVOCATIONS_CHUNK: usize = 1024;
+const KEYS_CHUNK: usize = 64;
+const APPS_CHUNK: usize = 32;
+
+/// Revocation that is over.
+const NO_REVOCATION: Revocation = Revocation { issued_before_ms: 0, until_ms: 0 };
+
+/// Revocations, keys and apps that a watcher has.
+#[derive(Default)]
+pub(super) struct SentAccess {
+    /// Protocol version of the watcher.
+    version: u8,
+    has_begun: bool,
+    revoked: RevokedUsers,
+    keys: ApiKeys,
+    /// `None` while the cluster never had an app.
+    apps: Option<Apps>,
+}
+
+impl SentAccess {
+    pub(super) fn new(version: u8) -> Self {
+        Self { version, ..Self::default() }
+    }
+
+    /// Brings the watcher's copy up to the state, as far as its version goes.
+    pub(super) async fn update(
+        &mut self,
+        state: &ReplicatedDirectory,
+        secrets: &AppSecrets,
+        to: &mut WatchWriter,
+    ) -> io::Result<()> {
+        // Keys are read after apps and sent before them, so that an app that was made again never
+        // meets the keys of its predecessor.
+        let has_apps = state.read().form() >= FORM_6;
+        let apps = has_apps.then(|| secrets.plain_apps());
+        let (revoked, keys) = {
+            let directory = state.read();
+            (directory.revoked_users(), directory.api_keys())
+        };
+        if self.version >= REVOKES {
+            self.send_revocations(revoked, to).await?;
+        }
+        if self.version >= KEYS {
+            self.send_keys(keys, to).await?;
+        }
+        if self.version >= APPS {
+            self.send_apps(apps, to).await?;
+        }
+        self.has_begun = true;
+        Ok(())
+    }
+
+    async fn send_revocations(&mut self, revoked: RevokedUsers, to: &mut WatchWriter) -> io::Result<()> {
+        let changes = revoked.changes_since(&self.revoked);
+        let changes = changes.map(|(user, revocation)| (Arc::clone(user), revocation.unwrap_or(NO_REVOCATION)));
+        let message = |anew, _, users| WatchMessage::Revocations(Revocations { anew, users });
+        send_chunks(changes.collect(), REVOCATIONS_CHUNK, !self.has_begun, message, to).await?;
+        self.revoked = revoked;
+        Ok(())
+    }
+
+    async fn send_keys(&mut self, keys: ApiKeys, to: &mut WatchWriter) -> io::Result<()> {
+        let change = |(name, key): (&Arc<str>, Option<&Arc<ApiKey>>)| {
+            // A release without apps would give their keys the whole cluster.
+            let is_understood = self.version >= APPS || scope::app_of(name).is_none();
+            is_understood.then(|| key.cloned().map_or_else(|| KeyChange::Removed(Arc::clone(name)), KeyChange::Put))
+        };
+        let changes = keys.changes_since(&self.keys).filter_map(change).collect();
+        let message = |anew, more, changes| WatchMessage::Keys(KeyChanges { anew, more, changes });
+        send_chunks(changes, KEYS_CHUNK, !self.has_begun, message, to).await?;
+        self.keys = keys;
+        Ok(())
+    }
+
+    async fn send_apps(&mut self, apps: Option<(Apps, Revision)>, to: &mut WatchWriter) -> io::Result<()> {
+        let anew = !self.has_begun || (self.apps.is_none() && apps.is_some());
+        let (apps, revision) = apps.unzip();
+        let former = std::mem::replace(&mut self.apps, apps).unwrap_or_default();
+        let changes = self.apps.as_ref().map(|apps| apps.changes_since(&former)).unwrap_or_default();
+        let revision = revision.unwrap_or(0);
+        let message = |anew, more, changes| WatchMessage::Apps(AppChanges { anew, more, revision, changes });
+        send_chunks(changes, APPS_CHUNK, anew, message, to).await
+    }
+}
+
+/// Sends changes in frames of at most `chunk`, and at least one frame if the list begins `anew`.
+/// `message` gets whether a frame begins the list, and whether more frames follow.
+async fn send_chunks<T>(
+    changes: Vec<T>,
+    chunk: usize,
+    mut anew: bool,
+    message: impl Fn(bool, bool, Vec<T>) -> WatchMessage,
+    to: &mut WatchWriter,
+) -> io::Result<()> {
+    let mut changes = changes.into_iter();
+    while anew || changes.len() > 0 {
+        let part = changes.by_ref().take(chunk).collect();
+        to.send(message(anew, changes.len() > 0, part)).await?;
+        anew = false;
+    }
+    Ok(())
+}

@@ -1,0 +1,93 @@
+//! Contents of frames. Both ends of a stream name the same [`Frame`] type for each direction, and
+//! no other value can be sent or received.
+
+use std::io;
+use std::marker::PhantomData;
+use std::ops::Deref;
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use crate::net::LogThrottle;
+
+/// Heartbeat: a frame without content.
+pub(super) const HEARTBEAT: Bytes = Bytes::from_static(&[0; 4]);
+
+/// Limit for the warnings about undecodable frames. The streams are opened again and fail again.
+static WARNINGS: LazyLock<LogThrottle> = LazyLock::new(|| LogThrottle::every(Duration::from_secs(30)));
+
+/// All messages of one direction of a stream.
+pub trait Frame: Sized {
+    /// Name of the stream in logs and metrics.
+    const STREAM: &'static str;
+
+    /// Appends the binary form of the message.
+    ///
+    /// # Errors
+    /// Those of postcard.
+    fn append_to(&self, bytes: Vec<u8>) -> postcard::Result<Vec<u8>>;
+
+    /// Reads the message at the start of `bytes`, and returns the remaining bytes.
+    ///
+    /// # Errors
+    /// If the bytes hold something else.
+    fn take_from(bytes: &[u8]) -> postcard::Result<(Self, &[u8])>;
+}
+
+/// Frame of type `T` with its length prefix. Cheap to clone.
+#[derive(Debug)]
+pub struct Encoded<T>(Bytes, PhantomData<fn() -> T>);
+
+impl<T> Encoded<T> {
+    /// Frame that readers skip.
+    pub const HEARTBEAT: Self = Self(HEARTBEAT, PhantomData);
+}
+
+impl<T> Clone for Encoded<T> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone(), PhantomData)
+    }
+}
+
+impl<T> Deref for Encoded<T> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.0
+    }
+}
+
+/// Encodes a frame with its length prefix.
+///
+/// # Panics
+/// If the value can't be encoded or exceeds the range of a `u32`, which no wire type does.
+pub fn encode<T: Frame>(value: &T) -> Encoded<T> {
+    let mut frame = value.append_to(vec![0; 4]).expect("wire types have a binary form");
+    let length = u32::try_from(frame.len() - 4).expect("a frame is far shorter than 4 GiB");
+    frame[..4].copy_from_slice(&length.to_be_bytes());
+    Encoded(frame.into(), PhantomData)
+}
+
+/// Decodes a frame without its length prefix.
+///
+/// # Errors
+/// A sentence, if the frame is not exactly one `T`. Both ends have agreed on a version, so bytes
+/// that are left over show that the reader has misunderstood the writer.
+pub fn decode<T: Frame>(frame: &[u8]) -> Result<T, String> {
+    match T::take_from(frame) {
+        Ok((value, [])) => Ok(value),
+        Ok((_, rest)) => Err(format!("{} of its {} bytes are left over", rest.len(), frame.len())),
+        Err(error) => Err(error.to_string()),
+    }
+}
+
+/// Counts and logs a frame that can't be decoded, and returns the error that ends its stream.
+pub(super) fn undecodable(stream: &'static str, why: String) -> io::Error {
+    metrics::counter!("switchboard_undecodable_frames_total", "stream" => stream).increment(1);
+    let error = io::Error::new(io::ErrorKind::InvalidData, why);
+    if WARNINGS.is_due() {
+        tracing::warn!(stream, %error, "a frame can't be decoded");
+    }
+    io::Error::new(error.kind(), format!("a frame that can't be read: {error}"))
+}
