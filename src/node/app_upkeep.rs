@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::app_secrets::AppSecrets;
+use crate::gateway_versions::GatewayVersions;
 use crate::leases::Leases;
-use crate::log::proposals::Proposals;
 use crate::log::replicated::ReplicatedDirectory;
 
 /// Interval of the comparison with the settings.
@@ -92,7 +92,7 @@ pub(super) struct AppUpkeep {
     pub(super) raft: Raft,
     pub(super) state: Arc<ReplicatedDirectory>,
     pub(super) leases: Leases,
-    pub(super) proposals: Proposals,
+    pub(super) gateway_versions: Arc<GatewayVersions>,
     pub(super) secrets: Arc<AppSecrets>,
     pub(super) configured: ConfiguredApps,
     /// Whether this node has seen its configured apps in the directory.
@@ -173,7 +173,7 @@ impl AppUpkeep {
             AppCommand::Put(app) => AppCommand::Put(self.secrets.sealed(app)),
             other => other.clone(),
         };
-        match (self.proposals.propose(Command::App(sealed)).await.map_err(|error| error.to_string())?, command) {
+        match (self.gateway_versions.propose(Command::App(sealed)).await.map_err(|error| error.to_string())?, command) {
             ((_, Outcome::App(Err(why))), _) => return Err(why.to_string()),
             ((revision, _), AppCommand::Put(app)) => tracing::info!(app = %app.id, revision, "an app is stored"),
             ((revision, _), AppCommand::Remove(app)) => {

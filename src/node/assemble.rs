@@ -28,6 +28,7 @@ use crate::app_secrets::AppSecrets;
 use crate::app_upkeep::AppUpkeep;
 use crate::changes::hub::WatchHub;
 use crate::feed::Feeds;
+use crate::gateway_versions::GatewayVersions;
 use crate::leases::crash_detection::{CrashDetector, Suspects};
 use crate::leases::expiry::Expiry;
 use crate::leases::release_callbacks::ReleaseCallbacks;
@@ -61,6 +62,7 @@ pub(super) struct Components {
     state: Arc<ReplicatedDirectory>,
     hub: Arc<WatchHub>,
     app_secrets: Arc<AppSecrets>,
+    gateway_versions: Arc<GatewayVersions>,
     proposals: Proposals,
     leases: Leases,
     identity: Arc<Identity>,
@@ -110,6 +112,7 @@ impl Components {
         let readiness = Readiness::new(raft.clone(), view, told.peer);
         let parts = Self {
             app_secrets: Arc::new(AppSecrets::new(settings.secrets.clone(), Arc::clone(&state))),
+            gateway_versions: Arc::new(GatewayVersions::new(raft.clone(), Arc::clone(&state), proposals.clone())),
             raft,
             threads,
             settings,
@@ -230,7 +233,7 @@ impl Components {
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
             leases: self.leases.clone(),
-            proposals: self.proposals.clone(),
+            gateway_versions: Arc::clone(&self.gateway_versions),
             secrets: Arc::clone(&self.app_secrets),
             configured: self.settings.apps.clone(),
             is_stored: self.has_apps.clone(),
@@ -276,6 +279,7 @@ impl Components {
             hello: Arc::new(Hello::new(cluster, from, Purpose::Identify)),
             webhook_secrets: self.webhook_secrets(),
             app_secrets: Arc::clone(&self.app_secrets),
+            gateway_versions: Arc::clone(&self.gateway_versions),
         }
     }
 

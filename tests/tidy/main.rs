@@ -128,7 +128,7 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 24] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-const NODE_ARROWS: [(&str, &[&str]); 22] = [
+const NODE_ARROWS: [(&str, &[&str]); 23] = [
     ("changes", &[]),
     ("metrics", &[]),
     ("log", &["changes", "metrics"]),
@@ -136,8 +136,9 @@ const NODE_ARROWS: [(&str, &[&str]); 22] = [
     ("leases", &["changes", "log"]),
     ("webhook_secrets", &["leases", "log"]),
     ("app_secrets", &["log"]),
-    ("app_upkeep", &["app_secrets", "leases", "log"]),
-    ("requests", &["app_secrets", "changes", "leases", "log", "webhook_secrets"]),
+    ("gateway_versions", &["log"]),
+    ("app_upkeep", &["app_secrets", "gateway_versions", "leases", "log"]),
+    ("requests", &["app_secrets", "changes", "gateway_versions", "leases", "log", "webhook_secrets"]),
     ("readiness", &["log", "requests"]),
     ("streams", &["app_secrets", "changes", "leases", "log", "metrics", "requests"]),
     ("webhooks", &["feed", "leases", "log", "webhook_secrets"]),
@@ -160,6 +161,7 @@ const NODE_ARROWS: [(&str, &[&str]); 22] = [
             "changes",
             "destinations",
             "feed",
+            "gateway_versions",
             "gauges",
             "leases",
             "log",

@@ -36,7 +36,7 @@ const ENTRY_OPS_MAX: usize = 1024;
 const ENTRY_BYTES_MAX: usize = 256 << 10;
 
 /// Revision and outcome of a proposal, or the reason of its failure.
-pub(super) type ProposalResult = Result<(Revision, Outcome), Failure>;
+pub(crate) type ProposalResult = Result<(Revision, Outcome), Failure>;
 
 /// Handle to submit proposals. Proposals of one task are decided in the order of submission.
 #[derive(Debug, Clone)]

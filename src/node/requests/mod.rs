@@ -10,7 +10,7 @@ use switchboard_client::Directory;
 use switchboard_client::lease;
 use switchboard_client::wire::http::{Cluster, Member, cluster_id};
 use switchboard_client::wire::later::{AnyRequest, LaterRequest};
-use switchboard_client::wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, Hello, RequestBody};
+use switchboard_client::wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, Hello, RequestBody, SPEAKS};
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{BATCH_OPS_MAX, NAME_BYTES_MAX};
 use switchboard_directory::{
@@ -23,6 +23,7 @@ use switchboard_runtime::secrets;
 
 use crate::app_secrets::AppSecrets;
 use crate::changes::hub::WatchHub;
+use crate::gateway_versions::GatewayVersions;
 use crate::leases::Leases;
 use crate::leases::crash_detection::is_gone;
 use crate::log::proposals::{PendingProposal, Proposals};
@@ -58,6 +59,7 @@ pub(super) struct Requests {
     pub(super) hello: Arc<Hello>,
     pub(super) webhook_secrets: WebhookSecrets,
     pub(super) app_secrets: Arc<AppSecrets>,
+    pub(super) gateway_versions: Arc<GatewayVersions>,
 }
 
 /// Request that has begun. All steps that need an order are done, and only the answer is missing.
@@ -140,19 +142,19 @@ impl Requests {
         Ok(())
     }
 
-    /// Completes a request that has begun, and returns the answer.
-    pub(super) async fn finish(&self, begun: StartedRequest) -> Result<Answer, Failure> {
+    /// Completes a request that has begun, and returns the answer. The caller speaks `version`.
+    pub(super) async fn finish(&self, begun: StartedRequest, version: u8) -> Result<Answer, Failure> {
         let result = match begun {
             StartedRequest::Batch(pending) => match pending.decided().await {
                 Ok((_, Outcome::Batch(result))) => Ok(Answer::Batch(result)),
                 Err(failure) => Err(failure),
                 Ok((_, other)) => unreachable!("a batch has the outcome of a batch, not {other:?}"),
             },
-            StartedRequest::Rest(RequestBody::OpenSession(open)) => self.open(open).await,
+            StartedRequest::Rest(RequestBody::OpenSession(open)) => self.open(open, version).await,
             StartedRequest::Rest(RequestBody::EndSession { epoch, reason, fenced }) => {
                 self.end(epoch, reason, fenced).await
             }
-            StartedRequest::Rest(RequestBody::Renew { epoch, handled }) => self.leases.renew(epoch, handled).await,
+            StartedRequest::Rest(RequestBody::Renew { epoch, handled }) => self.renew(epoch, handled, version).await,
             StartedRequest::Rest(RequestBody::Disconnect(disconnect)) => {
                 self.asked(Command::Disconnect(disconnect)).await
             }
@@ -198,23 +200,28 @@ impl Requests {
     /// Begins and completes a request.
     pub(super) async fn answer(&self, request: impl Into<AnyRequest>) -> Result<Answer, Failure> {
         match self.begin(request.into()) {
-            Ok(begun) => self.finish(begun).await,
+            Ok(begun) => self.finish(begun, SPEAKS.1).await,
             Err(failure) => Err(self.refuse(failure).await),
         }
     }
 
     /// Opens a session. If another process holds the name, asks that process whether it still
     /// exists.
-    async fn open(&self, open: OpenSession) -> Result<Answer, Failure> {
+    async fn open(&self, open: OpenSession, version: u8) -> Result<Answer, Failure> {
         let lease = Duration::from_millis(open.lease_ms.into());
         if let Err(why) = lease::check(lease, self.election_max) {
             return Ok(Answer::NotOpened { why });
         }
+        let _turn = match self.gateway_versions.admit(&open, version).await {
+            Ok(turn) => turn,
+            Err(why) => return Ok(Answer::NotOpened { why }),
+        };
         for _ in 0..OPEN_ATTEMPTS {
             let (_, outcome) = self.proposals.propose(Command::OpenSession(open.clone())).await?;
             match outcome {
                 Outcome::Opened(Ok(epoch)) => {
                     self.leases.opened(epoch, open.lease_ms);
+                    self.gateway_versions.note(epoch, version);
                     return Ok(Answer::Opened { epoch, lease_ms: open.lease_ms });
                 }
                 Outcome::Opened(Err(OpenRefused::Conflict { epoch, nonce, addresses })) => {
@@ -230,6 +237,20 @@ impl Requests {
             }
         }
         Err(Failure::Overloaded)
+    }
+
+    /// Renews a lease. Ends the session instead if its gateway lacks a feature that is in use.
+    async fn renew(&self, epoch: Epoch, handled: Revision, version: u8) -> Result<Answer, Failure> {
+        let answer = self.leases.renew(epoch, handled).await?;
+        let Some(feature) = self.gateway_versions.note(epoch, version) else { return Ok(answer) };
+        let gateway = self.state.read().session(epoch).map(|live| live.session.gateway.to_string());
+        tracing::warn!(
+            gateway,
+            epoch,
+            feature,
+            "a gateway loses its session: its release lacks a feature that is in use"
+        );
+        self.end(epoch, Reason::Expired, false).await.map(|_| Answer::Gone)
     }
 
     /// Proposes a command that asks gateways to close connections.
@@ -303,7 +324,7 @@ impl Requests {
         }
         let removes_app = matches!(command, Command::App(AppCommand::Remove(_)));
         let refused = |kind, why: &dyn ToString| Ok(Answer::Changed(Err(ChangeRefused { kind, why: why.to_string() })));
-        match self.proposals.propose(command).await? {
+        match self.gateway_versions.propose(command).await? {
             (revision, Outcome::TokensRevoked(Ok(_)) | Outcome::KeyPut(Ok(_)) | Outcome::KeyRemoved(true)) => {
                 Ok(Answer::Changed(Ok(revision)))
             }

@@ -11,9 +11,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::{Extension, Router};
-use bytes::Bytes;
 use switchboard_api::TrustedProcess;
-use switchboard_client::peer::{CallerLimit, Identity, IncomingStream, greet};
+use switchboard_client::peer::{CallerLimit, Identity, IncomingStream, Reply, TaggedAnswer, greet};
 use switchboard_client::wire::later::{AnyRequest, NumberedRequest};
 use switchboard_client::wire::peer::{ClusterMark, Failure, Hello, Purpose, RequestBody, Response, Term};
 use switchboard_raft::Raft;
@@ -155,12 +154,12 @@ impl Streams {
         let Hello { from, purpose, .. } = hello;
         tracing::debug!(%from, ?purpose, "a peer stream begins");
         match purpose {
-            Purpose::Control => self.keep(caller, reader, writer).await,
+            Purpose::Control => self.keep((caller, version), reader, writer).await,
             Purpose::Leases => {
                 let this = self.clone();
                 self.on_threads(async move {
                     let (reader, writer) = moved_here(reader, writer)?;
-                    this.keep(caller, reader, writer).await
+                    this.keep((caller, version), reader, writer).await
                 })
                 .await
             }
@@ -170,7 +169,7 @@ impl Streams {
                 // Leases and the log's own streams may depend on this one.
                 self.on_threads(async move {
                     let (reader, writer) = moved_here(reader, writer)?;
-                    relay.serve((&to, hops, within), reader, writer).await
+                    relay.serve((&to, hops, within), version, reader, writer).await
                 })
                 .await
             }
@@ -188,9 +187,14 @@ impl Streams {
 
     /// Serves requests. When the stream ends, reports its sessions as suspects, because their
     /// process may be gone.
-    async fn keep(&self, caller: Option<PeerName>, reader: FrameReader<ReadHalf>, writer: WriteHalf) -> io::Result<()> {
+    async fn keep(
+        &self,
+        (caller, version): (Option<PeerName>, u8),
+        reader: FrameReader<ReadHalf>,
+        writer: WriteHalf,
+    ) -> io::Result<()> {
         let mut kept = StreamSessions::default();
-        let ended = self.control(caller.as_ref(), reader, writer, &mut kept).await;
+        let ended = self.control(caller.as_ref(), version, reader, writer, &mut kept).await;
         self.suspects.tell(kept);
         ended
     }
@@ -200,11 +204,12 @@ impl Streams {
     async fn control(
         &self,
         caller: Option<&PeerName>,
+        version: u8,
         mut reader: FrameReader<ReadHalf>,
         writer: WriteHalf,
         kept: &mut StreamSessions,
     ) -> io::Result<()> {
-        let (answers, mut queue) = mpsc::channel::<Bytes>(ANSWERS_MAX);
+        let (answers, mut queue) = mpsc::channel(ANSWERS_MAX);
         let mut under_way = JoinSet::new();
         let writing = framed::write_all(writer, &mut queue, WRITE_STALL);
         tokio::pin!(writing);
@@ -212,10 +217,8 @@ impl Streams {
             tokio::select! {
                 written = &mut writing => return written,
                 Some(_) = under_way.join_next() => {}
-                frame = reader.next_bytes(), if under_way.len() < REQUESTS_IN_FLIGHT_MAX => {
-                    let Some(frame) = frame? else { return Ok(()) };
-                    let read = NumberedRequest::read(&frame);
-                    let NumberedRequest { id, request } = read.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+                frame = reader.next::<<Reply as TaggedAnswer>::Request>(), if under_way.len() < REQUESTS_IN_FLIGHT_MAX => {
+                    let Some(NumberedRequest { id, request }) = frame? else { return Ok(()) };
                     if let AnyRequest::First(body) = &request {
                         kept.note(body);
                     }
@@ -223,10 +226,11 @@ impl Streams {
                     let (requests, answers) = (self.requests.clone(), answers.clone());
                     under_way.spawn(async move {
                         let result = match begun {
-                            Ok(begun) => requests.finish(begun).await,
+                            Ok(begun) => requests.finish(begun, version).await,
                             Err(failure) => Err(requests.refuse(failure).await),
                         };
-                        let answer = (Response { id, result }, Term(requests.raft.status().term));
+                        let term = Some(Term(requests.raft.status().term));
+                        let answer = Reply { response: Response { id, result }, term };
                         // The stream may have ended.
                         let _ = answers.send(framed::encode(&answer)).await;
                     });
