@@ -127,7 +127,8 @@ fn identify(api: &Api, rule: &Rule, parts: &Parts) -> Result<Caller, Error> {
     if is_open || keys == KeyPolicy::Ignored || parts.extensions.get::<TrustedProcess>().is_some() {
         return Ok(Caller::default());
     }
-    let key = credentials::key_of(&parts.headers).and_then(|text| credentials::find(&*api.backend, text));
+    let key = credentials::key_of(&parts.headers)
+        .and_then(|text| credentials::find(&*api.backend, text, rule.serves_recovery()));
     match key {
         Ok(key) => Ok(Caller::new(key)),
         Err(_) if keys == KeyPolicy::Accepted => Ok(Caller::default()),

@@ -41,6 +41,12 @@ pub trait Backend: Send + Sync + 'static {
     /// A sentence that says why the process does not know the keys yet.
     fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String>;
 
+    /// Key on the disk of a node that has not reached a majority since its start, and can't. The
+    /// key may have been revoked since.
+    fn stored_key(&self, _hash: &KeyHash) -> Option<Arc<ApiKey>> {
+        None
+    }
+
     /// All keys of services, ordered by name.
     ///
     /// # Errors

@@ -64,6 +64,13 @@ impl Readiness {
         self.raft.standing() == Standing::Member
     }
 
+    /// Whether this node is shut out, or has found too few voters for a majority.
+    pub(super) fn can_not_catch_up(&self) -> bool {
+        let status = self.raft.status();
+        let absent = self.absentees().as_ref().map_or(0, Vec::len);
+        members::shut_out(&self.raft).is_some() || voters(&status).saturating_sub(absent) < status.quorum
+    }
+
     /// Probes the other members while this node has no quorum.
     pub(super) async fn keep_asking(self) {
         loop {
@@ -97,8 +104,12 @@ fn founding(absentees: Option<Vec<String>>) -> String {
     }
 }
 
+fn voters(status: &Status) -> usize {
+    status.members.iter().filter(|member| member.role == MemberRole::Voter).count()
+}
+
 fn without_quorum(status: &Status, absentees: Option<Vec<String>>) -> String {
-    let voters = status.members.iter().filter(|member| member.role == MemberRole::Voter).count();
+    let voters = voters(status);
     let quorum = status.quorum;
     let Some(absentees) = absentees else {
         return format!("no leader is confirmed; that needs {quorum} of the {voters} voters");

@@ -7,12 +7,17 @@ use crate::harness::{Cluster, Process, Socket, eventually};
 
 const SECRET: &str = "a secret of the tests that is long enough";
 
+/// Writes the secret of tokens, and returns the path of its file.
+pub fn token_secret(cluster: &Cluster) -> String {
+    let file = cluster.file("secret");
+    std::fs::write(&file, SECRET).unwrap();
+    file.display().to_string()
+}
+
 /// Starts three nodes and two gateways that accept tokens. Also returns the file with the secret.
 async fn with_tokens() -> (Cluster, String) {
     let mut cluster = Cluster::found(3);
-    let file = cluster.file("secret");
-    std::fs::write(&file, SECRET).unwrap();
-    let file = file.display().to_string();
+    let file = token_secret(&cluster);
     for id in 1..=3 {
         cluster.start_node(id).await;
     }
@@ -24,7 +29,7 @@ async fn with_tokens() -> (Cluster, String) {
 }
 
 /// Path with a token of the user that was issued `age` seconds ago.
-async fn path_of(cluster: &Cluster, file: &str, user: &str, age: u64) -> String {
+pub async fn path_of(cluster: &Cluster, file: &str, user: &str, age: u64) -> String {
     let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs();
     let claims = json!({ "iat": now - age }).to_string();
     let minted = cluster.verb(&["token", "mint", "--secret-file", file, "--user", user, "--claims", &claims]).await;

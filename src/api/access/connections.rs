@@ -5,7 +5,7 @@ use std::sync::Arc;
 use switchboard_client::wire::http::{Applied, ErrorCode};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Role};
-use switchboard_push::view::{FreshnessError, LocatedConnection, View};
+use switchboard_push::view::{FreshnessError, LINEARIZE_MAX, LocatedConnection, View};
 
 use super::Caller;
 use super::rules::Access;
@@ -29,7 +29,7 @@ pub(crate) async fn check_connection(api: &Api, caller: &Caller, id: ConnectionI
         if let Some(found) = user_of(view.connection(id).await?.value) {
             return Ok(Some(found));
         }
-        view.linearize().await?;
+        view.refresh(LINEARIZE_MAX).await?;
         Ok::<_, FreshnessError>(user_of(view.connection(id).await?.value))
     };
     let found = Deadline::after(api.limits.read_timeout).limit(look).await;

@@ -54,10 +54,17 @@ fn bearer(value: &HeaderValue) -> Option<&[u8]> {
     is_bearer.then(|| key.trim_ascii())
 }
 
-/// Finds a valid key by its text.
-pub(super) fn find(backend: &dyn Backend, text: &str) -> Result<Arc<ApiKey>, Error> {
-    let known = backend.key(&KeyHash::of(text)).map_err(|why| Error::new(ErrorCode::Unavailable, why))?;
-    let key = known.ok_or_else(unknown)?;
+/// Finds a valid key by its text. For a route that `serves_recovery`, a node that runs alone takes
+/// the keys on its disk.
+pub(super) fn find(backend: &dyn Backend, text: &str, serves_recovery: bool) -> Result<Arc<ApiKey>, Error> {
+    let hash = KeyHash::of(text);
+    let key = match backend.key(&hash) {
+        Ok(known) => known.ok_or_else(unknown)?,
+        Err(why) => {
+            let stored = serves_recovery.then(|| backend.stored_key(&hash)).flatten();
+            stored.ok_or_else(|| Error::new(ErrorCode::Unavailable, why))?
+        }
+    };
     match key.until_ms {
         Some(until_ms) if until_ms <= clock::wall_ms() => {
             Err(unauthorized(&format!("the key {:?} expired at {}", scope::bare(&key.name), clock::rfc3339(until_ms))))

@@ -31,7 +31,7 @@ enum KeyUse {
 /// open, so that a caller without a key learns that it needs one.
 pub(crate) async fn rights(State(api): State<Api>, headers: HeaderMap) -> Result<Response, Error> {
     let policy = api.limits.access.keys;
-    let find = || credentials::key_of(&headers).and_then(|text| credentials::find(&*api.backend, text));
+    let find = || credentials::key_of(&headers).and_then(|text| credentials::find(&*api.backend, text, true));
     let key = match policy {
         KeyPolicy::Ignored => None,
         KeyPolicy::Accepted => find().ok(),

@@ -87,6 +87,12 @@ impl Rule {
         matches!(self.tenancy(), Tenancy::App | Tenancy::AllApps)
     }
 
+    /// Whether operators need the route to diagnose or save a node that runs alone.
+    pub(super) fn serves_recovery(&self) -> bool {
+        const PATHS: [&str; 6] = ["/livez", "/readyz", "/metrics", "/v1/info", "/v1/cluster", "/v1/cluster/backup"];
+        self.method == "GET" && PATHS.contains(&self.path)
+    }
+
     /// Whether the path has a parameter.
     pub(super) fn names_an_object(&self) -> bool {
         self.path.contains('{')

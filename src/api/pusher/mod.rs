@@ -58,7 +58,9 @@ pub async fn find_app(
     backend: &dyn Backend,
     select: impl Fn(&Apps) -> Option<Arc<App>>,
 ) -> Result<Option<Arc<App>>, FreshnessError> {
-    if let Some(app) = select(&backend.apps()).filter(|app| app.settings.enabled) {
+    // A node that has just started may have an app that was removed, or a former secret.
+    let has_caught_up = backend.view().staleness().is_some();
+    if let Some(app) = select(&backend.apps()).filter(|app| has_caught_up && app.settings.enabled) {
         return Ok(Some(app));
     }
     backend.view().linearize().await?;

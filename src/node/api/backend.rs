@@ -75,7 +75,8 @@ impl Local for NoSockets {
 }
 
 impl NodeBackend {
-    /// Checks that this node has caught up since its start. Before that, it may not know all keys.
+    /// Checks that this node has caught up since its start. Before that, it may lack keys, and
+    /// have revoked ones.
     fn check_keys_are_known(&self) -> Result<(), String> {
         match self.view.staleness() {
             Some(_) => Ok(()),
@@ -110,12 +111,12 @@ impl Backend for NodeBackend {
     }
 
     fn key(&self, hash: &KeyHash) -> Result<Option<Arc<ApiKey>>, String> {
-        // A known key is valid without a majority, too.
-        let known = self.requests.state.read().key(hash).cloned();
-        if known.is_none() {
-            self.check_keys_are_known()?;
-        }
-        Ok(known)
+        self.check_keys_are_known()?;
+        Ok(self.requests.state.read().key(hash).cloned())
+    }
+
+    fn stored_key(&self, hash: &KeyHash) -> Option<Arc<ApiKey>> {
+        self.readiness.can_not_catch_up().then(|| self.requests.state.read().key(hash).cloned())?
     }
 
     fn keys(&self) -> Result<Vec<Arc<ApiKey>>, String> {
