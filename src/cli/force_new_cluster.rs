@@ -6,7 +6,7 @@ use clap::Args;
 use switchboard_node::offline::{self, DirectoryFacts};
 
 use super::print;
-use super::snapshot::{failed, show_begun};
+use super::snapshot::{RevisionOptions, failed, show_begun};
 use super::{CommandError, Exit, OutputOptions, paths};
 
 /// Create a new cluster from the data of one surviving node
@@ -40,6 +40,10 @@ pub struct ForceNewClusterArgs {
     #[arg(long)]
     pub accept_loss: bool,
 
+    /// First revision of the new cluster.
+    #[command(flatten)]
+    pub revisions: RevisionOptions,
+
     /// Output format.
     #[command(flatten)]
     pub output: OutputOptions,
@@ -54,7 +58,8 @@ pub(super) async fn run(args: &ForceNewClusterArgs) -> Result<(), CommandError> 
                        other survivor has a longer log, add --accept-loss";
         return Err(CommandError::new(Exit::Usage, message));
     }
-    let (found, begun) = offline::force_new(&args.data_dir, &args.into).await.map_err(failed)?;
+    let (found, begun) =
+        offline::force_new(&args.data_dir, &args.into, args.revisions.above()).await.map_err(failed)?;
     if !args.output.is_text() {
         return args.output.value(&serde_json::json!({ "found": found, "new": begun }));
     }

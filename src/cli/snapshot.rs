@@ -65,19 +65,37 @@ pub enum SnapshotVerb {
         /// Data directory for the first node of the new cluster. Must be empty or missing.
         #[arg(long, value_name = "DIR")]
         data_dir: PathBuf,
+        /// First revision of the new cluster.
+        #[command(flatten)]
+        revisions: RevisionOptions,
         /// Output format.
         #[command(flatten)]
         output: OutputOptions,
     },
 }
 
+/// Flag of the verbs that create a new cluster from old data.
+#[derive(Debug, Clone, Copy, Args)]
+pub struct RevisionOptions {
+    /// Begin above this revision. Needed only if the clock of this machine is wrong, or that of an
+    /// earlier restore was
+    #[arg(long, value_name = "REVISION")]
+    pub revision_above: Option<u64>,
+}
+
+impl RevisionOptions {
+    pub(super) fn above(self) -> u64 {
+        self.revision_above.unwrap_or(0)
+    }
+}
+
 pub(super) async fn run(args: &SnapshotArgs) -> Result<(), CommandError> {
     match &args.verb {
         SnapshotVerb::Save { file, overwrite, api } => save(file, *overwrite, api).await,
         SnapshotVerb::Inspect { file, output } => inspect(file, *output),
-        SnapshotVerb::Restore { file, data_dir, output } => {
+        SnapshotVerb::Restore { file, data_dir, revisions, output } => {
             paths::check_backup(file)?;
-            let begun = offline::restore(file, data_dir).map_err(failed)?;
+            let begun = offline::restore(file, data_dir, revisions.above()).map_err(failed)?;
             show_begun(&begun, *output)
         }
     }
@@ -236,6 +254,12 @@ fn show(facts: &BackupFacts) -> Result<(), CommandError> {
 
 /// Prints the facts about a new cluster, and the next step.
 pub(super) fn show_begun(begun: &NewCluster, output: OutputOptions) -> Result<(), CommandError> {
+    if !begun.revision_from_clock {
+        print::note(
+            "the clock of this machine is not set, or is behind the revisions of the old cluster. If a cluster was \
+             restored after this data was saved, repeat the command with --revision-above and its last revision",
+        );
+    }
     if !output.is_text() {
         return output.value(begun);
     }

@@ -11,12 +11,11 @@ use super::ids::{Epoch, Revision};
 use super::outcome::Applied;
 use super::state::Directory;
 
-/// Distance between a saved state and the first revision of the new cluster. At 25,000 entries per
-/// second the old cluster reaches it sixteen months after the backup.
+/// Distance by which a new cluster begins above a known revision of the old one. At 25,000 entries
+/// per second the old cluster takes sixteen months for it.
 pub const RESTORE_DISTANCE: Revision = 1 << 40;
 
-/// Maximum revision: JSON readers represent numbers exactly up to here. Allows 8,000 restores of a
-/// cluster.
+/// Maximum revision: JSON readers represent numbers exactly up to here.
 pub const REVISION_MAX: Revision = 1 << 53;
 
 /// Error: no revisions are left for another restore.
@@ -25,13 +24,25 @@ pub const REVISION_MAX: Revision = 1 << 53;
 pub struct NoRevisionsLeft(pub Revision);
 
 impl Directory {
-    /// Turns a saved state into that of a new cluster: all sessions have ended, their memory is
-    /// freed, and the revision is above all of the old cluster.
+    /// Like [`Self::begin_at`], [`RESTORE_DISTANCE`] above this state. Two clusters that begin with
+    /// the same state get the same revisions.
     ///
     /// # Errors
     /// If the revision would exceed [`REVISION_MAX`].
-    pub fn begin_anew(mut self) -> Result<Self, NoRevisionsLeft> {
+    pub fn begin_anew(self) -> Result<Self, NoRevisionsLeft> {
         let base = self.revision() + RESTORE_DISTANCE;
+        self.begin_at(base)
+    }
+
+    /// Turns a saved state into that of a new cluster at revision `base`: all sessions have ended,
+    /// and their memory is freed.
+    ///
+    /// # Errors
+    /// If the revision would exceed [`REVISION_MAX`].
+    ///
+    /// # Panics
+    /// If `base` is below the revision of this state.
+    pub fn begin_at(mut self, base: Revision) -> Result<Self, NoRevisionsLeft> {
         if base > REVISION_MAX {
             return Err(NoRevisionsLeft(self.revision()));
         }

@@ -2,6 +2,8 @@
 //!
 //! These functions block, because each serves a CLI verb that does nothing else.
 
+mod first_revision;
+
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,10 +12,11 @@ use serde::Serialize;
 use switchboard_client::wire::http::{INVARIANTS_HOLD, cluster_id, hex};
 use switchboard_directory::{Directory, NoRevisionsLeft, Revision};
 use switchboard_raft::{self as raft, About, Backup, MemberRole, Survey, UpTo};
-use switchboard_runtime::chance;
+use switchboard_runtime::{chance, clock};
 
 use crate::changes::hub::{Retention, WatchHub};
 use crate::log::replicated::{FrozenDirectory, ReplicatedDirectory};
+use first_revision::FirstRevision;
 
 /// Error while reading or writing the files of a node.
 #[derive(Debug, thiserror::Error)]
@@ -182,6 +185,8 @@ pub struct NewCluster {
     pub cluster_id: String,
     /// First revision of the new cluster.
     pub revision: Revision,
+    /// Whether that revision is the time of this machine, so that a later restore begins higher.
+    pub revision_from_clock: bool,
     /// Id of the old cluster.
     pub old_cluster_id: String,
     /// Revision of the old state.
@@ -194,21 +199,28 @@ pub struct NewCluster {
     pub data_dir: PathBuf,
 }
 
-/// Creates a new cluster from a backup, in an empty or missing data directory.
+/// Creates a new cluster from a backup, in an empty or missing data directory. Its revisions are
+/// above those of all earlier clusters if the clocks are right, and above `revision_above` anyway.
 ///
 /// # Errors
 /// If the backup is damaged or violates an invariant, or if the directory is not empty or can't be
 /// written.
-pub fn restore(file: &Path, data_dir: &Path) -> Result<NewCluster, FilesError> {
+pub fn restore(file: &Path, data_dir: &Path, revision_above: Revision) -> Result<NewCluster, FilesError> {
     let opened = open(file)?;
     let directory = load(&opened).map_err(|error| unreadable(file, &error))?;
     let about = opened.about();
-    begin(&directory, &about.cluster, about.cluster_id, data_dir)
+    begin(&directory, (&about.cluster, about.cluster_id), data_dir, revision_above)
 }
 
-fn begin(old: &Directory, cluster: &str, old_cluster_id: u64, data_dir: &Path) -> Result<NewCluster, FilesError> {
+fn begin(
+    old: &Directory,
+    (cluster, old_cluster_id): (&str, u64),
+    data_dir: &Path,
+    revision_above: Revision,
+) -> Result<NewCluster, FilesError> {
     old.check_invariants().map_err(FilesError::Unsound)?;
-    let new = old.clone().begin_anew()?;
+    let first = FirstRevision::new(old.revision().max(revision_above), clock::wall_ms());
+    let new = old.clone().begin_at(first.revision).map_err(|_| NoRevisionsLeft(old.revision().max(revision_above)))?;
     new.check_invariants().map_err(FilesError::Unsound)?;
     let (revision, id) = (new.revision(), chance::number().max(1));
     let written = raft::write_seed(data_dir, cluster, id, revision, &FrozenDirectory(new));
@@ -217,6 +229,7 @@ fn begin(old: &Directory, cluster: &str, old_cluster_id: u64, data_dir: &Path) -
         cluster: cluster.to_owned(),
         cluster_id: cluster_id(id),
         revision,
+        revision_from_clock: first.is_from_clock,
         old_cluster_id: cluster_id(old_cluster_id),
         old_revision: old.revision(),
         sessions_ended: old.stats().sessions,
@@ -280,10 +293,14 @@ pub async fn check(data_dir: &Path) -> Result<DirectoryFacts, FilesError> {
 ///
 /// # Errors
 /// As for [`check`] and [`restore`].
-pub async fn force_new(old_dir: &Path, data_dir: &Path) -> Result<(DirectoryFacts, NewCluster), FilesError> {
+pub async fn force_new(
+    old_dir: &Path,
+    data_dir: &Path,
+    revision_above: Revision,
+) -> Result<(DirectoryFacts, NewCluster), FilesError> {
     let (survey, machine) = rebuild(old_dir, UpTo::Everything).await?;
     let directory = machine.frozen();
-    let begun = begin(&directory, &survey.cluster, survey.cluster_id, data_dir)?;
+    let begun = begin(&directory, (&survey.cluster, survey.cluster_id), data_dir, revision_above)?;
     Ok((DirectoryFacts::new(&survey, &directory), begun))
 }
 

@@ -165,3 +165,49 @@ async fn one_survivor_of_a_lost_majority_becomes_a_new_cluster() {
     let disagree = cluster.verb(&["check", "--api", &cluster.node(3).api()]).await;
     assert_eq!(disagree.code, 0, "the new cluster does not know of it: {disagree:?}");
 }
+
+/// Replaces node 1 by the cluster that a verb creates, with `{old}` and `{new}` for the data
+/// directories. Waits until the gateway serves its client there, and returns the first revision.
+async fn replace_by(cluster: &mut Cluster, client: &mut Socket, words: &[&str]) -> u64 {
+    cluster.nodes.get_mut(&1).unwrap().kill();
+    let (old, new) = (cluster.file("replaced"), cluster.data_dir(1));
+    let _ = std::fs::remove_dir_all(&old);
+    std::fs::rename(&new, &old).unwrap();
+    let path = |word| [("{old}", &old), ("{new}", &new)].into_iter().find(|(name, _)| *name == word).map(|it| it.1);
+    let words = words.iter().map(|word| path(*word).map_or(*word, |path| path.to_str().unwrap()));
+    let done = cluster.verb(&words.chain(["-o", "json"]).collect::<Vec<_>>()).await;
+    assert_eq!(done.code, 0, "{done:?}");
+    let first = done.json()["revision"].as_u64().or(done.json()["new"]["revision"].as_u64()).unwrap();
+    cluster.start_node(1).await;
+    while client.frame("rebound").await["epoch"].as_u64().unwrap() < first {}
+    let api = cluster.gateway("gw-1").api();
+    let pushed = cluster.http.post(&api, "/v1/users/stays/push?consistency=linearizable", json!({ "data": 1 })).await;
+    assert_eq!((pushed.status, client.expect_push().await), (200, json!(1)), "{}", pushed.body);
+    first
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn revisions_grow_and_gateways_follow_whichever_backup_is_restored() {
+    let mut cluster = Cluster::start(1, 1).await;
+    let mut client = cluster.connect("gw-1", "stays").await;
+    let (node, gateway) = (cluster.node(1).api(), cluster.gateway("gw-1").api());
+    let file = cluster.file("backup").to_str().unwrap().to_owned();
+    assert_eq!(cluster.verb(&["snapshot", "save", &file, "--api", &node]).await.code, 0);
+    let restore = ["snapshot", "restore", &file, "--data-dir", "{new}"];
+    let force = ["force-new-cluster", "--data-dir", "{old}", "--into", "{new}", "--accept-loss"];
+    let far_ahead = (1_u64 << 52).to_string();
+    let after_a_wrong_clock = [&restore[..], &["--revision-above", &far_ahead]].concat();
+    let mut last = 0;
+    for words in [&restore[..], &restore, &force, &restore, &after_a_wrong_clock] {
+        let first = replace_by(&mut cluster, &mut client, words).await;
+        assert!(first > last, "{words:?}: {first} after {last}");
+        // The gateway forgets an app that the backup does not have.
+        let has_app = cluster.http.get(&gateway, "/v1/users/stays?app=shop").await.status == 200;
+        assert_eq!(has_app, words == force, "{words:?}");
+        if !has_app {
+            assert_eq!(cluster.http.post(&gateway, "/v1/apps", json!({ "id": "shop" })).await.status, 201);
+        }
+        last = cluster.user(&gateway, "stays").await["revision"].as_u64().unwrap();
+    }
+    assert!(last > 1 << 52);
+}
