@@ -118,6 +118,7 @@ impl Freshness {
         match Deadline::after(self.within).limit(view.linearize()).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(stale)) => Err(stale.into()),
+            Err(_) if view.obstacle() == FreshnessError::Stale => Err(FreshnessError::Stale.into()),
             Err(_) if self.asked.is_none() => Err(FreshnessError::Timeout.into()),
             Err(_) => Err(Error::new(ErrorCode::Timeout, FreshnessError::Timeout.to_string())),
         }
@@ -125,7 +126,7 @@ impl Freshness {
 
     async fn reach(&self, view: &dyn View, revision: Revision) -> Result<(), Error> {
         view.reach(revision, self.within).await.map_err(|stale| match stale {
-            FreshnessError::NoQuorum | FreshnessError::TooMany => stale.into(),
+            FreshnessError::NoQuorum | FreshnessError::Stale | FreshnessError::TooMany => stale.into(),
             FreshnessError::Timeout => {
                 let message =
                     format!("revision {revision} was not reached in time; this process is at {}", view.revision());

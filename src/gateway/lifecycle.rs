@@ -341,6 +341,7 @@ impl Parts {
             fenced: fenced_out,
             no_quorum: Arc::new(Mutex::new(None)),
             obstacles: Arc::clone(&context.readiness.obstacles),
+            on_renewal: replica.renewal_observer(),
         };
         let channels = RegistrarChannels { commands: commands_out, session: session_out, fenced };
         let registrar = Registrar::new(

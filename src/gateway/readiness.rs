@@ -27,6 +27,9 @@ pub(super) enum NotReady {
     /// The replica has no state to read.
     #[error("the gateway has not loaded the directory yet")]
     NotLoaded,
+    /// The replica stays unconfirmed although the lease is renewed.
+    #[error("the directory has a quorum, but the gateway's copy does not follow it")]
+    Stale,
 }
 
 /// Readiness check of a gateway.
@@ -62,13 +65,23 @@ impl Readiness {
     /// The reason and the remedy, as a sentence.
     pub fn check(&self) -> Result<(), String> {
         let id = &self.settings.id;
-        self.takes_clients().map_err(|unready| match unready {
+        self.wants_clients().map_err(|unready| match unready {
+            NotReady::NotLoaded | NotReady::Stale if self.replica.health.is_stale() => {
+                format!("{unready}; {}", self.replica.health.cause())
+            }
             NotReady::Draining => format!("{unready}; `switchboard gateways undrain {id}` lets it take clients again"),
             _ => format!("{unready}; {}", self.cause()),
         })
     }
 
-    /// Whether this gateway should receive clients. If not, returns the reason.
+    /// Whether load balancers should send clients to this gateway. With a stale replica it still
+    /// takes those that come, because the other gateways may be no better.
+    pub(super) fn wants_clients(&self) -> Result<(), NotReady> {
+        self.takes_clients()?;
+        if self.replica.health.is_stale() { Err(NotReady::Stale) } else { Ok(()) }
+    }
+
+    /// Whether this gateway accepts clients. If not, returns the reason.
     pub(super) fn takes_clients(&self) -> Result<(), NotReady> {
         // The replica may show the drain mark before the gateway acts on it.
         let is_marked = self.replica.drains().get(&*self.settings.id).is_some_and(|mark| mark.session.is_none());

@@ -21,7 +21,7 @@ use crate::deliver_url::{self, NoAnswer};
 use crate::key;
 use crate::order::{BroadcastTotals, Order, PushRefused, PushReport, Target, TargetResult};
 use crate::router::{Local, Router};
-use crate::view::{AtRevision, FreshnessError, View};
+use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, View};
 
 /// Gateway that may have recipients, with its part of the rate.
 #[derive(Debug, Clone)]
@@ -67,7 +67,7 @@ impl<V: View, L: Local> Router<V, L> {
             return answers.map(|((order, known), at)| known.conclude(order, at.revision, Ok(()))).collect();
         }
         self.count_reresolve(if known.iter().any(|known| known.told.is_empty()) { "miss" } else { "unreachable" });
-        let confirmed = self.view.linearize().await;
+        let confirmed = self.view.refresh(LINEARIZE_MAX).await;
         let after: Vec<_> = orders.iter().map(|order| self.gateways(order)).collect();
         if confirmed.is_ok() {
             let live = self.view.sessions().value.into_iter().map(|(epoch, ..)| epoch).collect();

@@ -15,7 +15,7 @@ use crate::attempt::Outcome;
 use crate::key;
 use crate::order::{Order, PushRefused, PushReport, Target, TargetResult};
 use crate::router::{Local, Router};
-use crate::view::{AtRevision, FormerConnection, View};
+use crate::view::{AtRevision, FormerConnection, LINEARIZE_MAX, View};
 
 /// Largest number of moves of one client that a push follows.
 const MOVES_MAX: usize = 4;
@@ -133,7 +133,7 @@ impl<V: View, L: Local> Router<V, L> {
     /// to be looked for.
     async fn follow(&self, order: &Order, moved: Vec<ConnectionId>, pushed: &mut PushReport) -> DetachedCandidates {
         let mut sought = DetachedCandidates::new();
-        if moved.is_empty() || self.view.linearize().await.is_err() {
+        if moved.is_empty() || self.view.refresh(LINEARIZE_MAX).await.is_err() {
             return sought;
         }
         for id in moved {

@@ -2,7 +2,7 @@
 //!
 //! *Resolve rule.* The router uses what this process knows. If it finds no target, or a gateway
 //! answers gone or fenced or can't be reached, it reads once linearizably, retries once, and then
-//! answers.
+//! answers. During a lasting [outage](crate::view::Outage) it does not wait for that read.
 //!
 //! *Order.* Pushes of one request that are for one user, or for connections of one user, are
 //! resolved together and sent in order. They are retried in order, after all first attempts have
@@ -28,7 +28,7 @@ use crate::attempt::{Outcome, TargetAttempt, unreachable};
 use crate::links::{Links, SentMessage};
 use crate::order::{Order, PushRefused, PushReport, Replies, Target, TargetResult};
 use crate::parcel::{self, Parcel};
-use crate::view::{AtRevision, FreshnessError, LocatedConnection, View};
+use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, LocatedConnection, View};
 use crate::{deliver_url, key};
 
 /// Users of a list whose detached clients are looked for at the same time.
@@ -145,7 +145,7 @@ impl<V: View, L: Local> Router<V, L> {
                 // A connection that was welcomed a moment ago may be missing in this view, and
                 // appear before the next lookup.
                 is_confirmed = true;
-                if self.view.linearize().await.is_ok() {
+                if self.view.refresh(LINEARIZE_MAX).await.is_ok() {
                     found = self.resolve(target).await;
                 }
             }
@@ -203,7 +203,7 @@ impl<V: View, L: Local> Router<V, L> {
         first: Vec<Vec<TargetAttempt>>,
     ) -> Vec<Result<PushReport, PushRefused>> {
         self.count_reresolve(reason(&first));
-        let confirmed = match self.view.linearize().await {
+        let confirmed = match self.view.refresh(LINEARIZE_MAX).await {
             Ok(()) => Ok(self.resolve_all(orders).await),
             Err(stale) => Err(stale),
         };

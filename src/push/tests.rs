@@ -29,6 +29,7 @@ struct LaggingView {
     truth: Mutex<Directory>,
     known: Mutex<Directory>,
     no_quorum: Mutex<bool>,
+    outage: view::Outage,
     /// Error for users who are not in memory when no node can be asked.
     nobody_to_ask: Mutex<Option<FreshnessError>>,
     linearized: Mutex<u32>,
@@ -89,6 +90,10 @@ fn found(live: switchboard_directory::LiveConnection<'_>) -> LocatedConnection {
 }
 
 impl View for LaggingView {
+    fn outage(&self) -> &view::Outage {
+        &self.outage
+    }
+
     fn users<'a>(
         &'a self,
         users: &'a [&'a str],

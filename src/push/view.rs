@@ -2,6 +2,7 @@
 //! reads its state machine, a gateway its replica.
 
 mod former_connections;
+mod outage;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,6 +12,11 @@ use futures_util::future::BoxFuture;
 use switchboard_directory::{Connection, ConnectionId, DrainMark, Epoch, Revision, Session};
 
 pub use former_connections::{FormerConnections, RESUME_WINDOW_MAX};
+pub use outage::Outage;
+
+/// Longest wait for a linearizable read. A healthy group answers within milliseconds, and an
+/// election takes less than a second.
+pub const LINEARIZE_MAX: Duration = Duration::from_secs(2);
 
 /// Connection that ended recently, and whose client may resume.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -59,6 +65,9 @@ pub enum FreshnessError {
     /// No quorum confirms the state of this process.
     #[error("the directory has no quorum, or is out of reach")]
     NoQuorum,
+    /// The directory renews the lease of this gateway, and still confirms none of its reads.
+    #[error("the directory has a quorum, but the copy of this gateway does not follow it; its /readyz says why")]
+    Stale,
     /// One user has too many connections for a single request.
     #[error("the user has more connections than this process can ask for at once; ask a directory node")]
     TooMany,
@@ -126,6 +135,23 @@ pub trait View: Send + Sync + 'static {
 
     /// Waits until reads show every change that was acknowledged anywhere before this call.
     fn linearize(&self) -> BoxFuture<'_, Result<(), FreshnessError>>;
+
+    /// Current outage. The view ends it at each sign of a majority, also while nobody asks.
+    fn outage(&self) -> &Outage;
+
+    /// Reason why linearizable reads get no answer.
+    fn obstacle(&self) -> FreshnessError {
+        FreshnessError::NoQuorum
+    }
+
+    /// Like [`View::linearize`], for work that goes on without a majority. Fails without a wait
+    /// when an outage has lasted for `patience`.
+    fn refresh(&self, patience: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {
+        Box::pin(async move {
+            let confirmed = self.outage().deadline(patience).limit(self.linearize()).await;
+            confirmed.unwrap_or_else(|_| Err(self.obstacle())).inspect(|()| self.outage().end())
+        })
+    }
 
     /// Waits until reads show `revision`.
     fn reach(&self, revision: Revision, within: Duration) -> BoxFuture<'_, Result<(), FreshnessError>>;

@@ -17,7 +17,6 @@ use serde::Serialize;
 use switchboard_client::wire::goim;
 use switchboard_client::wire::http::PushBody;
 use switchboard_client::wire::peer::Ack;
-use switchboard_deadline::Deadline;
 use switchboard_push::{Order, PushRefused, PushReport, Target};
 
 use super::arguments::{integer, integers, require, text};
@@ -206,7 +205,7 @@ async fn send(api: &Api, route: &'static str, orders: Vec<Order>) -> Result<Resu
     let Some(first) = orders.first() else { return Ok(Ok(Vec::new())) };
     let within = Duration::from_millis(first.message.timeout_ms.into()) + RESOLVE;
     // If this fails, the view is as fresh as that of other pushes.
-    let _ = Deadline::after(FRESH_WITHIN).limit(api.backend.view().linearize()).await;
+    let _ = api.backend.view().refresh(FRESH_WITHIN).await;
     let pushed = within_or_timeout(route, within, api, orders).await;
     report(api, route, &pushed);
     match failure(&pushed) {

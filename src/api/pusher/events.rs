@@ -12,7 +12,6 @@ use std::time::Duration;
 use futures_util::future::join;
 use serde::de::IgnoredAny;
 use switchboard_client::wire::peer::{Ack, Message, Payload};
-use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::view::FreshnessError;
 use switchboard_push::{Order, PushRefused, Replies, Target};
@@ -24,7 +23,8 @@ use crate::Backend;
 /// Maximum age of the view in which a sender finds the gateways of a channel.
 pub const VIEW_AGE_MAX: Duration = Duration::from_millis(40);
 
-/// Longest wait for a newer view. Without a majority, events go to the known subscribers.
+/// Longest wait for a newer view, once for each outage. Without a majority, events go to the known
+/// subscribers.
 const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Longest wait for a gateway to queue an event, in ms.
@@ -102,13 +102,13 @@ pub async fn publish(backend: &dyn Backend, orders: Vec<Order>) -> Result<(), Fr
     let refresh_above = async |age_max| {
         if view.staleness().is_none_or(|age| age > age_max) {
             // A failure leaves the known subscribers.
-            let _ = Deadline::after(REFRESH_TIMEOUT).limit(view.linearize()).await;
+            let _ = view.refresh(REFRESH_TIMEOUT).await;
         }
     };
     refresh_above(VIEW_AGE_MAX).await;
     let (results, ()) = join(backend.push_many(orders), refresh_above(VIEW_AGE_MAX / 2)).await;
     let is_unknown = |result: &Result<_, PushRefused>| matches!(result, Err(PushRefused::Unavailable(_)));
-    if results.iter().all(is_unknown) { Err(FreshnessError::NoQuorum) } else { Ok(()) }
+    if results.iter().all(is_unknown) { Err(view.obstacle()) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ use switchboard_directory::{
     LiveConnection, OpenRefused, Outcome, Revision, Session, Topic,
 };
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, View,
+    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Outage, View,
 };
 use switchboard_push::{BroadcastTotals, Order, PushRefused, PushReport, Target, TargetResult};
 use tokio::sync::watch;
@@ -82,11 +82,13 @@ pub(super) struct TestView {
     revision: watch::Sender<Revision>,
     told: Mutex<(Option<FreshnessError>, Option<Duration>, Option<FreshnessError>)>,
     departed: FormerConnections,
+    outage: Outage,
 }
 
 impl TestBackend {
     pub(super) fn new() -> Arc<Self> {
         let view = TestView {
+            outage: Outage::default(),
             directory: Mutex::new(Directory::new()),
             revision: watch::channel(0).0,
             told: Mutex::new((None, Some(Duration::from_millis(7)), None)),
@@ -206,6 +208,10 @@ fn found(live: &LiveConnection<'_>) -> LocatedConnection {
 }
 
 impl View for TestView {
+    fn outage(&self) -> &Outage {
+        &self.outage
+    }
+
     fn users<'a>(
         &'a self,
         users: &'a [&'a str],

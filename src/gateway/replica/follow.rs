@@ -9,7 +9,7 @@ use switchboard_client::{Directory, WatchStream};
 use switchboard_directory::{Event, Members, Revision};
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
 use super::lru::RecentChanges;
@@ -288,13 +288,14 @@ pub(crate) async fn follow(
     let mut pause = PAUSE.0;
     let endless = async {
         loop {
-            let before = follower.replica.revision();
+            let (before, began) = (follower.replica.revision(), Instant::now());
             match directory.watch(follower.begin()).await {
                 Ok(watch) => {
                     let node = watch.node().to_owned();
                     let ended = follower.run(watch).await;
                     let why = ended.err().map_or_else(String::new, |ended| ended.to_string());
                     let revision = follower.replica.revision();
+                    follower.replica.health.note_trouble(format!("its latest watch, at {node}, ended: {why}"));
                     // Without a quorum one watch after another ends, and /readyz shows why.
                     if revision > before {
                         tracing::info!(%node, %why, revision, "a watch ended; asking another node");
@@ -302,9 +303,17 @@ pub(crate) async fn follow(
                         tracing::debug!(%node, %why, revision, "a watch ended without a change; asking another node");
                     }
                 }
-                Err(error) => tracing::debug!(%error, "a directory node does not offer a watch"),
+                Err(error) => {
+                    tracing::debug!(%error, "a directory node does not offer a watch");
+                    follower
+                        .replica
+                        .health
+                        .note_trouble(format!("the last node that it asked offers no watch: {error}"));
+                }
             }
-            pause = if follower.replica.revision() > before { PAUSE.0 } else { (pause * 2).min(PAUSE.1) };
+            // A node without a majority holds a watch for a while, and serves it as soon as it can.
+            let is_worth_it = follower.replica.revision() > before || began.elapsed() >= PAUSE.1;
+            pause = if is_worth_it { PAUSE.0 } else { (pause * 2).min(PAUSE.1) };
             tokio::time::sleep(chance::jittered(pause, 0.5)).await;
         }
     };

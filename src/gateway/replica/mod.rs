@@ -14,6 +14,7 @@
 //! acknowledged anywhere before the stamp was taken.
 
 pub(super) mod follow;
+mod health;
 mod lookups;
 mod lru;
 mod members;
@@ -36,6 +37,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 pub(super) use follow::{WatchNews, follow};
+use health::ReplicaHealth;
 use lookups::UserLookups;
 pub(super) use members::MemberChange;
 use store::{Store, Writer};
@@ -48,13 +50,10 @@ use switchboard_client::Directory;
 use switchboard_client::wire::peer::Who;
 use switchboard_directory::{ConnectionId, Epoch, Members, Revision, Session};
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, View,
+    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage,
+    View,
 };
 use switchboard_runtime::clock;
-
-/// Longest wait for a linearizable read. A healthy group answers within milliseconds, and an
-/// election takes less than a second.
-const LINEARIZE_MAX: Duration = Duration::from_secs(2);
 
 /// Copy of the directory that follows a watch.
 #[derive(Debug)]
@@ -77,6 +76,7 @@ pub struct Replica {
     wanted: Notify,
     /// Lookups of users that a partial replica does not hold.
     asked: Option<UserLookups>,
+    pub(super) health: ReplicaHealth,
     directory: Directory,
     meters: GatewayMetrics,
 }
@@ -99,9 +99,16 @@ impl Replica {
             echoed: watch::Sender::new(0),
             wanted: Notify::new(),
             asked,
+            health: ReplicaHealth::default(),
             directory,
             meters,
         }
+    }
+
+    /// Call that takes the outcome of each renewal of the lease.
+    pub(super) fn renewal_observer(self: &Arc<Self>) -> Box<dyn Fn(bool) + Send + Sync> {
+        let replica = Arc::clone(self);
+        Box::new(move |has_succeeded| replica.health.note_renewal(has_succeeded))
     }
 
     /// Client for the directory.
@@ -179,6 +186,7 @@ impl Replica {
     }
 
     fn echo(&self, stamp: u64) {
+        self.health.note_echo();
         self.echoed.send_if_modified(|echoed| std::mem::replace(echoed, stamp.max(*echoed)) < stamp);
     }
 
@@ -322,9 +330,17 @@ impl View for Replica {
             self.wanted.notify_one();
             match Deadline::after(LINEARIZE_MAX).limit(echoed.wait_for(|echoed| *echoed > before)).await {
                 Ok(Ok(_)) => Ok(()),
-                Ok(Err(_)) | Err(_) => Err(FreshnessError::NoQuorum),
+                Ok(Err(_)) | Err(_) => Err(self.obstacle()),
             }
         })
+    }
+
+    fn outage(&self) -> &Outage {
+        &self.health.outage
+    }
+
+    fn obstacle(&self) -> FreshnessError {
+        self.health.obstacle()
     }
 
     fn reach(&self, revision: Revision, within: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {

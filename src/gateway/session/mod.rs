@@ -109,6 +109,8 @@ pub(super) struct SessionKeeper<A> {
     pub(super) no_quorum: Arc<Mutex<Option<Instant>>>,
     /// Reason why there is no session or no renewal, for operators.
     pub(super) obstacles: Arc<Obstacles>,
+    /// Called after each renewal, with whether it succeeded.
+    pub(super) on_renewal: Box<dyn Fn(bool) + Send + Sync>,
 }
 
 /// Reason why a session is no longer renewed.
@@ -267,6 +269,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                         ours.asked(epoch, revision, &release);
                         self.extend(sent + lease::serve(length));
                         self.obstacles.note(None);
+                        (self.on_renewal)(true);
                         every = lease::renew_every(length).max(RENEW_PAUSE);
                     }
                     Ok(Answer::Gone) => return RenewalEnd::Lost,
@@ -275,6 +278,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                         tracing::debug!(gateway = %self.open.gateway, epoch, %failure, "a renewal failed; repeating it soon");
                         note(&self.no_quorum, &failure);
                         self.obstacles.note(Some(Obstacle::Failed(failure)));
+                        (self.on_renewal)(false);
                         next = next.min(Instant::now() + chance::jittered(RENEW_PAUSE, 0.5));
                     }
                 }

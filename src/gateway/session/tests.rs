@@ -86,6 +86,7 @@ fn start_late(answers: impl IntoIterator<Item = Result<Answer, Failure>>, late: 
         session,
         fenced: fenced_out,
         no_quorum: Arc::default(),
+        on_renewal: Box::new(|_| ()),
         obstacles: Arc::default(),
     };
     let ending = CancellationToken::new();

@@ -7,10 +7,10 @@ use axum::http::{HeaderValue, Response, header};
 use super::upgrade::Refusal;
 use crate::readiness::Readiness;
 
-/// `GET /healthz` and `GET /readyz`: whether the gateway accepts clients. The answer contains no
+/// `GET /healthz` and `GET /readyz`: whether the gateway should get clients. The answer has no
 /// addresses, because anyone can request it.
 pub(crate) async fn ready(State(readiness): State<Readiness>) -> Response<Body> {
-    match readiness.takes_clients() {
+    match readiness.wants_clients() {
         Ok(()) => json(r#"{"ready":true}"#),
         Err(why) => Refusal::unavailable(&why.to_string()).response(),
     }

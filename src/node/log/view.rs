@@ -7,15 +7,13 @@ use futures_util::future::BoxFuture;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, LiveConnection, Revision, Session};
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, View,
+    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage,
+    View,
 };
 use switchboard_raft::Raft;
 use tokio::time::Instant;
 
 use super::replicated::ReplicatedDirectory;
-
-/// Longest wait for the confirmation of a read.
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Interval at which a node confirms its state without being asked, so that cached reads can state
 /// their age.
@@ -31,13 +29,17 @@ pub(crate) struct NodeView {
 
 /// Start of the latest confirmed read.
 #[derive(Debug, Default)]
-pub(crate) struct LastConfirmedRead(Mutex<Option<Instant>>);
+pub(crate) struct LastConfirmedRead {
+    began: Mutex<Option<Instant>>,
+    outage: Outage,
+}
 
 impl LastConfirmedRead {
     /// Records the start of a confirmed read.
     pub(crate) fn note(&self, began: Instant) {
         let mut latest = self.latest();
         *latest = (*latest).max(Some(began));
+        self.outage.end();
     }
 
     /// Time since the latest confirmed read began; `None` if there was none.
@@ -46,7 +48,7 @@ impl LastConfirmedRead {
     }
 
     fn latest(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.0.lock().expect("no code panics while holding this lock")
+        self.began.lock().expect("no code panics while holding this lock")
     }
 }
 
@@ -142,7 +144,7 @@ impl View for NodeView {
     fn linearize(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
         Box::pin(async move {
             let began = Instant::now();
-            match Deadline::after(CONFIRM_TIMEOUT).limit(self.raft.read_index()).await {
+            match Deadline::after(LINEARIZE_MAX).limit(self.raft.read_index()).await {
                 Ok(Ok(_)) => {
                     self.confirmed.note(began);
                     Ok(())
@@ -151,6 +153,10 @@ impl View for NodeView {
                 Err(_) => Err(FreshnessError::Timeout),
             }
         })
+    }
+
+    fn outage(&self) -> &Outage {
+        &self.confirmed.outage
     }
 
     fn reach(&self, revision: Revision, within: Duration) -> BoxFuture<'_, Result<(), FreshnessError>> {

@@ -113,6 +113,11 @@ impl PusherSocket {
         let _ = self.socket.send(&json!({ "event": event, "data": data })).await;
     }
 
+    /// Sends a client event to the other subscribers of a channel.
+    pub async fn whisper(&mut self, channel: &str, event: &str, data: Value) {
+        let _ = self.socket.send(&json!({ "event": event, "channel": channel, "data": data })).await;
+    }
+
     /// Waits for the next event, with its `data` parsed, and answers pings. Cancelling the call
     /// loses no frame.
     pub async fn event(&mut self) -> SocketEvent {
