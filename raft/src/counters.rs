@@ -63,6 +63,8 @@ pub struct Counters {
     pub read_rounds: u64,
     /// Accepted streams that were refused, at the greeting or because too many were open.
     pub peers_refused: u64,
+    /// Frames from other members that could not be decoded. Each one ended its stream.
+    pub undecodable_frames: u64,
 }
 
 #[derive(Default)]
@@ -153,6 +155,7 @@ pub(crate) struct ReplicaCounters {
     pub(crate) proposals_refused: AtomicU64,
     pub(crate) read_rounds: AtomicU64,
     pub(crate) peers_refused: AtomicU64,
+    pub(crate) undecodable_frames: AtomicU64,
 }
 
 impl ReplicaCounters {
@@ -169,6 +172,7 @@ impl ReplicaCounters {
             proposals_refused: self.proposals_refused.load(Relaxed),
             read_rounds: self.read_rounds.load(Relaxed),
             peers_refused: self.peers_refused.load(Relaxed),
+            undecodable_frames: self.undecodable_frames.load(Relaxed),
         }
     }
 }

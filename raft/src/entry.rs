@@ -53,7 +53,7 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
 }
 
 /// Proposed bytes. Clones share them.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Data(pub(crate) Bytes);
 
 impl fmt::Debug for Data {

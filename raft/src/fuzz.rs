@@ -8,15 +8,13 @@
 
 use std::path::Path;
 
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio_util::bytes::BytesMut;
 use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 
 use crate::data_dir::identity::Identity;
 use crate::net::frame::{
-    self, AppendAnswer, AppendMessage, FoundingAnswer, FoundingMessage, Greeting, Hello, JoinAnswer, ReadAnswer,
-    SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
+    self, Answer, AppendAnswer, AppendMessage, FoundingMessage, Greeting, Hello, JoinMessage, Message, ReadMessage,
+    Request, SnapshotAnswer, SnapshotHead, VoteMessage,
 };
 use crate::settings::Limits;
 use crate::{log, snapshot};
@@ -44,24 +42,29 @@ pub fn raft_frames(data: &[u8]) {
     let mut stream = BytesMut::from(stream);
     let mut codec = codec(kind % 16 < 2);
     while let Ok(Some(frame)) = codec.decode(&mut stream) {
-        match kind % 16 {
-            0 => {
-                if let Ok(hello) = Hello::decode(&frame) {
-                    assert_eq!(Hello::decode(&hello.encode()), Ok(hello), "a hello reads back as itself");
-                }
-            }
-            1 => reads_back::<Greeting>(&frame),
-            2 => reads_back::<AppendMessage>(&frame),
-            3 => reads_back::<AppendAnswer>(&frame),
-            4 => reads_back::<VoteMessage>(&frame),
-            5 => reads_back::<VoteAnswer>(&frame),
-            6 => reads_back::<ReadAnswer>(&frame),
-            7 => reads_back::<SnapshotHead>(&frame),
-            8 => reads_back::<SnapshotAnswer>(&frame),
-            9 => reads_back::<FoundingMessage>(&frame),
-            10 => reads_back::<FoundingAnswer>(&frame),
-            _ => reads_back::<JoinAnswer>(&frame),
+        is_message(kind % 16, &frame);
+    }
+}
+
+/// Whether a frame holds a message of this kind, which then must read back as itself.
+fn is_message(kind: u8, frame: &[u8]) -> bool {
+    match kind {
+        0 => {
+            let Ok(hello) = Hello::decode(frame) else { return false };
+            assert_eq!(Hello::decode(&hello.encode()), Ok(hello), "a hello reads back as itself");
+            true
         }
+        1 => reads_back::<Greeting>(frame),
+        2 => reads_back::<AppendMessage>(frame),
+        3 => reads_back::<AppendAnswer>(frame),
+        4 => reads_back::<Request<VoteMessage>>(frame),
+        5 => reads_back::<Answer<VoteMessage>>(frame),
+        6 => reads_back::<Answer<ReadMessage>>(frame),
+        7 => reads_back::<SnapshotHead>(frame),
+        8 => reads_back::<SnapshotAnswer>(frame),
+        9 => reads_back::<Request<FoundingMessage>>(frame),
+        10 => reads_back::<Answer<FoundingMessage>>(frame),
+        _ => reads_back::<Answer<JoinMessage>>(frame),
     }
 }
 
@@ -72,11 +75,13 @@ fn codec(before_greeting: bool) -> LengthDelimitedCodec {
 }
 
 /// Checks that a message that can be read is written as bytes that read as the same message.
-fn reads_back<T: Serialize + DeserializeOwned>(frame: &[u8]) {
-    let Ok(message) = frame::decode::<T>(frame) else { return };
+/// Returns whether the frame can be read.
+fn reads_back<T: Message>(frame: &[u8]) -> bool {
+    let Ok(message) = frame::decode::<T>(frame) else { return false };
     let written = frame::encode(&message).expect("what was read can be written");
     let again: T = frame::decode(&written).expect("what was written can be read");
     assert_eq!(frame::encode(&again).expect("it was written before"), written, "a message reads back as itself");
+    true
 }
 
 /// Arbitrary bytes in place of a log file. If the first byte is odd, the others are the bodies of

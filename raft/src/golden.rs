@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderRequest, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, TransferLeaderError, TransferLeaderRequest, VoteRequest,
+    VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
 use raft_log::codeq::{Decode, Encode};
@@ -137,6 +138,11 @@ fn messages_of_version_1_keep_their_form() {
     let granted = VoteResponse { vote, vote_granted: true, last_log_id: Some(log_id(302)) };
     let answers = [VoteAnswer::Vote(granted), VoteAnswer::Transfer(Ok(())), VoteAnswer::Stopped];
     check("vote-answer-1.hex", &answers);
+    let refusals = [
+        TransferLeaderError::VoteChanged { expected: vote, actual: Vote::new(8, 3) },
+        TransferLeaderError::LogNotFlushed { expected: Some(log_id(302)), actual: None },
+    ];
+    check("transfer-refusal-1.hex", &refusals.map(|refusal| VoteAnswer::Transfer(Err(refusal))));
     check("read-answer-1.hex", &[ReadAnswer::Index(300), ReadAnswer::NotLeader, ReadAnswer::NoQuorum]);
     check("snapshot-head-1.hex", &[SnapshotHead { vote, meta: head().meta, bytes: 1 << 20 }]);
     let answers =

@@ -22,6 +22,7 @@
 //! log/                         votes and entries on disk: one writer thread, several engines
 //! member_history status        all former members; state of the group, as the owner sees it
 //! disk/ counters delays        disks that fill up or fail; metrics; measured delays
+//! layout                       openraft's values as they are stored and sent
 //! entry runtime tasks blocking openraft's types; tokio for openraft; tasks; blocking work
 //! log_throttle                 limit for log lines that a lasting fault would repeat
 //! settings machine stream      settings and limits; what the owner passes in
@@ -60,6 +61,7 @@ mod entry;
 pub mod fuzz;
 #[cfg(test)]
 mod golden;
+mod layout;
 mod leadership;
 mod log;
 mod log_throttle;

@@ -19,7 +19,7 @@ use crate::apply::{OpenRaft, Progress};
 use crate::counters::{ReplicaCounters, count};
 use crate::entry::MemberRecord;
 use crate::leadership::leader_of;
-use crate::net::frame::{Purpose, ReadAnswer};
+use crate::net::frame::{ReadAnswer, ReadMessage};
 use crate::net::link::{Destination, LinkPool};
 use crate::net::local_member::LocalMember;
 use crate::settings::{Addresses, NodeId};
@@ -212,7 +212,7 @@ impl Rounds {
         }
         let to = Destination::member(id, &record);
         let answer = tokio::select! {
-            answer = self.links.call(&self.member, &to, Purpose::Read, &(), deadline.left()) => answer,
+            answer = self.links.call(&self.member, &to, ReadMessage, deadline.left()) => answer,
             // The former leader may be frozen or cut off, and never answer.
             () = self.replaced(id) => return Err(RoundError::NotLeader),
         };

@@ -19,6 +19,7 @@ use crate::elections::{Elections, Timers};
 use crate::log::{LogCloser, LogReader};
 use crate::machine::StateMachine;
 use crate::membership::removal;
+use crate::net::decoder::Decoder;
 use crate::net::link::LinkPool;
 use crate::net::local_member::{LocalMember, PeerFormats};
 use crate::net::pacing::Pacing;
@@ -114,6 +115,7 @@ pub(crate) async fn build(
         limits: settings.limits.clone(),
         connect,
         pacing: Pacing::default(),
+        decoder: Decoder::new(counters.clone()),
         disk_pressure: Arc::new(DiskPressure::new(settings.id, directory.space)),
         lagging: LaggingMembers::default(),
         removed: watch::Sender::new(false),

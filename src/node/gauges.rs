@@ -44,6 +44,8 @@ pub(super) async fn keep(raft: Raft, state: Arc<ReplicatedDirectory>, hub: Arc<W
             .absolute(now.leader_changes);
         counter!("switchboard_raft_snapshots_installed_total", "process" => Arc::clone(&process))
             .absolute(now.snapshots_installed.count);
+        counter!("switchboard_undecodable_frames_total", "process" => Arc::clone(&process), "stream" => "raft")
+            .absolute(now.undecodable_frames);
         record("switchboard_raft_fsync_duration_seconds", &before.fsyncs, &now.fsyncs, &process);
         record("switchboard_raft_snapshot_duration_seconds", &before.snapshots_built, &now.snapshots_built, &process);
         before = now;

@@ -193,7 +193,7 @@ const PUSH_ARROWS: [(&str, &[&str]); 11] = [
 ];
 
 /// Parts of `raft/` that each part may import, in the same order.
-const RAFT_ARROWS: [(&str, &[&str]); 32] = [
+const RAFT_ARROWS: [(&str, &[&str]); 33] = [
     ("settings", &[]),
     ("machine", &[]),
     ("stream", &[]),
@@ -207,10 +207,11 @@ const RAFT_ARROWS: [(&str, &[&str]); 32] = [
     ("disk", &["settings"]),
     ("status", &["disk", "settings"]),
     ("entry", &["runtime", "settings"]),
+    ("layout", &["entry", "settings"]),
     ("member_history", &["entry", "settings"]),
-    ("log", &["blocking", "counters", "damage", "disk", "entry", "settings"]),
+    ("log", &["blocking", "counters", "damage", "disk", "entry", "layout", "settings"]),
     ("simulation", &["blocking", "log"]),
-    ("snapshot", &["blocking", "damage", "disk", "entry", "machine", "member_history", "settings", "status"]),
+    ("snapshot", &["blocking", "damage", "disk", "entry", "layout", "machine", "member_history", "settings", "status"]),
     ("apply", &["blocking", "counters", "disk", "entry", "machine", "member_history", "settings", "snapshot"]),
     ("data_dir", &["counters", "disk", "entry", "log", "machine", "member_history", "settings", "snapshot"]),
     ("leadership", &["apply", "entry", "settings"]),
@@ -218,7 +219,19 @@ const RAFT_ARROWS: [(&str, &[&str]); 32] = [
     ("elections", &["apply", "delays", "entry", "leadership", "log", "runtime", "settings", "tasks"]),
     (
         "net",
-        &["blocking", "compaction", "disk", "elections", "entry", "log_throttle", "settings", "snapshot", "stream"],
+        &[
+            "blocking",
+            "compaction",
+            "counters",
+            "disk",
+            "elections",
+            "entry",
+            "layout",
+            "log_throttle",
+            "settings",
+            "snapshot",
+            "stream",
+        ],
     ),
     ("propose", &["apply", "counters", "disk", "entry", "leadership", "settings"]),
     ("reads", &["apply", "counters", "entry", "leadership", "net", "settings", "tasks"]),

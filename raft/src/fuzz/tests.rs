@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::TARGETS;
+use super::{TARGETS, is_message};
 use crate::golden::fixture;
 
 #[path = "../../../jepsen/fuzz/tests/smoke.rs"]
@@ -28,16 +28,22 @@ fn golden(name: &str) -> Vec<u8> {
     fixture::read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(format!("{name}.hex")))
 }
 
+/// Kinds whose fixtures lack the number that precedes each message.
+const NUMBERED: [u8; 6] = [4, 5, 6, 9, 10, 11];
+
 /// Seeds from fixtures. Each fixture is a row of messages, taken as one frame from the first
-/// message and from a few later places on.
+/// message and from a few later places on. A message must fill its frame, so every start of a
+/// fixture that is one whole message is a seed, too.
 fn frames() -> Vec<Vec<u8>> {
     let mut seeds = Vec::new();
     for (kind, name) in (0u8..).zip(FRAMES) {
         let messages = golden(name);
-        for from in [0, 1, messages.len() / 3, messages.len() / 2] {
-            let frame = &messages[from..];
+        let number: &[u8] = if NUMBERED.contains(&kind) { &[7] } else { &[] };
+        let rests = [0, 1, messages.len() / 3, messages.len() / 2].map(|from| [number, &messages[from..]].concat());
+        let starts = (1..messages.len()).map(|to| [number, &messages[..to]].concat());
+        for frame in rests.into_iter().chain(starts.filter(|frame| is_message(kind, frame)).take(1)) {
             let length = u32::try_from(frame.len()).unwrap().to_le_bytes();
-            seeds.push([&[kind], &length[..], frame].concat());
+            seeds.push([&[kind], &length[..], &frame].concat());
         }
     }
     seeds

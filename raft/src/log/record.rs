@@ -12,6 +12,7 @@ use openraft::vote::RaftLeaderId;
 use raft_log::codeq::{Decode, Encode};
 
 use crate::entry::{Data, Entry, LeaderId, LogId, Vote};
+use crate::layout::{self, HasLayout};
 
 /// Bytes of a log id on disk.
 pub(super) const LOG_ID_BYTES: usize = 24;
@@ -175,7 +176,7 @@ impl DiskPayload {
             EntryPayload::Blank => DiskPayload { kind: BLANK, data: Bytes::new() },
             EntryPayload::Normal(data) => DiskPayload { kind: NORMAL, data: data.0.clone() },
             EntryPayload::Membership(members) => {
-                let data = postcard::to_allocvec(members).expect("a membership is plain data");
+                let data = postcard::to_allocvec(&members.to_layout()).expect("a membership is plain data");
                 DiskPayload { kind: MEMBERSHIP, data: data.into() }
             }
         }
@@ -191,9 +192,10 @@ impl DiskPayload {
         let payload = match self.kind {
             BLANK => EntryPayload::Blank,
             NORMAL => EntryPayload::Normal(Data(self.data.clone())),
-            MEMBERSHIP => EntryPayload::Membership(
-                postcard::from_bytes(&self.data).map_err(|e| damaged(format!("membership of entry {log_id}: {e}")))?,
-            ),
+            MEMBERSHIP => {
+                let members = layout::deserialize(&mut postcard::Deserializer::from_bytes(&self.data));
+                EntryPayload::Membership(members.map_err(|e| damaged(format!("membership of entry {log_id}: {e}")))?)
+            }
             other => return Err(damaged(format!("entry {log_id} has the unknown kind {other}"))),
         };
         Ok(Entry { log_id, payload })

@@ -39,7 +39,7 @@ use tracing::{debug, error, info};
 
 use crate::apply::OpenRaft;
 use crate::entry::MemberRecord;
-use crate::net::frame::{FoundingAnswer, FoundingMessage, Hello, JoinAnswer, Purpose, Refusal};
+use crate::net::frame::{FoundingAnswer, FoundingMessage, Hello, JoinAnswer, Refusal};
 use crate::net::link::{Destination, LinkError, LinkPool};
 use crate::net::local_member::LocalMember;
 use crate::settings::{Addresses, NodeId};
@@ -175,7 +175,7 @@ impl Bootstrap {
             let to = Destination::node(*id, &addresses.peer);
             async move {
                 let within = self.local.limits.answer_within;
-                match links.call(&self.local, &to, Purpose::Founding, request, within).await {
+                match links.call(&self.local, &to, request.clone(), within).await {
                     Ok(answer) => Some((*id, Ok(answer))),
                     Err(LinkError::Refused { refusal, .. }) => Some((*id, Err(refusal))),
                     Err(e @ LinkError::Unreachable { .. }) => {

@@ -39,7 +39,7 @@ use super::transfer;
 use crate::apply::{OpenRaft, Progress};
 use crate::entry::{MemberRecord, StoredMembership, TypeConfig};
 use crate::leadership::{Leadership, leader_of};
-use crate::net::frame::{JoinAnswer, Purpose, Refusal};
+use crate::net::frame::{JoinAnswer, JoinMessage, Purpose, Refusal};
 use crate::net::link::{Destination, Link, LinkError, LinkPool};
 use crate::net::local_member::LocalMember;
 use crate::settings::{Addresses, NodeId};
@@ -325,7 +325,7 @@ impl Members {
     /// Asks the node at an address for its identity.
     async fn identify(&self, id: NodeId, peer: &str) -> Result<JoinAnswer, ChangeError> {
         let (to, within) = (Destination::node(id, peer), self.local.limits.answer_within);
-        let answer = self.links.call(&self.local, &to, Purpose::Join, &(), within).await;
+        let answer = self.links.call(&self.local, &to, JoinMessage, within).await;
         answer.map_err(|e| unanswered(id, peer, e))
     }
 

@@ -10,7 +10,7 @@ use super::bootstrap::Bootstrap;
 use crate::apply::Progress;
 use crate::data_dir::removal_mark;
 use crate::entry::MemberRecord;
-use crate::net::frame::{JoinAnswer, Purpose};
+use crate::net::frame::{JoinAnswer, JoinMessage};
 use crate::net::link::{Destination, LinkPool};
 use crate::net::local_member::LocalMember;
 use crate::status::Standing;
@@ -49,7 +49,7 @@ pub(crate) async fn find_twin(progress: &Progress, local: &Arc<LocalMember>, lin
     let record =
         record_with_other_addresses(progress, local).filter(|record| record.addresses.peer != local.advertise.peer)?;
     let to = Destination::node(local.id, &record.addresses.peer);
-    match links.call(local, &to, Purpose::Join, &(), local.limits.connect_within).await {
+    match links.call(local, &to, JoinMessage, local.limits.connect_within).await {
         Ok(JoinAnswer::Stored { nonce, process, .. }) if nonce == local.nonce && process != local.process => {
             Some(record.addresses.peer)
         }

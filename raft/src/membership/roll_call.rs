@@ -4,7 +4,7 @@ use std::io;
 
 use futures_util::future::join_all;
 
-use crate::net::frame::{JoinAnswer, Purpose};
+use crate::net::frame::JoinMessage;
 use crate::net::link::{Destination, LinkError, LinkPool};
 use crate::net::local_member::LocalMember;
 use crate::settings::{Addresses, NodeId};
@@ -25,9 +25,9 @@ pub struct Absentee {
 pub(crate) async fn absentees(local: &LocalMember, links: &LinkPool, nodes: Vec<(NodeId, Addresses)>) -> Vec<Absentee> {
     let answers = nodes.into_iter().map(|(id, addresses)| async move {
         let to = Destination::node(id, &addresses.peer);
-        let answer = links.call(local, &to, Purpose::Join, &(), local.limits.answer_within).await;
+        let answer = links.call(local, &to, JoinMessage, local.limits.answer_within).await;
         let error = match answer {
-            Ok::<JoinAnswer, _>(_) => return None,
+            Ok(_) => return None,
             Err(LinkError::Unreachable { source, .. }) => source,
             Err(LinkError::Refused { refusal, .. }) => {
                 io::Error::new(io::ErrorKind::PermissionDenied, refusal.to_string())

@@ -10,7 +10,11 @@
 //! A frame is a length (u32 LE) and as many bytes of postcard. A hello begins with a byte for its
 //! own format, and names the message versions that its sender speaks. The greeting names the
 //! version of all further messages. Requests carry a number that their answers repeat, so that a
-//! late answer to an abandoned request can be recognised.
+//! late answer to an abandoned request can be recognised. A message fills its frame, except for a
+//! hello, which a later release may extend.
+
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -26,6 +30,7 @@ use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 use crate::disk::space::Space;
 use crate::entry::{SnapshotMeta, TypeConfig, Vote};
+use crate::layout;
 use crate::settings::{Addresses, Formats, Limits, NodeId};
 use crate::stream::Stream;
 
@@ -40,6 +45,61 @@ pub(crate) const SPEAKS: (u8, u8) = (1, 2);
 pub(crate) const SENDS_FORMATS: u8 = 2;
 
 pub(crate) type FramedStream = Framed<Box<dyn Stream>, LengthDelimitedCodec>;
+
+/// Content of a frame after the hello. Nothing else can be encoded or decoded, so an end can't wrap
+/// a message in a type that the other end does not know.
+pub(crate) trait Message: Serialize + DeserializeOwned {}
+
+impl Message for Greeting {}
+impl Message for Formats {}
+impl Message for AppendMessage {}
+impl Message for AppendAnswer {}
+impl Message for SnapshotHead {}
+impl Message for SnapshotAnswer {}
+impl<C: Call> Message for Request<C> {}
+impl<C: Call> Message for Answer<C> {}
+
+/// Body of a request on a stream with one answer for each request. Both ends take the type of the
+/// answer from here.
+pub(crate) trait Call: Serialize + DeserializeOwned {
+    const PURPOSE: Purpose;
+    type Answer: Serialize + DeserializeOwned;
+}
+
+impl Call for VoteMessage {
+    const PURPOSE: Purpose = Purpose::Vote;
+    type Answer = VoteAnswer;
+}
+
+impl Call for ReadMessage {
+    const PURPOSE: Purpose = Purpose::Read;
+    type Answer = ReadAnswer;
+}
+
+impl Call for FoundingMessage {
+    const PURPOSE: Purpose = Purpose::Founding;
+    type Answer = FoundingAnswer;
+}
+
+impl Call for JoinMessage {
+    const PURPOSE: Purpose = Purpose::Join;
+    type Answer = JoinAnswer;
+}
+
+/// Request of a [`Call`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Request<C> {
+    pub(crate) number: u64,
+    pub(crate) body: C,
+}
+
+/// Answer to the [`Request`] with the same number.
+#[derive(Serialize, Deserialize)]
+#[serde(bound = "")]
+pub(crate) struct Answer<C: Call> {
+    pub(crate) number: u64,
+    pub(crate) body: C::Answer,
+}
 
 /// Purpose of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -145,42 +205,43 @@ impl Hello {
 }
 
 /// Message to the acceptor, for `Append` and `Heartbeat`.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum AppendMessage {
     /// Keeps the connection open.
     Ping,
-    Append(u64, AppendEntriesRequest<TypeConfig>),
+    Append(u64, #[serde(with = "layout")] AppendEntriesRequest<TypeConfig>),
 }
 
 /// Answer for `Append` and `Heartbeat`: one for each request, in order.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AppendAnswer {
     pub(crate) number: u64,
     /// Space left on the acceptor, if it is short of space.
     pub(crate) short: Option<Space>,
+    #[serde(with = "layout")]
     pub(crate) result: StreamAppendResult<TypeConfig>,
 }
 
 /// Request for `Vote`.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum VoteMessage {
-    Vote(VoteRequest<TypeConfig>),
-    PreVote(VoteRequest<TypeConfig>),
-    Transfer(TransferLeaderRequest<TypeConfig>),
+    Vote(#[serde(with = "layout")] VoteRequest<TypeConfig>),
+    PreVote(#[serde(with = "layout")] VoteRequest<TypeConfig>),
+    Transfer(#[serde(with = "layout")] TransferLeaderRequest<TypeConfig>),
 }
 
 /// Answer for `Vote`.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum VoteAnswer {
-    Vote(VoteResponse<TypeConfig>),
-    Transfer(TransferLeaderResponse<TypeConfig>),
+    Vote(#[serde(with = "layout")] VoteResponse<TypeConfig>),
+    Transfer(#[serde(with = "layout")] TransferLeaderResponse<TypeConfig>),
     /// The acceptor is stopping.
     Stopped,
 }
+
+/// Request for `Read`.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadMessage;
 
 /// Answer for `Read`: the index up to which a reader must have applied, or the reason why there is
 /// none.
@@ -193,19 +254,19 @@ pub(crate) enum ReadAnswer {
 
 /// First message to the acceptor, for `Snapshot`. Chunks follow, each with a checksum (crc32, u32
 /// LE) and its bytes. They have `bytes` bytes in all.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotHead {
+    #[serde(with = "layout")]
     pub(crate) vote: Vote,
+    #[serde(with = "layout")]
     pub(crate) meta: SnapshotMeta,
     pub(crate) bytes: u64,
 }
 
 /// Only answer for `Snapshot`: after the installation, or as soon as the snapshot is refused.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
+#[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum SnapshotAnswer {
-    Installed(SnapshotResponse<TypeConfig>),
+    Installed(#[serde(with = "layout")] SnapshotResponse<TypeConfig>),
     Failed(String),
 }
 
@@ -229,7 +290,11 @@ pub(crate) enum FoundingAnswer {
     OtherFounders { founders: BTreeSet<NodeId> },
 }
 
-/// Answer for `Join`. The request is empty, because the hello names the wanted node.
+/// Request for `Join`. It is empty, because the hello names the wanted node.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct JoinMessage;
+
+/// Answer for `Join`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum JoinAnswer {
     /// The acceptor waits to be added. Nothing was ever stored in its directory, which has this
@@ -253,10 +318,15 @@ pub(crate) fn allow_large(wire: &mut FramedStream, limits: &Limits) {
     wire.codec_mut().set_max_frame_length(limits.frame_bytes_max);
 }
 
-pub(crate) fn encode(message: &impl Serialize) -> io::Result<Bytes> {
+pub(crate) fn encode(message: &impl Message) -> io::Result<Bytes> {
     postcard::to_allocvec(message).map(Bytes::from).map_err(io::Error::other)
 }
 
-pub(crate) fn decode<T: DeserializeOwned>(frame: &[u8]) -> io::Result<T> {
-    postcard::from_bytes(frame).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e))
+pub(crate) fn decode<T: Message>(frame: &[u8]) -> io::Result<T> {
+    let why = match postcard::take_from_bytes(frame) {
+        Ok((message, [])) => return Ok(message),
+        Ok((_, rest)) => format!("{} bytes are left over", rest.len()),
+        Err(e) => e.to_string(),
+    };
+    Err(io::Error::new(io::ErrorKind::InvalidData, format!("{}: {why}", std::any::type_name::<T>())))
 }

@@ -6,13 +6,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::{FutureExt, SinkExt, StreamExt};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use switchboard_deadline::Deadline;
 use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
-use super::frame::{self, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal};
+use super::decoder::Decoder;
+use super::frame::{self, Answer, Call, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal, Request};
 use super::local_member::LocalMember;
 use crate::entry::MemberRecord;
 use crate::settings::NodeId;
@@ -137,11 +136,10 @@ impl Link {
         wire.send(hello.encode()).await?;
         let greeting = wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
         local.elections.round_trips.measured(to.id, connected.elapsed());
-        let greeting = frame::decode(&greeting)?;
+        let greeting = local.decoder.decode(Ok(greeting))?;
         if let Greeting::Welcome { version } = greeting {
             let formats = if version >= frame::SENDS_FORMATS {
-                let formats = wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
-                Some(frame::decode(&formats)?)
+                Some(local.decoder.decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?)
             } else {
                 None
             };
@@ -164,15 +162,14 @@ impl Link {
 
     /// Sends a request and waits for the answer. Dropping the future is safe, because a late answer
     /// is recognised by its number.
-    pub(crate) async fn call<A: DeserializeOwned>(&mut self, request: &impl Serialize) -> io::Result<A> {
+    pub(crate) async fn call<C: Call>(&mut self, decoder: &Decoder, body: C) -> io::Result<C::Answer> {
         let number = self.next;
         self.next += 1;
-        self.wire.send(frame::encode(&(number, request))?).await?;
+        self.wire.send(frame::encode(&Request { number, body })?).await?;
         loop {
-            let frame = self.wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
-            let (answered, rest) = postcard::take_from_bytes::<u64>(&frame).map_err(io::Error::other)?;
-            if answered == number {
-                return frame::decode(rest);
+            let answer: Answer<C> = decoder.decode(self.wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?;
+            if answer.number == number {
+                return Ok(answer.body);
             }
         }
     }
@@ -202,38 +199,36 @@ impl LinkPool {
 
     /// Sends a request and waits for the answer, on an open connection or a new one. An error or a
     /// timeout ends the connection.
-    pub(crate) async fn call<A: DeserializeOwned>(
+    pub(crate) async fn call<C: Call>(
         &self,
         local: &LocalMember,
         to: &Destination,
-        purpose: Purpose,
-        request: &impl Serialize,
+        request: C,
         within: Duration,
-    ) -> Result<A, LinkError> {
-        self.call_within(local, to, purpose, request, within, within).await
+    ) -> Result<C::Answer, LinkError> {
+        self.call_within(local, to, request, within, within).await
     }
 
     /// As `call`, with one limit for everything, and one for the answer alone once there is a
     /// connection.
-    pub(crate) async fn call_within<A: DeserializeOwned>(
+    pub(crate) async fn call_within<C: Call>(
         &self,
         local: &LocalMember,
         to: &Destination,
-        purpose: Purpose,
-        request: &impl Serialize,
+        request: C,
         within: Duration,
         answer_within: Duration,
-    ) -> Result<A, LinkError> {
-        let pooled = self.link(to, purpose);
+    ) -> Result<C::Answer, LinkError> {
+        let pooled = self.link(to, C::PURPOSE);
         let answered = Deadline::after(within).limit(async {
             let mut pooled = pooled.lock().await;
             // Taken out, so that a call that is dropped half-way leaves no connection in an unknown
             // state.
             let mut link = match pooled.take().and_then(|mut link| link.is_open(within).then_some(link)) {
                 Some(link) => link,
-                None => Link::open(local, to, purpose).await?,
+                None => Link::open(local, to, C::PURPOSE).await?,
             };
-            let answer = Deadline::after(answer_within).limit(link.call(request)).await;
+            let answer = Deadline::after(answer_within).limit(link.call(&local.decoder, request)).await;
             let answer = answer.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
             let answer = answer.map_err(|source| LinkError::unreachable(to, source))?;
             *pooled = Some(link);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::decoder::Decoder;
 use super::pacing::Pacing;
 use crate::compaction::LaggingMembers;
 use crate::disk::pressure::DiskPressure;
@@ -29,6 +30,7 @@ pub(crate) struct LocalMember {
     pub(crate) limits: Limits,
     pub(crate) connect: Arc<dyn Connect>,
     pub(crate) pacing: Pacing,
+    pub(crate) decoder: Decoder,
     pub(crate) disk_pressure: Arc<DiskPressure>,
     pub(crate) lagging: LaggingMembers,
     /// Whether another member said that this one was removed, which is final.

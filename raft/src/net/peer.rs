@@ -124,7 +124,7 @@ impl Peer {
     /// timeout, and considers neither disks nor distance.
     async fn call(&self, request: VoteMessage, within: Duration) -> RpcResult<VoteAnswer> {
         let total = self.local.limits.connect_within + within;
-        let answer = self.links.call_within(&self.local, &self.to, Purpose::Vote, &request, total, within).await;
+        let answer = self.links.call_within(&self.local, &self.to, request, total, within).await;
         answer.map_err(|e| RPCError::Unreachable(unreachable(&e)))
     }
 
@@ -190,7 +190,7 @@ impl NetSnapshot<TypeConfig> for Peer {
             let within = self.local.limits.idle_max;
             let mut link = self.take_link(within).await.map_err(|e| unreachable(&e))?;
             let _in_transit = self.local.lagging.sending();
-            let sent = transfer::send(&mut link.wire, vote, snapshot.snapshot, &self.local.limits).await;
+            let sent = transfer::send(&mut link.wire, vote, snapshot.snapshot, &self.local).await;
             let answer = sent.map_err(|e| {
                 if self.failed_snapshots.is_due() {
                     tracing::warn!(to = self.to.id, error = %e, "a snapshot could not be sent");
@@ -345,8 +345,8 @@ where
 
     fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<StreamAppendResult<TypeConfig>>> {
         loop {
-            let frame = ready!(self.wire().poll_next(cx)).ok_or(io::ErrorKind::UnexpectedEof)??;
-            let AppendAnswer { number, short, result: answer } = frame::decode(&frame)?;
+            let frame = ready!(self.wire().poll_next(cx)).ok_or(io::ErrorKind::UnexpectedEof)?;
+            let AppendAnswer { number, short, result: answer } = self.peer.local.decoder.decode(frame)?;
             self.peer.local.disk_pressure.record(self.peer.to.id, short);
             match self.outstanding.front() {
                 Some(expected) if *expected == number => {

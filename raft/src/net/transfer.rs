@@ -8,10 +8,11 @@ use futures_util::{FutureExt, SinkExt, StreamExt};
 use openraft::raft::SnapshotResponse;
 use switchboard_deadline::Deadline;
 
+use super::decoder::Decoder;
 use super::frame::{self, FramedStream, SnapshotAnswer, SnapshotHead};
+use super::local_member::LocalMember;
 use crate::blocking;
 use crate::entry::{SnapshotMeta, TypeConfig, Vote};
-use crate::settings::Limits;
 use crate::snapshot::{SnapshotFile, Snapshots};
 
 const CHECKSUM_BYTES: usize = 4;
@@ -22,8 +23,9 @@ pub(super) async fn send(
     wire: &mut FramedStream,
     vote: Vote,
     snapshot: SnapshotFile,
-    limits: &Limits,
+    local: &LocalMember,
 ) -> io::Result<SnapshotResponse<TypeConfig>> {
+    let LocalMember { limits, decoder, .. } = local;
     let bytes = snapshot.len()?;
     let head = SnapshotHead { vote, meta: snapshot.head.meta.clone(), bytes };
     let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
@@ -32,18 +34,18 @@ pub(super) async fn send(
     while sent < bytes {
         let chunk = read_chunk(&snapshot, sent, limits.snapshot_chunk_bytes).await?;
         sent += (chunk.len() - CHECKSUM_BYTES) as u64;
-        if let Some(early) = wire_next(wire).now_or_never() {
+        if let Some(early) = wire_next(wire, decoder).now_or_never() {
             return answered(early?);
         }
         Deadline::after(limits.idle_max).limit(wire.send(chunk)).await.map_err(timed_out)??;
     }
-    let answer = Deadline::after(limits.snapshot_install_within).limit(wire_next(wire)).await.map_err(timed_out)??;
+    let answer =
+        Deadline::after(limits.snapshot_install_within).limit(wire_next(wire, decoder)).await.map_err(timed_out)??;
     answered(answer)
 }
 
-async fn wire_next(wire: &mut FramedStream) -> io::Result<SnapshotAnswer> {
-    let frame = wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
-    frame::decode(&frame)
+async fn wire_next(wire: &mut FramedStream, decoder: &Decoder) -> io::Result<SnapshotAnswer> {
+    decoder.decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)
 }
 
 fn answered(answer: SnapshotAnswer) -> io::Result<SnapshotResponse<TypeConfig>> {
@@ -75,14 +77,15 @@ pub(crate) async fn receive(
     wire: &mut FramedStream,
     head: &SnapshotHead,
     snapshots: &Snapshots,
-    limits: &Limits,
+    local: &LocalMember,
     on_disk_error: impl Fn(io::Error) -> io::Error,
 ) -> io::Result<SnapshotFile> {
+    let LocalMember { limits, decoder, .. } = local;
     let mut incoming = snapshots.receive(head.bytes).map_err(&on_disk_error)?;
     let mut received = 0;
     while received < head.bytes {
         let frame = Deadline::after(limits.idle_max).limit(wire.next()).await.map_err(|_| io::ErrorKind::TimedOut)?;
-        let mut chunk = frame.ok_or(io::ErrorKind::UnexpectedEof)??;
+        let mut chunk = decoder.frame(frame.ok_or(io::ErrorKind::UnexpectedEof)?)?;
         if chunk.len() <= CHECKSUM_BYTES {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "an empty chunk"));
         }

@@ -68,7 +68,7 @@ impl<'a> Heartbeats<'a> {
     pub(super) async fn serve(mut self, mut wire: FramedStream) -> io::Result<()> {
         let idle_max = self.local.limits.idle_max;
         while let Some(frame) = Deadline::after(idle_max).limit(wire.next()).await? {
-            let AppendMessage::Append(number, heartbeat) = frame::decode(&frame?)? else { continue };
+            let AppendMessage::Append(number, heartbeat) = self.local.decoder.decode(frame)? else { continue };
             let result = self.answer(heartbeat).await?;
             let refused = result.is_err();
             if !refused {

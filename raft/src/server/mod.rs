@@ -11,7 +11,6 @@ use futures_util::{SinkExt, Stream, StreamExt, stream};
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse};
 use openraft::{LogIdOptionExt, alias};
-use serde::de::DeserializeOwned;
 use switchboard_deadline::Deadline;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
@@ -24,8 +23,8 @@ use crate::log::LogReader;
 use crate::log_throttle::LogThrottle;
 use crate::membership::bootstrap::Bootstrap;
 use crate::net::frame::{
-    self, AppendAnswer, AppendMessage, FoundingMessage, FramedStream, Greeting, Hello, Purpose, ReadAnswer, Refusal,
-    SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
+    self, Answer, AppendAnswer, AppendMessage, Call, FoundingMessage, FramedStream, Greeting, Hello, JoinMessage,
+    Purpose, ReadAnswer, ReadMessage, Refusal, Request, SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
 };
 use crate::net::local_member::LocalMember;
 use crate::net::transfer;
@@ -202,12 +201,12 @@ impl Server {
     }
 
     async fn serve_votes(&self, mut wire: FramedStream, from: NodeId) -> io::Result<()> {
-        while let Some((number, request)) = self.next_request::<VoteMessage>(&mut wire).await? {
+        while let Some(Request { number, body }) = self.next_request(&mut wire).await? {
             if self.progress.was_removed(from) {
                 // The removed member learns the reason when it connects again.
                 return Ok(());
             }
-            let answer = match request {
+            let answer = match body {
                 VoteMessage::Vote(request) => self.raft.vote(request).await.map(VoteAnswer::Vote),
                 VoteMessage::PreVote(request) => {
                     let answered = self.raft.pre_vote(request.clone()).await;
@@ -221,13 +220,13 @@ impl Server {
                     transferred.map(VoteAnswer::Transfer).map_err(openraft::errors::RaftError::Fatal)
                 }
             };
-            self.answer(&mut wire, number, &answer.unwrap_or(VoteAnswer::Stopped)).await?;
+            self.answer::<VoteMessage>(&mut wire, number, answer.unwrap_or(VoteAnswer::Stopped)).await?;
         }
         Ok(())
     }
 
     async fn serve_reads(&self, mut wire: FramedStream, from: NodeId) -> io::Result<()> {
-        while let Some((number, ())) = self.next_request::<()>(&mut wire).await? {
+        while let Some(Request { number, body: ReadMessage }) = self.next_request(&mut wire).await? {
             if self.progress.was_removed(from) {
                 return Ok(());
             }
@@ -237,30 +236,30 @@ impl Server {
                 Err(RoundError::NoQuorum) => ReadAnswer::NoQuorum,
                 Err(RoundError::Stopped) => return Ok(()),
             };
-            self.answer(&mut wire, number, &answer).await?;
+            self.answer::<ReadMessage>(&mut wire, number, answer).await?;
         }
         Ok(())
     }
 
     async fn serve_founding(&self, mut wire: FramedStream, hello: &Hello) -> io::Result<()> {
-        while let Some((number, request)) = self.next_request::<FoundingMessage>(&mut wire).await? {
-            let answer = self.bootstrap.answer(&self.raft, hello, &request).await?;
-            self.answer(&mut wire, number, &answer).await?;
+        while let Some(Request { number, body }) = self.next_request(&mut wire).await? {
+            let answer = self.bootstrap.answer(&self.raft, hello, &body).await?;
+            self.answer::<FoundingMessage>(&mut wire, number, answer).await?;
         }
         Ok(())
     }
 
     async fn serve_join(&self, mut wire: FramedStream) -> io::Result<()> {
-        while let Some((number, ())) = self.next_request::<()>(&mut wire).await? {
+        while let Some(Request { number, body: JoinMessage }) = self.next_request(&mut wire).await? {
             let answer = self.bootstrap.introduce(&self.raft, self.progress.history().cluster_id).await?;
-            self.answer(&mut wire, number, &answer).await?;
+            self.answer::<JoinMessage>(&mut wire, number, answer).await?;
         }
         Ok(())
     }
 
     async fn serve_snapshots(&self, mut wire: FramedStream) -> io::Result<()> {
         while let Some(frame) = Deadline::after(self.local.limits.idle_max).limit(wire.next()).await? {
-            let head: SnapshotHead = frame::decode(&frame?)?;
+            let head: SnapshotHead = self.local.decoder.decode(frame)?;
             let answer = self.take_snapshot(&mut wire, head).await;
             let failed = answer.is_err();
             let answer = match answer {
@@ -292,7 +291,7 @@ impl Server {
             io::ErrorKind::StorageFull => error,
             _ => snapshot_error(&self.counters, &self.snapshots, error),
         };
-        let file = transfer::receive(wire, &head, &self.snapshots, &self.local.limits, on_disk_error).await?;
+        let file = transfer::receive(wire, &head, &self.snapshots, &self.local, on_disk_error).await?;
         let (index, bytes) = (head.meta.last_log_id.index(), head.bytes);
         let snapshot = alias::SnapshotOf::<TypeConfig, _> { meta: head.meta, snapshot: file };
         let installed = self.raft.install_full_snapshot(head.vote, snapshot).await.map_err(io::Error::other)?;
@@ -307,15 +306,16 @@ impl Server {
         Ok(installed)
     }
 
-    async fn next_request<T: DeserializeOwned>(&self, wire: &mut FramedStream) -> io::Result<Option<(u64, T)>> {
+    async fn next_request<C: Call>(&self, wire: &mut FramedStream) -> io::Result<Option<Request<C>>> {
         match Deadline::after(self.local.limits.idle_max).limit(wire.next()).await? {
             None => Ok(None),
-            Some(frame) => frame::decode(&frame?).map(Some),
+            Some(frame) => self.local.decoder.decode(frame).map(Some),
         }
     }
 
-    async fn answer(&self, wire: &mut FramedStream, number: u64, answer: &impl serde::Serialize) -> io::Result<()> {
-        Deadline::after(self.local.limits.idle_max).limit(wire.send(frame::encode(&(number, answer))?)).await??;
+    async fn answer<C: Call>(&self, wire: &mut FramedStream, number: u64, body: C::Answer) -> io::Result<()> {
+        let answer = frame::encode(&Answer::<C> { number, body })?;
+        Deadline::after(self.local.limits.idle_max).limit(wire.send(answer)).await??;
         Ok(())
     }
 }
@@ -330,17 +330,13 @@ fn requests(
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
     stream::unfold((stream, numbers, local), move |(mut stream, numbers, local)| async move {
         loop {
-            let frame = Deadline::after(local.limits.idle_max).limit(stream.next()).await.ok()??.ok()?;
-            match frame::decode(&frame) {
-                Ok(AppendMessage::Ping) => {}
-                Ok(AppendMessage::Append(..)) if local.disk_pressure.exhausted().is_some() => return None,
-                Ok(AppendMessage::Append(number, request)) => {
+            let frame = Deadline::after(local.limits.idle_max).limit(stream.next()).await.ok()??;
+            match local.decoder.decode(frame).ok()? {
+                AppendMessage::Ping => {}
+                AppendMessage::Append(..) if local.disk_pressure.exhausted().is_some() => return None,
+                AppendMessage::Append(number, request) => {
                     numbers.send(number).ok()?;
                     return Some((request, (stream, numbers, local)));
-                }
-                Err(e) => {
-                    warn!(error = %e, "a peer sent an append that can't be read");
-                    return None;
                 }
             }
         }

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
 use crate::entry::SnapshotMeta;
+use crate::layout;
 use crate::member_history::MemberHistory;
 
 const MAGIC: &[u8; 7] = b"SWBSNAP";
@@ -37,6 +38,7 @@ const HEAD_BYTES_MAX: usize = 1024 * 1024;
 pub(crate) struct Head {
     /// Name of the cluster, as its operator chose it.
     pub(crate) cluster: String,
+    #[serde(with = "layout")]
     pub(crate) meta: SnapshotMeta,
     pub(crate) history: MemberHistory,
 }
@@ -44,6 +46,7 @@ pub(crate) struct Head {
 /// Head of the former format.
 #[derive(Deserialize)]
 struct FormerHead {
+    #[serde(with = "layout")]
     meta: SnapshotMeta,
     history: MemberHistory,
 }

@@ -110,13 +110,16 @@ async fn oversized_frames_and_garbage_end_a_stream_and_nothing_else() {
     large.send(&[0xff, 0xff, 0, 0]).await;
     let answer = large.frame().await.unwrap();
     assert_eq!(reason(&answer), 0);
-    for garbage in [[0xff; 64].to_vec(), framed(&[0xff; 64]), framed(&[]), 100_000_000u32.to_le_bytes().to_vec()] {
+    // The last one is a valid request, and one byte more.
+    let too_long = 100_000_000u32.to_le_bytes().to_vec();
+    for garbage in [[0xff; 64].to_vec(), framed(&[0xff; 64]), framed(&[]), too_long, framed(&[1, 1, 1, 0])] {
         let mut greeted = Visitor::to(&cluster, 1).await;
         greeted.send(&framed(&hello("test", 1, 0, FOUNDING))).await;
         assert_eq!(greeted.frame().await.unwrap(), WELCOME);
         greeted.send(&garbage).await;
         assert!(greeted.is_closed().await, "{garbage:?}");
     }
+    assert_eq!(cluster.raft(1).counters().undecodable_frames, 5);
     // Half of a frame, and then the end of the stream.
     let mut half = Visitor::to(&cluster, 1).await;
     half.send(&framed(&hello("test", 1, 0, FOUNDING))[..10]).await;
