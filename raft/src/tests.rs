@@ -7,6 +7,8 @@ mod elections;
 mod links;
 #[cfg(feature = "simulation")]
 mod outages;
+#[cfg(feature = "simulation")]
+mod safeguards;
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};

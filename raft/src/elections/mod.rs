@@ -104,6 +104,11 @@ impl Elections {
         self.heartbeats_paused.load(Relaxed)
     }
 
+    /// Whether this member has voted for a later leader than the one of `vote`.
+    pub(crate) fn is_superseded(&self, vote: Vote) -> bool {
+        self.log.vote().is_some_and(|own| own.leader_id > vote.leader_id)
+    }
+
     fn delays(&self, times: u32) -> Duration {
         ((self.log.flush_delay() + self.round_trips.farthest()) * times).min(ELECTION_MAX)
     }

@@ -375,6 +375,11 @@ where
                 Poll::Pending => break,
                 Poll::Ready(None) => self.input_ended = true,
                 Poll::Ready(Some(request)) => {
+                    // openraft reads the commit after it has checked that it still leads, so the
+                    // commit may be that of its successor, whose vote is in the log by then.
+                    if self.peer.local.elections.is_superseded(request.vote) {
+                        return Err(io::Error::new(io::ErrorKind::ConnectionAborted, "this member leads no more"));
+                    }
                     if !self.peer.local.lagging.may_stream(request.prev_log_id.index()) {
                         let why = "the entries that it needs are given up; it gets a snapshot";
                         return Err(io::Error::new(io::ErrorKind::ConnectionAborted, why));

@@ -37,6 +37,7 @@ use openraft::errors::RaftError;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, StreamAppendResult};
 use switchboard_deadline::Deadline;
 
+use super::safeguards;
 use crate::apply::OpenRaft;
 use crate::entry::{LogId, TypeConfig};
 use crate::log::LogReader;
@@ -69,7 +70,7 @@ impl<'a> Heartbeats<'a> {
         let idle_max = self.local.limits.idle_max;
         while let Some(frame) = Deadline::after(idle_max).limit(wire.next()).await? {
             let AppendMessage::Append(number, heartbeat) = self.local.decoder.decode(frame)? else { continue };
-            let result = self.answer(heartbeat).await?;
+            let result = self.answer(safeguards::without_foreign_commit(heartbeat)).await?;
             let refused = result.is_err();
             if !refused {
                 self.local.disk_pressure.record_leader_contact();

@@ -1,6 +1,7 @@
 //! Accepting side of connections between members.
 
 mod heartbeats;
+mod safeguards;
 
 use std::collections::HashSet;
 use std::io;
@@ -207,7 +208,10 @@ impl Server {
                 return Ok(());
             }
             let answer = match body {
-                VoteMessage::Vote(request) => self.raft.vote(request).await.map(VoteAnswer::Vote),
+                VoteMessage::Vote(request) => {
+                    let request = safeguards::without_late_transfer(request, self.log.vote());
+                    self.raft.vote(request).await.map(VoteAnswer::Vote)
+                }
                 VoteMessage::PreVote(request) => {
                     let answered = self.raft.pre_vote(request.clone()).await;
                     answered.map(|mut answer| {
@@ -294,7 +298,7 @@ impl Server {
         let file = transfer::receive(wire, &head, &self.snapshots, &self.local, on_disk_error).await?;
         let (index, bytes) = (head.meta.last_log_id.index(), head.bytes);
         let snapshot = alias::SnapshotOf::<TypeConfig, _> { meta: head.meta, snapshot: file };
-        let installed = self.raft.install_full_snapshot(head.vote, snapshot).await.map_err(io::Error::other)?;
+        let installed = safeguards::install_durably(&self.raft, head.vote, snapshot).await?;
         let took = began.elapsed();
         self.counters.snapshots_installed.add(took);
         info!(
@@ -336,7 +340,7 @@ fn requests(
                 AppendMessage::Append(..) if local.disk_pressure.exhausted().is_some() => return None,
                 AppendMessage::Append(number, request) => {
                     numbers.send(number).ok()?;
-                    return Some((request, (stream, numbers, local)));
+                    return Some((safeguards::without_foreign_commit(request), (stream, numbers, local)));
                 }
             }
         }

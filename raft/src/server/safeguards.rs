@@ -1,0 +1,53 @@
+//! Checks around openraft's handling of appends, snapshots and votes.
+//!
+//! Each one closes a race of openraft 0.10.0-alpha.37 that openraft 0.10.2 closes itself. They hold
+//! on the accepting side, so they also cover what members of earlier releases send.
+
+use std::io;
+
+use openraft::alias::SnapshotOf;
+use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest};
+
+use crate::apply::OpenRaft;
+use crate::entry::{TypeConfig, Vote};
+use crate::snapshot::SnapshotFile;
+
+/// Drops a commit of a later leader than the sender. The stream of a deposed leader can pick one
+/// up, and openraft would apply the entries of that stream, which the later leader has overwritten.
+pub(super) fn without_foreign_commit(mut append: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
+    append.leader_commit = append.leader_commit.filter(|commit| commit.leader_id <= append.vote.leader_id);
+    append
+}
+
+/// Lets a request override the lease of this member's leader only if a leader of the same term
+/// began the transfer: its candidate stands in the next term. A delayed request from an earlier
+/// transfer would depose a working leader.
+pub(super) fn without_late_transfer(
+    mut request: VoteRequest<TypeConfig>,
+    own: Option<Vote>,
+) -> VoteRequest<TypeConfig> {
+    let next_term = own.and_then(|own| own.leader_id.term.checked_add(1));
+    request.leadership_transfer &= next_term == Some(request.vote.leader_id.term);
+    request
+}
+
+/// Installs a snapshot, and returns when all that it covers is durable. openraft skips a snapshot
+/// of entries that it knows as committed, and answers at once, although its log may not have
+/// flushed them. It answers an append behind these entries only after the flush.
+pub(super) async fn install_durably(
+    raft: &OpenRaft,
+    vote: Vote,
+    snapshot: SnapshotOf<TypeConfig, SnapshotFile>,
+) -> io::Result<SnapshotResponse<TypeConfig>> {
+    let prev_log_id = snapshot.meta.last_log_id;
+    let installed = raft.install_full_snapshot(vote, snapshot).await.map_err(io::Error::other)?;
+    if installed.vote != vote {
+        return Ok(installed);
+    }
+    let barrier = AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None };
+    match raft.append_entries(barrier).await.map_err(io::Error::other)? {
+        AppendEntriesResponse::Success | AppendEntriesResponse::PartialSuccess(_) => Ok(installed),
+        AppendEntriesResponse::HigherVote(vote) => Ok(SnapshotResponse { vote }),
+        AppendEntriesResponse::Conflict => Err(io::Error::other("the log contradicts the snapshot")),
+    }
+}

@@ -1,0 +1,113 @@
+//! Messages that races inside openraft can produce, sent on purpose to a follower.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt, stream};
+use openraft::EntryPayload;
+use openraft::async_runtime::watch::WatchReceiver;
+use openraft::network::{NetSnapshot, NetStreamAppend, NetVote, RPCOption, RaftNetworkFactory};
+use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use tokio::time::{Instant, sleep};
+
+use super::elections::{NEARBY, SimulatedCluster};
+use crate::NodeId;
+use crate::entry::{Data, Entry, LogId, TypeConfig, Vote, log_id};
+use crate::net::peer::{Peer, Peers};
+use crate::simulation::Disk;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A calm cluster with its leader, the leader's vote and last entry, and a follower.
+struct Scene {
+    world: SimulatedCluster,
+    leader: NodeId,
+    follower: NodeId,
+    vote: Vote,
+    last: LogId,
+}
+
+impl Scene {
+    /// Node 1 leads, so that a vote for another node in the same term is a higher one.
+    async fn start() -> Scene {
+        let world = SimulatedCluster::start(NEARBY).await;
+        world.calm_down().await;
+        world.nodes[&world.leader().await.0].transfer_leader(1).await.unwrap();
+        world.calm_down().await;
+        let index = world.nodes[&1].propose(Bytes::from_static(b"x")).await.unwrap().index;
+        world.nodes[&2].wait_applied(index, SECOND).await.unwrap();
+        let vote = world.nodes[&1].parts().0.server_metrics().borrow_watched().vote;
+        Scene { world, leader: 1, follower: 2, vote, last: LogId::new(vote.leader_id, index) }
+    }
+
+    /// Sender to the follower, as openraft on `from` has one.
+    async fn sender(&self, from: NodeId, for_snapshots: bool) -> Peer {
+        let (raft, local) = self.world.nodes[&from].parts();
+        let record = raft.server_metrics().borrow_watched().membership_config.get_node(&self.follower).unwrap().clone();
+        let mut peers = Peers::new(local, Arc::default());
+        match for_snapshots {
+            true => peers.new_snapshot_client(self.follower, &record).await,
+            false => peers.new_client(self.follower, &record).await,
+        }
+    }
+
+    /// Sends an append from the leader's process. Returns whether the follower has answered.
+    async fn append(&self, request: AppendEntriesRequest<TypeConfig>) -> bool {
+        let mut sender = self.sender(self.leader, false).await;
+        let mut answers = sender.stream_append(stream::iter([request]), RPCOption::new(SECOND)).await.unwrap();
+        answers.next().await.unwrap().is_ok()
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_commit_of_a_later_leader_applies_no_entry_of_an_earlier_one() {
+    let scene = Scene::start().await;
+    let Scene { vote, last, .. } = scene;
+    let payload = EntryPayload::Normal(Data(Bytes::from_static(b"overwritten")));
+    let entries = vec![Entry { log_id: LogId::new(vote.leader_id, last.index + 1), payload }];
+    let leader_commit = Some(log_id(vote.leader_id.term + 1, last.index + 1));
+    assert!(scene.append(AppendEntriesRequest { vote, prev_log_id: Some(last), entries, leader_commit }).await);
+    sleep(SECOND).await;
+    let status = scene.world.nodes[&scene.follower].status();
+    assert_eq!((status.last_log, status.applied), (Some(last.index + 1), last.index));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deposed_leader_sends_no_append() {
+    let scene = Scene::start().await;
+    let append =
+        || AppendEntriesRequest { vote: scene.vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+    assert!(scene.append(append()).await);
+    scene.world.nodes[&scene.leader].transfer_leader(3).await.unwrap();
+    scene.world.calm_down().await;
+    assert!(!scene.append(append()).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_snapshot_of_committed_entries_is_answered_when_they_are_on_disk() {
+    let scene = Scene::start().await;
+    let (leader, follower) = (&scene.world.nodes[&scene.leader], &scene.world.nodes[&scene.follower]);
+    Disk::of(&scene.world.settings(scene.follower, "data").data_dir).set_pace(|| SECOND);
+    let began = Instant::now();
+    let index = leader.propose(Bytes::from_static(b"y")).await.unwrap().index;
+    leader.trigger_snapshot().await.unwrap();
+    follower.wait_applied(index, SECOND / 2).await.expect("an entry is applied before its flush");
+    let snapshot = leader.parts().0.get_snapshot().await.unwrap().unwrap();
+    let mut sender = scene.sender(scene.leader, true).await;
+    let answer = sender.full_snapshot(scene.vote, snapshot, std::future::pending(), RPCOption::new(SECOND)).await;
+    assert_eq!(answer.unwrap().vote, scene.vote);
+    assert!(began.elapsed() >= SECOND, "the flush takes 1 s, and the answer came after {:?}", began.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_transfer_of_the_current_term_overrides_the_lease() {
+    let scene = Scene::start().await;
+    let mut candidate = scene.sender(3, false).await;
+    let term = scene.vote.leader_id.term;
+    for (term, granted) in [(term, false), (term + 1, true)] {
+        let request =
+            VoteRequest { vote: Vote::new(term, 3), last_log_id: Some(scene.last), leadership_transfer: true };
+        assert_eq!(candidate.vote(request, RPCOption::new(SECOND)).await.unwrap().vote_granted, granted, "term {term}");
+    }
+}
