@@ -137,6 +137,7 @@ async fn overload_a_leader_with_a_fifth_of_a_core_ends_no_session() {
     cluster.start_all(&[], 2).await;
     let (clients, before) = calm(&cluster).await;
     let load = Load::start(&cluster.apis(), 8);
+    load.flood();
     let leader = &cluster.nodes[&cluster.leader().await];
     let (began, mut ticks) = (Instant::now(), interval(SLICE));
     for slice in 0_u64.. {

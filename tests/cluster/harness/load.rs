@@ -1,4 +1,7 @@
-//! Background load: writers that register users without a pause, and record the acknowledged ones.
+//! Background load: writers that register users, and record the acknowledged ones.
+//!
+//! Writers run at full speed while the test waits for registrations, and a little longer. Otherwise
+//! they trickle, which leaves the cores to the tests beside this one.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -7,15 +10,28 @@ use std::time::Duration;
 use axum::http::Method;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Http, eventually, patience, pause};
+
+/// Registrations at full speed after a wait, so that the next failure hits writes in flight.
+const BURST: u64 = 100;
+
+/// Interval of a writer's batches while nobody waits for them.
+const TRICKLE: Duration = Duration::from_millis(100);
 
 /// Writers that register one user after the other, each in its own session.
 pub struct Load {
     writers: JoinSet<Vec<String>>,
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<AtomicU64>,
+    progress: Arc<Progress>,
+}
+
+#[derive(Default)]
+struct Progress {
+    stop: AtomicBool,
+    acknowledged: AtomicU64,
+    /// Number of registrations that the test waits for, or has waited for.
+    awaited: AtomicU64,
 }
 
 impl Load {
@@ -34,23 +50,26 @@ impl Load {
     }
 
     fn start_round(http: &Http, apis: &[String], writers: usize, round: usize) -> Self {
-        let (stop, acknowledged) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let mut load = Self { writers: JoinSet::new(), stop, acknowledged };
+        let mut load = Self { writers: JoinSet::new(), progress: Arc::default() };
         for writer in round * writers..(round + 1) * writers {
-            let (http, apis) = (http.clone(), apis.to_vec());
-            let (stop, acknowledged) = (Arc::clone(&load.stop), Arc::clone(&load.acknowledged));
-            load.writers.spawn(write(http, writer, apis, stop, acknowledged));
+            load.writers.spawn(write(http.clone(), writer, apis.to_vec(), Arc::clone(&load.progress)));
         }
         load
     }
 
+    /// Keeps the writers at full speed until they finish.
+    pub fn flood(&self) {
+        self.progress.awaited.store(u64::MAX, Ordering::Relaxed);
+    }
+
     /// Waits for this number of further acknowledged registrations.
     pub async fn more(&self, count: u64) {
-        let mut now = self.acknowledged.load(Ordering::Relaxed);
+        let mut now = self.progress.acknowledged.load(Ordering::Relaxed);
         let enough = now + count;
+        self.progress.awaited.fetch_max(enough, Ordering::Relaxed);
         while now < enough {
             now = eventually("registrations go on", async || {
-                Some(self.acknowledged.load(Ordering::Relaxed)).filter(|later| *later > now)
+                Some(self.progress.acknowledged.load(Ordering::Relaxed)).filter(|later| *later > now)
             })
             .await;
         }
@@ -58,7 +77,7 @@ impl Load {
 
     /// Stops the writers, and returns the users whose registration was acknowledged.
     pub async fn finish(mut self) -> Vec<String> {
-        self.stop.store(true, Ordering::Relaxed);
+        self.progress.stop.store(true, Ordering::Relaxed);
         let mut users = Vec::new();
         while let Some(of_one) = self.writers.join_next().await {
             users.extend(of_one.unwrap());
@@ -73,20 +92,16 @@ const RENEW_EVERY: Duration = Duration::from_secs(20);
 
 /// Registers users in numbered batches. Each batch is repeated at one API after the other until it
 /// is answered.
-async fn write(
-    http: Http,
-    writer: usize,
-    apis: Vec<String>,
-    stop: Arc<AtomicBool>,
-    acknowledged: Arc<AtomicU64>,
-) -> Vec<String> {
+async fn write(http: Http, writer: usize, apis: Vec<String>, progress: Arc<Progress>) -> Vec<String> {
     let open = json!({ "gateway": format!("writer-{writer}"), "nonce": "n", "lease_ms": 60_000 });
     let session = answered(&http, &apis, "/v1/sessions", &open, 201).await["session"].as_str().unwrap().to_owned();
     let path = format!("/v1/sessions/{session}/batch");
     tokio::spawn(renew(http.clone(), session, apis.clone()));
     let mut users = Vec::new();
+    let mut trickle = interval(TRICKLE);
+    trickle.set_missed_tick_behavior(MissedTickBehavior::Delay);
     for seq in 1.. {
-        if stop.load(Ordering::Relaxed) {
+        if progress.stop.load(Ordering::Relaxed) {
             break;
         }
         let of_batch: Vec<String> = (0..4).map(|n| format!("w{writer}-{seq}-{n}")).collect();
@@ -96,8 +111,11 @@ async fn write(
             .map(|(user, serial)| json!({ "op": "register", "serial": serial, "user": user }))
             .collect();
         answered(&http, &apis, &path, &json!({ "seq": seq, "ops": ops }), 200).await;
-        acknowledged.fetch_add(4, Ordering::Relaxed);
+        let acknowledged = progress.acknowledged.fetch_add(4, Ordering::Relaxed);
         users.extend(of_batch);
+        if acknowledged.saturating_sub(BURST) > progress.awaited.load(Ordering::Relaxed) {
+            trickle.tick().await;
+        }
     }
     users
 }

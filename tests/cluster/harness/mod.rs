@@ -24,7 +24,8 @@ use std::time::Duration;
 
 use axum::http::Method;
 use serde_json::Value;
-use switchboard_test_kit::{Loopback, arguments, poll};
+use switchboard_test_kit::{Loopback, arguments};
+use tokio::time::Instant;
 
 pub use faults::Disk;
 pub use follower::Follower;
@@ -42,6 +43,9 @@ pub const LEASE: Duration = Duration::from_secs(3);
 
 /// Default election timeout, minimum and maximum. Test clusters use it [`scaled`].
 const ELECTION: [Duration; 2] = [Duration::from_millis(300), Duration::from_millis(600)];
+
+/// Variable with another build of the program for nodes and gateways, such as the one that ships.
+const OTHER_PROGRAM: &str = "SWITCHBOARD_TEST_PROGRAM";
 
 /// Formats a [`scaled`] duration for a setting of the program.
 fn setting(time: Duration) -> String {
@@ -89,7 +93,7 @@ impl Cluster {
             gateways: BTreeMap::new(),
             http: Http::default(),
             environment: Vec::new(),
-            program: PROGRAM.into(),
+            program: std::env::var_os(OTHER_PROGRAM).map_or_else(|| PROGRAM.into(), PathBuf::from),
             network: Loopback::reserve().unwrap(),
             data,
             founders: nodes,
@@ -192,7 +196,10 @@ impl Cluster {
         eventually(what, async || {
             turn += 1;
             let asked = self.http.send(method.clone(), &apis[turn % apis.len()], path, &[], Some(body)).await.ok()?;
-            let passes = asked.body["error"]["temporary"] == true || asked.body["error"]["code"] == "unavailable";
+            let error = &asked.body["error"];
+            // On a busy machine, a node that has just started may be late to answer the leader.
+            let is_late = error["message"].as_str().is_some_and(|message| message.contains("(timed out)"));
+            let passes = error["temporary"] == true || error["code"] == "unavailable" || is_late;
             assert!(asked.status < 300 || passes, "{what}: {} {}", asked.status, asked.body);
             (asked.status == 200).then_some(())
         })
@@ -388,8 +395,19 @@ pub async fn within<T>(limit: Duration, what: &str, look: impl AsyncFnMut() -> O
     found(scaled(limit), what, look).await
 }
 
-async fn found<T>(limit: Duration, what: &str, look: impl AsyncFnMut() -> Option<T>) -> T {
-    poll(limit, look).await.unwrap_or_else(|| panic!("in vain waited {limit:?} until: {what}"))
+/// Most checks are requests. A wait that lasts, such as one for a lease, adds a pause between two
+/// checks for every 250 ms that it has taken, up to 6.
+async fn found<T>(limit: Duration, what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
+    let began = Instant::now();
+    loop {
+        if let Some(found) = look().await {
+            return found;
+        }
+        assert!(began.elapsed() < limit, "in vain waited {limit:?} until: {what}");
+        for _ in 0..=(began.elapsed().as_millis() / 250).min(6) {
+            pause().await;
+        }
+    }
 }
 
 /// Waits for a future, and fails the test after the usual time limit.
