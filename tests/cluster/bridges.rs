@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use redis::aio::MultiplexedConnection;
-use redis::{Cmd, FromRedisValue, Value as Reply, cmd};
+use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, Value as Reply, cmd};
 use serde_json::{Value, json};
 use switchboard_test_kit::{Authority, Certificate};
 use tokio::io::copy_bidirectional;
@@ -16,7 +16,7 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
-use crate::harness::{Cluster, Load, Process, Socket, eventually, in_time, scaled};
+use crate::harness::{Cluster, Load, Process, Socket, eventually, in_time, patience, scaled};
 
 /// Redis server that keeps everything on disk. Its address accepts connections also while the
 /// server is down, and closes them.
@@ -48,10 +48,7 @@ async fn relay(listener: TcpListener, socket: PathBuf, tls: Option<TlsAcceptor>)
 impl Redis {
     /// Starts a server; `None` if Redis is not installed.
     async fn start() -> Option<Self> {
-        if Command::new("redis-server").arg("--version").stdout(Stdio::null()).status().await.is_err() {
-            println!("SKIPPED bridges: redis-server is not installed");
-            return None;
-        }
+        switchboard_test_kit::installed("redis-server")?;
         let folder = tempfile::tempdir().unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("redis://{}", listener.local_addr().unwrap());
@@ -84,7 +81,12 @@ impl Redis {
     }
 
     async fn connect(&self) -> Option<MultiplexedConnection> {
-        let mut connection = redis::Client::open(&*self.url).unwrap().get_multiplexed_async_connection().await.ok()?;
+        // The library waits half a second for an answer, which a busy disk exceeds.
+        let limits = AsyncConnectionConfig::new()
+            .set_connection_timeout(Some(patience()))
+            .set_response_timeout(Some(patience()));
+        let client = redis::Client::open(&*self.url).unwrap();
+        let mut connection = client.get_multiplexed_async_connection_with_config(&limits).await.ok()?;
         cmd("PING").query_async::<Reply>(&mut connection).await.ok()?;
         Some(connection)
     }

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use axum::http::Method;
 use serde_json::{Value, json};
+use switchboard_test_kit::installed;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::process::{Child, Command};
 
-use crate::harness::packages::Packages;
+use crate::harness::packages::{NODE_LIBRARIES, python};
 use crate::harness::{Cluster, PROGRAM, Socket, eventually, in_time, scaled};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -66,10 +67,6 @@ async fn a_push_can_be_limited_to_devices_and_spare_connections() {
 const WITH_PYYAML: &str = "import json, sys, yaml; print(json.dumps(yaml.safe_load(sys.stdin)))";
 const WITH_YAML_1_2: &str = "console.log(JSON.stringify(require('yaml').parse(require('fs').readFileSync(0, 'utf8'))))";
 
-static PYYAML: Packages =
-    Packages::new("pyyaml", &[], &["python3 -m venv .venv", ".venv/bin/pip install PyYAML==6.0.3"]);
-static YAML: Packages = Packages::new("yaml", &[], &["npm install yaml@2.8.1"]);
-
 /// Runs a program with this input. Returns its output.
 async fn piped(command: &mut Command, input: &str) -> String {
     use tokio::io::AsyncWriteExt;
@@ -98,12 +95,11 @@ async fn yaml_has_the_same_values_for_readers_of_both_versions() {
 
     let (code, yaml, err) = cluster.run(&["whereis", "alice", "-o", "yaml"]).await;
     assert!(code == 0 && yaml.starts_with("user: alice\nonline: true\n"), "{yaml}{err}");
-    if let Some(folder) = PYYAML.folder().await {
-        let mut python = Command::new(folder.join(".venv/bin/python"));
+    if let Some(mut python) = python().await {
         let read: Value = serde_json::from_str(&piped(python.args(["-c", WITH_PYYAML]), &yaml).await).unwrap();
         assert_eq!(read["connections"][0]["meta"], meta, "{yaml}");
     }
-    if let Some(folder) = YAML.folder().await {
+    if let Some(folder) = NODE_LIBRARIES.folder().await {
         let mut node = Command::new("node");
         node.args(["-e", WITH_YAML_1_2]).current_dir(folder);
         let read: Value = serde_json::from_str(&piped(&mut node, &yaml).await).unwrap();
@@ -221,8 +217,7 @@ async fn real_shells_complete_commands_and_names_of_the_cluster() {
         assert_eq!(script.code, 0, "{script:?}");
         let file = cluster.file(shell).display().to_string();
         std::fs::write(&file, &script.out).unwrap();
-        if Command::new(shell).args(["-c", "true"]).status().await.is_err() {
-            println!("SKIPPED the completion in {shell}: it is not installed");
+        if installed(shell).and(installed("python3")).is_none() {
             continue;
         }
         let limit = scaled(Duration::from_secs(25)).as_secs().to_string();
@@ -253,17 +248,15 @@ async fn manual_pages_have_no_mistakes() {
     assert_eq!(printed.out, std::fs::read_to_string(folder.join("switchboard-push.1")).unwrap());
     for check in ["man --warnings -E UTF-8 -l -Tutf8 -Z", "mandoc -T lint -W warning"] {
         let words: Vec<&str> = check.split(' ').collect();
+        if installed(words[0]).is_none() {
+            continue;
+        }
         let mut command = Command::new("sh");
         // The first command prints its warnings on stderr, the second one on stdout.
         let to = if words[0] == "man" { "2>&1 >/dev/null" } else { "2>&1" };
-        let each =
-            format!("command -v {} >/dev/null || exit 9; for page in {PAGES}; do {check} $page {to}; done", words[0]);
+        let each = format!("for page in {PAGES}; do {check} $page {to}; done");
         command.args(["-c", &each]).current_dir(&folder).env("LC_ALL", "C.UTF-8").env("MANWIDTH", "80");
         let done = in_time(check, command.output()).await.unwrap();
-        if done.status.code() == Some(9) {
-            println!("SKIPPED the pages in {}: it is not installed", words[0]);
-            continue;
-        }
         let warnings = String::from_utf8_lossy(&done.stdout).into_owned();
         // The pages are made by the program, which does not know the date of its release.
         let warnings: Vec<&str> = warnings.lines().filter(|line| !line.contains("missing date")).collect();

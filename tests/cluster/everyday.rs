@@ -345,21 +345,20 @@ print(os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]))
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gateway_ends_in_order_when_its_terminal_goes_away() {
+    let Some(python) = switchboard_test_kit::installed("python3") else { return };
     let cluster = Cluster::start(1, 0).await;
     let peer = cluster.node(1).address("peer").to_owned();
     let any = "127.0.0.1:0";
     let lease = format!("{}ms", scaled(LEASE).as_millis());
     let flags = ["--id", "gw-9", "--directory", &peer, "--lease", &lease];
-    let ended = tokio::process::Command::new("python3")
+    let ended = tokio::process::Command::new(python)
         .args(["-c", IN_A_TERMINAL, env!("CARGO_BIN_EXE_switchboard"), "gateway"])
         .args(flags)
         .args(["--listen-clients", any, "--listen-api", any, "--listen-peer", any])
         .env_remove("SWITCHBOARD_CONFIG")
         .kill_on_drop(true)
         .output();
-    let Ok(ended) = in_time("the gateway ends", ended).await else {
-        return eprintln!("skipped a_gateway_ends_in_order_when_its_terminal_goes_away: there is no python3");
-    };
+    let ended = in_time("the gateway ends", ended).await.unwrap();
     assert_eq!(String::from_utf8_lossy(&ended.stdout).trim(), "0", "{ended:?}");
     let gateways = cluster.http.get(&cluster.node(1).api(), "/v1/gateways").await.body;
     assert_eq!(gateways["gateways"], json!([]), "its session ended before it did");

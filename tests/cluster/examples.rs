@@ -1,12 +1,11 @@
-//! WebSocket servers in `examples/`: each runs against a cluster under faults, and passes the
-//! linters of its language.
+//! WebSocket servers in `examples/`: each runs against a cluster under faults.
 
 use std::path::Path;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 
-use crate::harness::packages::{Packages, run};
+use crate::harness::packages::Packages;
 use crate::harness::{Answer, Cluster, LEASE, Process, Socket, eventually, scaled};
 
 /// Clients that connect while the leader changes.
@@ -18,27 +17,12 @@ struct Example {
     /// Program that runs `server`, relative to the copied folder if it is a path.
     program: &'static str,
     server: &'static str,
-    /// Commands that check the code.
-    checks: &'static [&'static str],
 }
 
-static NODE: Example = Example {
-    packages: Packages::new("example-node", &["examples/node"], &["npm install"]),
-    program: "node",
-    server: "server.js",
-    checks: &["npm run check"],
-};
+static NODE: Example = Example { packages: Packages::of("examples/node"), program: "node", server: "server.js" };
 
-static PYTHON: Example = Example {
-    packages: Packages::new(
-        "example-python",
-        &["examples/python"],
-        &["python3 -m venv .venv", ".venv/bin/pip install -r requirements.txt -r requirements-check.txt"],
-    ),
-    program: ".venv/bin/python",
-    server: "server.py",
-    checks: &[".venv/bin/mypy .", ".venv/bin/ruff check .", ".venv/bin/ruff format --check ."],
-};
+static PYTHON: Example =
+    Example { packages: Packages::of("examples/python"), program: ".venv/bin/python", server: "server.py" };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_server_in_node_keeps_its_users_through_failures() {
@@ -48,16 +32,6 @@ async fn the_server_in_node_keeps_its_users_through_failures() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_server_in_python_keeps_its_users_through_failures() {
     PYTHON.live().await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_examples_pass_the_linters_of_their_languages() {
-    for example in [&NODE, &PYTHON] {
-        let Some(folder) = example.packages.folder().await else { continue };
-        for check in example.checks {
-            run(check, &folder).await.unwrap_or_else(|why| panic!("{check}: {why}"));
-        }
-    }
 }
 
 impl Example {

@@ -247,8 +247,7 @@ async fn a_disk_that_is_filled_by_writes_never_becomes_full() {
     let mut cluster = Cluster::on_failing_disks(3);
     let place = cluster.data().to_owned();
     let Some(_disk) = SmallDisk::mount(&place, "size=12m") else {
-        eprintln!("not tested: only root may mount a small disk");
-        return;
+        return switchboard_test_kit::skip_unsupported("a small disk needs the permission to mount");
     };
     let ballast = place.join("ballast");
     std::fs::write(&ballast, vec![0; 4 << 20]).unwrap();

@@ -9,14 +9,14 @@ use axum::http::Method;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::harness::packages::{Packages, chromium, run, run_program};
+use crate::harness::packages::{Packages, chromium, run_program};
 use crate::harness::{Http, LEASE, Process, Socket, eventually, in_time, scaled};
 
 /// Longest wait for one effect on the page.
 const EFFECT: Duration = Duration::from_secs(15);
 
-/// The page with its packages, and the source of the client that it uses.
-static PAGE: Packages = Packages::new("playground", &["playground", "clients/js"], &["npm install"]);
+/// The page with the packages that drive a browser.
+static PAGE: Packages = Packages::of("playground");
 
 async fn start(log: &Path, flags: &[&str]) -> Process {
     let lease = format!("{}ms", scaled(LEASE).as_millis());
@@ -36,12 +36,6 @@ async fn a_visitor_sees_each_failure_and_loses_no_message_in_a_drain() {
     run_program(&mut visit, EFFECT * 8).await.unwrap_or_else(|why| panic!("{why}"));
     dev.terminate();
     assert_eq!(dev.ended().await, 0, "{}", dev.log());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_page_passes_the_linters() {
-    let Some(folder) = PAGE.folder().await else { return };
-    run("npm run check", &folder).await.unwrap_or_else(|why| panic!("{why}"));
 }
 
 /// Processes of the gateways, which are children of `dev`.

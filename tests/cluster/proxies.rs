@@ -58,10 +58,7 @@ fn configuration(language: &str, cluster: &Cluster, (clients, api): (u16, u16)) 
 
 /// Starts a proxy with its configuration, in its own folder.
 async fn start(program: &str, language: &str, cluster: &Cluster, command: impl Fn(&Path) -> Command) -> Option<Proxy> {
-    if Command::new(program).arg("-v").stdout(Stdio::null()).stderr(Stdio::null()).status().is_err() {
-        println!("SKIPPED {program}: it is not installed");
-        return None;
-    }
+    switchboard_test_kit::installed(program)?;
     let folder: PathBuf = cluster.file(program);
     fs::create_dir(&folder).unwrap();
     // Another test can take a port before the proxy does. The proxy ends then.

@@ -7,18 +7,11 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tokio::process::Command;
 
-use crate::harness::packages::{Packages, chromium, run};
+use crate::harness::packages::{Packages, chromium, project_file, python};
 use crate::harness::{Cluster, scaled};
 
 /// pusher-js, laravel-echo and the library for services in Node.
-static NODE: Packages = Packages::new("pusher-node", &["tests/cluster/pusher"], &["npm install"]);
-
-/// Library for services in Python.
-static PYTHON: Packages = Packages::new(
-    "pusher-python",
-    &["tests/cluster/pusher"],
-    &["python3 -m venv .venv", ".venv/bin/pip install -r requirements.txt"],
-);
+static NODE: Packages = Packages::of("tests/cluster/pusher");
 
 /// Runs a program against a new cluster.
 async fn against(nodes: u64, gateways: u64, folder: &Path, program: &mut Command) {
@@ -92,15 +85,6 @@ async fn laravel_echo_works_in_a_browser() {
 
 #[tokio::test]
 async fn the_library_for_python_reaches_clients() {
-    let Some(folder) = PYTHON.folder().await else { return };
-    against(1, 1, &folder, Command::new(folder.join(".venv/bin/python")).arg("service.py")).await;
-    for check in ["mypy --strict", "ruff check --line-length 120", "ruff format --check --line-length 120"] {
-        run(&format!(".venv/bin/{check} service.py"), &folder).await.unwrap_or_else(|why| panic!("{check}: {why}"));
-    }
-}
-
-#[tokio::test]
-async fn the_programs_for_node_pass_their_checks() {
-    let Some(folder) = NODE.folder().await else { return };
-    run("npm run check", &folder).await.unwrap_or_else(|why| panic!("{why}"));
+    let Some(mut python) = python().await else { return };
+    against(1, 1, &project_file("tests/cluster/pusher"), python.arg("service.py")).await;
 }

@@ -92,16 +92,15 @@ fn target() -> PathBuf {
 }
 
 /// Runs git on a repository of its own, with the files of this project.
-fn git(repository: &Path, arguments: &[&str]) -> Option<()> {
+fn git(repository: &Path, arguments: &[&str]) {
     let mut git = Command::new("git");
     // Variables of a hook that runs the tests would name another repository.
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("GIT_")) {
         git.env_remove(name);
     }
     git.arg("--git-dir").arg(repository).arg("--work-tree").arg(root()).args(arguments).current_dir(root());
-    let output = git.output().ok()?;
+    let output = git.output().unwrap();
     assert!(output.status.success(), "git {arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Some(())
 }
 
 /// Cargo's home with its own repositories, and the downloaded packages of the usual one.
@@ -133,6 +132,7 @@ impl Drop for Worker {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "compiles the SDK and its dependencies again: .ci/full sdk"]
 async fn the_sdk_works_in_a_package_outside_of_this_project() {
     Outside::create(&format!("path = {:?}", root().join("src/client"))).build(&["--bins"], None);
 
@@ -157,13 +157,14 @@ async fn the_sdk_works_in_a_package_outside_of_this_project() {
 }
 
 #[test]
+#[ignore = "compiles the SDK and its dependencies again: .ci/full sdk"]
 fn the_sdk_is_built_from_a_git_url_without_a_network() {
-    let folder = tempfile::tempdir().unwrap();
-    let repository = folder.path().join("switchboard.git");
-    if git(&repository, &["init", "--quiet"]).is_none() {
-        println!("SKIPPED the SDK from a git URL: git is not installed");
+    if switchboard_test_kit::installed("git").is_none() {
         return;
     }
+    let folder = tempfile::tempdir().unwrap();
+    let repository = folder.path().join("switchboard.git");
+    git(&repository, &["init", "--quiet"]);
     git(&repository, &["add", "--all", "."]);
     let author = ["-c", "user.name=test", "-c", "user.email=test@example.com", "-c", "commit.gpgsign=false"];
     git(&repository, &[&author[..], &["commit", "--quiet", "--no-verify", "--message", "Everything"]].concat());

@@ -13,9 +13,10 @@ use bytes::Bytes;
 use serde_json::{Value, json};
 use switchboard::signature::Signer;
 use tokio::io::{AsyncBufReadExt, BufReader};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::task::JoinHandle;
 
+use crate::harness::packages::python;
 use crate::harness::{Cluster, Load, Socket, eventually, in_time, scaled};
 
 /// Receiver of webhooks. It refuses all requests that contain the user [`REFUSED`], until `refuses`
@@ -229,17 +230,16 @@ print(server.server_port, flush=True)
 server.serve_forever()
 "#;
 
-/// Starts this receiver, if Python has the library. `SWITCHBOARD_TEST_PYTHON` names another
-/// interpreter.
+/// Starts this receiver, and returns it with its URL.
 async fn official(secret: &str) -> Option<(Child, String)> {
-    let python = std::env::var("SWITCHBOARD_TEST_PYTHON").unwrap_or_else(|_| "python3".to_owned());
-    let mut receiver = Command::new(python);
+    let mut receiver = python().await?;
     receiver.args(["-c", OFFICIAL, secret]).stdout(Stdio::piped()).stderr(Stdio::null()).kill_on_drop(true);
-    let mut receiver = receiver.spawn().ok()?;
+    let mut receiver = receiver.spawn().unwrap();
     let mut port = String::new();
-    let mut stdout = BufReader::new(receiver.stdout.take()?);
-    in_time("a receiver", stdout.read_line(&mut port)).await.ok()?;
-    (!port.is_empty()).then(|| (receiver, format!("http://127.0.0.1:{}/", port.trim())))
+    let mut stdout = BufReader::new(receiver.stdout.take().unwrap());
+    in_time("a receiver", stdout.read_line(&mut port)).await.unwrap();
+    assert!(!port.is_empty(), "the library refuses the secret {secret}");
+    Some((receiver, format!("http://127.0.0.1:{}/", port.trim())))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -251,12 +251,7 @@ async fn the_official_library_takes_what_is_signed_with_any_secret() {
             .into_iter()
             .enumerate()
     {
-        let Some((_receiver, url)) = official(secret).await else {
-            return eprintln!(
-                "skipped the_official_library_takes_what_is_signed_with_any_secret: pip install standardwebhooks, and name the \
-                 interpreter by SWITCHBOARD_TEST_PYTHON"
-            );
-        };
+        let Some((_receiver, url)) = official(secret).await else { return };
         let added = cluster.http.post(&api, "/v1/webhooks", json!({ "url": url, "secret": secret })).await;
         let id = added.body["id"].as_str().unwrap();
         let file = cluster.file(&format!("secret-{number}"));

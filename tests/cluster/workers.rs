@@ -38,12 +38,12 @@ struct Worker {
 }
 
 impl Worker {
-    fn start(file: &Path, api: &str) -> Option<Self> {
+    fn start(file: &Path, api: &str) -> Self {
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let mut python = Command::new("python3");
         python.arg(file).env("SWITCHBOARD_API", api).env("PORT", port.to_string()).env("NAMES", "cart-7,cart-8");
-        let child = python.stdin(Stdio::null()).stdout(Stdio::null()).spawn().ok()?;
-        Some(Self { child, name: format!("worker-{port}") })
+        let child = python.stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
+        Self { child, name: format!("worker-{port}") }
     }
 }
 
@@ -56,6 +56,9 @@ impl Drop for Worker {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_worker_of_the_manual_owns_carts_until_it_dies_and_then_another_does() {
+    if switchboard_test_kit::installed("python3").is_none() {
+        return;
+    }
     // The worker uses the shortest possible lease, which allows no scaled timeouts.
     let mut cluster = Cluster::found(1).with_defaults();
     cluster.start_all(&[], 0).await;
@@ -64,10 +67,7 @@ async fn the_worker_of_the_manual_owns_carts_until_it_dies_and_then_another_does
     let program = manual.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
     let file = cluster.file("worker.py");
     std::fs::write(&file, program).unwrap();
-    let (Some(one), Some(other)) = (Worker::start(&file, &api), Worker::start(&file, &api)) else {
-        println!("SKIPPED worker: python3 is not installed");
-        return;
-    };
+    let (one, other) = (Worker::start(&file, &api), Worker::start(&file, &api));
     let add = async |cart: &str, item: &str| {
         let body = json!({ "data": { "add": item }, "ack": "client" });
         let answer = cluster.http.post(&api, &format!("/v1/users/{cart}/push"), body).await;

@@ -1,4 +1,4 @@
-//! Chromium under remote control, with the packages that it and the linters need.
+//! Chromium under remote control, with the packages that it needs.
 
 use std::process::Stdio;
 
@@ -10,7 +10,7 @@ use crate::harness::packages::{Packages, chromium};
 use crate::harness::{in_time, patience};
 
 /// Copy of `console/` with its packages.
-pub static CONSOLE: Packages = Packages::new("console", &["console"], &["npm install"]);
+static CONSOLE: Packages = Packages::of("console");
 
 /// Browser with one open page.
 pub struct Browser {

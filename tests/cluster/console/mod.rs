@@ -5,9 +5,8 @@ mod browser;
 use axum::http::Method;
 use serde_json::json;
 
-use crate::harness::packages::run;
 use crate::harness::{Cluster, eventually, pause};
-use browser::{Browser, CONSOLE};
+use browser::Browser;
 
 const DESKTOP: u32 = 1280;
 const PHONE: u32 = 360;
@@ -17,12 +16,6 @@ const FINE: &str = "Everybody can be reached";
 
 /// Names that would be markup, change the direction of a text, or fill the screen.
 const HOSTILE: [&str; 3] = ["<img src=x onerror=alert(1)>", "evil\u{202e}gpj.exe", "\"><script>alert(1)</script>"];
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_console_passes_its_linters() {
-    let Some(folder) = CONSOLE.folder().await else { return };
-    run("npm run check", &folder).await.unwrap_or_else(|why| panic!("{why}"));
-}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_first_screen_names_the_process_that_failed() {

@@ -8,10 +8,8 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 
 use super::message;
-use crate::harness::packages::Packages;
+use crate::harness::packages::NODE_LIBRARIES;
 use crate::harness::{Cluster, in_time};
-
-static LIBRARY: Packages = Packages::new("goim-library", &[], &["npm install bilibili-live-ws@6.3.1"]);
 
 /// Program that reports what the library tells it. It always names its server, because the library
 /// has a default one.
@@ -40,7 +38,7 @@ impl Library {
     fn start(folder: &Path, kind: &str, address: &str) -> Self {
         let (host, port) = address.rsplit_once(':').unwrap();
         let mut command = Command::new("node");
-        command.args(["client.js", kind, host, port]).current_dir(folder).stdout(Stdio::piped()).kill_on_drop(true);
+        command.args(["goim.js", kind, host, port]).current_dir(folder).stdout(Stdio::piped()).kill_on_drop(true);
         let mut child = command.spawn().unwrap();
         let events = BufReader::new(child.stdout.take().unwrap()).lines();
         Self { _child: child, events }
@@ -57,9 +55,9 @@ impl Library {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_library_of_goim_works_unchanged() {
-    let Some(folder) = LIBRARY.folder().await else { return };
+    let Some(folder) = NODE_LIBRARIES.folder().await else { return };
     let cluster = Cluster::start_with_goim(1, 1, &[]).await;
-    std::fs::write(folder.join("client.js"), PROGRAM).unwrap();
+    std::fs::write(folder.join("goim.js"), PROGRAM).unwrap();
     let gateway = cluster.gateway("gw-1");
     let bytes = |hex: &str| json!({ "bytes": hex.replace(' ', "") });
     for (kind, listener, push) in [

@@ -2,11 +2,12 @@
 //! the old socket until the new one is welcomed.
 
 use std::collections::HashSet;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use serde_json::Value;
-use tokio::task::JoinSet;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::{Socket, eventually, pause};
@@ -14,12 +15,13 @@ use super::{Socket, eventually, pause};
 /// Client of one user that stays connected.
 pub struct Follower {
     seen: Arc<Mutex<FollowerEvents>>,
-    _task: JoinSet<()>,
+    task: JoinHandle<()>,
 }
 
 /// Frames that reached the client on any socket.
 #[derive(Debug, Default)]
 pub struct FollowerEvents {
+    /// Data of the pushes that are numbers.
     pub pushes: HashSet<u64>,
     pub welcomes: usize,
     pub goodbyes: Vec<Value>,
@@ -31,18 +33,29 @@ impl Follower {
     /// Connects to the first of these addresses that accepts the client, and stays connected.
     pub fn start(user: &str, addresses: Vec<String>) -> Self {
         let seen = Arc::<Mutex<FollowerEvents>>::default();
-        let mut task = JoinSet::new();
-        task.spawn(follow(user.to_owned(), addresses, Arc::clone(&seen)));
-        Self { seen, _task: task }
+        let task = tokio::spawn(follow(user.to_owned(), addresses, Arc::clone(&seen)));
+        Self { seen, task }
+    }
+
+    /// Fails the test if the client has panicked, which is its only way to end.
+    pub fn assert_runs(&self) {
+        assert!(!self.task.is_finished(), "the client has panicked");
     }
 
     /// Reads the frames so far.
     pub fn seen<T>(&self, look: impl FnOnce(&FollowerEvents) -> T) -> T {
+        self.assert_runs();
         look(&self.seen.lock().unwrap())
     }
 
     pub async fn welcomed(&self) {
         eventually("a client is welcomed", async || self.seen(|seen| seen.welcomes > 0).then_some(())).await;
+    }
+}
+
+impl Drop for Follower {
+    fn drop(&mut self) {
+        self.task.abort();
     }
 }
 
@@ -84,7 +97,7 @@ async fn read(socket: &mut Socket, was_said: bool, seen: &Mutex<FollowerEvents>)
     loop {
         let frame = socket.next_or_end().await?;
         match frame["type"].as_str() {
-            Some("push") => drop(seen.lock().unwrap().pushes.insert(frame["data"].as_u64().unwrap())),
+            Some("push") => seen.lock().unwrap().pushes.extend(frame["data"].as_u64()),
             Some("goodbye") if !was_said => return Some(frame),
             _ => {}
         }
@@ -93,6 +106,8 @@ async fn read(socket: &mut Socket, was_said: bool, seen: &Mutex<FollowerEvents>)
 
 async fn connect(user: &str, addresses: &[String], redirect: Option<&str>, seen: &Mutex<FollowerEvents>) -> Socket {
     let redirect = redirect.map(|url| url.trim_start_matches("ws://").trim_end_matches("/ws").to_owned());
+    // Generated requests can put any text into a goodbye.
+    let redirect = redirect.filter(|address| address.parse::<SocketAddr>().is_ok_and(|to| to.ip().is_loopback()));
     for address in redirect.iter().chain(addresses.iter().cycle()) {
         if let Ok(mut socket) = Socket::try_open_at(address, &format!("/ws?user={user}&device=web")).await
             && socket.try_welcome().await

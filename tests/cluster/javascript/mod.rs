@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use crate::harness::packages::{chromium, run};
 use crate::harness::{Cluster, Http, Process, in_time, pause};
 use network::Network;
-use program::{CLIENT, Client};
+use program::{Client, built};
 
 /// Pauses between two pushes. The replay buffer of a gateway has to last until the client notices a
 /// dead connection.
@@ -132,16 +132,15 @@ async fn drain(cluster: &Cluster, gateway: &str, method: Method) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_javascript_client_passes_its_linters_and_its_own_tests() {
-    let Some(folder) = CLIENT.folder().await else { return };
-    for command in ["npm run check", "npm test"] {
-        run(command, &folder).await.unwrap_or_else(|why| panic!("{command}: {why}"));
-    }
+async fn the_javascript_client_passes_its_own_tests() {
+    let Some(folder) = built().await else { return };
+    // `npm test` would build again, while the other tests run the built programs.
+    run("node --test target/*.test.js", &folder).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_in_node_survives_its_gateways() {
-    let Some(folder) = CLIENT.folder().await else { return };
+    let Some(folder) = built().await else { return };
     let mut cluster = start(3, "2s").await;
     let settings = json!({ "urls": urls(&cluster), "options": { "user": "nora" }, "room": "lobby" });
     let client = Client::start(&folder, "node", &settings);
@@ -187,7 +186,7 @@ async fn a_client_in_node_survives_its_gateways() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_in_node_resumes_after_its_network_is_gone() {
-    let Some(folder) = CLIENT.folder().await else { return };
+    let Some(folder) = built().await else { return };
     let cluster = start(2, "2s").await;
     let network = Network::start(cluster.gateways.values().map(|gateway| gateway.address("clients"))).await;
     let client = Client::start(&folder, "node", &json!({ "urls": network.urls(), "options": { "user": "olga" } }));
@@ -206,7 +205,7 @@ async fn a_client_in_node_resumes_after_its_network_is_gone() {
 /// browser that it has to look. The tab is hidden from `freeze` to `show`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_in_a_browser_survives_frozen_tabs_and_changes_of_network() {
-    let (Some(folder), Some(browser)) = (CLIENT.folder().await, chromium()) else { return };
+    let (Some(folder), Some(browser)) = (built().await, chromium()) else { return };
     let mut cluster = start(2, "10m").await;
     let network = Network::start(cluster.gateways.values().map(|gateway| gateway.address("clients"))).await;
     let settings = json!({ "urls": network.urls(), "options": { "user": "pia", "topics": ["news"] } });

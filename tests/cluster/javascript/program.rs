@@ -1,20 +1,26 @@
 //! Programs of the test: the installed package, and clients in Node and Chromium.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex};
 
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::sync::OnceCell;
 use tokio::task::JoinSet;
 
 use crate::harness::eventually;
-use crate::harness::packages::Packages;
+use crate::harness::packages::{Packages, run};
 
-/// The client with its development packages and its compiled test programs.
-pub static CLIENT: Packages =
-    Packages::new("javascript-client", &["clients/js"], &["npm install", "npm run test:build"]);
+/// Folder of the client, with its development packages and its compiled test programs.
+pub async fn built() -> Option<PathBuf> {
+    static CLIENT: Packages = Packages::of("clients/js");
+    static BUILT: OnceCell<()> = OnceCell::const_new();
+    let folder = CLIENT.folder().await?;
+    BUILT.get_or_init(|| run("npm run test:build", &folder)).await;
+    Some(folder)
+}
 
 /// Running client, and the events that it has reported.
 pub struct Client {

@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::response::Html;
 use axum::routing::{get, post};
 use serde_json::json;
-use switchboard_test_kit::{Authority, Socket as WebSocket, SocketEvent, TlsClient};
+use switchboard_test_kit::{Authority, Socket as WebSocket, SocketEvent, TlsClient, installed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Command;
@@ -20,6 +20,7 @@ use tokio::time::Instant;
 use tokio_rustls::client::TlsStream;
 
 use super::{random_text, replace};
+use crate::harness::packages::chromium;
 use crate::harness::{Cluster, Http, eventually, in_time, scaled};
 
 /// Names of two certificates that share the listeners.
@@ -145,15 +146,9 @@ async fn each_name_has_its_certificate_with_both_versions_of_tls() {
 
 /// Runs a foreign program to its end; `None` if it is not installed.
 async fn run(program: &str, arguments: &[&str]) -> Option<Output> {
-    let mut command = Command::new(program);
+    let mut command = Command::new(installed(program)?);
     command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-    match in_time(program, command.output()).await {
-        Ok(output) => Some(output),
-        Err(_) => {
-            println!("SKIPPED {program}: it is not installed");
-            None
-        }
-    }
+    Some(in_time(program, command.output()).await.unwrap())
 }
 
 /// Exit codes of curl for a certificate that it does not accept, by version.
@@ -220,9 +215,6 @@ async fn python_opens_a_websocket_and_refuses_another_name() {
     }
 }
 
-/// Names of the same browser on different systems.
-const BROWSERS: [&str; 4] = ["chromium", "chromium-browser", "google-chrome", "google-chrome-stable"];
-
 /// Page that opens a WebSocket, and reports its first frame to its own server.
 fn page(url: &str, token: &str) -> String {
     format!(
@@ -237,11 +229,7 @@ fn page(url: &str, token: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_browser_opens_a_websocket() {
-    let Some(browser) = BROWSERS.into_iter().find(|name| {
-        std::process::Command::new(name).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status().is_ok()
-    }) else {
-        return println!("SKIPPED a_browser_opens_a_websocket: Chromium is not installed");
-    };
+    let Some(browser) = chromium() else { return };
     let root = Authority::new("root");
     let served = TlsCluster::start([&root, &root], &root.pem()).await;
     let (ip, port) = served.cluster.gateway("gw-1").address("clients").split_once(':').unwrap();

@@ -24,7 +24,7 @@ pub use poll::{pause, poll};
 pub use process::{Launch, Process, Signal, StartError};
 pub use pusher::{PusherApp, PusherSocket};
 pub use released::{RELEASES, released_program};
-pub use skip::skip;
+pub use skip::{installed, installed_as, skip, skip_unsupported};
 pub use socket::{Socket, SocketEvent};
 pub use tls::TlsClient;
 pub use usage::{cpu_seconds, resident_bytes};
