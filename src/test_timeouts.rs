@@ -4,8 +4,8 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Slowness of this machine, relative to the fast one for which the timeouts of tests are written.
-/// `.ci/run` measures it. The default is the value of the slowest machine on which the tests must
-/// pass.
+/// The default suits the slowest machine on which the tests must pass, and tests that share their
+/// cores.
 static SLOWNESS: LazyLock<f64> = LazyLock::new(|| {
     std::env::var("SWITCHBOARD_TEST_SLOWNESS").map_or(3.0, |factor| factor.parse().expect("the slowness is a number"))
 });

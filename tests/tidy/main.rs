@@ -672,25 +672,22 @@ fn settings_and_routes_are_documented() {
 
 #[test]
 fn the_readme_gives_the_test_command() {
-    let script = read(".ci/run");
+    let script = read(".ci/stages.sh");
     let commands = quoted_after(&script, "test_command=\"");
     assert!(commands.iter().all(|command| read("README.md").contains(command)) && !commands.is_empty(), "{commands:?}");
 }
 
 #[test]
-fn the_budgets_of_the_ci_script_fit_into_its_time_limit() {
-    let script = read(".ci/run");
-    let setting = |name: &str| {
-        let value = script.split(&format!("{name}=")).nth(1).and_then(|rest| rest.split_whitespace().next());
-        value.and_then(|value| value.parse::<u64>().ok()).expect("a number")
-    };
-    let stages = script.lines().filter_map(|line| line.trim_start().strip_prefix("stage "));
-    let budgets = stages.map(|stage| {
-        let numbers: Vec<u64> = stage.split_whitespace().skip(1).take(2).map(|word| word.parse().unwrap()).collect();
-        numbers[0] + numbers[1] * setting("slowness_max") / 100
-    });
-    let (together, limit) = (budgets.sum::<u64>(), setting("time_limit"));
-    assert!(together <= limit, "{together} s on the slowest machine, and {limit} s for all");
+fn the_budgets_of_the_ci_scripts_leave_room_below_their_time_limits() {
+    for path in [".ci/run", ".ci/full"] {
+        let script = read(path);
+        let number = |word: Option<&str>| word.and_then(|word| word.parse::<u64>().ok()).expect("a number");
+        let limit = number(script.lines().find_map(|line| line.strip_prefix("time_limit=")));
+        // Indented stages run beside these.
+        let stages = script.lines().filter_map(|line| line.strip_prefix("stage "));
+        let together: u64 = stages.map(|stage| number(stage.split_whitespace().nth(1))).sum();
+        assert!(together > 0 && together <= limit * 9 / 10, "{path}: budgets of {together} s, a limit of {limit} s");
+    }
 }
 
 /// Whether it is a name of at least four words.

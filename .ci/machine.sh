@@ -1,0 +1,130 @@
+# The machine of .ci/run and .ci/full: its toolchain, its speed, and the programs that stages need.
+# shellcheck shell=bash disable=SC2154 # stages.sh sets `target` and `scratch`
+
+# PROGRAM:PACKAGE, or one word if Debian's package has the name of the program.
+debian_programs="apache2 caddy chromium curl fish git g++ haproxy ip:iproute2 iptables kill:procps make man:man-db mandoc
+    mkfs.ext4:e2fsprogs nginx:nginx-light redis-server xz:xz-utils zsh"
+
+cargo_deny_version=0.19.0
+node_version_min=20.19
+
+# Programs that Debian lacks are installed below target/.
+tools=$target/tools
+PATH=$tools/node/bin:$tools/deny/bin:$PATH:/usr/sbin:/sbin
+
+# Microseconds that `compile_time` takes on a slow machine. The fastest ones take 330,000.
+compile_time_slow=850000
+
+has() {
+    type -P "$1" >/dev/null
+}
+
+# is_at_least VERSION MINIMUM
+is_at_least() {
+    printf '%s\n%s\n' "$2" "$1" | sort --version-sort --check=quiet
+}
+
+missing() {
+    echo "missing: $1" >&2
+    exit 2
+}
+
+# skip REASON: like `skip` of the test kit, a failure under CI.
+skip() {
+    [[ -z ${CI:-} ]] || missing "$1"
+    echo "SKIPPED $1"
+}
+
+check_toolchain() {
+    local minimum component
+    has cargo || missing "the Rust toolchain, see https://rustup.rs"
+    has cc || missing "a C compiler: gcc or clang"
+    minimum=$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)
+    is_at_least "$(rustc --version | cut -d ' ' -f 2)" "$minimum" || missing "Rust $minimum or newer (rustup update stable)"
+    for component in fmt clippy; do
+        cargo "$component" --version >/dev/null 2>&1 || rustup component add "${component/#fmt/rustfmt}" ||
+            missing "cargo $component"
+    done
+}
+
+# Microseconds that the compiler takes for a small library, on every core at once; median of three.
+compile_time() {
+    local began round core
+    for round in {1..200}; do
+        echo "#[derive(Clone, Debug, PartialEq, PartialOrd)] pub struct S$round { a: Vec<u64>, b: Option<String>, c: f64 }"
+    done >"$scratch/work.rs"
+    for round in 1 2 3; do
+        began=${EPOCHREALTIME/[.,]/}
+        for ((core = 0; core < $(nproc); core++)); do
+            timeout 5 rustc --edition 2024 --crate-type rlib -C opt-level=1 --out-dir "$scratch/$core" "$scratch/work.rs" &
+        done
+        wait
+        echo $((${EPOCHREALTIME/[.,]/} - began))
+    done | sort -n | sed -n 2p
+}
+
+# Most tests wait most of the time, so a core runs three at once, or two if it is slow.
+choose_test_threads() {
+    [[ -z ${RUST_TEST_THREADS:-} ]] || return 0
+    local took
+    took=$(compile_time)
+    RUST_TEST_THREADS=$(($(nproc) * (took < compile_time_slow ? 3 : 2)))
+    echo "== $RUST_TEST_THREADS tests at once; a small library compiles in $((took / 1000)) ms"
+}
+
+has_namespaces() {
+    [[ $(id -u) -eq 0 ]] && has iptables && has nsenter &&
+        ip netns add "switchboard-ci-$$" 2>/dev/null && ip netns delete "switchboard-ci-$$"
+}
+
+# apt_install PACKAGE...: without starting the servers among them.
+apt_install() (
+    policy=/usr/sbin/policy-rc.d
+    if [[ ! -e $policy ]]; then
+        trap 'rm -f "$policy"' EXIT
+        printf '#!/bin/sh\nexit 101\n' >"$policy"
+        chmod +x "$policy"
+    fi
+    apt=(apt-get -qq -o Acquire::Retries=3 -o DPkg::Lock::Timeout=120)
+    "${apt[@]}" update || echo "apt-get update failed; the package lists may be old"
+    DEBIAN_FRONTEND=noninteractive "${apt[@]}" install --yes --no-install-recommends "$@"
+)
+
+# conda_install FOLDER PACKAGE
+conda_install() {
+    has micromamba && micromamba create --quiet --yes --prefix "$tools/$1" --channel conda-forge "$2"
+}
+
+install_debian_programs() {
+    local entry packages=()
+    for entry in $debian_programs; do
+        has "${entry%:*}" || packages+=("${entry#*:}")
+    done
+    python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
+    [[ ${#packages[@]} -gt 0 ]] || return 0
+    if [[ $(id -u) -eq 0 ]] && has apt-get; then
+        apt_install "${packages[@]}"
+    else
+        skip "the Debian packages ${packages[*]}: only root can install them"
+    fi
+}
+
+install_node() {
+    has npm && is_at_least "$(node --print process.versions.node)" "$node_version_min" && return
+    conda_install node 'nodejs=22' || skip "Node $node_version_min or newer: micromamba can't install it"
+}
+
+install_cargo_deny() {
+    has cargo-deny || conda_install deny "cargo-deny=$cargo_deny_version" && return
+    [[ -z ${CI:-} ]] || cargo install --locked --debug --root "$tools/deny" "cargo-deny@$cargo_deny_version"
+}
+
+install_programs() {
+    install_debian_programs
+    install_node
+    install_cargo_deny
+}
+
+install_packages() {
+    .ci/packages || skip "packages of npm or Python: .ci/packages fails"
+}

@@ -1,0 +1,144 @@
+# Stages of .ci/run and .ci/full: selection by name, time budgets, and the summary.
+# shellcheck shell=bash
+
+script=$0 wanted=("$@")
+exec </dev/null
+
+# Stages run in shells of their own, which inherit the variables and functions defined from here on.
+set -o allexport
+
+# As in README.md. All stages use its profile and, where they can, its features, so that they share
+# one build.
+test_command="cargo test --workspace --locked"
+
+target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
+scratch=$(mktemp -d)
+touch "$scratch/summary"
+
+# shellcheck source=.ci/machine.sh
+source .ci/machine.sh
+
+# Ends the stages that still run, after an interrupt.
+clean_up() {
+    local file
+    trap "" INT TERM
+    touch "$scratch/stopped"
+    for file in "$scratch"/*.pid; do
+        [[ ! -e $file ]] || kill "$(<"$file")" 2>/dev/null || true
+    done
+    wait
+    rm -rf "$scratch"
+}
+trap clean_up EXIT
+trap 'exit 130' INT TERM
+
+# begin: checks the names on the command line, and the toolchain.
+begin() {
+    local name names
+    names=$(sed -n 's/^ *stage \([a-z-]*\) .*/\1/p' "$script")
+    for name in "${wanted[@]}"; do
+        grep -qxF -- "$name" <<<"$names" && continue
+        echo "usage: $script [STAGE...]; the stages are ${names//$'\n'/ }" >&2
+        exit 2
+    done
+    check_toolchain
+    choose_test_threads
+    if [[ -n ${CI:-} ]]; then
+        # Nothing is built a second time. Optimized code is copied into every unit that uses it, so
+        # few units are less work.
+        CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2 CARGO_PROFILE_DEV_DEBUG=none CARGO_TERM_COLOR=never
+    fi
+}
+
+# verdict STATUS BUDGET LOG
+verdict() {
+    if [[ $1 -eq 124 ]]; then
+        echo "FAILED: over its budget of $2 s"
+    elif [[ $1 -ne 0 ]]; then
+        echo "FAILED: exit code $1"
+    elif grep -aq '^test result: ' "$3" && ! grep -aq '^test result: ok\. [1-9]' "$3"; then
+        echo "FAILED: its filter matches no test"
+    else
+        echo ok
+    fi
+}
+
+# stage NAME BUDGET COMMAND...
+# The budget, in seconds, ends a stage that hangs, so it suits the slowest machine. No stage runs
+# past `time_limit`. The summary repeats the lines of the output that have SKIPPED or a failed test.
+stage() {
+    local name=$1 budget=$2 left=$((time_limit - SECONDS)) began=$SECONDS log=$scratch/$1.log status=0 pid line
+    shift 2
+    [[ ${#wanted[@]} -eq 0 || " ${wanted[*]} " == *" $name "* ]] && [[ ! -e $scratch/stopped ]] || return 0
+    budget=$((budget < left ? budget : left > 1 ? left : 1))
+    echo "== $name (budget $budget s): $*"
+    # A file, because a pipe would stay open as long as any process that a failed test left behind.
+    : >"$log"
+    timeout --kill-after=10 "$budget" bash -euo pipefail -c '"$@"' "$name" "$@" >>"$log" 2>&1 &
+    pid=$!
+    echo "$pid" >"$scratch/$name.pid"
+    tail --pid="$pid" --sleep-interval=0.2 --lines=+1 --follow "$log" &
+    wait "$pid" || status=$?
+    wait $! || true
+    rm "$scratch/$name.pid"
+    line=$(printf '%-13s %4d s of %4d  %s' "$name" $((SECONDS - began)) "$budget" "$(verdict "$status" "$budget" "$log")")
+    echo "-- $line"
+    {
+        echo "$line"
+        grep -aoE 'SKIPPED .*|^test .* FAILED$' "$log" | sort -u | sed 's/^/    /' || true
+    } >>"$scratch/summary"
+}
+
+# beside NICENESS FUNCTION: runs the stages of FUNCTION in the background, until `rejoin`.
+beside() {
+    (renice --priority "$1" --pid "$BASHPID" >/dev/null || true; "$2") >"$scratch/beside" 2>&1 &
+    background=$!
+}
+
+rejoin() {
+    wait "$background" || echo "background    FAILED: exit code $?" >>"$scratch/summary"
+    cat "$scratch/beside"
+}
+
+# finish: prints the summary, and fails if a stage failed.
+finish() {
+    echo
+    cat "$scratch/summary"
+    echo "together      $SECONDS s"
+    if grep -q '^[a-z].* FAILED: ' "$scratch/summary"; then
+        echo FAILED
+        exit 1
+    fi
+    echo "all is well"
+}
+
+# Builds the tests and the programs, unless this run has done so.
+build() {
+    [[ -e $scratch/built ]] || $test_command --no-run
+    touch "$scratch/built"
+}
+
+# cluster_tests ARGUMENTS...
+cluster_tests() {
+    $test_command --test cluster -- "$@"
+}
+
+# jepsen ARGUMENTS...: a failure test. Exit code 2 means that a slow machine let too little happen.
+jepsen() {
+    local status=0
+    build
+    "$target/debug/jepsen" "$@" || status=$?
+    [[ $status -eq 2 ]] || return "$status"
+    echo "SKIPPED the verdict of jepsen $*: too little happened"
+}
+
+# failures WORKLOADS: each workload for 30 s under crashes, freezes and partitions.
+failures() {
+    local faults=kill,pause
+    if has_namespaces; then
+        faults+=,partition
+    else
+        echo "SKIPPED partitions: they need root and network namespaces"
+    fi
+    jepsen test --workload "$1" --nemesis "$faults" --time 30
+}
