@@ -368,7 +368,7 @@ impl Raft {
 
     /// Makes a learner a voter. Waits up to [`Limits::catch_up_within`](crate::Limits) until the
     /// learner has nearly caught up. Only the leader can promote. A repeated call changes nothing,
-    /// and succeeds only if the voter answers with the data directory that it was added with.
+    /// and fails if the voter answers with another data directory than it was added with.
     pub async fn promote(&self, id: NodeId) -> Result<u64, ChangeError> {
         self.inner.members.promote(id).await
     }

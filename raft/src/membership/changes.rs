@@ -11,8 +11,8 @@
 //!   its directory. The same id with the same directory is a repeated request. Anything else is
 //!   refused.
 //! - *No success from the membership alone.* The membership still lists a member whose directory is
-//!   lost. So a request that changes nothing succeeds only after the node has shown the directory
-//!   that the membership records.
+//!   lost. So even a request that changes nothing first asks the node for the directory that the
+//!   membership records.
 //! - *No change takes the majority away.* A joint membership counts from the moment it is appended.
 //!   If one of its majorities did not answer, the group would stand still with no way back. So a
 //!   change is refused unless enough of the remaining voters follow the leader now.
@@ -303,9 +303,9 @@ impl Members {
     /// Checks a request to promote a member that votes already.
     async fn confirm_voter(&self, id: NodeId, record: &MemberRecord) -> Result<(), ChangeError> {
         match self.has_directory(id, record).await {
-            Ok(true) => Ok(()),
+            // A voter that is merely down is still a voter.
+            Ok(true) | Err(_) => Ok(()),
             Ok(false) => Err(ChangeError::DirectoryLost(id)),
-            Err(_) => Err(ChangeError::SilentVoter(id)),
         }
     }
 

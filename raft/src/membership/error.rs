@@ -59,10 +59,6 @@ pub enum ChangeError {
     /// The member does not answer the leader. Not applied.
     #[error("node {0} does not answer the leader; start it, or choose another one")]
     Silent(NodeId),
-    /// The member votes already, but does not answer, so it may have lost its data directory. Not
-    /// applied.
-    #[error("node {0} is a voter already, but does not answer the leader; start it, or remove it if its data is lost")]
-    SilentVoter(NodeId),
     /// The member runs with another data directory than the one that it was added with. Not
     /// applied.
     #[error(

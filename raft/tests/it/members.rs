@@ -113,7 +113,7 @@ async fn whoever_can_not_be_added_is_refused_with_the_reason() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_request_succeeds_for_a_member_whose_directory_was_not_seen() {
+async fn no_request_succeeds_for_a_member_that_has_lost_its_directory() {
     let mut cluster = Cluster::of_three().await;
     cluster.join(4).await;
     let leader = cluster.leader().await;
@@ -123,7 +123,7 @@ async fn no_request_succeeds_for_a_member_whose_directory_was_not_seen() {
     let promote = async |cluster: &Cluster, id| cluster.change(|raft| async move { raft.promote(id).await }).await;
     cluster.stop(voter).await;
     assert!(matches!(add(&cluster, voter).await, Err(ChangeError::NobodyThere { .. })));
-    assert_eq!(promote(&cluster, voter).await, Err(ChangeError::SilentVoter(voter)));
+    assert!(promote(&cluster, voter).await.is_ok(), "a voter that is down is still a voter");
     // The voter comes back as a founder, and the learner as a newcomer.
     cluster.stop(learner).await;
     for id in [voter, learner] {

@@ -71,7 +71,7 @@ impl Requests {
             ChangeError::NoMember(_) => ChangeRefusal::NoMember,
             ChangeError::Busy => ChangeRefusal::Busy,
             ChangeError::Behind { .. } | ChangeError::Silent(_) => ChangeRefusal::Behind,
-            ChangeError::NoMajority { .. } | ChangeError::SilentVoter(_) => ChangeRefusal::Unanswered,
+            ChangeError::NoMajority { .. } => ChangeRefusal::Unanswered,
             _ => ChangeRefusal::Conflict,
         };
         Ok(Answer::Changed(Err(ChangeRefused { kind, why: error.to_string() })))
