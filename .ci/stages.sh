@@ -1,5 +1,5 @@
 # Stages of .ci/run and .ci/full: selection by name, time budgets, and the summary.
-# shellcheck shell=bash
+# shellcheck shell=bash disable=SC2154 # the scripts set `time_limit`
 
 script=$0 wanted=("$@")
 exec </dev/null
@@ -46,7 +46,7 @@ begin() {
     if [[ -n ${CI:-} ]]; then
         # Nothing is built a second time. Optimized code is copied into every unit that uses it, so
         # few units are less work.
-        CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2 CARGO_PROFILE_DEV_DEBUG=none CARGO_TERM_COLOR=never
+        export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_CODEGEN_UNITS=2 CARGO_PROFILE_DEV_DEBUG=none CARGO_TERM_COLOR=never
     fi
 }
 

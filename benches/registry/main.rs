@@ -79,7 +79,7 @@ async fn measure(parts: Vec<&str>, scale: Scale) -> ExitCode {
     if redis_server::is_installed() {
         systems.extend([System::Redis, System::CarefulRedis]);
     } else {
-        println!("SKIPPED redis-server: it is not installed");
+        switchboard_test_kit::skip("redis-server is not installed");
     }
     println!("{}; {scale}\n", processes::machine());
     let mut table = Table::default();

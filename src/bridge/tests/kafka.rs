@@ -48,7 +48,7 @@ impl World {
         // Tests are in a folder beside the programs.
         let program = std::env::current_exe().unwrap().parent().unwrap().with_file_name("switchboard");
         if !program.exists() {
-            println!("SKIPPED kafka: build the program first, with `cargo build --workspace`");
+            switchboard_test_kit::skip("the program is not built; run `cargo build --workspace` first");
             return None;
         }
         let (network, folder) = (Loopback::reserve().unwrap(), tempfile::tempdir().unwrap());
