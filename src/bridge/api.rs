@@ -9,7 +9,7 @@ use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use switchboard_client::wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
 use switchboard_client::wire::peer::TargetStatus;
-use switchboard_runtime::net::http::{Client, Response, ResponseStream, without_secrets};
+use switchboard_runtime::net::http::{Client, PeerKind, Response, ResponseStream, without_secrets};
 
 use crate::delivery::{Attempt, Outcome};
 use crate::health::PartHealth;
@@ -106,7 +106,7 @@ impl Api {
     /// If there is none.
     pub fn new(targets: Vec<ApiTarget>, health: PartHealth) -> Self {
         assert!(!targets.is_empty(), "a bridge has an API");
-        Self { client: Client::new(), targets, turn: AtomicUsize::new(0), health }
+        Self { client: Client::new().limit_attempts(PeerKind::Process), targets, turn: AtomicUsize::new(0), health }
     }
 
     /// Target in use, and its turn.

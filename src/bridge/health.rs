@@ -2,29 +2,34 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
 
 /// Problems of all parts. Clones share them.
 #[derive(Debug, Clone, Default)]
-pub struct Health(Arc<Lock<BTreeMap<Arc<str>, String>>>);
+pub struct Health {
+    problems: Arc<Lock<BTreeMap<Arc<str>, String>>>,
+    /// Limits the log lines of all parts together, which fail together when a broker does.
+    warnings: Arc<LogThrottle>,
+}
 
 /// Health of one part, such as the API or a stream.
 #[derive(Debug)]
 pub struct PartHealth {
     health: Health,
     name: Arc<str>,
-    /// Limits the log lines about a part that fails again and again.
-    warnings: LogThrottle,
+    /// Whether the next success is logged: the first one, and that after a logged problem.
+    logs_success: AtomicBool,
 }
 
 impl Health {
     /// Adds a part, which is not ready until its first success.
     pub fn part(&self, name: impl Into<Arc<str>>) -> PartHealth {
         let name = name.into();
-        self.0.lock().insert(Arc::clone(&name), String::from("has not started yet"));
-        PartHealth { health: self.clone(), name, warnings: LogThrottle::default() }
+        self.problems.lock().insert(Arc::clone(&name), String::from("has not started yet"));
+        PartHealth { health: self.clone(), name, logs_success: AtomicBool::new(true) }
     }
 
     /// Whether all parts work.
@@ -32,7 +37,8 @@ impl Health {
     /// # Errors
     /// The problems.
     pub fn check(&self) -> Result<(), String> {
-        let problems: Vec<String> = self.0.lock().iter().map(|(name, problem)| format!("{name}: {problem}")).collect();
+        let problems: Vec<String> =
+            self.problems.lock().iter().map(|(name, problem)| format!("{name}: {problem}")).collect();
         if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
     }
 }
@@ -40,15 +46,17 @@ impl Health {
 impl PartHealth {
     /// Reports a success.
     pub fn works(&self) {
-        if self.health.0.lock().remove(&self.name).is_some() {
+        if self.health.problems.lock().remove(&self.name).is_some() && self.logs_success.swap(false, Ordering::Relaxed)
+        {
             tracing::info!(part = %self.name, "the bridge works");
         }
     }
 
     /// Reports a problem, after which the part tries again.
     pub fn fails(&self, problem: &str) {
-        self.health.0.lock().insert(Arc::clone(&self.name), problem.to_owned());
-        if self.warnings.is_due() {
+        self.health.problems.lock().insert(Arc::clone(&self.name), problem.to_owned());
+        if self.health.warnings.is_due() {
+            self.logs_success.store(true, Ordering::Relaxed);
             tracing::warn!(part = %self.name, problem, "the bridge tries again");
         }
     }
@@ -57,7 +65,7 @@ impl PartHealth {
 impl Drop for PartHealth {
     /// A part that has ended has no problem.
     fn drop(&mut self) {
-        self.health.0.lock().remove(&self.name);
+        self.health.problems.lock().remove(&self.name);
     }
 }
 

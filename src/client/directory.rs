@@ -6,6 +6,7 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Batch;
 use switchboard_runtime::chance;
+use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
 use switchboard_runtime::net::tls::PeerTls;
 
 use super::apps::AppReplica;
@@ -41,6 +42,9 @@ const CHANGE_TIMEOUT: Duration = Duration::from_secs(18);
 /// ends within a few of the first, an election within a few of the longest.
 const RETRY_PAUSE: (Duration, Duration) = (Duration::from_millis(3), Duration::from_millis(40));
 
+/// Failure of a request that was not sent.
+const NOT_SENT: Failure = Failure::NotLeader { leader: None };
+
 /// Settings of a directory client.
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -62,6 +66,8 @@ pub struct Directory {
     elected: Arc<LeaderTracker>,
     routes: Routes,
     control: Arc<tokio::sync::Mutex<Option<ControlStream>>>,
+    /// Limit for requests while no leader answers, by [`Self::lane`].
+    attempts: Arc<AttemptLimit<Failure>>,
     trouble: Arc<Trouble>,
     revoked: Arc<RevokedTokens>,
     keys: Arc<KeyRing>,
@@ -106,6 +112,7 @@ impl Directory {
             elected: Arc::default(),
             routes,
             control: Arc::default(),
+            attempts: Arc::new(AttemptLimit::after(Routes::LIMITED_AFTER)),
             trouble: Arc::default(),
             revoked: Arc::default(),
             keys: Arc::default(),
@@ -167,12 +174,11 @@ impl Directory {
         let mut may_have_applied = false;
         let mut retry_pause = RETRY_PAUSE.0;
         loop {
-            let failure = match deadline.limit(self.ask_any_once(body.clone())).await {
+            let failure = match self.ask_any_once(body.clone(), deadline).await {
                 // An earlier copy may have removed the key, at a revision that is not known.
-                Ok(Ok(answer)) if may_have_applied && is_unknown_key(&body, &answer) => return Err(Failure::Unknown),
-                Ok(Ok(answer)) => return Ok(of_all_copies(answer, may_have_applied)),
-                Ok(Err(failure)) => failure,
-                Err(_) => return Err(Failure::Unknown),
+                Ok(answer) if may_have_applied && is_unknown_key(&body, &answer) => return Err(Failure::Unknown),
+                Ok(answer) => return Ok(of_all_copies(answer, may_have_applied)),
+                Err(failure) => failure,
             };
             may_have_applied |= failure == Failure::Unknown;
             let pause = match &failure {
@@ -205,12 +211,36 @@ impl Directory {
     }
 
     /// Sends a request once, to the known leader if there is one. Requests leave in the order in
-    /// which these calls are first polled.
+    /// which these calls are first polled, unless no leader has answered for a while.
     pub async fn ask_once(&self, body: RequestBody) -> Result<Answer, Failure> {
-        self.ask_any_once(body.into()).await
+        self.ask_any_once(body.into(), Deadline::after(Duration::MAX)).await
     }
 
-    async fn ask_any_once(&self, request: AnyRequest) -> Result<Answer, Failure> {
+    async fn ask_any_once(&self, request: AnyRequest, deadline: Deadline) -> Result<Answer, Failure> {
+        let attempt = deadline.limit(self.attempts.begin(self.lane(&request))).await.map_err(|_| NOT_SENT)?;
+        let attempt = attempt.map_err(|HeldBack(failure)| failure.unwrap_or(NOT_SENT))?;
+        let mut may_be_sent = false;
+        let result = deadline.limit(self.exchange(request, &mut may_be_sent)).await;
+        let result = result.unwrap_or(Err(if may_be_sent { Failure::Unknown } else { NOT_SENT }));
+        attempt.end(match &result {
+            Err(failure @ (Failure::NotLeader { .. } | Failure::NoQuorum)) => Some(failure.clone()),
+            Err(Failure::Unknown | Failure::ShutOut { .. }) => Some(NOT_SENT),
+            _ => None,
+        });
+        result
+    }
+
+    /// Name of the requests that share their attempts with this one. Renewals wait for no other
+    /// request, and a node describes its cluster also without a leader.
+    fn lane(&self, request: &AnyRequest) -> &'static str {
+        match (request, &self.purpose) {
+            (_, Purpose::Leases) => "leases",
+            (AnyRequest::First(RequestBody::Cluster), _) => "any node",
+            _ => "leader",
+        }
+    }
+
+    async fn exchange(&self, request: AnyRequest, may_be_sent: &mut bool) -> Result<Answer, Failure> {
         let (control, term, sent) = {
             let mut slot = self.control.lock().await;
             let (control, term) = self.open(&mut slot).await?;
@@ -219,6 +249,7 @@ impl Directory {
                     format!("the directory node at {} runs an earlier release, which can't do this", control.address());
                 return Err(Failure::Refused { why: format!("{why}; upgrade all directory nodes first") });
             }
+            *may_be_sent = true;
             let sent = control.send(|id| NumberedRequest { id, request }).await;
             (control, term, sent)
         };
@@ -258,7 +289,7 @@ impl Directory {
         *slot = None;
         let term = self.elected.term();
         let kept = slot.insert(ControlStream { line: self.connect().await?, term });
-        kept.line.calls().map(|control| (Arc::clone(control), term)).ok_or(Failure::NotLeader { leader: None })
+        kept.line.calls().map(|control| (Arc::clone(control), term)).ok_or(NOT_SENT)
     }
 
     /// Opens a watch at the next node, so that each call uses another one.
@@ -309,7 +340,7 @@ impl Directory {
             Err(error) => self.trouble.note(&address, Cause::from(&error)),
         }
         // Nothing was sent, so nothing can have been applied. The next attempt uses another node.
-        Err(Failure::NotLeader { leader: None })
+        Err(NOT_SENT)
     }
 
     /// Closes the stream to a node that does not lead, unless another caller has done so already.
@@ -352,6 +383,7 @@ impl Directory {
         let peer = leader.peer.clone();
         if self.elected.learn(leader) {
             self.known().leader = Some(peer);
+            self.attempts.reset();
         }
     }
 

@@ -18,7 +18,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{Revision, scope};
 use switchboard_runtime::chance;
 use switchboard_runtime::net::CONNECT_TIMEOUT;
-use switchboard_runtime::net::http::{Client, Response, ResponseStream};
+use switchboard_runtime::net::http::{Client, PeerKind, Response, ResponseStream};
 
 /// Longest wait for the start of a feed. The node may first have to confirm its state.
 const BEGIN: Duration = Duration::from_secs(3);
@@ -62,9 +62,10 @@ impl NodeClients {
                 let routes = routes.clone();
                 Box::pin(async move { routes.connect_http(&address, Deadline::after(CONNECT_TIMEOUT)).await })
             }))
+            .limit_attempts(PeerKind::Process)
         });
         let accepts_plain = routes.tls().is_none_or(|tls| tls.accepts_plain());
-        Self { plain: Client::new(), trusted, accepts_plain }
+        Self { plain: Client::new().limit_attempts(PeerKind::Process), trusted, accepts_plain }
     }
 
     /// Ways to the API of a node, in the order in which they should be tried.

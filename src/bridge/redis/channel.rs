@@ -42,7 +42,7 @@ pub(super) async fn run(
     let (mut backoff, overload) = (Backoff::default(), LogThrottle::default());
     while !stop.is_cancelled() {
         let subscribed = tokio::select! {
-            subscribed = source.subscribe() => subscribed,
+            subscribed = source.server.subscribe(&source.name) => subscribed,
             () = settle(&mut deliveries) => continue,
         };
         let problem = match subscribed {
@@ -75,19 +75,6 @@ async fn settle(deliveries: &mut Deliveries<()>) {
 }
 
 impl ChannelSource {
-    async fn subscribe(&self) -> RedisResult<PubSub> {
-        let mut channel = self.server.connect_for_channels().await?;
-        let subscribed = async {
-            if self.name.contains(['*', '?', '[']) {
-                channel.psubscribe(&self.name).await
-            } else {
-                channel.subscribe(&self.name).await
-            }
-        };
-        Deadline::after(WITHIN).limit(subscribed).await.map_err(late)??;
-        Ok(channel)
-    }
-
     /// Passes on messages until `stop` or the end of the lease.
     async fn pass_on(
         &self,

@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 use metrics::gauge;
 use redis::{Value, cmd};
 use switchboard_deadline::Deadline;
+use switchboard_runtime::net::attempts::AttemptLimit;
 use tokio::sync::Mutex;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio_util::sync::CancellationToken;
@@ -81,22 +82,23 @@ impl RedisSettings {
     fn bury(&self) -> Option<BuryFn> {
         let key: Arc<str> = self.dead_letters.as_deref()?.into();
         let connection = Arc::<Mutex<Option<Connection>>>::default();
+        // Each letter is repeated by itself, and a server that is out of memory refuses all of them.
+        let attempts = Arc::<AttemptLimit<String>>::default();
         let (server, entries_max) = (self.server.clone(), self.entries_max);
         Some(Arc::new(move |letter| {
             let (key, connection, server) = (Arc::clone(&key), Arc::clone(&connection), server.clone());
+            let attempts = Arc::clone(&attempts);
             let stored = async move {
                 let mut connection = connection.lock().await;
                 let own = match connection.take() {
                     Some(own) => own,
-                    None => server.connect().await.map_err(|error| error.to_string())?,
+                    None => server.connect().await?,
                 };
-                own.send::<Value>(&letter_command(&key, entries_max, &letter))
-                    .await
-                    .map_err(|error| error.to_string())?;
+                own.send::<Value>(&letter_command(&key, entries_max, &letter)).await?;
                 *connection = Some(own);
                 Ok(())
             };
-            stored.boxed()
+            async move { server::limited(&attempts, stored).await.map_err(|error| error.to_string()) }.boxed()
         }))
     }
 }

@@ -2,15 +2,17 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::{
     AsyncConnectionConfig, Cmd, ConnectionAddr, FromRedisValue, IntoConnectionInfo, ProtocolVersion,
-    RedisConnectionInfo, RedisError, RedisResult,
+    RedisConnectionInfo, RedisError, RedisResult, Value, cmd,
 };
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net;
+use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
 use switchboard_runtime::net::http::{connect_encrypted, without_secrets};
 use tokio::task::JoinSet;
 
@@ -18,7 +20,10 @@ use tokio::task::JoinSet;
 /// stands still for seconds.
 pub(super) const WITHIN: Duration = Duration::from_secs(10);
 
-/// Redis server.
+/// Error codes with which a server refuses every command of the bridge.
+const REFUSALS: [&str; 5] = ["BUSY", "LOADING", "MASTERDOWN", "MISCONF", "NOAUTH"];
+
+/// Redis server. Clones share a limit for their attempts to connect.
 #[derive(Clone)]
 pub struct RedisServer {
     host: String,
@@ -28,6 +33,7 @@ pub struct RedisServer {
     settings: RedisConnectionInfo,
     /// URL without secrets.
     shown: String,
+    attempts: Arc<AttemptLimit<String>>,
 }
 
 impl fmt::Debug for RedisServer {
@@ -66,7 +72,7 @@ impl FromStr for RedisServer {
         let ConnectionAddr::Tcp(host, port) = info.addr() else { return Err(refused("it names no host")) };
         let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
         let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
-        Ok(Self { host: host.clone(), address, is_encrypted, settings, shown })
+        Ok(Self { host: host.clone(), address, is_encrypted, settings, shown, attempts: Arc::default() })
     }
 }
 
@@ -91,20 +97,48 @@ impl RedisServer {
 
     /// Connects for commands that answer within this time.
     pub(super) async fn connect_for(&self, within: Duration) -> RedisResult<Connection> {
-        let stream = self.open().await?;
-        let config = AsyncConnectionConfig::new().set_response_timeout(Some(within));
-        let setup = MultiplexedConnection::new_with_config(&self.settings, stream, config);
-        let (commands, driver) = Deadline::after(WITHIN).limit(setup).await.map_err(late)??;
-        let mut tasks = JoinSet::new();
-        tasks.spawn(driver);
-        Ok(Connection { commands, _driver: tasks })
+        let connected = async {
+            let stream = self.open().await?;
+            let config = AsyncConnectionConfig::new().set_response_timeout(Some(within));
+            let setup = MultiplexedConnection::new_with_config(&self.settings, stream, config);
+            let (commands, driver) = Deadline::after(WITHIN).limit(setup).await.map_err(late)??;
+            let mut tasks = JoinSet::new();
+            tasks.spawn(driver);
+            let connection = Connection { commands, _driver: tasks };
+            // A server that refuses commands still accepts connections. Other errors do not count,
+            // because the user may lack the right to ping.
+            match connection.send::<Value>(&cmd("PING")).await {
+                Err(error) if error.code().is_none_or(|code| REFUSALS.contains(&code)) => Err(error),
+                _ => Ok(connection),
+            }
+        };
+        limited(&self.attempts, connected).await
     }
 
-    /// Connects for subscriptions.
-    pub(super) async fn connect_for_channels(&self) -> RedisResult<PubSub> {
-        let stream = self.open().await?;
-        Deadline::after(WITHIN).limit(PubSub::new(&self.settings, stream)).await.map_err(late)?
+    /// Connects, and subscribes to a channel or to a pattern of channels.
+    pub(super) async fn subscribe(&self, name: &str) -> RedisResult<PubSub> {
+        let subscribed = async {
+            let mut channel = PubSub::new(&self.settings, self.open().await?).await?;
+            match name.contains(['*', '?', '[']) {
+                true => channel.psubscribe(name).await?,
+                false => channel.subscribe(name).await?,
+            }
+            Ok(channel)
+        };
+        limited(&self.attempts, async { Deadline::after(WITHIN).limit(subscribed).await.map_err(late)? }).await
     }
+}
+
+/// Makes an attempt within a limit. A caller that is held back gets the error of another's attempt.
+pub(super) async fn limited<T>(
+    limit: &AttemptLimit<String>,
+    attempt: impl Future<Output = RedisResult<T>>,
+) -> RedisResult<T> {
+    let held_back = |HeldBack(why)| std::io::Error::other(Option::unwrap_or(why, String::from("no answer")));
+    let permission = limit.begin("Redis").await.map_err(held_back)?;
+    let result = attempt.await;
+    permission.end(result.as_ref().err().map(ToString::to_string));
+    result
 }
 
 /// Error for a server that does not answer.

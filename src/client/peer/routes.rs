@@ -15,6 +15,7 @@ use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::chance;
+use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
 use switchboard_runtime::net::tls::{PeerName, PeerRole, PeerTls};
 use switchboard_runtime::net::{self, Stream};
 use tokio::io::AsyncWriteExt;
@@ -42,6 +43,9 @@ const PLAIN_FOR: Duration = Duration::from_secs(10);
 /// of them, which costs an attempt for each.
 const NOTES_MAX: usize = 4096;
 
+/// Limit for the attempts to reach processes, by address.
+type Attempts = AttemptLimit<Arc<io::Error>>;
+
 /// Routes from this process to others. Cheap to clone; clones share what they learn.
 #[derive(Debug, Clone)]
 pub struct Routes {
@@ -50,6 +54,10 @@ pub struct Routes {
     known: Arc<Mutex<RouteTable>>,
     /// Credentials of this process. Without them all streams are plain.
     tls: Option<Arc<PeerTls>>,
+    /// Limit for direct connections, whatever their purpose.
+    connects: Arc<Attempts>,
+    /// Limit for streams with a hello, which also fail if a process is frozen or refuses them.
+    dials: Arc<Attempts>,
 }
 
 #[derive(Debug, Default)]
@@ -91,10 +99,15 @@ pub struct RoutedStream {
 }
 
 impl Routes {
+    /// Time for which a process may fail before the attempts to reach it are limited. An election is
+    /// over by then, so the limit delays no change of the leader.
+    pub(crate) const LIMITED_AFTER: Duration = Duration::from_millis(1500);
+
     /// Creates the routes of a process of `cluster` with this `name` (`gateway gw-1`). They are all
     /// direct until the process learns the directory nodes.
     pub fn new(cluster: &str, name: &str) -> Self {
-        Self { caller: Arc::new(Hello::new(cluster, name, Purpose::Identify)), known: Arc::default(), tls: None }
+        let caller = Arc::new(Hello::new(cluster, name, Purpose::Identify));
+        Self { caller, known: Arc::default(), tls: None, connects: attempts(), dials: attempts() }
     }
 
     /// Encrypts all streams with these credentials, if there are any.
@@ -106,7 +119,8 @@ impl Routes {
     /// Routes with the same credentials, which are all direct.
     #[must_use]
     pub fn without_relays(&self) -> Self {
-        Self { known: Arc::default(), ..self.clone() }
+        // A failure without relays says nothing about streams that may use them.
+        Self { known: Arc::default(), dials: attempts(), ..self.clone() }
     }
 
     /// Credentials of this process.
@@ -125,8 +139,8 @@ impl Routes {
     /// `PermissionDenied` with the reason of the other side if it refuses; otherwise the network
     /// error of the direct route.
     pub async fn dial(&self, address: &str, hello: &Hello, deadline: Deadline) -> io::Result<OutgoingStream> {
-        let connected = self.connect(address, deadline).await?;
-        deadline.limit(greet(connected, hello)).await?
+        let dialed = async { greet(self.encrypted(address, Way::Best, deadline).await?, hello).await };
+        deadline.limit(limited(&self.dials, address, dialed.boxed())).await?
     }
 
     /// As [`Self::dial`], relayed by the directory node at `relay`.
@@ -198,7 +212,7 @@ impl Routes {
     ) -> BoxFuture<'a, io::Result<RoutedStream>> {
         match way {
             Way::Best => self.connect_within(address, HOPS_MAX, deadline).boxed(),
-            Way::Direct => direct(address).boxed(),
+            Way::Direct => self.direct(address).boxed(),
             Way::Relay(relay) => self.through(relay.to_owned(), address, 0, deadline).boxed(),
         }
     }
@@ -217,7 +231,7 @@ impl Routes {
     /// As there.
     pub async fn connect_within(&self, address: &str, hops: u8, deadline: Deadline) -> io::Result<RoutedStream> {
         let (mut relays, head_start) = self.relays_to(address, hops);
-        let direct: BoxFuture<'_, Attempt> = direct(address).map(|ended| (ended, true)).boxed();
+        let direct: BoxFuture<'_, Attempt> = self.direct(address).map(|ended| (ended, true)).boxed();
         let mut attempts = FuturesUnordered::from_iter([direct]);
         let mut next = Instant::now() + head_start;
         let mut why: Option<io::Error> = None;
@@ -254,6 +268,11 @@ impl Routes {
         let connected = connected.ok().flatten();
         self.note(address, connected.as_ref());
         connected.ok_or_else(|| why.unwrap_or_else(|| io::ErrorKind::TimedOut.into()))
+    }
+
+    async fn direct(&self, address: &str) -> io::Result<RoutedStream> {
+        let stream = limited(&self.connects, address, net::connect(address)).await?;
+        Ok(RoutedStream { stream, peer: None, relayed: false })
     }
 
     /// Asks the directory node at `relay` to relay a stream to `to`, through at most `hops` further
@@ -316,8 +335,22 @@ impl Routes {
     }
 }
 
-async fn direct(address: &str) -> io::Result<RoutedStream> {
-    Ok(RoutedStream { stream: net::connect(address).await?, peer: None, relayed: false })
+fn attempts() -> Arc<Attempts> {
+    Arc::new(AttemptLimit::after(Routes::LIMITED_AFTER))
+}
+
+/// Makes an attempt within a limit. A caller that is held back gets the error of another's attempt.
+async fn limited<T>(limit: &Attempts, address: &str, attempt: impl Future<Output = io::Result<T>>) -> io::Result<T> {
+    let held_back = |HeldBack::<Arc<io::Error>>(error)| error.map_or(io::ErrorKind::TimedOut.into(), |it| copy(&it));
+    let permission = limit.begin(address).await.map_err(held_back)?;
+    let result = attempt.await;
+    permission.end(result.as_ref().err().map(|error| Arc::new(copy(error))));
+    result
+}
+
+/// Error with the same kind, number and text.
+fn copy(error: &io::Error) -> io::Error {
+    error.raw_os_error().map_or_else(|| io::Error::new(error.kind(), error.to_string()), io::Error::from_raw_os_error)
 }
 
 async fn greet(connected: RoutedStream, hello: &Hello) -> io::Result<OutgoingStream> {

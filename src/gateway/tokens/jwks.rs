@@ -12,7 +12,7 @@ use metrics::counter;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::http::{Client, without_secrets};
-use switchboard_runtime::net::{decode_text, load_text};
+use switchboard_runtime::net::{LogThrottle, decode_text, load_text};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
@@ -61,6 +61,7 @@ pub(super) struct JwksCache {
     /// End of the last attempt to read the set; `None` before the first.
     read: watch::Sender<Option<Instant>>,
     pause_min: Duration,
+    failures: LogThrottle,
 }
 
 impl JwksCache {
@@ -73,6 +74,7 @@ impl JwksCache {
             wanted: Notify::new(),
             read: watch::Sender::new(None),
             pause_min: PAUSE_MIN,
+            failures: LogThrottle::default(),
         }
     }
 
@@ -125,7 +127,9 @@ impl JwksCache {
             }
             Err(why) => {
                 let kept = self.keys().map_or(0, |keys| keys.len());
-                tracing::warn!(jwks = %self.source.at, kept, %why, "the key set for client tokens can't be read; retrying, with the previous keys");
+                if self.failures.is_due() {
+                    tracing::warn!(jwks = %self.source.at, kept, %why, "the key set for client tokens can't be read; retrying, with the previous keys");
+                }
                 false
             }
         }

@@ -15,6 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 use switchboard_client::wire::http::{AdmissionBody, InApp};
 use switchboard_deadline::Deadline;
+use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{ClientError, Response};
 use switchboard_runtime::{chance, clock};
 use tokio::sync::Semaphore;
@@ -35,6 +36,7 @@ pub(crate) struct Admission {
     meters: GatewayMetrics,
     places: Semaphore,
     turns: Semaphore,
+    invalid_responses: LogThrottle,
 }
 
 /// Attributes of an upgrade request: address and headers of the client.
@@ -133,6 +135,7 @@ impl Admission {
             meters: meters.clone(),
             places: Semaphore::new(settings.limits.connecting_max),
             turns: Semaphore::new(settings.limits.under_way_max),
+            invalid_responses: LogThrottle::default(),
         })
     }
 
@@ -193,7 +196,7 @@ impl Admission {
         let deadline = Deadline::after(self.within);
         let _turn = deadline.limit(self.turns.acquire()).await.map_err(|_| no_answer())?;
         let left = deadline.left();
-        read(self.service.post(&chance::nonce(), body, left).await, no_answer, grant)
+        read(self.service.post(&chance::nonce(), body, left).await, no_answer, grant, &self.invalid_responses)
     }
 }
 
@@ -201,6 +204,7 @@ fn read<T>(
     answered: Result<Response, ClientError>,
     no_answer: impl Fn() -> AdmissionError,
     grant: impl Fn(Map<String, Value>) -> Decision<T>,
+    invalid_responses: &LogThrottle,
 ) -> Result<T, AdmissionError> {
     let answer = answered.map_err(|_| no_answer())?;
     let denied = |kind, reason, usual: &str| {
@@ -209,7 +213,9 @@ fn read<T>(
     };
     match answer.status {
         StatusCode::OK => claims(&answer.body).and_then(grant).map_err(|why| {
-            tracing::warn!(%why, "the authorization service sent an invalid response");
+            if invalid_responses.is_due() {
+                tracing::warn!(%why, "the authorization service sent an invalid response");
+            }
             no_answer()
         })?,
         StatusCode::UNAUTHORIZED => {
@@ -248,7 +254,7 @@ mod tests {
     fn decided(status: u16, body: &str) -> Result<Grant, AdmissionError> {
         let status = StatusCode::from_u16(status).unwrap();
         let answer = Response { status, headers: HeaderMap::new(), body: body.to_owned().into() };
-        read(Ok(answer), || AdmissionError::for_now("no_answer", "later"), granted)
+        read(Ok(answer), || AdmissionError::for_now("no_answer", "later"), granted, &LogThrottle::default())
     }
 
     #[test]

@@ -29,6 +29,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_client::wire::http::{UpstreamBody, UpstreamKind};
 use switchboard_directory::{ConnectionId, Serial, scope};
+use switchboard_runtime::lock::Lock;
+use switchboard_runtime::net::attempts::AttemptPace;
 use switchboard_runtime::task_set::TaskSet;
 use tokio::time::sleep;
 
@@ -65,6 +67,8 @@ pub(super) struct Upstream {
     replica: Arc<Replica>,
     workers: Arc<TaskSet>,
     queue: Mutex<OrderedQueue<PendingPost>>,
+    /// Limit for notices, which the gateway also repeats after answers that are no outage.
+    notice_pace: Lock<AttemptPace>,
 }
 
 impl fmt::Debug for Upstream {
@@ -86,6 +90,7 @@ impl Upstream {
         Some(Arc::new(Self {
             service: Service::new(url, settings.signer.clone()),
             queue: Mutex::new(OrderedQueue::new(settings.limits.clone())),
+            notice_pace: Lock::default(),
             settings: settings.clone(),
             gateway: gateway.id.clone(),
             meters: meters.clone(),

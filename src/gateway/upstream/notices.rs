@@ -91,17 +91,30 @@ fn tell(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
 /// Sends a notice. Returns the notice and a pause if it has to be repeated.
 pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice, Duration)> {
     let began = Instant::now();
-    let answered = upstream.service.post(&notice.id, notice.body.clone(), upstream.settings.timeout).await;
+    let answered = attempt(upstream, &notice).await;
     let pause = chance::jittered(FIRST_PAUSE * 2_u32.saturating_pow(notice.attempts), 0.5);
-    let again = is_retryable(&answered);
-    let result = match answered {
-        Ok(answer) if answer.status.is_success() => "ok",
-        _ if !again => "refused",
+    let result = match &answered {
+        Some(Ok(answer)) if answer.status.is_success() => "ok",
+        Some(answered) if !is_retryable(answered) => "refused",
         _ if notice.happened.elapsed() + pause < REPEAT_FOR => "repeated",
         _ => "dropped",
     };
-    upstream.meters.upstream_asked(notice.kind.word(), result, Some(began.elapsed()));
+    upstream.meters.upstream_asked(notice.kind.word(), result, answered.map(|_| began.elapsed()));
     (result == "repeated").then(|| (Notice { attempts: notice.attempts + 1, ..notice }, pause))
+}
+
+/// Posts a notice, unless notices keep failing and the last one has just left.
+async fn attempt(upstream: &Upstream, notice: &Notice) -> Option<Result<Response, ClientError>> {
+    if !upstream.notice_pace.lock().try_begin(Instant::now()) {
+        return None;
+    }
+    let answered = upstream.service.post(&notice.id, notice.body.clone(), upstream.settings.timeout).await;
+    let mut pace = upstream.notice_pace.lock();
+    match is_retryable(&answered) {
+        true => pace.fail(Instant::now()),
+        false => pace.succeed(),
+    }
+    Some(answered)
 }
 
 /// Whether another attempt may succeed. A service that refuses a request would refuse the same

@@ -1,6 +1,5 @@
 //! Signed HTTP request with limits, for all services that a gateway calls.
 
-use std::sync::Mutex;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
@@ -9,15 +8,11 @@ use bytes::Bytes;
 use serde::Serialize;
 use switchboard_api::signature::{SignedPosts, Signer};
 use switchboard_runtime::clock;
-use switchboard_runtime::net::http::{Client, ClientError, Response};
-use tokio::time::Instant;
+use switchboard_runtime::net::LogThrottle;
+use switchboard_runtime::net::http::{Client, ClientError, PeerKind, Response};
 
 /// Maximum size of a response, the same as for the frames of clients.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 10;
-
-/// Minimum interval between warnings about a service that does not respond, which would otherwise
-/// follow each request.
-const WARN_EVERY: Duration = Duration::from_secs(10);
 
 /// Service that receives `POST` requests.
 #[derive(Debug)]
@@ -25,14 +20,14 @@ pub(super) struct Service {
     url: String,
     signed: Option<SignedPosts>,
     http: Client,
-    warned_at: Mutex<Option<Instant>>,
+    warnings: LogThrottle,
 }
 
 impl Service {
     /// Without a `signer` the requests are not signed.
     pub(super) fn new(url: String, signer: Option<Signer>) -> Self {
-        let (signed, http) = (signer.map(SignedPosts::new), Client::new().answer_bytes_max(ANSWER_BYTES_MAX));
-        Self { url, signed, http, warned_at: Mutex::default() }
+        let http = Client::new().answer_bytes_max(ANSWER_BYTES_MAX).limit_attempts(PeerKind::Upstream);
+        Self { url, signed: signer.map(SignedPosts::new), http, warnings: LogThrottle::default() }
     }
 
     /// Posts JSON and waits for the whole response. Repetitions of the same content have the same
@@ -56,9 +51,7 @@ impl Service {
 
     /// Logs the error for the operator. Clients do not receive it, because it contains the address.
     fn log_failure(&self, error: &ClientError) {
-        let mut warned_at = self.warned_at.lock().expect("no code panics while holding this lock");
-        if warned_at.is_none_or(|last| last.elapsed() >= WARN_EVERY) {
-            *warned_at = Some(Instant::now());
+        if self.warnings.is_due() {
             tracing::warn!(%error, "the upstream or authorization service does not respond");
         }
     }

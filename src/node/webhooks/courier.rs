@@ -10,6 +10,8 @@ use futures_util::{FutureExt, StreamExt};
 use switchboard_api::webhook_is_over;
 use switchboard_directory::{Command, Failing, Registered, Revision, WebhookReport};
 use switchboard_runtime::clock;
+use switchboard_runtime::net::LogThrottle;
+use switchboard_runtime::net::attempts::AttemptPace;
 use switchboard_runtime::net::http::Client;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -60,6 +62,10 @@ pub(super) struct Courier {
     post: Arc<Post>,
     source: Source,
     queues: RetryQueues,
+    /// Limit for all users together, whose pauses alone would not spare a receiver that is down.
+    pace: AttemptPace,
+    /// Whether the last request was a retry.
+    was_retry: bool,
     /// Progress that the directory has recorded.
     recorded: WebhookReport,
     /// Set once the receiver has answered that it wants no more changes.
@@ -69,6 +75,8 @@ pub(super) struct Courier {
     /// Number of completed changes at the last call of [`Self::stands_still`].
     waited: u64,
     meters: WebhookMetrics,
+    /// Limits the log lines about lost changes. Dead letters and notices report all of them.
+    losses: LogThrottle,
 }
 
 impl Courier {
@@ -83,11 +91,14 @@ impl Courier {
             post: Arc::new(Post::new(shared.http.clone(), shared.secrets.clone(), id, &registered.webhook)),
             source: Source::new(feeds, &registered.webhook, grace, queues.start_place()),
             queues,
+            pace: AttemptPace::default(),
+            was_retry: false,
             recorded,
             over: None,
             reports_due: 0,
             waited: 0,
             meters: WebhookMetrics::new(&shared.process),
+            losses: LogThrottle::default(),
             shared,
         }
     }
@@ -106,16 +117,16 @@ impl Courier {
         let mut report = tokio::time::interval(self.shared.report_every);
         report.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !webhook_is_over(&self.recorded) {
-            let goes_on = self.over.is_none();
+            let (goes_on, now) = (self.over.is_none(), Instant::now());
             if goes_on {
                 self.read_on();
-                while let Some(batch) = self.queues.next(Instant::now()) {
+                while let Some(batch) = self.next_request(now) {
                     let post = Arc::clone(&self.post);
                     under_way.push(async move { sent(&post, batch).await }.boxed());
                 }
                 self.meters.wait(self.queues.waiting());
             }
-            let due = self.queues.due().filter(|_| goes_on);
+            let due = self.pace.held_until(now).or(self.queues.due()).filter(|_| goes_on);
             tokio::select! {
                 Some(done) = under_way.next() => match done {
                     CourierEvent::Sent(batch, result) => self.settle(batch, result),
@@ -140,6 +151,19 @@ impl Courier {
         }
     }
 
+    /// Next request to send now, if any. While requests are limited, new changes and retries take
+    /// turns, so that many refused users do not keep the others waiting.
+    fn next_request(&mut self, now: Instant) -> Option<EventBatch> {
+        if self.pace.held_until(now).is_some() {
+            return None;
+        }
+        let new_first = self.was_retry && self.pace.is_limited(now);
+        let batch = new_first.then(|| self.queues.next_new(now)).flatten().or_else(|| self.queues.next(now))?;
+        self.pace.begin(now);
+        self.was_retry = batch.is_retry;
+        Some(batch)
+    }
+
     /// Reads everything that is ready, so that changes that come together leave together.
     fn read_on(&mut self) {
         while self.queues.has_room()
@@ -154,12 +178,13 @@ impl Courier {
             SourceItem::Line(place, shown) => self.queues.push(shown.user, place, shown.item.json),
             SourceItem::Nothing => {}
             SourceItem::Compacted(oldest) => {
-                let webhook = self.post.id();
-                tracing::warn!(
-                    webhook,
-                    oldest,
-                    "a webhook fell behind the retained changes; its receiver gets a notice"
-                );
+                if self.losses.is_due() {
+                    tracing::warn!(
+                        webhook = self.post.id(),
+                        oldest,
+                        "a webhook fell behind the retained changes; its receiver gets a notice"
+                    );
+                }
                 self.queues.push_compacted(oldest);
             }
         }
@@ -170,6 +195,7 @@ impl Courier {
         match result {
             Ok(()) => {
                 self.meters.taken(batch.events.len());
+                self.pace.succeed();
                 self.queues.complete(batch, now);
             }
             Err(PostError::Gone(error)) => {
@@ -179,6 +205,7 @@ impl Courier {
             Err(PostError::Refused(refused)) => {
                 tracing::debug!(webhook = self.post.id(), error = %refused.error, "a webhook did not take a request");
                 self.meters.refused();
+                self.pace.fail(now);
                 self.queues.refuse(batch, &refused, now, clock::wall_ms());
             }
         }
@@ -217,11 +244,14 @@ impl Courier {
         }
         let given_up = report.dead - self.recorded.dead;
         if given_up > 0 {
-            let webhook = self.post.id();
             self.meters.dead(given_up);
+        }
+        if given_up > 0 && self.losses.is_due() {
+            let webhook = self.post.id();
             tracing::warn!(
                 webhook,
                 given_up,
+                total = report.dead,
                 "a webhook refused changes for too long; GET /v1/webhooks/{webhook}/dead shows them"
             );
         }

@@ -106,7 +106,7 @@ pub(super) struct EventBatch {
     bytes: usize,
     /// Keys of these changes, each with their number.
     counts: Vec<(QueueKey, usize)>,
-    is_retry: bool,
+    pub(super) is_retry: bool,
 }
 
 /// Refusal or other failure of a request.
@@ -230,11 +230,21 @@ impl RetryQueues {
     /// Next request to send now, if any. The caller reports its result with [`Self::complete`] or
     /// [`Self::refuse`].
     pub(super) fn next(&mut self, now: Instant) -> Option<EventBatch> {
+        self.next_request(now, true)
+    }
+
+    /// Like [`Self::next`], but never a retry.
+    pub(super) fn next_new(&mut self, now: Instant) -> Option<EventBatch> {
+        self.next_request(now, false)
+    }
+
+    fn next_request(&mut self, now: Instant, may_retry: bool) -> Option<EventBatch> {
         if self.in_flight == IN_FLIGHT_MAX || self.silent_until.is_some_and(|until| now < until) {
             return None;
         }
         let mut batch = EventBatch::default();
-        if self.retries_in_flight < RETRIES_IN_FLIGHT_MAX
+        if may_retry
+            && self.retries_in_flight < RETRIES_IN_FLIGHT_MAX
             && let Some(first) = self.retry_times.first_entry()
             && first.key().0 <= now
         {

@@ -6,6 +6,7 @@
 //! - [`check_reachable`]: form of addresses that are announced to other processes
 //! - [`read_text`]: files that operators write
 //! - `AddressLimit`: limit of connections per address
+//! - [`attempts`]: limit for the attempts to reach a peer that keeps failing
 //! - [`LogThrottle`]: limit for log lines that others can cause
 //! - [`framed`]: length-prefixed binary frames
 //! - [`http`]: HTTP server with limits, and HTTP client
@@ -13,6 +14,7 @@
 
 mod address;
 mod address_limit;
+pub mod attempts;
 mod files;
 pub mod framed;
 pub mod http;

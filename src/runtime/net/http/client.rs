@@ -17,6 +17,7 @@ use switchboard_deadline::Deadline;
 use super::credentials;
 use super::destinations::{Destinations, ForbiddenDestination};
 use super::tls::{Connector, DialFn, Dialer, Tls, cause_of};
+use crate::net::attempts::{AttemptLimit, HeldBack};
 
 /// User agent of all requests. Some firewalls refuse requests without one.
 const SENDER: HeaderValue = HeaderValue::from_static(concat!("Switchboard/", env!("CARGO_PKG_VERSION")));
@@ -39,6 +40,30 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 pub struct Client {
     pool: Pool<Connector, Full<Bytes>>,
     answer_bytes_max: usize,
+    attempts: Option<(PeerKind, Arc<AttemptLimit<String>>)>,
+}
+
+/// Kind of the peers of a client. It decides what counts as one peer, and which answers show that
+/// the peer fails. A missing answer always does.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PeerKind {
+    /// Process of the cluster, at one address. Every status is about one request.
+    Process,
+    /// URL that gets what clients have sent. Only 502, 503 and 504 are failures: a client may be
+    /// able to provoke a 500, and must not lock out others with it.
+    Upstream,
+    /// URL that gets pushes or events. Every 5xx is a failure.
+    Receiver,
+}
+
+impl PeerKind {
+    fn fails_with(self, status: StatusCode) -> bool {
+        match self {
+            Self::Process => false,
+            Self::Upstream => matches!(status.as_u16(), 502..=504),
+            Self::Receiver => status.is_server_error(),
+        }
+    }
 }
 
 /// Complete answer.
@@ -131,9 +156,10 @@ impl Client {
         Self::encrypting(Tls::of_process(), Dialer::Direct)
     }
 
-    /// Creates a client for URLs that callers name. It connects only where the rule allows.
+    /// Creates a client for URLs that callers name. It connects only where the rule allows, and
+    /// limits its attempts at a failing [`PeerKind::Receiver`].
     pub fn to_callers(destinations: Arc<Destinations>) -> Self {
-        Self::encrypting(Tls::of_process(), Dialer::Limited(destinations))
+        Self::encrypting(Tls::of_process(), Dialer::Limited(destinations)).limit_attempts(PeerKind::Receiver)
     }
 
     /// Creates a client that opens its connections with a function.
@@ -153,7 +179,14 @@ impl Client {
             .pool_idle_timeout(POOL_IDLE)
             .pool_max_idle_per_host(POOL_IDLE_PER_HOST_MAX)
             .build(Connector::new(tls, dialer));
-        Self { pool, answer_bytes_max: ANSWER_BYTES_MAX }
+        Self { pool, answer_bytes_max: ANSWER_BYTES_MAX, attempts: None }
+    }
+
+    /// Limits the attempts at a peer that keeps failing, for this client and its clones together. A
+    /// request that is held back fails with [`ClientError::Connect`].
+    #[must_use]
+    pub fn limit_attempts(self, kind: PeerKind) -> Self {
+        Self { attempts: Some((kind, Arc::default())), ..self }
     }
 
     /// Sets the limit for the body of an answer.
@@ -231,11 +264,28 @@ impl Client {
         if let Some(credentials) = credentials {
             request.headers_mut().entry(AUTHORIZATION).or_insert(credentials);
         }
-        match deadline.limit(self.pool.request(request)).await {
-            Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(classify(&error, address)),
-            Err(_) => Err(ClientError::Timeout { address, within }),
-        }
+        let exchange = async {
+            match deadline.limit(self.pool.request(request)).await {
+                Ok(Ok(answer)) => Ok(answer),
+                Ok(Err(error)) => Err(classify(&error, address.clone())),
+                Err(_) => Err(ClientError::Timeout { address: address.clone(), within }),
+            }
+        };
+        let Some((kind, limit)) = &self.attempts else { return exchange.await };
+        let peer = if *kind == PeerKind::Process { &address } else { url };
+        let attempt = match deadline.limit(limit.begin(peer)).await.unwrap_or(Err(HeldBack(None))) {
+            Ok(attempt) => attempt,
+            Err(HeldBack(why)) => {
+                let why = format!("it keeps failing ({})", why.as_deref().unwrap_or("no answer"));
+                return Err(ClientError::Connect { address: address.clone(), why });
+            }
+        };
+        let answered = exchange.await;
+        attempt.end(match &answered {
+            Ok(answer) => kind.fails_with(answer.status()).then(|| format!("it answered {}", answer.status())),
+            Err(error) => Some(error.to_string()),
+        });
+        answered
     }
 }
 

@@ -19,7 +19,7 @@ mod socket;
 mod tests;
 mod tls;
 
-pub use client::{Client, ClientError, Response, ResponseStream, check_url};
+pub use client::{Client, ClientError, PeerKind, Response, ResponseStream, check_url};
 pub use cluster_listeners::ListAddresses;
 pub use credentials::{without_password, without_secrets};
 pub use destinations::{AllowedDestination, Destinations, ForbiddenDestination};
