@@ -2,9 +2,9 @@
 
 use axum::http::Method;
 use serde_json::{Value, json};
+use switchboard_test_kit::released_program;
 
 use crate::harness::{Answer, Cluster, PROGRAM, Process, eventually};
-use crate::security::migration::released;
 
 async fn send(cluster: &Cluster, method: Method, path: &str, body: Value) -> Answer {
     cluster.http.send(method, cluster.apis().last().unwrap(), path, &[], Some(&body)).await.unwrap()
@@ -220,11 +220,8 @@ async fn secrets_of_apps_follow_the_cluster_secret() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn apps_wait_until_no_released_node_is_a_member() {
+    let Some(program) = released_program("c11ec70") else { return };
     let mut cluster = Cluster::found(3);
-    let Some(program) = released(&cluster) else {
-        eprintln!("SKIPPED apps_wait_until_no_released_node_is_a_member: no folder of releases is named");
-        return;
-    };
     cluster.program = program;
     cluster.start_node(1).await;
     cluster.program = PROGRAM.into();

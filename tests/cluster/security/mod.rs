@@ -3,12 +3,12 @@
 
 mod certificates;
 mod keys;
-pub mod migration;
+mod migration;
 mod peers;
 mod sdk;
 mod secrets;
 mod strangers;
-mod traffic;
+pub mod traffic;
 
 use std::path::Path;
 
@@ -35,7 +35,7 @@ fn replace(path: &Path, text: &str) {
 impl Cluster {
     /// Creates a cluster whose processes share a secret, without starting any process. The requests
     /// of the test have the first key.
-    fn secured(nodes: u64) -> Self {
+    pub fn secured(nodes: u64) -> Self {
         let mut cluster = Self::found(nodes);
         let key = random_text();
         cluster.set_file("SWITCHBOARD_CLUSTER_SECRET_FILE", "cluster-secret", &random_text());
@@ -66,7 +66,7 @@ impl Cluster {
     }
 
     /// Waits until every running process accepts the key of this client.
-    async fn wait_for_key(&self, http: &Http) {
+    pub async fn wait_for_key(&self, http: &Http) {
         for api in self.apis() {
             eventually(&format!("{api} accepts the key"), async || {
                 http.try_get(&api, "/v1/info").await.filter(|answer| answer.status == 200)

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::harness::{Cluster, Http, Socket, eventually, pause};
 
 /// Client of one user, and a service that pushes numbers to this user.
-pub(super) struct Traffic {
+pub struct Traffic {
     user: String,
     seen: Arc<Mutex<ClientEvents>>,
     acknowledged: Arc<AtomicU64>,
@@ -44,7 +44,7 @@ struct Pushes {
 
 impl Traffic {
     /// Connects a client to one of these gateways, and pushes to it at these APIs in turn.
-    pub(super) async fn start(cluster: &Cluster, user: &str, apis: Vec<String>, gateways: &[&str]) -> Self {
+    pub async fn start(cluster: &Cluster, user: &str, apis: Vec<String>, gateways: &[&str]) -> Self {
         let clients = gateways.iter().map(|name| cluster.gateway(name).address("clients").to_owned()).collect();
         let seen = Arc::<Mutex<ClientEvents>>::default();
         let mut traffic = Self {
@@ -74,7 +74,7 @@ impl Traffic {
     }
 
     /// Waits for this number of further acknowledged pushes.
-    pub(super) async fn more(&self, count: u64) {
+    pub async fn more(&self, count: u64) {
         let enough = self.acknowledged.load(Ordering::Relaxed) + count;
         let user = &self.user;
         eventually(&format!("{count} more pushes to {user} are acknowledged"), async || {
@@ -84,13 +84,13 @@ impl Traffic {
     }
 
     /// Number of sockets on which the client was welcome.
-    pub(super) fn welcomes(&self) -> usize {
+    pub fn welcomes(&self) -> usize {
         self.seen(|seen| seen.welcomes)
     }
 
     /// Ends the pushes, and asserts that the client always had a connection and got every
     /// acknowledged push once. Returns the failed requests.
-    pub(super) async fn finish(mut self) -> Vec<String> {
+    pub async fn finish(mut self) -> Vec<String> {
         self.stop.store(true, Ordering::Relaxed);
         let pushes = self.pushes.join_next().await.unwrap().unwrap();
         let user = &self.user;

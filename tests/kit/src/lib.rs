@@ -15,6 +15,7 @@ mod pusher;
 mod released;
 mod skip;
 mod socket;
+mod stand_in;
 mod tls;
 mod usage;
 
@@ -26,5 +27,6 @@ pub use pusher::{PusherApp, PusherSocket};
 pub use released::{RELEASES, released_program};
 pub use skip::{installed, installed_as, skip, skip_unsupported};
 pub use socket::{Socket, SocketEvent};
+pub use stand_in::{Fault, StandIn};
 pub use tls::TlsClient;
 pub use usage::{cpu_seconds, resident_bytes};

@@ -1,0 +1,114 @@
+//! Rolling upgrades under load, straight from each release.
+
+use switchboard_test_kit::Launch;
+
+use super::{for_each_release, wait_usable};
+use crate::harness::{Cluster, Load, PROGRAM, Process, in_time};
+use crate::security::traffic::Traffic;
+
+/// Settings of gateways with which clients have time to move on a slow machine.
+const DRAIN: [(&str, &str); 3] = [("DRAIN", "60s"), ("DRAIN_JITTER", "1s"), ("DRAIN_GRACE", "20s")];
+
+/// Clients and services that go on while processes are replaced.
+pub struct Users {
+    traffic: Vec<Traffic>,
+    load: Load,
+}
+
+impl Users {
+    /// Starts three nodes with these flags, gateways, and their users.
+    pub async fn start(cluster: &mut Cluster, flags: [&[&str]; 3], gateways: u64) -> Self {
+        cluster.environment.extend(DRAIN.map(|(name, value)| (format!("SWITCHBOARD_{name}"), value.to_owned())));
+        for (id, flags) in (1..).zip(flags) {
+            cluster.start_node_with(id, flags).await;
+        }
+        let names: Vec<String> = (1..=gateways).map(|n| format!("gw-{n}")).collect();
+        for name in &names {
+            cluster.start_gateway(name).await;
+        }
+        wait_usable(cluster).await;
+        let nodes: Vec<String> = cluster.nodes.values().map(Process::api).collect();
+        let (mut names, mut traffic) = (names.iter().map(String::as_str).collect::<Vec<_>>(), Vec::new());
+        for user in ["alice", "bob"] {
+            traffic.push(Traffic::start(cluster, user, nodes.clone(), &names).await);
+            names.rotate_right(1);
+        }
+        let users = Self { traffic, load: Load::start_with(&cluster.http, &nodes, 1) };
+        users.more().await;
+        users
+    }
+
+    /// Waits until pushes and registrations have gone on.
+    async fn more(&self) {
+        for traffic in &self.traffic {
+            traffic.more(5).await;
+        }
+        self.load.more(8).await;
+    }
+
+    /// Replaces all processes one after the other, the nodes first. Each is ready before the next
+    /// ends.
+    pub async fn replace_all(&self, cluster: &mut Cluster, change: impl Fn(&mut Launch)) {
+        for id in 1..=3 {
+            self.replace_node(cluster, id, &change).await;
+        }
+        self.replace_gateways(cluster, &change).await;
+    }
+
+    async fn replace_node(&self, cluster: &mut Cluster, id: u64, change: impl Fn(&mut Launch)) {
+        replace(cluster.nodes.get_mut(&id).unwrap(), change).await;
+        cluster.wait_ready().await;
+        self.more().await;
+    }
+
+    async fn replace_gateways(&self, cluster: &mut Cluster, change: impl Fn(&mut Launch)) {
+        for name in cluster.gateways.keys().cloned().collect::<Vec<_>>() {
+            replace(cluster.gateways.get_mut(&name).unwrap(), &change).await;
+            cluster.wait_ready().await;
+            self.more().await;
+        }
+    }
+
+    /// Asserts that each client has moved in each of these rounds and missed nothing, and that no
+    /// acknowledged registration is lost.
+    pub async fn finish(self, cluster: &Cluster, rounds: usize) {
+        for traffic in self.traffic {
+            assert!(traffic.welcomes() > rounds, "each client moved in each round");
+            let failures = in_time("the end of the pushes", traffic.finish()).await;
+            // A service has to push at another node then.
+            let others: Vec<&String> = failures.iter().filter(|failure| !failure.ends_with("no answer")).collect();
+            assert!(others.is_empty(), "pushes fail only at nodes that do not run: {others:?}");
+        }
+        cluster.assert_all_online(&self.load.finish().await).await;
+        cluster.check().await;
+    }
+}
+
+/// Ends a process in order, and starts it again with changed settings.
+pub async fn replace(process: &mut Process, change: impl FnOnce(&mut Launch)) {
+    process.terminate();
+    assert_eq!(process.ended().await, 0, "{} ends in order", process.ready());
+    change(process.launch());
+    process.restart().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_of_each_release_is_upgraded_under_load_and_nobody_notices() {
+    for_each_release(async |release| {
+        let mut cluster = release.found(3).await;
+        let snapshots = "--snapshot-every=200";
+        let users = Users::start(&mut cluster, [&[snapshots], &[snapshots, "--log-engine=sled"], &[]], 2).await;
+        let upgrade = |launch: &mut Launch| launch.program = PROGRAM.into();
+        // Each program leads the other, as a minority and as a majority.
+        for (id, leaders) in [(1, &[1, 2][..]), (2, &[3, 1]), (3, &[])] {
+            users.replace_node(&mut cluster, id, upgrade).await;
+            for leader in leaders {
+                cluster.transfer_leader(*leader).await;
+                users.more().await;
+            }
+        }
+        users.replace_gateways(&mut cluster, upgrade).await;
+        users.finish(&cluster, 1).await;
+    })
+    .await;
+}
