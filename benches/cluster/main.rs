@@ -20,6 +20,7 @@ mod floors;
 mod frozen;
 mod gateways;
 mod handover;
+mod idle;
 mod processes;
 mod push;
 mod pusher;
@@ -62,6 +63,7 @@ async fn main() -> ExitCode {
         "handover",
         "comeback",
         "death",
+        "idle",
         "tls",
         "pusher",
         "builds",
@@ -87,6 +89,7 @@ async fn main() -> ExitCode {
             "handover" => handover::run(&mut table).await,
             "comeback" => comeback::run(&mut table).await,
             "death" => death::run(&mut table).await,
+            "idle" => idle::run(&mut table).await,
             "tls" => tls::run(&mut table).await,
             "pusher" => pusher::run(&mut table).await,
             "builds" => builds::run(&mut table).await,

@@ -37,7 +37,7 @@ pub(crate) struct Process {
 }
 
 /// Program to measure: the one of this build, or `SWITCHBOARD_PROGRAM`.
-fn program() -> PathBuf {
+pub(crate) fn program() -> PathBuf {
     std::env::var_os("SWITCHBOARD_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_switchboard").into()).into()
 }
 

@@ -28,7 +28,12 @@ impl Redis {
             .stdout(Stdio::null())
             .spawn()
             .ok()?;
-        Some(Self { child, address: format!("{host}:6390") })
+        Some(Self { child, address: Self::address(host) })
+    }
+
+    /// Address of a Redis on this host.
+    pub(crate) fn address(host: &str) -> String {
+        format!("{host}:6390")
     }
 
     /// Measures `SET` commands per second, with `depth` of them in flight on each connection.
