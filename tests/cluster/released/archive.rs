@@ -2,7 +2,7 @@
 //!
 //! | file beside the program | content |
 //! |---|---|
-//! | `raft-log`, `sled` | data directory of node 1 at [`PEER`] and [`API`], with a webhook to [`RECEIVER`] |
+//! | `raft-log`, `sled` | data directory of node 1, with the addresses below |
 //! | `raft-log.json`, `sled.json` | state as the release showed it |
 //! | `backup.snapshot` | backup of `raft-log` |
 //! | `cluster-secret.txt`, `first-key.txt` | credentials of the node, if the release has any |

@@ -56,8 +56,14 @@ impl Users {
     }
 
     async fn replace_node(&self, cluster: &mut Cluster, id: u64, change: impl Fn(&mut Launch)) {
-        replace(cluster.nodes.get_mut(&id).unwrap(), change).await;
+        let api = cluster.node(id).api();
+        replace(cluster.nodes.get_mut(&id).unwrap(), |launch| {
+            self.traffic.iter().for_each(|traffic| traffic.note_starting(Some(api.clone())));
+            change(launch);
+        })
+        .await;
         cluster.wait_ready().await;
+        self.traffic.iter().for_each(|traffic| traffic.note_starting(None));
         self.more().await;
     }
 

@@ -17,6 +17,7 @@ pub struct Traffic {
     seen: Arc<Mutex<ClientEvents>>,
     acknowledged: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
+    starting: Arc<Mutex<Option<String>>>,
     pushes: JoinSet<Pushes>,
     client: JoinSet<()>,
 }
@@ -52,6 +53,7 @@ impl Traffic {
             seen: Arc::clone(&seen),
             acknowledged: Arc::default(),
             stop: Arc::default(),
+            starting: Arc::default(),
             pushes: JoinSet::new(),
             client: JoinSet::new(),
         };
@@ -64,6 +66,7 @@ impl Traffic {
             path: format!("/v1/users/{user}/push"),
             acknowledged: Arc::clone(&traffic.acknowledged),
             stop: Arc::clone(&traffic.stop),
+            starting: Arc::clone(&traffic.starting),
         };
         traffic.pushes.spawn(service.push());
         traffic
@@ -81,6 +84,11 @@ impl Traffic {
             (self.acknowledged.load(Ordering::Relaxed) >= enough).then_some(())
         })
         .await;
+    }
+
+    /// Names the API of a process that starts and is not ready yet. It may answer 503.
+    pub fn note_starting(&self, api: Option<String>) {
+        *self.starting.lock().unwrap() = api;
     }
 
     /// Number of sockets on which the client was welcome.
@@ -119,6 +127,7 @@ struct Service {
     path: String,
     acknowledged: Arc<AtomicU64>,
     stop: Arc<AtomicBool>,
+    starting: Arc<Mutex<Option<String>>>,
 }
 
 impl Service {
@@ -128,12 +137,14 @@ impl Service {
             if self.stop.load(Ordering::Relaxed) {
                 break;
             }
+            let is_starting = self.starting.lock().unwrap().as_ref() == Some(api);
             match self.http.try_post(api, &self.path, &json!({ "data": number })).await {
                 // A client that moves has two connections for a moment. One may be gone already.
                 Some(answer) if answer.body["delivered"].as_u64() > Some(0) => {
                     pushes.written.push(number);
                     self.acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
+                Some(answer) if is_starting && answer.status == 503 => {}
                 Some(answer) => pushes.failures.push(format!("{number} at {api}: {} {}", answer.status, answer.body)),
                 None => pushes.failures.push(format!("{number} at {api}: no answer")),
             }
