@@ -180,8 +180,8 @@ impl Site {
         pids.iter().zip(before).map(load).fold([0.0; 2], |[all, most], one| [all + one, most.max(one)])
     }
 
-    /// Lets one peer after the other fail, and at last the nodes, the leader first. Returns the load
-    /// in health, and that under each fault.
+    /// Lets one peer after the other fail, and at last the nodes, the leader first. Returns the
+    /// load in health, and that under each fault.
     async fn suffer(mut self, fault: Fault) -> (Load, Vec<(String, Load)>) {
         let (healthy, mut loads) = (self.measure(0).await, Vec::new());
         let has_redis = self.bridge.is_some();

@@ -82,7 +82,8 @@ impl RedisSettings {
     fn bury(&self) -> Option<BuryFn> {
         let key: Arc<str> = self.dead_letters.as_deref()?.into();
         let connection = Arc::<Mutex<Option<Connection>>>::default();
-        // Each letter is repeated by itself, and a server that is out of memory refuses all of them.
+        // Each letter is repeated by itself, and a server that is out of memory refuses all of
+        // them.
         let attempts = Arc::<AttemptLimit<String>>::default();
         let (server, entries_max) = (self.server.clone(), self.entries_max);
         Some(Arc::new(move |letter| {

@@ -99,8 +99,8 @@ pub struct RoutedStream {
 }
 
 impl Routes {
-    /// Time for which a process may fail before the attempts to reach it are limited. An election is
-    /// over by then, so the limit delays no change of the leader.
+    /// Time for which a process may fail before the attempts to reach it are limited. An election
+    /// is over by then, so the limit delays no change of the leader.
     pub(crate) const LIMITED_AFTER: Duration = Duration::from_millis(1500);
 
     /// Creates the routes of a process of `cluster` with this `name` (`gateway gw-1`). They are all

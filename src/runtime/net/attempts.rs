@@ -188,8 +188,8 @@ impl<E: Clone> AttemptLimit<E> {
         Ok(Attempt { limit: self, peer, began: Instant::now(), outcome: Err(HeldBack(None)) })
     }
 
-    /// Competes for one turn only. The attempt of a caller that had waited for many turns would have
-    /// no time left to succeed.
+    /// Competes for one turn only. The attempt of a caller that had waited for many turns would
+    /// have no time left to succeed.
     async fn wait(&self, peer: &str, turn: Instant, mut failures: FailureReceiver<E>) -> Result<(), HeldBack<E>> {
         let own_turn = async {
             sleep_until(turn).await;
@@ -240,8 +240,9 @@ mod tests {
         }
     }
 
-    /// Lets a caller arrive every millisecond for 4 s, each with a time limit of 500 ms. `peer` makes
-    /// an attempt and returns its failure. Returns the arrival of each caller and whether it succeeded.
+    /// Lets a caller arrive every millisecond for 4 s, each with a time limit of 500 ms. `peer`
+    /// makes an attempt and returns its failure. Returns the arrival of each caller and whether it
+    /// succeeded.
     async fn crowd(peer: impl AsyncFn() -> Option<&'static str>) -> Vec<(Duration, bool)> {
         let limit = AttemptLimit::default();
         let call = async || {

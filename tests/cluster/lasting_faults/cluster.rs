@@ -69,8 +69,8 @@ async fn the_loss_of_the_leader_then_of_the_majority_then_of_all_nodes_costs_lit
     .await;
 }
 
-/// A gateway that has ended leaves the directory with its lease. This one renews its lease and fails
-/// only for pushes, so the fault lasts.
+/// A gateway that has ended leaves the directory with its lease. This one renews its lease and
+/// fails only for pushes, so the fault lasts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_to_a_faulty_gateway_cost_little() {
     for_each_fault(async |fault| {

@@ -28,8 +28,9 @@ const REQUESTS_PER_SECOND: u32 = 40;
 /// Shortest time after which a fault counts as lasting.
 const ONSET_MIN: Duration = Duration::from_millis(2500);
 
-/// Time in which attempts and lines are counted. From 30 s on, all lines of a process count together.
-/// A shorter time may hold the first line about each effect of the fault, so only repetitions count.
+/// Time in which attempts and lines are counted. From 30 s on, all lines of a process count
+/// together. A shorter time may hold the first line about each effect of the fault, so only
+/// repetitions count.
 static WINDOW: LazyLock<Duration> = LazyLock::new(|| {
     let seconds = std::env::var("SWITCHBOARD_TEST_FAULT_SECONDS");
     Duration::from_secs(seconds.map_or(2, |seconds| seconds.parse().expect("it is a number of seconds")))

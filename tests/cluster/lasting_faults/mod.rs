@@ -1,5 +1,5 @@
-//! Cost of peers that stay dead, frozen or refusing while clients and services keep asking: attempts
-//! and log lines of each process. Every test ends with the return of the peer.
+//! Cost of peers that stay dead, frozen or refusing while clients and services keep asking:
+//! attempts and log lines of each process. Every test ends with the return of the peer.
 
 mod cluster;
 mod meter;

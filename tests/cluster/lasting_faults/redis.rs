@@ -11,7 +11,8 @@ use super::meter::{self, Outage};
 use super::{for_each_fault, stand_in};
 use crate::harness::{Cluster, Process, eventually, patience};
 
-/// Streams of the bridge, as many as it can have beside a channel. Each has its own connections and its own pauses.
+/// Streams of the bridge, as many as it can have beside a channel. Each has its own connections and
+/// its own pauses.
 const STREAMS: usize = 63;
 
 /// Bridge whose connections to a real Redis pass a stand-in.

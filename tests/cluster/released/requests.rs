@@ -1,5 +1,5 @@
-//! Requests, frames and commands of each release. One script runs at a cluster of the release and at
-//! one of today, and today's answers must have all that the release's have.
+//! Requests, frames and commands of each release. One script runs at a cluster of the release and
+//! at one of today, and today's answers must have all that the release's have.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,8 @@ use crate::harness::{Cluster, Socket, patience};
 const WORDS: [&str; 11] =
     ["status", "exit", "type", "code", "outcome", "role", "user", "device", "event", "data", "topic"];
 
-/// Requests that all releases answer: method, path and body. `$NAME` is an id from an earlier answer.
+/// Requests that all releases answer: method, path and body. `$NAME` is an id from an earlier
+/// answer.
 const REQUESTS: &str = r#"
 POST /v1/sessions {"gateway":"custom","nonce":"n","attempt":1,"url":"ws://custom.example/ws","lease_ms":60000}
 POST /v1/sessions/$session/batch {"seq":1,"ops":[{"op":"register","serial":1,"user":"bob","device":"tv","policy":"oldest_wins","per":"user","meta":{"a":1}},{"op":"register","serial":2,"user":"bob","policy":"oldest_wins"},{"op":"register","serial":3,"user":"carl"},{"op":"meta","serial":1,"meta":{},"if_version":1},{"op":"join","serial":1,"topics":["other"]},{"op":"leave","serial":1,"topics":["other"]},{"op":"unregister","serial":3,"reason":"closed"}]}
