@@ -92,11 +92,17 @@ struct WebhookNode {
     node: Arc<Mutex<LoneNode>>,
     id: Revision,
     couriers: JoinSet<()>,
+    dead_after: Duration,
 }
 
 impl WebhookNode {
+    /// Starts a node that gives up on no change during a test, however slow the machine is.
     fn start(node: LoneNode, url: &str, types: &[&str]) -> Self {
-        let mut delivering = Self { node: Arc::new(Mutex::new(node)), id: 0, couriers: JoinSet::new() };
+        Self::giving_up_after(Duration::from_secs(3600), node, url, types)
+    }
+
+    fn giving_up_after(dead_after: Duration, node: LoneNode, url: &str, types: &[&str]) -> Self {
+        let mut delivering = Self { node: Arc::new(Mutex::new(node)), id: 0, couriers: JoinSet::new(), dead_after };
         delivering.id = delivering.webhook(url, 1, types);
         delivering.lead();
         delivering
@@ -130,7 +136,7 @@ impl WebhookNode {
             http: Client::new(),
             secrets: WebhookSecrets::default(),
             record,
-            retry_policy: RetryPolicy { first: ms(20), longest: ms(80), dead_after: ms(500) },
+            retry_policy: RetryPolicy { first: ms(20), longest: ms(80), dead_after: self.dead_after },
             report_every: ms(10),
             process: "test".into(),
         };
@@ -250,14 +256,15 @@ async fn what_is_refused_for_too_long_can_be_looked_at() {
             },
         )
         .await;
-    let began = Instant::now();
-    let delivering = WebhookNode::start(LoneNode::new(1000), &receiver.url, &["user.online", "user.offline"]);
+    let (began, dead_after) = (Instant::now(), Duration::from_millis(500));
+    let delivering =
+        WebhookNode::giving_up_after(dead_after, LoneNode::new(1000), &receiver.url, &["user.online", "user.offline"]);
     let Outcome::Opened(Ok(epoch)) = apply(&delivering.node, open("gw-1")) else { panic!("not opened") };
     delivering.register(epoch, 1, "ann");
     until("it is tried", || !receiver.requests().is_empty()).await;
     delivering.unregister(epoch, 1);
     until("what follows arrives", || receiver.taken() == ["user.offline ann"]).await;
-    assert!(began.elapsed() >= Duration::from_millis(500));
+    assert!(began.elapsed() >= dead_after);
     until("that is recorded", || delivering.known().report.delivered == 1).await;
     let known = delivering.known();
     let [letter] = &known.letters[..] else { panic!("{known:?}") };
