@@ -26,6 +26,10 @@ pub const FORM_5: u8 = 5;
 /// Format with apps, their names and their members. Used like [`FORM_4`].
 pub const FORM_6: u8 = 6;
 
+/// Format of entries that forget the names of former gateways. They only remove records, so no
+/// state has this format.
+pub const FORM_7: u8 = 7;
+
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -164,12 +168,22 @@ pub enum Command {
     },
     /// Changes an app. Marks the state as one of format 6.
     App(AppCommand),
+    /// Removes the names of former gateways. A name with a live session or a drain stays.
+    ForgetGateways {
+        /// Names to remove.
+        names: Vec<Arc<str>>,
+    },
 }
 
 impl Entry {
     /// Log format that the entry needs.
     pub fn form(&self) -> u8 {
         self.commands.iter().map(Command::form).max().unwrap_or(FORM_3)
+    }
+
+    /// Format that a state needs after the entry.
+    pub fn state_form(&self) -> u8 {
+        self.commands.iter().map(Command::form).filter(|form| *form != FORM_7).max().unwrap_or(FORM_3)
     }
 }
 
@@ -189,6 +203,7 @@ impl Command {
             | Self::ForgetAudit { .. }
             | Self::SealWebhook { .. } => FORM_5,
             Self::App(_) => FORM_6,
+            Self::ForgetGateways { .. } => FORM_7,
             _ => FORM_3,
         }
     }
@@ -199,6 +214,7 @@ impl Command {
             Self::Batch(batch) => batch.size(),
             Self::Reclaim { limit, .. } => *limit as usize,
             Self::RecordAudit(records) => records.len().max(1),
+            Self::ForgetGateways { names } => names.len().max(1),
             Self::App(AppCommand::DropMembers { .. }) => limits::OP_TOPICS_MAX,
             // The cost of these is bounded by the connections of one user, or independent of the
             // state's size.

@@ -19,6 +19,7 @@ mod changes;
 mod command;
 mod drains;
 mod expiring;
+mod former_gateways;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod fuzz;
@@ -52,7 +53,7 @@ pub use apps::members::Members;
 pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
 pub use audit::AuditRecord;
 pub use command::{
-    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, GatewayAddresses,
+    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, GatewayAddresses,
     Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, Whom,
 };
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};

@@ -39,6 +39,10 @@ pub const OFFLINE_AFTER_MS_MAX: u32 = 300_000;
 /// all.
 pub const DRAIN_TARGETS_MAX: usize = 64;
 
+/// Maximum names of gateways without a session and without a drain, beyond which the leader has the
+/// oldest ones removed. Enough for the gateways of a large fleet that are down at one time.
+pub const FORMER_GATEWAYS_MAX: usize = 512;
+
 /// Maximum number of webhooks. Each costs the leader a reader of all changes, and a buffer.
 pub const WEBHOOKS_MAX: usize = 64;
 

@@ -93,6 +93,8 @@ pub enum Outcome {
     WebhookSealed(bool),
     /// Of an `App`: whether the command changed anything.
     App(Result<bool, AppRefused>),
+    /// Of a `ForgetGateways`: number of removed names.
+    GatewaysForgotten(u64),
 }
 
 /// Outcomes of a batch that was applied, now or on the arrival of its first copy.

@@ -86,7 +86,7 @@ impl Directory {
     pub fn apply(&mut self, revision: Revision, entry: &Entry) -> Applied {
         assert!(revision > self.revision, "entry {revision} was applied at {}", self.revision);
         self.revision = revision;
-        self.newest_form = self.newest_form.max(entry.form());
+        self.newest_form = self.newest_form.max(entry.state_form());
         let mut applied = Applied::default();
         let mut opens = 0;
         for command in &entry.commands {
@@ -132,6 +132,7 @@ impl Directory {
                 Command::ForgetAudit { before } => Outcome::AuditForgotten(self.forget_audit(*before)),
                 Command::SealWebhook { id, secret } => Outcome::WebhookSealed(self.seal_webhook(*id, secret)),
                 Command::App(command) => Outcome::App(self.change_app(command, &mut applied.events)),
+                Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
             };
             applied.outcomes.push(outcome);
         }

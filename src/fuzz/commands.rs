@@ -56,6 +56,7 @@ enum GeneratedCommand {
     RemoveKey { name: u8 },
     RecordAudit { at: u8, count: u8, target: u8 },
     ForgetAudit { before: u8 },
+    ForgetGateway { gateway: u8 },
 }
 
 #[derive(Debug, Arbitrary)]
@@ -240,6 +241,9 @@ impl GeneratedCommand {
                 session: session.map(|session| epoch(epochs, session)),
                 plan: DrainPlan { redirect_to: vec![pick(&GATEWAYS, *to).into()], ..DrainPlan::default() },
             }),
+            GeneratedCommand::ForgetGateway { gateway } => {
+                Command::ForgetGateways { names: vec![pick(&GATEWAYS, *gateway).into()] }
+            }
             GeneratedCommand::Undrain { gateway } => Command::Undrain { gateway: pick(&GATEWAYS, *gateway).into() },
             GeneratedCommand::PutWebhook { key, url, secret } => Command::PutWebhook(Webhook {
                 key: (*key).into(),

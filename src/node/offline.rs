@@ -54,7 +54,7 @@ pub struct StateFacts {
     pub users: u64,
     /// Live sessions.
     pub sessions: u64,
-    /// Gateway names that ever had a session.
+    /// Names of live, drained and recent gateways.
     pub gateways: u64,
     /// Hash of the state, as in `GET /v1/cluster/hash`.
     pub sha256: String,

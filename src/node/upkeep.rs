@@ -1,5 +1,5 @@
-//! Upkeep of the state by the leader: removal of expired bans, token revocations and audit records,
-//! and the first key.
+//! Upkeep of the state by the leader: removal of expired bans, token revocations, audit records and
+//! names of former gateways, and the first key.
 //!
 //! The leader compares end times with its own wall clock and proposes an ordinary command for each
 //! one that has passed. The command names the exact ban, so a ban renewed meanwhile stays. Bans are
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard_directory::{ApiKey, Command, Directory, FORM_5, Outcome, Revision};
+use switchboard_directory::{ApiKey, Command, Directory, FORM_5, FORM_7, Outcome, Revision};
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
 use tokio::time::Instant;
@@ -30,6 +30,9 @@ const AUDIT_PAUSE_MAX: Duration = Duration::from_secs(600);
 
 /// Maximum audit records that one command removes, except for those of the same log entry.
 const AUDIT_AT_ONCE_MAX: usize = 1000;
+
+/// Maximum names of gateways that one command removes.
+const NAMES_AT_ONCE_MAX: usize = 1000;
 
 /// Time after which a new leader reports that the first key can't be stored yet. It reaches the
 /// other members sooner.
@@ -62,6 +65,7 @@ impl Upkeep {
             }
             self.store_first_key(&mut report_due).await;
             self.end_expired().await;
+            self.forget_gateways().await;
             if audit_due <= Instant::now() {
                 self.forget_audit().await;
                 audit_due = Instant::now() + AUDIT_PAUSE_MAX.min(self.audit_keep / 8);
@@ -124,6 +128,20 @@ impl Upkeep {
         }
     }
 
+    /// Removes the oldest names of former gateways, as soon as all members can read the command.
+    async fn forget_gateways(&self) {
+        if !self.raft.cannot_read(FORM_7).is_empty() {
+            return;
+        }
+        // A copy, because the first search in an old state may take long.
+        let surplus = self.state.frozen().surplus_gateways();
+        for names in surplus.chunks(NAMES_AT_ONCE_MAX) {
+            if !end(&self.proposals, Command::ForgetGateways { names: names.to_vec() }).await {
+                break;
+            }
+        }
+    }
+
     /// Removes the audit records that are older than the configured time.
     async fn forget_audit(&self) {
         let keep_ms = u64::try_from(self.audit_keep.as_millis()).unwrap_or(u64::MAX);
@@ -162,7 +180,7 @@ async fn end(proposals: &Proposals, command: Command) -> bool {
             }
             true
         }
-        Ok((_, Outcome::RevocationForgotten(_) | Outcome::AuditForgotten(_))) => true,
+        Ok((_, Outcome::RevocationForgotten(_) | Outcome::AuditForgotten(_) | Outcome::GatewaysForgotten(_))) => true,
         Ok((_, other)) => unreachable!("ending it has an outcome of its own, not {other:?}"),
         Err(error) => {
             tracing::debug!(?command, %error, "an expired entry could not be removed; it is tried again");

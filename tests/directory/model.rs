@@ -67,7 +67,7 @@ impl Model {
         self.revision = revision;
         let mut expected = Expected::default();
         let mut was_open = false;
-        self.form_4 |= entry.form() >= 4;
+        self.form_4 |= entry.state_form() >= 4;
         for command in &entry.commands {
             let events = &mut expected.events;
             let outcome = match command {
@@ -115,6 +115,7 @@ impl Model {
                     Outcome::WebhookPut(put)
                 }
                 Command::App(_) => unreachable!("no apps are generated"),
+                Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),
                 Command::FirstKey(key) => Outcome::KeyPut(Ok(self.put_first_key(key))),
@@ -129,6 +130,15 @@ impl Model {
             expected.outcomes.push(outcome);
         }
         expected
+    }
+
+    fn forget_gateways(&mut self, names: &[Arc<str>]) -> u64 {
+        let mut forgotten = self.gateways.clone();
+        forgotten.retain(|name, (.., epoch)| {
+            names.contains(name) && !self.sessions.contains_key(epoch) && !self.drains.contains_key(name)
+        });
+        self.gateways.retain(|name, _| !forgotten.contains_key(name));
+        forgotten.len() as u64
     }
 
     fn put_key(&mut self, key: &ApiKey) -> Result<bool, KeyRefused> {

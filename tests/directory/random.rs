@@ -237,6 +237,7 @@ impl Run {
             let ids: Vec<_> = directory.scan_session(epoch, None).map(|live| live.id).collect();
             assert_eq!(ids, model.in_session(epoch));
         }
+        assert_eq!(directory.gateways(), model.gateways.len() as u64);
         for (name, (nonce, attempt, epoch)) in &model.gateways {
             let gateway = directory.gateway(name).unwrap();
             assert_eq!((gateway.nonce, gateway.attempt, gateway.epoch), (nonce, *attempt, *epoch));

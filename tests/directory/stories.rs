@@ -390,7 +390,7 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
             Outcome::KeyPut(Err(error)) => writeln!(text, "refused: {error}"),
             Outcome::KeyRemoved(existed) => writeln!(text, "removed: {existed}"),
             Outcome::AuditRecorded(valid) => writeln!(text, "recorded: {valid}"),
-            Outcome::AuditForgotten(count) => writeln!(text, "forgotten: {count}"),
+            Outcome::AuditForgotten(count) | Outcome::GatewaysForgotten(count) => writeln!(text, "forgotten: {count}"),
             Outcome::App(changed) => writeln!(text, "app: {changed:?}"),
             Outcome::WebhookSealed(sealed) => writeln!(text, "sealed: {sealed}"),
             Outcome::Reclaimed { left } => writeln!(text, "{left} left"),

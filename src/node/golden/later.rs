@@ -14,7 +14,7 @@ use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
     ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, AuditRecord, Batch, Command, Directory,
-    Entry, KeyHash, Op, Revocation, Role, Secret,
+    Entry, KeyHash, Op, Reason, Revocation, Role, Secret,
 };
 
 use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
@@ -145,6 +145,19 @@ fn form_6_keeps_its_form_and_is_written_only_where_it_is_needed() {
     let read = check_form(6, &entries, &[3, 6, 3, 6, 6, 6], &directory);
     assert!(read.members().contains(&member));
     assert_eq!((read.apps().len(), read.posted("shop"), read.stats_of(Some("shop")).users), (1, 3, 1));
+}
+
+#[test]
+fn form_7_keeps_its_form_and_leaves_a_state_that_earlier_releases_read() {
+    let (entries, directory) = applied(vec![
+        vec![Command::OpenSession(open("gw-1"))],
+        vec![Command::EndSession { epoch: 1, reason: Reason::Closed, fenced: true }],
+        vec![Command::ForgetGateways { names: vec!["gw-1".into(), "gw-2".into()] }],
+    ]);
+    let bytes = encode_entry(&entries[2]);
+    assert_eq!((bytes[0], decode_entry(&bytes).as_ref()), (7, Ok(&entries[2])));
+    fixture::check(&at("entry-7.hex"), &bytes);
+    assert_eq!((directory.gateways(), directory.form()), (0, 3));
 }
 
 #[test]

@@ -170,6 +170,7 @@ Command::App(AppCommand::Put(app)) => (false, app.bytes()),
             }
             Command::PutKey(key) | Command::FirstKey(key) => (false, key.bytes()),
             Command::RecordAudit(records) => (false, records.iter().map(AuditRecord::bytes).sum()),
+            Command::ForgetGateways { names } => (false, names.iter().map(|name| name.len()).sum()),
             Command::Reclaim { .. }
             | Command::ReleaseClaims { .. }
             | Command::Disconnect(_)
@@ -217,6 +218,7 @@ fn is_essential(command: &Command) -> bool {
         | Command::ForgetRevocation { .. }
         | Command::RemoveKey { .. }
         | Command::App(AppCommand::Remove(_) | AppCommand::DropMembers { .. })
+        | Command::ForgetGateways { .. }
         | Command::ForgetAudit { .. } => true,
         Command::Batch(batch) => batch.ops.iter().all(|op| matches!(op, Op::Unregister { .. } | Op::Leave { .. })),
         Command::OpenSession(_)

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use switchboard_directory::{Command, Directory, Entry, FORM_3, FORM_6, Outcome, Revision};
+use switchboard_directory::{Command, Directory, Entry, FORM_3, FORM_7, Outcome, Revision};
 use switchboard_push::view::FormerConnections;
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
@@ -23,7 +23,7 @@ use crate::metrics::OpMetrics;
 /// format is written only after all members have reported that they read it, so that nodes can be
 /// replaced one by one. Only entries that need it use it, so that an earlier release can take over
 /// a state without them.
-pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_6, writes: FORM_3 };
+pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_7, writes: FORM_3 };
 
 /// The directory behind the log. Readers share a lock with the only writer, which holds the lock
 /// for one entry at a time. The lock is fair, so readers get their turn between consecutive
@@ -48,7 +48,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
 /// Decodes an entry that [`encode_entry`] of this or another release wrote.
 pub(crate) fn decode_entry(data: &[u8]) -> Result<Entry, String> {
     match data {
-        [FORM_3..=FORM_6, entry @ ..] => postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})")),
+        [FORM_3..=FORM_7, entry @ ..] => postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})")),
         [form, ..] => {
             let Formats { oldest, newest, .. } = FORMATS;
             Err(format!("has form {form}, this release reads forms {oldest} to {newest}"))
