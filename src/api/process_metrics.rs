@@ -2,6 +2,7 @@
 
 use metrics::{Unit, counter, describe_counter, describe_gauge, gauge};
 use rustix::process::{Resource, getrlimit};
+use switchboard_runtime::threads;
 
 /// Ticks per second of the times in `/proc`, fixed by the interface of Linux.
 const TICKS: f64 = 100.0;
@@ -10,6 +11,9 @@ const TICKS: f64 = 100.0;
 const PREFIXES: [&str; 2] = ["", "switchboard_"];
 
 const CPU_SECONDS: &str = "process_cpu_seconds_total";
+
+/// Gauge without a standard name.
+const TASKS: &str = "switchboard_process_tasks";
 
 /// Gauges with their units and help texts.
 const GAUGES: [(&str, Unit, &str); 7] = [
@@ -25,6 +29,7 @@ const GAUGES: [(&str, Unit, &str); 7] = [
 /// Publishes the help texts.
 pub(crate) fn describe() {
     describe_counter!(CPU_SECONDS, Unit::Seconds, "Total user and system CPU time spent in seconds.");
+    describe_gauge!(TASKS, Unit::Count, "Unfinished async tasks of the process.");
     for (name, unit, help) in GAUGES {
         describe_gauge!(name, unit, help);
     }
@@ -38,6 +43,7 @@ pub(crate) fn collect() {
         // A counter has whole numbers.
         PREFIXES.iter().for_each(|prefix| counter!(format!("{prefix}{CPU_SECONDS}")).absolute(seconds as u64));
     }
+    gauge!(TASKS).set(threads::alive_tasks() as f64);
     let kib = |name| field(&status, name).map(|kib| kib * 1024);
     // Unlimited resources are 0.
     let limit = |resource| Some(getrlimit(resource).current.unwrap_or(0));

@@ -5,6 +5,7 @@
 //! for a processor. Threads with little work get their turn soon, even if all processors are busy.
 
 use std::io;
+use std::sync::{Mutex, MutexGuard};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinError;
@@ -13,6 +14,20 @@ use tokio::task::JoinError;
 /// a simulation it has no threads and uses the current runtime.
 #[derive(Debug)]
 pub struct Threads(Option<Runtime>);
+
+/// Runtimes of all [`Threads`] of the process.
+static RUNTIMES: Mutex<Vec<Handle>> = Mutex::new(Vec::new());
+
+fn runtimes() -> MutexGuard<'static, Vec<Handle>> {
+    RUNTIMES.lock().expect("no code panics while holding this lock")
+}
+
+/// Number of unfinished tasks in the caller's runtime and in all [`Threads`].
+pub fn alive_tasks() -> usize {
+    let runtimes = runtimes();
+    let current = Handle::try_current().ok().filter(|current| runtimes.iter().all(|known| known.id() != current.id()));
+    runtimes.iter().chain(&current).map(|runtime| runtime.metrics().num_alive_tasks()).sum()
+}
 
 /// Runs blocking `work` on a separate thread, so that it holds up no async worker, and waits for
 /// the result. A simulation runs it in place.
@@ -38,6 +53,7 @@ impl Threads {
             return Ok(Self(None));
         }
         let runtime = Builder::new_multi_thread().worker_threads(count).thread_name(name).enable_all().build()?;
+        runtimes().push(runtime.handle().clone());
         Ok(Self(Some(runtime)))
     }
 
@@ -50,7 +66,26 @@ impl Threads {
 impl Drop for Threads {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
+            runtimes().retain(|known| known.id() != runtime.handle().id());
             runtime.shutdown_background();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn tasks_are_counted_on_all_threads_until_these_end() {
+        // Far more than other tests of this process have.
+        const MANY: usize = 1000;
+        let threads = Threads::start(1, "counted").unwrap();
+        for runtime in [threads.handle(), Handle::current()] {
+            (0..MANY).for_each(|_| drop(runtime.spawn(std::future::pending::<()>())));
+        }
+        assert_eq!(alive_tasks() / MANY, 2);
+        drop(threads);
+        assert_eq!(alive_tasks() / MANY, 1);
     }
 }
