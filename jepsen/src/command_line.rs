@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use clap::{Parser, Subcommand};
 use tokio::runtime::Runtime;
 
+use crate::age::Age;
 use crate::report::{self, RunOrigin, runs};
 use crate::run::cluster::{HarnessError, Network, Plan};
 use crate::run::nemesis::{self, FAULTS, Fault};
@@ -65,7 +66,8 @@ enum Verb {
 
 #[derive(Debug, clap::Args)]
 struct Test {
-    /// Workloads, separated by commas, with one run each, or `all`; see `list`.
+    /// Workloads, separated by commas, with one run each, or `all` that run under faults; see
+    /// `list`.
     #[arg(long)]
     workload: String,
     /// Faults, separated by commas, or `none`, or `all` that this machine supports; see `list`.
@@ -77,6 +79,13 @@ struct Test {
     /// Seed of all random choices. Default: a new one for each run.
     #[arg(long)]
     seed: Option<u64>,
+    /// Border below which terms, revisions and serials start. Default: chosen by the seed, and
+    /// `new` with `--previous`.
+    #[arg(long)]
+    age: Option<Age>,
+    /// Run the short form of `lifetime`.
+    #[arg(long)]
+    short: bool,
     /// Number of directory nodes.
     #[arg(long, default_value_t = 3)]
     nodes: u64,
@@ -111,7 +120,7 @@ fn workload(name: &str) -> Result<Workload, String> {
 
 fn workloads(names: &str) -> Result<Vec<Workload>, HarnessError> {
     if names == "all" {
-        return Ok(WORKLOADS.to_vec());
+        return Ok(WORKLOADS.iter().copied().filter(Workload::takes_faults).collect());
     }
     let found = names.split(',').map(|name| workload(name.trim()));
     found.collect::<Result<_, _>>().map_err(|why| HarnessError(format!("--workload: {why}")))
@@ -171,6 +180,9 @@ fn test_all(arguments: &Test) -> Result<Verdict, HarnessError> {
     if arguments.store.is_some() && workloads.len() > 1 {
         return Err(HarnessError("--store is the folder of one run, and several workloads are asked for".to_owned()));
     }
+    if let Some(workload) = workloads.iter().find(|workload| !workload.takes_faults() && !faults.is_empty()) {
+        return Err(HarnessError(format!("{} has its own stages, and takes no --nemesis", workload.name)));
+    }
     let binary = match &arguments.binary {
         Some(binary) => binary.clone(),
         None => built()?,
@@ -190,9 +202,15 @@ fn test(arguments: &Test, workload: Workload, faults: Vec<Fault>, binary: PathBu
         previous: arguments.previous.clone(),
         lease: arguments.lease,
         network: arguments.network.unwrap_or_else(Network::best),
+        // Earlier releases have faults with large terms.
+        age: arguments.age.unwrap_or(if arguments.previous.is_some() { Age::New } else { Age::of_seed(seed) }),
+        seed,
         ..Plan::of(binary)
     };
     (workload.plan)(&mut plan);
+    if let Some(age) = arguments.age.filter(|age| *age != plan.age) {
+        return Err(HarnessError(format!("{} can't start at --age {age}", workload.name)));
+    }
     nemesis::prepare(&mut plan, &faults)?;
     let folder = arguments.store.clone().unwrap_or_else(|| default_folder(workload.name, &arguments.nemesis));
     std::fs::create_dir_all(&folder).map_err(|error| HarnessError(format!("{}: {error}", folder.display())))?;
@@ -200,13 +218,15 @@ fn test(arguments: &Test, workload: Workload, faults: Vec<Fault>, binary: PathBu
         workload,
         faults,
         time: arguments.time,
+        short: arguments.short,
         seed,
         about: RunOrigin::now(&plan.binary, seed),
         plan,
         folder,
         keep_data: arguments.keep_data,
     };
-    println!("{} under {} for {:?}, seed {seed}", settings.workload.name, arguments.nemesis, settings.time);
+    let under = workload.takes_faults().then(|| format!(" under {} for {:?}", arguments.nemesis, settings.time));
+    println!("{}{}, seed {seed}, age {}", workload.name, under.unwrap_or_default(), settings.plan.age);
     let results = runtime()?.block_on(run::run(&settings))?;
     tell(&results, &settings.folder)?;
     Ok(results)

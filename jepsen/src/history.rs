@@ -14,6 +14,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -164,6 +165,13 @@ impl History {
         self.operations().into_iter().filter(|operation| operation.f() == f).collect()
     }
 
+    /// Values that [`Recorder::note`] recorded under this name, except those of another type.
+    pub fn notes<T: DeserializeOwned>(&self, f: &str) -> impl Iterator<Item = T> {
+        let notes =
+            self.events.iter().filter(move |event| event.f == f && matches!(event.process, Process::Nemesis(_)));
+        notes.filter_map(|event| T::deserialize(&event.value).ok())
+    }
+
     /// Writes one event per line, as JSON.
     pub fn write(&self, file: &Path) -> io::Result<()> {
         let mut out = BufWriter::new(File::create(file)?);
@@ -221,7 +229,12 @@ impl Recorder {
 
     /// Records the start of a fault, or its end with another `kind`.
     pub fn fault(&self, kind: Kind, f: &str, value: Value) {
-        self.note(Process::Nemesis(Nemesis::Nemesis), kind, f, None, value, None);
+        self.record(Process::Nemesis(Nemesis::Nemesis), kind, f, None, value, None);
+    }
+
+    /// Records a fact about the run, between two faults.
+    pub fn note(&self, f: &str, value: &impl Serialize) {
+        self.fault(Kind::Info, f, serde_json::json!(value));
     }
 
     /// Copy of the history so far.
@@ -229,7 +242,7 @@ impl Recorder {
         History { events: self.lock().clone() }
     }
 
-    fn note(&self, process: Process, kind: Kind, f: &str, key: Option<&str>, value: Value, error: Option<String>) {
+    fn record(&self, process: Process, kind: Kind, f: &str, key: Option<&str>, value: Value, error: Option<String>) {
         let mut events = self.lock();
         // The time is read under the lock, so that times never decrease along the history.
         let (index, time) = (events.len(), self.now());
@@ -259,7 +272,7 @@ impl Client {
         doing: impl Future<Output = Outcome>,
     ) -> Outcome {
         let process = Process::Client(self.process);
-        self.recorder.note(process, Kind::Invoke, f, Some(key), value.clone(), None);
+        self.recorder.record(process, Kind::Invoke, f, Some(key), value.clone(), None);
         let outcome = tokio::time::timeout(within, doing)
             .await
             .unwrap_or_else(|_| Outcome::Info(format!("no answer within {within:?}")));
@@ -268,7 +281,7 @@ impl Client {
             Outcome::Fail(why) => (Kind::Fail, value, Some(why)),
             Outcome::Info(why) => (Kind::Info, value, Some(why)),
         };
-        self.recorder.note(process, kind, f, Some(key), value, error);
+        self.recorder.record(process, kind, f, Some(key), value, error);
         if kind == Kind::Info {
             self.process = self.recorder.next_process();
         }
@@ -278,8 +291,8 @@ impl Client {
     /// Records an event that the client received without an operation of its own.
     pub fn observe(&self, f: &str, key: &str, value: Value) {
         let process = Process::Client(self.process);
-        self.recorder.note(process, Kind::Invoke, f, Some(key), Value::Null, None);
-        self.recorder.note(process, Kind::Ok, f, Some(key), value, None);
+        self.recorder.record(process, Kind::Invoke, f, Some(key), Value::Null, None);
+        self.recorder.record(process, Kind::Ok, f, Some(key), value, None);
     }
 
     /// Nanoseconds since the start of the run.

@@ -6,6 +6,7 @@
 //! | module | content |
 //! |---|---|
 //! | [`run`] | one run: [cluster](run::cluster), [clients](run::workload), [faults](run::nemesis) |
+//! | [`age`] | terms, revisions and serials at which a cluster starts |
 //! | [`history`] | operations of clients and nemesis, with their outcomes |
 //! | [`check`] | checkers: pure functions from a history to a [`verdict`] |
 //! | [`report`] | folder with the verdict, charts and a timeline |
@@ -20,6 +21,7 @@
 //! - A run removes everything that it created (processes, namespaces, rules, mounts), also after an
 //!   interruption.
 
+pub mod age;
 pub mod check;
 pub mod command_line;
 pub mod history;

@@ -28,6 +28,9 @@ struct Run {
 /// Path of the `switchboard` program, if it was built.
 fn switchboard() -> Option<PathBuf> {
     let binary = Path::new(env!("CARGO_BIN_EXE_jepsen")).with_file_name("switchboard");
+    if !binary.exists() {
+        switchboard_test_kit::skip("the program was not built; run cargo build");
+    }
     binary.exists().then_some(binary)
 }
 
@@ -116,10 +119,7 @@ impl Run {
 
 #[tokio::test]
 async fn an_interrupted_run_writes_its_report_and_leaves_nothing_behind() {
-    let Some(binary) = switchboard() else {
-        println!("SKIPPED interrupted: the program was not built; cargo build");
-        return;
-    };
+    let Some(binary) = switchboard() else { return };
     let mut run = Run::start(&binary, "loopback", "pause");
     run.reports("pause").await;
     assert!(run.left().len() >= 6, "all processes run: {:?}", run.left());
@@ -131,11 +131,11 @@ async fn an_interrupted_run_writes_its_report_and_leaves_nothing_behind() {
 
 /// Path of the `switchboard` program, if tests that need root can run here.
 fn as_root() -> Option<PathBuf> {
-    let found = switchboard().filter(|_| rustix::process::geteuid().is_root());
-    if found.is_none() {
-        println!("SKIPPED interrupted: network namespaces and mounts need root, and the program must have been built");
+    if !rustix::process::geteuid().is_root() {
+        switchboard_test_kit::skip_unsupported("network namespaces and mounts need root");
+        return None;
     }
-    found
+    switchboard()
 }
 
 #[tokio::test]

@@ -23,6 +23,9 @@ fn simulation_of_some_seeds_finds_nothing() {
     let (valid, text) = simulate(&["--seeds", "1..3", "--faults", "20s"]);
     assert!(valid, "{text}");
     assert!(text.contains("2 seeds valid"), "{text}");
+    for border in ["seed 1: on both sides of 2^7: ", "seed 2: on both sides of 2^14: "] {
+        assert!(text.lines().any(|line| line.starts_with(border) && line.contains("serials")), "{text}");
+    }
 }
 
 /// A gateway that reaches a majority through any node is served, and no single failure ends a

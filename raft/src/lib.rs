@@ -88,6 +88,8 @@ mod tasks;
 mod tests;
 
 pub use counters::{Counters, DURATION_BOUNDS, Durations};
+#[cfg(feature = "simulation")]
+pub use data_dir::aged::write_aged;
 pub use data_dir::error::StartError;
 pub use data_dir::seed::write_seed;
 pub use disk::space::Space;

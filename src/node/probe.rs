@@ -1,13 +1,30 @@
-//! Inspection of a running node, for simulations: state at one moment that no client can see.
+//! Access to nodes for simulations and failure tests: state of a running node that no client can
+//! see, and data directories of an old cluster.
 
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub use switchboard_raft::simulation::{Disk, Flaw, enter};
 use switchboard_raft::{Raft, Status};
 
-use crate::log::replicated::ReplicatedDirectory;
-use switchboard_directory::Directory;
+use crate::log::replicated::{FrozenDirectory, ReplicatedDirectory};
+use crate::settings::Settings;
+use switchboard_directory::{Directory, Revision};
+
+/// Creates the data directories of these nodes as those of an empty cluster that has reached `term`
+/// and `revision`.
+///
+/// # Errors
+/// When a listener has no numeric address, a directory was used before, or a disk fails.
+pub async fn write_aged(nodes: &[Settings], term: u64, revision: Revision) -> io::Result<()> {
+    let address = |text: &str| text.parse().map_err(io::Error::other);
+    let member = |node: &Settings| Ok(node.raft(address(&node.listen_api)?, address(&node.listen_peer)?));
+    let members: Vec<_> = nodes.iter().map(member).collect::<io::Result<_>>()?;
+    let mut directory = Directory::new();
+    directory.advance(revision);
+    switchboard_raft::write_aged(&members, term, revision, &FrozenDirectory(directory)).await
+}
 
 /// Handle to inspect a node.
 #[derive(Clone)]

@@ -32,6 +32,9 @@ pub trait World: Debug + Send + Sync {
     /// Wall clock of that machine, in milliseconds since 1970.
     fn wall_ms(&self) -> u64;
 
+    /// Number of serials that a gateway has used when it starts, as if it had run for long.
+    fn used_serials(&self) -> u64;
+
     /// Whether this world plants a bug, to test that the checks find it.
     fn is_planted(&self, bug: Bug) -> bool;
 
@@ -78,6 +81,11 @@ pub fn enter(world: Arc<dyn World>) {
 /// Whether this thread is in a world that plants `bug`.
 pub fn is_planted(bug: Bug) -> bool {
     world().is_some_and(|world| world.is_planted(bug))
+}
+
+/// [`World::used_serials`] of this thread's world; 0 without one.
+pub fn used_serials() -> u64 {
+    world().map_or(0, |world| world.used_serials())
 }
 
 /// World of this thread, if any.

@@ -151,7 +151,7 @@ const NODE_ARROWS: [(&str, &[&str]); 23] = [
     ("destinations", &["log"]),
     ("offline", &["changes", "log"]),
     // For simulations, for jepsen/fuzz and for tests.
-    ("probe", &["log"]),
+    ("probe", &["log", "settings"]),
     ("fuzz", &["log"]),
     ("testing", &["changes", "feed", "log", "requests", "streams"]),
     (

@@ -8,6 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::Value;
 
+use super::age::PAST;
+use crate::age::Past;
 use crate::history::{History, Operation};
 
 /// Position in the order of changes: a revision and a number within it, or [`ALL`] for the end of
@@ -111,6 +113,8 @@ pub struct Log<'a> {
     pub changes: BTreeMap<Position, (&'a Value, usize)>,
     /// Completely observed ranges as in [`Segment::range`], sorted and without overlaps.
     pub covered: Vec<(Position, Position)>,
+    /// Revision of the empty state with which the cluster began.
+    origin: u64,
 }
 
 impl<'a> Log<'a> {
@@ -140,15 +144,16 @@ impl<'a> Log<'a> {
 
     /// Merges all streams of a history.
     pub fn of_history(history: &'a History) -> Self {
-        Self::of(&segments(&history.operations()))
+        let origin = history.notes::<Past>(PAST).next().map_or(0, |past| past.revision);
+        Self { origin, ..Self::of(&segments(&history.operations())) }
     }
 
     /// Last revision up to which all changes since the first are known.
     pub fn complete_to(&self) -> u64 {
-        match self.covered.first() {
-            Some(((0, _), (revision, ALL))) => *revision,
-            Some(((0, _), (revision, _))) => revision.saturating_sub(1),
-            _ => 0,
+        match self.covered.iter().rfind(|((from, _), _)| *from <= self.origin) {
+            Some((_, (revision, ALL))) => *revision,
+            Some((_, (revision, _))) => revision.saturating_sub(1),
+            None => 0,
         }
     }
 }
@@ -313,5 +318,18 @@ mod tests {
         assert_eq!((log.covered.len(), log.complete_to(), log.changes.len()), (1, 7, 2));
         let log = Log::of(&[first, second("6")]);
         assert_eq!((log.covered.len(), log.complete_to()), (2, 5));
+    }
+
+    #[test]
+    fn the_changes_of_an_old_cluster_are_complete_from_its_first_revision() {
+        let complete_to = |from: &str| {
+            let recorder = crate::history::Recorder::default();
+            recorder.note(PAST, &Past { border: 128, term: 126, revision: 100, serial: 120 });
+            recorder.client().observe("watch", "a", json!({ "lines": [{ "revision": 130, "type": "progress" }] }));
+            let mut history = recorder.history();
+            history.events[1].value = json!({ "from": from });
+            Log::of_history(&history).complete_to()
+        };
+        assert_eq!((complete_to("100"), complete_to("101")), (130, 0));
     }
 }

@@ -1,6 +1,7 @@
 //! Checkers: pure functions from a history to a result. The tests of each checker contain the fault
 //! that it must find.
 
+pub mod age;
 pub mod agreement;
 pub mod availability;
 pub mod cache;
@@ -13,6 +14,7 @@ pub mod enough;
 pub mod feed;
 mod known;
 pub mod lease;
+pub mod lifetime;
 #[cfg(test)]
 mod made_up;
 pub mod ownership;

@@ -1,4 +1,5 @@
-//! Behaviour of the processes: none may panic, end by itself, or fail to recover from a fault.
+//! Behaviour of the processes: none may panic, end by itself, fail to recover from a fault, or
+//! receive a frame that it can't decode.
 
 use std::path::Path;
 
@@ -10,6 +11,9 @@ use crate::verdict::{Anomaly, CheckResult};
 
 /// Text of a panic message.
 const PANIC: &str = "panicked at";
+
+/// Text of the warning about a frame that a process could not decode.
+pub const UNDECODABLE: &str = "a frame can't be decoded";
 
 /// Checks the violations that the nemesis recorded, and the logs in the folder of the run.
 pub fn check(history: &History, folder: &Path) -> CheckResult {
@@ -29,13 +33,14 @@ pub fn check(history: &History, folder: &Path) -> CheckResult {
         let name = file.file_name().to_string_lossy().into_owned();
         logs += 1;
         lines += text.lines().count() as u64;
-        for line in text.lines().filter(|line| line.contains(PANIC)) {
-            let what = format!("{name}: {line}");
-            anomalies.push(Anomaly { name: "panic".to_owned(), what, events: Vec::new() });
+        for (sign, kind) in [(PANIC, "panic"), (UNDECODABLE, "undecodable frame")] {
+            for line in text.lines().filter(|line| line.contains(sign)) {
+                anomalies.push(Anomaly { name: kind.to_owned(), what: format!("{name}: {line}"), events: Vec::new() });
+            }
         }
     }
     let summary = match anomalies.len() {
-        0 => format!("No process panicked, ended by itself or did not come back; {logs} logs were read."),
+        0 => format!("No process panicked, ended by itself, stayed away or misread a frame; {logs} logs were read."),
         count => format!("{count} times a process panicked, ended by itself, or did not do what it must."),
     };
     let checked = CheckResult::new("processes", &[], summary, anomalies);
@@ -63,5 +68,13 @@ mod tests {
         let checked = check(&recorder.history(), folder.path());
         assert_eq!((checked.verdict, checked.anomalies.len()), (Verdict::Invalid, 2));
         assert!(checked.anomalies[0].what.contains("node-2") && checked.anomalies[1].what.contains("node-1.log"));
+    }
+
+    #[test]
+    fn a_frame_that_is_not_decoded_is_an_anomaly() {
+        let folder = tempfile::tempdir().unwrap();
+        std::fs::write(folder.path().join("gw-1.log"), format!("WARN {UNDECODABLE} stream=watch\n")).unwrap();
+        let checked = check(&History::default(), folder.path());
+        assert_eq!((checked.verdict, checked.anomalies[0].name.as_str()), (Verdict::Invalid, "undecodable frame"));
     }
 }

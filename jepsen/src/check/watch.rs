@@ -18,7 +18,7 @@ use crate::verdict::{Anomaly, CheckResult, Verdict};
 pub fn check(history: &History) -> CheckResult {
     let operations = history.operations();
     let segments = feed::segments(&operations);
-    let log = Log::of(&segments);
+    let log = Log::of_history(history);
     let mut anomalies = Vec::new();
     for segment in &segments {
         anomalies.extend(out_of_order(segment));

@@ -19,13 +19,13 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::check::{coverage, processes};
+use crate::check::{age, coverage, processes};
 use crate::history::{History, Kind, Recorder};
 use crate::report::{self, Counts, RunOrigin};
 use crate::verdict::{CheckResult, Verdict};
 use cluster::{Cluster, HarnessError, Plan};
 use nemesis::Fault;
-use workload::{Context, Workload};
+use workload::{Clients, Context, Course, Workload};
 
 /// Delay before the first fault. A slow answer in this time is not due to a fault.
 const CALM: Duration = Duration::from_secs(3);
@@ -45,6 +45,8 @@ pub struct Settings {
     pub faults: Vec<Fault>,
     /// Duration of the faults.
     pub time: Duration,
+    /// Whether a workload with stages runs its short form.
+    pub short: bool,
     /// Seed of all random choices. It repeats the choices, but not the timing of processes and
     /// networks.
     pub seed: u64,
@@ -99,7 +101,8 @@ pub async fn run(settings: &Settings) -> Result<Results, HarnessError> {
     acted?;
     let asked: Vec<String> = settings.faults.iter().map(|fault| fault.name.to_owned()).collect();
     let results = judge(settings.workload, &settings.folder, &history, &asked, |results| {
-        results.time_s = settings.time.as_secs();
+        let whole = Duration::from_nanos(recorder.now());
+        results.time_s = if settings.workload.takes_faults() { settings.time } else { whole }.as_secs();
         results.seed = settings.seed;
         results.about = settings.about.clone();
     });
@@ -134,7 +137,7 @@ pub(crate) fn judge(
     about: impl FnOnce(&mut Results),
 ) -> Results {
     let mut checked: Vec<CheckResult> = workload.checkers.iter().map(|check| check(history)).collect();
-    checked.extend([processes::check(history, folder), coverage::check(history, asked)]);
+    checked.extend([processes::check(history, folder), coverage::check(history, asked), age::check(history)]);
     let verdict = checked.iter().map(|checked| checked.verdict).max().unwrap_or(Verdict::Unknown);
     let workload = workload.name.to_owned();
     let (time_s, seed, about_run, counts) = (0, 0, RunOrigin::default(), Counts::of(history));
@@ -159,25 +162,44 @@ pub(crate) fn forget_data(folder: &Path) -> Result<(), HarnessError> {
 
 async fn act(settings: &Settings, recorder: &Recorder) -> Result<(), HarnessError> {
     let mut cluster = Cluster::start(&settings.plan, &settings.folder).await?;
-    nemesis::note_reach(&mut cluster, recorder);
+    recorder.note(age::PAST, &settings.plan.past());
+    nemesis::note_position(&cluster, recorder).await;
+    match settings.workload.course {
+        Course::UnderFaults { act, settle } => {
+            act_under_faults(&mut cluster, settings, recorder, (act, settle)).await?
+        }
+        Course::Stages(stages) => stages(&mut cluster, recorder, settings.short).await?,
+    }
+    nemesis::note_position(&cluster, recorder).await;
+    cluster.end().await
+}
+
+async fn act_under_faults(
+    cluster: &mut Cluster,
+    settings: &Settings,
+    recorder: &Recorder,
+    (act, settle): (Clients, Clients),
+) -> Result<(), HarnessError> {
+    nemesis::note_reach(cluster, recorder);
     let (stop, stopped) = watch::channel(false);
     let context = Context {
         recorder: recorder.clone(),
         addresses: cluster.addresses().clone(),
         http: Arc::default(),
         seed: settings.seed,
+        past: settings.plan.past(),
         stop: stopped,
     };
     let mut clients = JoinSet::new();
-    clients.spawn((settings.workload.act)(context.clone()));
+    clients.spawn(act(context.clone()));
     tokio::time::sleep(CALM).await;
     let mut rng = Rng::with_seed(settings.seed);
     let until = Instant::now() + settings.time;
-    nemesis::haunt(&mut cluster, &settings.faults, &mut rng, recorder, until).await?;
+    nemesis::haunt(cluster, &settings.faults, &mut rng, recorder, until).await?;
     tokio::time::sleep_until(until).await;
-    let recovered = nemesis::heal_all(&mut cluster, &settings.faults, recorder).await?;
+    let recovered = nemesis::heal_all(cluster, &settings.faults, recorder).await?;
     tokio::time::sleep(RECOVERY).await;
-    nemesis::note_violations(&mut cluster, recorder);
+    nemesis::note_violations(cluster, recorder);
     stop.send_replace(true);
     let stopped = tokio::time::timeout(SETTLE_WITHIN, clients.join_next()).await;
     if let Some(Err(error)) =
@@ -188,11 +210,11 @@ async fn act(settings: &Settings, recorder: &Recorder) -> Result<(), HarnessErro
     // A cluster that did not recover can't answer final reads, and its verdict is certain without
     // them.
     if recovered {
-        let settled = tokio::time::timeout(SETTLE_WITHIN, (settings.workload.settle)(context)).await;
+        let settled = tokio::time::timeout(SETTLE_WITHIN, settle(context)).await;
         settled.map_err(|_| HarnessError(format!("the last look took longer than {SETTLE_WITHIN:?}")))?;
-        nemesis::note_violations(&mut cluster, recorder);
+        nemesis::note_violations(cluster, recorder);
     }
-    cluster.end().await
+    Ok(())
 }
 
 /// Waits for a signal to stop, and returns its name.

@@ -115,6 +115,7 @@ async fn measure(
         addresses: cluster.addresses().clone(),
         http: Arc::default(),
         seed: arguments.seed,
+        past: None,
         stop: stopped,
     };
     let failing = async {

@@ -10,6 +10,7 @@ use sha2::{Digest, Sha256};
 use switchboard::directory::{ConnectionId, Directory, Entry, Epoch, Event, Per, Reason, Revision};
 
 use super::network::Host;
+use crate::age::Past;
 
 /// Number of retained states. No process shows an older one.
 const STATES_MAX: usize = 4000;
@@ -33,6 +34,10 @@ pub(super) struct TraceState {
     violation: Option<String>,
     /// Names of the machines, for messages.
     pub(super) names: Vec<String>,
+    /// Numbers that the cluster had used before the run.
+    pub(super) past: Option<Past>,
+    /// Least and largest number of each kind in the run.
+    ranges: BTreeMap<&'static str, (u64, u64)>,
     /// Hash of the entry at each revision.
     entries: BTreeMap<Revision, [u8; 32]>,
     states: BTreeMap<Revision, Directory>,
@@ -104,6 +109,7 @@ impl Trace {
         match pages.leaders.insert(term, host) {
             None => {
                 pages.note(&format!("{name} leads in term {term}"));
+                pages.saw("terms", term, |past| past.term);
                 *pages.counts.entry("leaderships").or_default() += 1;
             }
             Some(other) if other != host => {
@@ -126,6 +132,22 @@ impl TraceState {
             self.violation = Some(format!("{invariant}: {what}"));
             self.note(&format!("VIOLATION of {invariant}: {what}"));
         }
+    }
+
+    /// Records a number of the run, which must be above the `last` one of the past.
+    fn saw(&mut self, kind: &'static str, number: u64, last: fn(Past) -> u64) {
+        let (least, largest) = self.ranges.entry(kind).or_insert((number, number));
+        (*least, *largest) = (number.min(*least), number.max(*largest));
+        if let Some(past) = self.past.filter(|past| number <= last(*past)) {
+            self.violate("numbers continue after the past", &format!("{number} is among the {kind} after {past:?}"));
+        }
+    }
+
+    /// Kinds of numbers that the run had on both sides of its border.
+    pub(super) fn crossed(&self) -> Vec<&'static str> {
+        let crosses =
+            |(least, largest): (u64, u64)| self.past.is_some_and(|past| least < past.border && past.border <= largest);
+        self.ranges.iter().filter(|(_, range)| crosses(**range)).map(|(kind, _)| *kind).collect()
     }
 
     /// State at a revision, which is that of the last entry up to it. `None` if the state is no
@@ -160,6 +182,7 @@ impl TraceState {
             return self.violate("committed entries never change", &what);
         }
         self.entries.insert(revision, hash);
+        self.saw("revisions", revision, |past| past.revision);
         let short = format!("{:02x}{:02x}{:02x}{:02x}", hash[0], hash[1], hash[2], hash[3]);
         self.note(&format!("{name} applied {revision} {short}"));
         *self.counts.entry("entries").or_default() += 1;
@@ -180,6 +203,7 @@ impl TraceState {
     fn happened(&mut self, revision: Revision, event: &Event) {
         match event {
             Event::Opened { id, connection, .. } => {
+                self.saw("serials", id.serial, |past| past.serial);
                 let granted = self.granted.entry(Arc::clone(&connection.user)).or_default();
                 let before = std::mem::replace(granted, (*granted).max(connection.granted));
                 if connection.granted < before || connection.granted != revision || id.epoch >= revision {
@@ -188,6 +212,7 @@ impl TraceState {
                 }
             }
             Event::SessionOpened { epoch, session } => {
+                self.saw("epochs", *epoch, |past| past.revision);
                 if *epoch != revision {
                     self.violate("an epoch is the revision of its session", &format!("s-{epoch} at {revision}"));
                 }

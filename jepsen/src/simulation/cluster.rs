@@ -19,6 +19,7 @@ use super::book::Trace;
 use super::machine::Machine;
 use super::network::{Host, LinkDelays, Network};
 use super::planted::PlantedBug;
+use crate::age::Past;
 
 /// Name of the simulated cluster.
 pub(super) const CLUSTER: &str = "simulated";
@@ -201,13 +202,9 @@ impl Cluster {
         self.network.set_weather(storm.unwrap_or_else(|| self.shape.weather.clone()));
     }
 
-    pub(super) fn start_node(&mut self, at: usize, now: Duration) {
-        self.set_flush(at, self.shape.flush);
-        let disk = self.disk(at);
-        disk.set_failing(false);
-        disk.set_flaw(self.planted.flaw());
+    fn node_settings(&self, at: usize) -> node::Settings {
         let peers = (0..self.shape.nodes).map(|at| (at as u64 + 1, address(at, PEER).to_string())).collect();
-        let settings = node::Settings {
+        node::Settings {
             id: at as u64 + 1,
             cluster: CLUSTER.to_owned(),
             data_dir: self.data_dir(at),
@@ -220,7 +217,24 @@ impl Cluster {
             retain_bytes: 64 << 20,
             log_engine: LogEngine::Memory,
             ..node::Settings::default()
-        };
+        }
+    }
+
+    /// Creates the data directories of all nodes, as those of a cluster with this past.
+    pub(super) fn write_past(&mut self, past: Past) {
+        let nodes: Vec<_> = (0..self.shape.nodes).map(|at| self.node_settings(at)).collect();
+        let machine = &mut self.nodes[0].machine;
+        let writing = node::probe::write_aged(&nodes, past.term, past.revision);
+        machine.start(Duration::ZERO, |runtime| runtime.block_on(writing)).expect("new disks can be written");
+        machine.crash();
+    }
+
+    pub(super) fn start_node(&mut self, at: usize, now: Duration) {
+        self.set_flush(at, self.shape.flush);
+        let disk = self.disk(at);
+        disk.set_failing(false);
+        disk.set_flaw(self.planted.flaw());
+        let settings = self.node_settings(at);
         self.book.note(format!("node {} starts", at + 1));
         self.network.start(at);
         let seat = &mut self.nodes[at];

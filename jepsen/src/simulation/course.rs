@@ -14,8 +14,9 @@ use super::faults::Faults;
 use super::machine::Machine;
 use super::network::Network;
 use super::planted::PlantedBug;
-use super::randomness;
 use super::world::SimulatedSystem;
+use super::{randomness, warnings};
+use crate::age::Age;
 
 /// Length of a step in simulated time.
 const STEP: Duration = Duration::from_millis(1);
@@ -31,6 +32,7 @@ const SERVICE: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     pub(super) seed: u64,
+    pub(super) age: Age,
     /// Duration of the faults.
     pub(super) faults: Duration,
     pub(super) planted: PlantedBug,
@@ -62,6 +64,9 @@ pub(super) fn run(plan: &Plan) -> Verdict {
     randomness::seed(plan.seed);
     let mut rng = Rng::with_seed(plan.seed);
     let book = Trace::default();
+    let _warnings = warnings::listen(book.clone());
+    let past = plan.age.past(plan.seed);
+    book.pages().past = past;
     let shape = Shape::draw(&mut rng);
     let addresses: Vec<_> = (0..shape.machines()).map(|host| address(host, 0)).collect();
     let network = Network::new(rng.u64(..), &addresses, shape.weather.clone());
@@ -69,11 +74,15 @@ pub(super) fn run(plan: &Plan) -> Verdict {
         network: network.clone(),
         book: book.clone(),
         planted: plan.planted,
+        used_serials: past.map_or(0, |past| past.serial),
     }));
     switchboard::node::probe::enter();
-    book.note(format!("seed {}: {shape:?}", plan.seed));
+    book.note(format!("seed {}: {shape:?} after {past:?}", plan.seed));
     let dir = scratch();
-    let cluster = Cluster::new(shape, dir.path().to_owned(), (network, book.clone()), rng.fork(), plan.planted);
+    let mut cluster = Cluster::new(shape, dir.path().to_owned(), (network, book.clone()), rng.fork(), plan.planted);
+    if let Some(past) = past {
+        cluster.write_past(past);
+    }
     let host = cluster.shape.machines() - 1;
     let clients = Machine::new(host, String::from("the clients"), &mut rng);
     let seats = cluster.nodes.iter().map(|seat| &seat.machine).chain(cluster.gateways.iter().map(|seat| &seat.machine));

@@ -10,7 +10,7 @@
 //! | `runs` | command-line verb: one seed, or many seeds in separate processes |
 //! | `course` | one run: start, faults, recovery, final checks |
 //! | `book` | trace of all events, and the state that follows from the log |
-//! | `checks`, `availability` | invariants checked after each step |
+//! | `checks`, `availability`, `warnings` | invariants checked after each step, and in the logs |
 //! | `cluster`, `clients` | simulated processes and users |
 //! | `faults`, `planted` | random faults, and bugs planted on purpose |
 //! | `machine`, `network`, `pipes` | simulated clocks, links and sockets |
@@ -29,6 +29,7 @@ mod pipes;
 mod planted;
 mod randomness;
 mod runs;
+mod warnings;
 mod world;
 
 pub use runs::{Arguments, run};

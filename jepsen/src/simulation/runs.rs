@@ -8,6 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::course::{self, Plan};
 use super::planted::PlantedBug;
+use crate::age::Age;
 
 /// Number of trace lines that are printed with a violation.
 const LAST_LINES: usize = 60;
@@ -27,6 +28,9 @@ pub struct Arguments {
     /// Simulated duration of the faults in each run.
     #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, default_value = "60s")]
     faults: Duration,
+    /// Border below which terms, revisions and serials start. Default: chosen by the seed.
+    #[arg(long)]
+    age: Option<Age>,
     /// Number of parallel runs; each uses one processor.
     #[arg(long, value_name = "N", default_value_t = 1)]
     jobs: usize,
@@ -58,7 +62,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 }
 
 fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
-    let plan = Plan { seed, faults: arguments.faults, planted: arguments.plant, partial: arguments.partial };
+    let age = arguments.age.unwrap_or_else(|| Age::of_seed(seed));
+    let plan = Plan { seed, age, faults: arguments.faults, planted: arguments.plant, partial: arguments.partial };
     // A separate thread, because the main thread may have drawn random numbers already.
     let verdict = std::thread::scope(|scope| scope.spawn(|| course::run(&plan)).join());
     let Ok(verdict) = verdict else {
@@ -78,6 +83,9 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let counts: Vec<String> =
         verdict.book.pages().counts.iter().map(|(what, count)| format!("{what} {count}")).collect();
     println!("seed {seed}: {}", counts.join(", "));
+    if age != Age::New {
+        println!("seed {seed}: on both sides of {age}: {}", verdict.book.pages().crossed().join(", "));
+    }
     println!(
         "seed {seed}: trace {} of {} lines; {:.1} s simulated in {:.1} s of one processor, {ratio:.1} times real time",
         verdict.book.hash(),
@@ -103,6 +111,9 @@ fn told(arguments: &Arguments) -> String {
     let mut told = String::new();
     if arguments.faults != Duration::from_secs(60) {
         told += &format!(" --faults {}", humantime::format_duration(arguments.faults).to_string().replace(' ', ""));
+    }
+    if let Some(age) = arguments.age {
+        told += &format!(" --age {age}");
     }
     if arguments.partial {
         told += " --partial";
@@ -183,6 +194,7 @@ fn begin(arguments: &Arguments, seed: u64) -> std::io::Result<std::process::Chil
     Command::new(std::env::current_exe()?)
         .args(["simulate", "--seed", &seed.to_string(), "--faults", &faults, "--plant", &name_of(arguments.plant)])
         .args(arguments.partial.then_some("--partial"))
+        .args(arguments.age.map(|age| format!("--age={age}")))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

@@ -19,6 +19,7 @@ pub(super) struct SimulatedSystem {
     pub(super) network: Network,
     pub(super) book: Trace,
     pub(super) planted: PlantedBug,
+    pub(super) used_serials: u64,
 }
 
 fn here() -> CurrentProcess {
@@ -43,6 +44,10 @@ impl World for SimulatedSystem {
 
     fn wall_ms(&self) -> u64 {
         here().wall_ms()
+    }
+
+    fn used_serials(&self) -> u64 {
+        self.used_serials
     }
 
     fn is_planted(&self, bug: Bug) -> bool {

@@ -1,6 +1,8 @@
 //! Data directory of a member: its lock and identity, the seed of a new cluster, and the folders of
 //! log and snapshots.
 
+#[cfg(feature = "simulation")]
+pub(super) mod aged;
 pub(super) mod error;
 pub(super) mod identity;
 pub(super) mod removal_mark;

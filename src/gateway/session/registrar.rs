@@ -147,7 +147,10 @@ impl<A: DirectoryClient> Registrar<A> {
             policy,
             channels,
             epoch: None,
+            #[cfg(not(feature = "simulation"))]
             last_serial: 0,
+            #[cfg(feature = "simulation")]
+            last_serial: switchboard_runtime::simulation::used_serials(),
             last_seq: 0,
             registers: BTreeMap::new(),
             again: VecDeque::new(),

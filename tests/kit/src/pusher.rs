@@ -6,6 +6,7 @@ use hmac::{Hmac, Mac};
 use md5::{Digest, Md5};
 use serde_json::{Value, json};
 use sha2::Sha256;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_tungstenite::client_async_with_config;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
@@ -50,19 +51,24 @@ impl PusherApp {
         body: &Value,
         within: Duration,
     ) -> Result<Answer, RequestError> {
+        let url = format!("http://{address}{}", self.signed_path(route, body));
+        http.json(Method::POST, &url, &[], Some(body), within).await
+    }
+
+    /// Path and query of a signed `POST` with this body, for a route of the app such as `events`.
+    pub fn signed_path(&self, route: &str, body: &Value) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         let (path, digest) = (format!("/apps/{}/{route}", self.id), Md5::digest(body.to_string()));
         let query = format!("auth_key={}&auth_timestamp={now}&auth_version=1.0&body_md5={digest:x}", self.key);
         let signature = self.sign(&format!("POST\n{path}\n{query}"));
-        let url = format!("http://{address}{path}?{query}&auth_signature={signature}");
-        http.json(Method::POST, &url, &[], Some(body), within).await
+        format!("{path}?{query}&auth_signature={signature}")
     }
 }
 
 /// Established connection of a client.
 #[derive(Debug)]
-pub struct PusherSocket {
-    socket: Socket,
+pub struct PusherSocket<S = TcpStream> {
+    socket: Socket<S>,
     app: PusherApp,
     id: String,
 }
@@ -82,13 +88,36 @@ impl PusherSocket {
     /// The reason why no connection was established.
     pub async fn connect_on(tcp: TcpStream, address: &str, app: PusherApp) -> Result<Self, String> {
         tcp.set_nodelay(true).map_err(|error| error.to_string())?;
+        Self::upgrade(tcp, address, app).await
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin> PusherSocket<S> {
+    /// Connects on an open stream, such as one of a [`TlsClient`](crate::TlsClient).
+    ///
+    /// # Errors
+    /// The reason why no connection was established.
+    pub async fn upgrade(stream: S, address: &str, app: PusherApp) -> Result<Self, String> {
         let url = format!("ws://{address}/app/{}?protocol=7", app.key);
         let config = WebSocketConfig::default().read_buffer_size(READ_BYTES);
-        let (stream, _) = client_async_with_config(url, tcp, Some(config)).await.map_err(|error| error.to_string())?;
+        let (stream, _) =
+            client_async_with_config(url, stream, Some(config)).await.map_err(|error| error.to_string())?;
         let mut client = Self { socket: Socket { stream }, app, id: String::new() };
         let established = client.data_of_next("pusher:connection_established").await?;
         client.id = established["socket_id"].as_str().ok_or("no socket id")?.to_owned();
         Ok(client)
+    }
+
+    /// Signs in as a user.
+    ///
+    /// # Errors
+    /// The event that came instead of the confirmation.
+    pub async fn sign_in(&mut self, user: &str) -> Result<(), String> {
+        let user_data = json!({ "id": user }).to_string();
+        let signature = self.app.sign(&format!("{}::user::{user_data}", self.id));
+        let data = json!({ "auth": format!("{}:{signature}", self.app.key), "user_data": user_data });
+        self.send("pusher:signin", data).await;
+        self.data_of_next("pusher:signin_success").await.map(drop)
     }
 
     /// Subscribes to a public channel, or as `member` to a presence channel. Returns the data of

@@ -28,6 +28,7 @@ const LOOKUP_WITHIN: Duration = Duration::from_secs(2);
 pub struct Service {
     http: Arc<HttpClient>,
     apis: Arc<[String]>,
+    used_serials: u64,
 }
 
 /// Successful answer.
@@ -105,12 +106,13 @@ impl Failure {
 impl Service {
     /// Creates a service that knows every process.
     pub fn new(context: &Context) -> Self {
-        Self { http: Arc::clone(&context.http), apis: context.addresses.apis().into() }
+        Self::of(context, context.addresses.apis())
     }
 
     /// Creates a service that knows only the processes with these base URLs.
     pub fn of(context: &Context, apis: impl IntoIterator<Item = String>) -> Self {
-        Self { http: Arc::clone(&context.http), apis: apis.into_iter().collect() }
+        let used_serials = context.past.map_or(0, |past| past.serial);
+        Self { http: Arc::clone(&context.http), apis: apis.into_iter().collect(), used_serials }
     }
 
     /// Base URL of a random process.

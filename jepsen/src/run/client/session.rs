@@ -93,7 +93,7 @@ impl Session {
             epoch,
             lease,
             service: service.clone(),
-            serial: AtomicU64::new(1),
+            serial: AtomicU64::new(service.used_serials + 1),
             numbered: Mutex::new(NumberedBatches { next: 1, unresolved: None }),
             handled: AtomicU64::new(0),
             over: AtomicBool::new(false),

@@ -202,7 +202,7 @@ mod tests {
     #[ignore = "needs root"]
     fn a_cut_loses_what_was_not_synced_and_a_full_disk_takes_nothing() {
         if let Some(why) = missing() {
-            println!("SKIPPED disk: {why}");
+            switchboard_test_kit::skip_unsupported(&why);
             return;
         }
         let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,5 @@
-//! Membership changes: directory nodes that join, leave and replace others, through the HTTP API.
+//! Membership changes: directory nodes that join, leave and replace others, through the HTTP API,
+//! and the new group of a restore.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,7 +8,8 @@ use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 use tokio::time::Instant;
 
-use super::{Addresses, Cluster};
+use super::{Cluster, Host, READY_WITHIN};
+use crate::check::age::Position;
 
 /// Maximum wait for one answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);
@@ -20,16 +22,22 @@ const PAUSE: Duration = Duration::from_millis(100);
 pub(super) struct Group {
     members: BTreeMap<String, u64>,
     wanted: BTreeMap<String, u64>,
+    /// Ids and peer addresses of the nodes that began the cluster.
+    founders: Vec<(u64, String)>,
     /// Next unused id; ids are never reused.
     next_id: u64,
 }
 
 impl Group {
-    pub(super) fn new(addresses: &Addresses) -> Self {
-        let founders: BTreeMap<String, u64> =
-            addresses.nodes.iter().zip(1..).map(|(place, id)| (place.name.clone(), id)).collect();
-        let next_id = founders.len() as u64 + 1;
-        Self { members: founders.clone(), wanted: founders, next_id }
+    /// Group of these founders, with ids from 1.
+    pub(super) fn new(founders: &[Host]) -> Self {
+        let members: BTreeMap<String, u64> = founders.iter().map(|host| host.name.clone()).zip(1..).collect();
+        let founders: Vec<_> = (1..).zip(founders.iter().map(|host| host.peer.clone())).collect();
+        Self { next_id: founders.len() as u64 + 1, wanted: members.clone(), members, founders }
+    }
+
+    pub(super) fn founders(&self) -> &[(u64, String)] {
+        &self.founders
     }
 
     /// Id of the node that is or will be on this host; 0 for none.
@@ -83,6 +91,44 @@ impl Cluster {
         self.group.members.iter().find(|(_, id)| **id == leader).map(|(name, _)| name.clone())
     }
 
+    /// Term and revision of the cluster, according to its leader.
+    pub async fn position(&self) -> Option<Position> {
+        let leader = self.leader().await?;
+        let (_, cluster) = self.ask(Method::GET, &leader, "/v1/cluster", &Value::Null, ANSWER_WITHIN).await?;
+        let (_, stats) = self.ask(Method::GET, &leader, "/v1/stats", &Value::Null, ANSWER_WITHIN).await?;
+        Some(Position { term: cluster["term"].as_u64()?, revision: stats["revision"].as_u64()? })
+    }
+
+    /// Kills all nodes, and makes a new cluster of a backup on their hosts, with ids from 1 again.
+    /// Returns the output of the restoring command.
+    ///
+    /// # Errors
+    /// When a step fails, with the reason.
+    pub async fn restore(&mut self, backup: &str) -> Result<Value, String> {
+        let names = self.members();
+        for name in &names {
+            self.discard(name, self.group.id(name)).await?;
+        }
+        let (first, others) = names.split_first().ok_or("there is no member")?;
+        self.group = Group::new(std::slice::from_ref(self.addresses.place(first)));
+        let data = self.data_dir(first).display().to_string();
+        let restored = self.command(&["snapshot", "restore", backup, "--data-dir", &data, "-o", "json"]).await?;
+        self.start_process(first).await.map_err(|error| error.to_string())?;
+        for name in others {
+            self.want_new(name);
+        }
+        self.regroup(READY_WITHIN).await?;
+        serde_json::from_str(&restored).map_err(|error| format!("{restored}: {error}"))
+    }
+
+    /// Kills the node of a host, and removes its data.
+    async fn discard(&mut self, name: &str, id: u64) -> Result<(), String> {
+        let mut process = self.processes.remove(name).ok_or("a member has no process")?;
+        process.kill().await.map_err(|error| error.0)?;
+        let _ = std::fs::remove_dir_all(self.disk_of(name).join(format!("id-{id}")));
+        Ok(())
+    }
+
     /// Requests a node with a new id on this host, as a replacement if the host has a member.
     /// [`Self::regroup`] makes the change.
     pub fn want_new(&mut self, name: &str) -> u64 {
@@ -113,9 +159,7 @@ impl Cluster {
             if self.group.wanted.get(&name) != Some(&id) {
                 self.change(Method::DELETE, &format!("/v1/cluster/members/{id}"), &Value::Null, give_up).await?;
                 self.group.members.remove(&name);
-                let mut process = self.processes.remove(&name).ok_or("a member has no process")?;
-                process.kill().await.map_err(|error| error.0)?;
-                let _ = std::fs::remove_dir_all(self.disk_of(&name).join(format!("id-{id}")));
+                self.discard(&name, id).await?;
             }
         }
         for (name, id) in self.group.wanted.clone() {

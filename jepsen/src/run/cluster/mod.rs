@@ -2,8 +2,10 @@
 
 mod claims;
 mod command;
+mod credentials;
 mod disk;
 mod group;
+mod launch;
 mod netem;
 mod network;
 mod process;
@@ -17,13 +19,15 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use serde_json::Value;
+use switchboard::node;
 use switchboard_test_kit::http::{Client as HttpClient, Method};
-use switchboard_test_kit::{Launch, Loopback, StartError, arguments};
+use switchboard_test_kit::{Loopback, StartError, arguments};
 use thiserror::Error;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use claims::{Claims, PARTITIONS};
+pub use credentials::{Credentials, PeerTrust, new_secret};
 pub use disk::{Disks, Image};
 pub use netem::Delay;
 pub use network::{BlockedLinks, Namespaces, Network, Packets};
@@ -35,17 +39,27 @@ use group::Group;
 use sweep::Workplace;
 
 use super::reach;
+use crate::age::{Age, Past};
 
 /// Failure of the harness or of the system below it. It is no verdict on Switchboard.
 #[derive(Debug, Error)]
 #[error("{0}")]
 pub struct HarnessError(pub String);
 
+impl From<std::io::Error> for HarnessError {
+    fn from(error: std::io::Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
 /// Maximum time for a process to start, and for all processes to become ready after healing.
 pub const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// Offset of the last byte of a gateway's address.
 const GATEWAYS: u64 = 100;
+
+/// Last bytes of the addresses of gateways that come and go.
+const PASSING: std::ops::Range<u64> = 150..250;
 
 /// Cluster to start.
 #[derive(Debug, Clone)]
@@ -72,6 +86,12 @@ pub struct Plan {
     pub shim: bool,
     /// Number of hosts for directory nodes that join later.
     pub spares: u64,
+    /// Age of the cluster at its start.
+    pub age: Age,
+    /// Seed of the plan's own random choices.
+    pub seed: u64,
+    /// Trust between the processes of a cluster with credentials and TLS on all listeners.
+    pub security: Option<PeerTrust>,
 }
 
 impl Plan {
@@ -89,7 +109,15 @@ impl Plan {
             disks: Disks::Folder,
             shim: false,
             spares: 0,
+            age: Age::New,
+            seed: 0,
+            security: None,
         }
+    }
+
+    /// Numbers that the cluster has used before its start; `None` for a new one.
+    pub fn past(&self) -> Option<Past> {
+        self.age.past(self.seed)
     }
 
     /// Reason why this machine can't run the plan.
@@ -108,12 +136,24 @@ pub struct Host {
     /// `node-1`, `gw-1`. A directory node with a new id takes over the name and the addresses of
     /// the node that it replaces.
     pub name: String,
-    /// `http://host:port`.
+    /// `http://host:port`, or `https://…` in a secured cluster.
     pub api: String,
     /// `host:port` for peers.
     pub peer: String,
     /// `host:port` for WebSockets; only gateways listen there.
     pub clients: String,
+}
+
+impl Host {
+    fn new(name: String, scheme: &str, ip: String) -> Self {
+        Self {
+            api: format!("{scheme}://{ip}:{}", arguments::API_PORT),
+            peer: format!("{ip}:{}", arguments::PEER_PORT),
+            clients: format!("{ip}:{}", arguments::CLIENT_PORT),
+            ip,
+            name,
+        }
+    }
 }
 
 /// Hosts of a cluster, which stay the same for the whole run.
@@ -129,22 +169,22 @@ pub struct Addresses {
 
 impl Addresses {
     fn of(plan: &Plan, prefix: &str) -> Self {
-        let place = |name: String, last: u64| {
-            let ip = format!("{prefix}.{last}");
-            Host {
-                api: format!("http://{ip}:{}", arguments::API_PORT),
-                peer: format!("{ip}:{}", arguments::PEER_PORT),
-                clients: format!("{ip}:{}", arguments::CLIENT_PORT),
-                ip,
-                name,
-            }
-        };
+        let scheme = if plan.security.is_some() { "https" } else { "http" };
+        let place = |name: String, last: u64| Host::new(name, scheme, format!("{prefix}.{last}"));
         let nodes = |ids: std::ops::RangeInclusive<u64>| ids.map(|id| place(format!("node-{id}"), id)).collect();
         Self {
             nodes: nodes(1..=plan.nodes),
             spares: nodes(plan.nodes + 1..=plan.nodes + plan.spares),
             gateways: (1..=plan.gateways).map(|nth| place(format!("gw-{nth}"), GATEWAYS + nth)).collect(),
         }
+    }
+
+    /// Host of a gateway that comes and goes, in the network of the others.
+    fn passing_gateway(&self, nth: u64) -> Host {
+        let Host { api, ip, .. } = &self.nodes[0];
+        let ((scheme, _), (prefix, _)) = api.split_once(':').zip(ip.rsplit_once('.')).expect("addresses are made here");
+        let last = PASSING.start + nth % (PASSING.end - PASSING.start);
+        Host::new(format!("passing-{nth}"), scheme, format!("{prefix}.{last}"))
     }
 
     /// Base URLs of all HTTP APIs, nodes first.
@@ -180,6 +220,8 @@ pub struct Cluster {
     workplace: Workplace,
     /// Processes that are under a fault.
     pub claims: Claims,
+    /// Credentials of a secured cluster.
+    pub credentials: Option<Credentials>,
     shims: BTreeMap<String, Shim>,
     addresses: Addresses,
     group: Group,
@@ -200,8 +242,16 @@ impl Cluster {
         }
         sweep();
         let mut cluster = Self::prepare(plan, folder)?;
+        if let Some(past) = plan.past() {
+            cluster.write_past(past).await?;
+        }
         let places = cluster.addresses.nodes.iter().chain(&cluster.addresses.gateways);
         for name in places.map(|place| place.name.clone()).collect::<Vec<_>>() {
+            // On a busy machine, the TLS handshakes of all processes at once outlast their
+            // time-outs.
+            if plan.security.is_some() && name.starts_with("gw-") {
+                cluster.wait_ready(READY_WITHIN).await?;
+            }
             cluster.start_process(&name).await?;
         }
         cluster.wait_ready(READY_WITHIN).await?;
@@ -227,6 +277,7 @@ impl Cluster {
         };
         let library = if plan.shim { Some(shim::compile(workplace.path())?) } else { None };
         let addresses = Addresses::of(plan, &prefix);
+        let credentials = plan.security.map(|trust| Credentials::new(workplace.path(), &prefix, trust)).transpose()?;
         let mut cluster = Self {
             tasks: JoinSet::new(),
             processes: BTreeMap::new(),
@@ -236,9 +287,10 @@ impl Cluster {
             workplace,
             claims: Claims::default(),
             shims: BTreeMap::new(),
-            group: Group::new(&addresses),
+            group: Group::new(&addresses.nodes),
             addresses,
-            http: HttpClient::default(),
+            http: credentials.as_ref().map_or_else(HttpClient::default, |known| HttpClient::trusting(&known.tls())),
+            credentials,
             plan: plan.clone(),
             // Processes receive this path as an argument, so it must not depend on their working
             // directory.
@@ -273,46 +325,32 @@ impl Cluster {
         self.disk_of(name).join(format!("id-{}", self.group.id(name)))
     }
 
-    fn node_arguments(&self, place: &Host) -> Vec<String> {
-        let founders: Vec<(u64, String)> =
-            (1..).zip(self.addresses.nodes.iter().map(|node| node.peer.clone())).collect();
-        let (id, data) = (self.group.id(&place.name), self.data_dir(&place.name));
-        let mut arguments = arguments::directory_node(id, &place.ip, &data, &founders);
-        arguments.extend(self.plan.node_flags.iter().cloned());
-        arguments
+    /// Creates the data directories of the founders, as those of a cluster with this past.
+    async fn write_past(&self, past: Past) -> Result<(), HarnessError> {
+        let founders = self.addresses.nodes.iter().map(|host| node::Settings {
+            id: self.group.id(&host.name),
+            data_dir: self.data_dir(&host.name),
+            listen_api: format!("{}:{}", host.ip, arguments::API_PORT),
+            listen_peer: host.peer.clone(),
+            disk_reserve: 0,
+            ..node::Settings::default()
+        });
+        Ok(node::probe::write_aged(&founders.collect::<Vec<_>>(), past.term, past.revision).await?)
     }
 
-    fn gateway_arguments(&self, place: &Host) -> Vec<String> {
-        let directory: Vec<String> = self.addresses.nodes.iter().map(|node| node.peer.clone()).collect();
-        let mut arguments = arguments::gateway(&place.name, &place.ip, &directory);
-        if !self.plan.gateway_flags.iter().any(|flag| flag == "--lease") {
-            arguments.extend(["--lease".to_owned(), humantime::format_duration(self.plan.lease).to_string()]);
-        }
-        arguments.extend(self.plan.gateway_flags.iter().cloned());
-        arguments
+    /// Path for a file that is removed with the cluster.
+    pub fn temporary_file(&self, name: &str) -> String {
+        self.workplace.path().join(name).display().to_string()
     }
 
-    /// Starts the process of a host, with the id that its directory node has now.
-    async fn start_process(&mut self, name: &str) -> Result<(), StartError> {
-        let place = self.addresses.place(name);
-        let is_node = name.starts_with("node-");
-        let mut arguments = if is_node { self.node_arguments(place) } else { self.gateway_arguments(place) };
-        if self.namespaces.is_some() {
-            arguments.push("--insecure".to_owned());
-        }
-        let mut environment = self.shims.get(name).map(Shim::environment).unwrap_or_default();
-        environment.push((sweep::OWNER.to_owned(), std::process::id().to_string()));
-        let launch = Launch {
-            prefix: self.namespaces.as_ref().map(|made| made.inside(name)).unwrap_or_default(),
-            program: self.plan.binary.clone(),
-            arguments,
-            environment,
-            log: self.folder.join(format!("{name}.log")),
-        };
-        let mut process = Process::new(launch);
-        let started = process.restart().await;
-        self.processes.insert(name.to_owned(), process);
-        started
+    /// HTTP client that trusts the listeners.
+    pub fn http(&self) -> &HttpClient {
+        &self.http
+    }
+
+    /// Process id of a process that runs.
+    pub fn pid(&self, name: &str) -> Option<u32> {
+        self.processes.get(name)?.pid()
     }
 
     /// Addresses of all processes.
@@ -426,7 +464,9 @@ impl Cluster {
         within: Duration,
     ) -> Option<(u16, Value)> {
         let url = format!("{}{path}", self.addresses.place(name).api);
-        let answer = self.http.json(method, &url, &[], Some(body).filter(|body| !body.is_null()), within).await.ok()?;
+        let key: Vec<_> = self.credentials.iter().map(|known| ("x-api-key", known.key.as_str())).collect();
+        let answer =
+            self.http.json(method, &url, &key, Some(body).filter(|body| !body.is_null()), within).await.ok()?;
         Some((answer.status, answer.body))
     }
 

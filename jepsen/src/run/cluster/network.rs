@@ -323,7 +323,7 @@ mod tests {
     #[ignore = "needs root"]
     fn packets_are_dropped_delayed_and_doubled_where_that_was_asked_for() {
         if let Some(why) = missing() {
-            println!("SKIPPED network: {why}");
+            switchboard_test_kit::skip_unsupported(&why);
             return;
         }
         let mut network = Namespaces::new(900).unwrap();

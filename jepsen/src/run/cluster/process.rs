@@ -115,6 +115,20 @@ impl Process {
         self.signal(Signal::TERM)
     }
 
+    /// Makes the process read its credentials again. In a terminal SIGHUP would end the process, so
+    /// there the process finds changed files by itself, within 10 s.
+    ///
+    /// # Errors
+    /// When the process does not run.
+    pub fn ask_to_reload(&self) -> Result<(), HarnessError> {
+        if self.program.has_terminal() { Ok(()) } else { self.signal(Signal::HUP) }
+    }
+
+    /// Log of all starts.
+    pub fn log(&self) -> String {
+        self.program.log()
+    }
+
     /// Process id; `None` if the process does not run.
     pub(super) fn pid(&self) -> Option<u32> {
         self.program.pid()

@@ -24,10 +24,13 @@ use std::time::Duration;
 use fastrand::Rng;
 use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
+use switchboard_test_kit::poll;
 use tokio::time::Instant;
 
 use super::cluster::{Cluster, Disks, HarnessError, Network, Plan, READY_WITHIN};
+use crate::check::age::POSITION;
 use crate::history::{Kind, Recorder};
+pub(crate) use process::restart_in_order;
 
 /// Reason why a fault was not injected.
 #[derive(Debug)]
@@ -375,6 +378,16 @@ pub fn note_reach(cluster: &mut Cluster, recorder: &Recorder) {
     let (served, harmed) = (cluster.served(), cluster.claims.harmed_lately());
     recorder.fault(Kind::Info, REACH, json!({ "served": served, "harmed": harmed }));
 }
+
+/// Records the term and the revision of the cluster, if a leader is known in time.
+pub async fn note_position(cluster: &Cluster, recorder: &Recorder) {
+    if let Some(position) = poll(POSITION_WITHIN, async || cluster.position().await).await {
+        recorder.note(POSITION, &position);
+    }
+}
+
+/// Maximum wait for a leader, when its term is recorded.
+const POSITION_WITHIN: Duration = Duration::from_secs(10);
 
 /// Name of the history events that report a violation.
 pub const VIOLATION: &str = "violation";

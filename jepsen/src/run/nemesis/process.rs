@@ -209,7 +209,7 @@ async fn rolling(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultErr
 
 /// Stops a process with SIGTERM, restarts it, and waits until all processes are ready, unless
 /// another fault is active.
-pub(super) async fn restart_in_order(
+pub(crate) async fn restart_in_order(
     cluster: &mut Cluster,
     name: &str,
     family: &'static str,

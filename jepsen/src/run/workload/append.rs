@@ -12,7 +12,7 @@ use fastrand::Rng;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::{Context, Workload};
+use super::{Context, Course, Workload};
 use crate::check::{durable, enough};
 use crate::history::{Client, Outcome};
 use crate::run::client::{BatchMode, Failure, Service, Session, pause};
@@ -23,8 +23,7 @@ pub(super) const APPEND: Workload = Workload {
     about: "registers as many connections as possible, and lists them on every node at the end",
     proves: &["I10"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |context| Box::pin(settle(context)),
+    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |context| Box::pin(settle(context)) },
     checkers: &[durable::check, |history| enough::check(history, &[("append", 200), ("list", 2)])],
 };
 

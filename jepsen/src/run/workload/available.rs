@@ -15,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
 use super::probes::{Probes, PushTarget};
-use super::{Context, Workload};
+use super::{Context, Course, Workload};
 use crate::check::availability;
 use crate::history::{Client, Outcome};
 
@@ -25,8 +25,7 @@ pub(crate) const AVAILABLE: Workload = Workload {
     about: "registers, renews, reads and pushes through each process at a steady pace, and measures the pauses",
     proves: &["I3"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |_| Box::pin(async {}),
+    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |_| Box::pin(async {}) },
     checkers: &[availability::check],
 };
 

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::watch::spawn_watchers;
 use super::writers::{Writer, WriterSettings};
-use super::{Context, Workload, last_look};
+use super::{Context, Course, Workload, last_look};
 use crate::check;
 use crate::history::Outcome;
 use crate::run::client::pause;
@@ -24,8 +24,10 @@ pub(super) const CACHE: Workload = Workload {
     about: "reads from the memory of any process, with limits on the age, while others write",
     proves: &["I7", "I12"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |context| Box::pin(last_look::everywhere(context)),
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |context| Box::pin(last_look::everywhere(context)),
+    },
     checkers: &[check::cache::check, check::watch::check],
 };
 

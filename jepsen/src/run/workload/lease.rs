@@ -13,7 +13,7 @@ use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Context, Workload};
+use super::{Context, Course, Workload};
 use crate::check::{enough, lease};
 use crate::history::{Client, Outcome};
 use crate::run::client::{BatchMode, Service, Session, pause};
@@ -24,8 +24,7 @@ pub(super) const LEASE: Workload = Workload {
     about: "holds sessions and gateways, some of which fall silent, and watches them with lookups",
     proves: &["I3", "I4"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |_| Box::pin(async {}),
+    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |_| Box::pin(async {}) },
     checkers: &[lease::check, |history| enough::check(history, &[("look", 200), ("renew", 200), ("register", 20)])],
 };
 

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 
 use super::watch::spawn_watchers;
 use super::writers::{Writer, WriterSettings};
-use super::{Context, Workload, last_look};
+use super::{Context, Course, Workload, last_look};
 use crate::check;
 use crate::history::{Client, Outcome};
 use crate::run::client::pause;
@@ -22,8 +22,7 @@ pub(super) const MEMBERSHIP: Workload = Workload {
     about: "writes and watches while members are added and removed, and compares their lists of members",
     proves: &["I11", "I6", "I12"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |context| Box::pin(settle(context)),
+    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |context| Box::pin(settle(context)) },
     checkers: &[check::agreement::members, check::watch::check, check::agreement::hashes],
 };
 

@@ -6,6 +6,7 @@ pub(crate) mod available;
 mod cache;
 mod last_look;
 mod lease;
+mod lifetime;
 mod membership;
 mod ownership;
 mod presence;
@@ -23,11 +24,12 @@ mod writers;
 
 use std::sync::Arc;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use switchboard_test_kit::http::Client as HttpClient;
 use tokio::sync::watch::Receiver;
 
-use super::cluster::{Addresses, Plan};
+use super::cluster::{Addresses, Cluster, HarnessError, Plan};
+use crate::age::Past;
 use crate::check::Checker;
 use crate::history::Recorder;
 
@@ -42,6 +44,8 @@ pub struct Context {
     pub http: Arc<HttpClient>,
     /// Seed of the run, from which all random choices derive.
     pub seed: u64,
+    /// Numbers that the cluster has used before the run; `None` for a new one.
+    pub past: Option<Past>,
     /// Set when clients must stop.
     pub stop: Receiver<bool>,
 }
@@ -57,12 +61,35 @@ pub struct Workload {
     pub proves: &'static [&'static str],
     /// Function that adds the requirements of the workload to a plan.
     pub plan: fn(&mut Plan),
-    /// Runs the clients until they must stop, while faults are active.
-    pub act: fn(Context) -> BoxFuture<'static, ()>,
-    /// Reads the final state after all faults are healed.
-    pub settle: fn(Context) -> BoxFuture<'static, ()>,
+    /// Activity of the run.
+    pub course: Course,
     /// Checkers of the history.
     pub checkers: &'static [Checker],
+}
+
+/// Function that runs clients.
+pub type Clients = fn(Context) -> BoxFuture<'static, ()>;
+
+/// Activity of a run, between the start of its cluster and the end.
+#[derive(Debug, Clone, Copy)]
+pub enum Course {
+    /// Clients act while the nemesis injects faults.
+    UnderFaults {
+        /// Runs the clients until they must stop, while faults are active.
+        act: Clients,
+        /// Reads the final state after all faults are healed.
+        settle: Clients,
+    },
+    /// The workload operates the cluster itself, without a nemesis. The last argument selects the
+    /// short form.
+    Stages(for<'a> fn(&'a mut Cluster, &'a Recorder, bool) -> LocalBoxFuture<'a, Result<(), HarnessError>>),
+}
+
+impl Workload {
+    /// Whether the workload runs under the faults of the nemesis.
+    pub fn takes_faults(&self) -> bool {
+        matches!(self.course, Course::UnderFaults { .. })
+    }
 }
 
 /// All workloads.
@@ -81,4 +108,5 @@ pub const WORKLOADS: &[Workload] = &[
     membership::MEMBERSHIP,
     upgrade::UPGRADE,
     available::AVAILABLE,
+    lifetime::LIFETIME,
 ];

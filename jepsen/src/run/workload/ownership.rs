@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::task::JoinSet;
 
-use super::{Context, Workload};
+use super::{Context, Course, Workload};
 use crate::check::{enough, ownership};
 use crate::history::{Client, History, Outcome};
 use crate::run::client::{Service, pause};
@@ -23,8 +23,7 @@ pub(super) const NEWEST: Workload = Workload {
     about: "clients claim the same exclusive users at several gateways; the newest wins",
     proves: &["I2", "I5"],
     plan: |plan| exclusive(plan, "newest_wins"),
-    act: |context| Box::pin(act(context, 6)),
-    settle: |_| Box::pin(async {}),
+    course: Course::UnderFaults { act: |context| Box::pin(act(context, 6)), settle: |_| Box::pin(async {}) },
     checkers: &[ownership::check, asked_enough],
 };
 
@@ -34,7 +33,7 @@ pub(super) const OLDEST: Workload = Workload {
     about: "like ownership, but the oldest wins",
     plan: |plan| exclusive(plan, "oldest_wins"),
     // No other client gets in during a long stay, so long stays are rarer.
-    act: |context| Box::pin(act(context, 40)),
+    course: Course::UnderFaults { act: |context| Box::pin(act(context, 40)), settle: |_| Box::pin(async {}) },
     ..NEWEST
 };
 

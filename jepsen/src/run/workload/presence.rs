@@ -10,7 +10,7 @@ use switchboard_test_kit::{PusherApp, PusherSocket, SocketEvent};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Context, Workload};
+use super::{Context, Course, Workload};
 use crate::check::presence::{self, GRACE_MS};
 use crate::history::{Client, Outcome};
 use crate::run::client::{Failure, Service, pause};
@@ -21,9 +21,11 @@ pub(super) const PRESENCE: Workload = Workload {
     about: "Pusher clients join a presence channel, move and leave, while gateways are drained",
     proves: &["I3", "I6", "I12"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    // The last look needs the sockets of `act`.
-    settle: |_| Box::pin(async {}),
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        // The last look needs the sockets of `act`.
+        settle: |_| Box::pin(async {}),
+    },
     checkers: &[presence::check],
 };
 

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use super::pushers::{Pusher, RecentConnections};
 use super::users::User;
 use super::watch::spawn_watchers;
-use super::{Context, Workload, last_look};
+use super::{Context, Course, Workload, last_look};
 use crate::check;
 
 /// Each push reaches the right connections once and in order, and only users without connections
@@ -18,8 +18,10 @@ pub(super) const PUSH: Workload = Workload {
     about: "pushes to users who connect and leave at all gateways, with every kind of acknowledgement",
     proves: &["I8", "I9"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |context| Box::pin(last_look::everywhere(context)),
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |context| Box::pin(last_look::everywhere(context)),
+    },
     checkers: &[check::push::check],
 };
 

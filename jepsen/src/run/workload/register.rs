@@ -14,7 +14,7 @@ use fastrand::Rng;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::{Context, Workload};
+use super::{Context, Course, Workload};
 use crate::check::{enough, versioned, wgl};
 use crate::history::{Client, Outcome};
 use crate::run::client::{BatchMode, Failure, Reply, Service, Session, pause};
@@ -25,8 +25,7 @@ pub(super) const REGISTER: Workload = Workload {
     about: "registers, unregisters and looks up the same few users through any process",
     proves: &["I1"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |context| Box::pin(settle(context)),
+    course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |context| Box::pin(settle(context)) },
     checkers: &[wgl::check, versioned::check, |history| {
         enough::check(history, &[("register", 200), ("unregister", 200), ("lookup", 200)])
     }],

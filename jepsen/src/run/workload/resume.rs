@@ -9,7 +9,7 @@ use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Context, Workload, last_look};
+use super::{Context, Course, Workload, last_look};
 use crate::check;
 use crate::history::{Client, Outcome};
 use crate::run::client::{Service, pause};
@@ -21,8 +21,10 @@ pub(super) const RESUME: Workload = Workload {
     about: "subscribers lose their sockets and resume at any gateway, while services push to their topics",
     proves: &["I8"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |context| Box::pin(last_look::everywhere(context)),
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |context| Box::pin(last_look::everywhere(context)),
+    },
     checkers: &[check::resume::check],
 };
 

@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use super::watch::spawn_watchers;
 use super::writers::{Writer, WriterSettings};
-use super::{Context, Workload, last_look};
+use super::{Context, Course, Workload, last_look};
 use crate::check;
 use crate::history::Outcome;
 use crate::run::client::{Service, pause};
@@ -21,8 +21,10 @@ pub(super) const TOPICS: Workload = Workload {
     about: "joins and leaves topics, ends sessions with topics, and looks topics up and lists them",
     proves: &["I6", "I12"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |context| Box::pin(last_look::everywhere(context)),
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |context| Box::pin(last_look::everywhere(context)),
+    },
     checkers: &[check::topics::check, check::watch::check],
 };
 

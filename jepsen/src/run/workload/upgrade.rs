@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::watch::spawn_watchers;
 use super::writers::{Writer, WriterSettings};
-use super::{Context, Workload, last_look, push};
+use super::{Context, Course, Workload, last_look, push};
 use crate::check;
 
 /// Nothing is lost, no online user is called offline, and all states are equal.
@@ -16,8 +16,10 @@ pub(super) const UPGRADE: Workload = Workload {
     about: "writes, watches and pushes, while another version replaces processes",
     proves: &["I11", "I6", "I8", "I9", "I12"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |context| Box::pin(last_look::everywhere(context)),
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |context| Box::pin(last_look::everywhere(context)),
+    },
     checkers: &[check::push::check, check::watch::check, check::agreement::hashes],
 };
 

@@ -7,7 +7,7 @@ use tokio::task::JoinSet;
 
 use super::watchers::{NewestRevision, WatchScope, Watcher};
 use super::writers::{Writer, WriterSettings};
-use super::{Context, Workload, last_look};
+use super::{Context, Course, Workload, last_look};
 use crate::check;
 
 /// Watches are ordered, complete and resumable, and all states follow from them.
@@ -16,8 +16,10 @@ pub(super) const WATCH: Workload = Workload {
     about: "watches changes at any process, with filters, and resumes elsewhere, while others write",
     proves: &["I6", "I12"],
     plan: |_| {},
-    act: |context| Box::pin(act(context)),
-    settle: |context| Box::pin(last_look::everywhere(context)),
+    course: Course::UnderFaults {
+        act: |context| Box::pin(act(context)),
+        settle: |context| Box::pin(last_look::everywhere(context)),
+    },
     checkers: &[check::watch::check, check::agreement::hashes],
 };
 

@@ -72,7 +72,7 @@ impl Watcher {
             newest: Arc::clone(newest),
             client: context.recorder.client(),
             rng: Rng::with_seed(seed),
-            at: (0, ALL),
+            at: (context.past.map_or(0, |past| past.revision), ALL),
         }
     }
 

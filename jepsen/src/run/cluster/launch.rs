@@ -1,0 +1,112 @@
+//! Command lines of the processes, and of the operator's commands.
+
+use std::process::Stdio;
+
+use switchboard_test_kit::{Launch, StartError, arguments};
+use tokio::process::Command;
+
+use super::{Cluster, HarnessError, Host, Process, READY_WITHIN, Shim, sweep};
+
+/// Port for the TCP clients of goim.
+const GOIM_PORT: u16 = 3101;
+
+impl Cluster {
+    /// Starts the process of a host, with the id that its directory node has now.
+    pub(super) async fn start_process(&mut self, name: &str) -> Result<(), StartError> {
+        let launch = self.launch(&self.addresses.place(name).clone());
+        let mut process = Process::new(launch.map_err(|error| StartError::Failed(error.0))?);
+        let started = process.restart().await;
+        self.processes.insert(name.to_owned(), process);
+        started
+    }
+
+    /// Gives the next start of a process the current members and credentials.
+    ///
+    /// # Errors
+    /// When a credential can't be written.
+    pub fn reconfigure(&mut self, name: &str) -> Result<(), HarnessError> {
+        let launch = self.launch(&self.addresses.place(name).clone())?;
+        self.process(name).launch().arguments = launch.arguments;
+        Ok(())
+    }
+
+    /// Describes a gateway that is no lasting part of the cluster, without starting it. All such
+    /// gateways share one log. Their addresses repeat after 100 numbers.
+    ///
+    /// # Errors
+    /// When a credential can't be written.
+    pub fn passing_gateway(&mut self, nth: u64) -> Result<(Host, Process), HarnessError> {
+        let host = self.addresses.passing_gateway(nth);
+        let launch = Launch { log: self.folder.join("passing.log"), ..self.launch(&host)? };
+        Ok((host, Process::new(launch)))
+    }
+
+    /// Gateway for clients of goim in a secured cluster, and its address for them. These clients
+    /// have no tokens, so they need a gateway of their own.
+    pub fn goim_gateway(&self) -> Option<(&Host, String)> {
+        let host = self.addresses.gateways.last().filter(|_| self.credentials.is_some())?;
+        Some((host, format!("{}:{GOIM_PORT}", host.ip)))
+    }
+
+    fn launch(&mut self, host: &Host) -> Result<Launch, HarnessError> {
+        let name = host.name.as_str();
+        let (mut arguments, peer) = match name.starts_with("node-") {
+            true => (self.node_arguments(host), format!("node/{}", self.group.id(name))),
+            false => (self.gateway_arguments(host), format!("gateway/{name}")),
+        };
+        match &mut self.credentials {
+            Some(credentials) => arguments.extend(credentials.flags(&peer)?),
+            None => arguments.extend(self.namespaces.is_some().then(|| "--insecure".to_owned())),
+        }
+        let mut environment = self.shims.get(name).map(Shim::environment).unwrap_or_default();
+        environment.push((sweep::OWNER.to_owned(), std::process::id().to_string()));
+        Ok(Launch {
+            prefix: self.namespaces.as_ref().map(|made| made.inside(name)).unwrap_or_default(),
+            program: self.plan.binary.clone(),
+            arguments,
+            environment,
+            log: self.folder.join(format!("{name}.log")),
+        })
+    }
+
+    fn node_arguments(&self, host: &Host) -> Vec<String> {
+        let (id, data) = (self.group.id(&host.name), self.data_dir(&host.name));
+        let mut arguments = arguments::directory_node(id, &host.ip, &data, self.group.founders());
+        arguments.extend(self.plan.node_flags.iter().cloned());
+        arguments
+    }
+
+    fn gateway_arguments(&self, host: &Host) -> Vec<String> {
+        let directory: Vec<String> =
+            self.members().iter().map(|name| self.addresses.place(name).peer.clone()).collect();
+        let mut arguments = arguments::gateway(&host.name, &host.ip, &directory);
+        if !self.plan.gateway_flags.iter().any(|flag| flag == "--lease") {
+            arguments.extend(["--lease".to_owned(), humantime::format_duration(self.plan.lease).to_string()]);
+        }
+        match self.goim_gateway().filter(|(goim, _)| goim.name == host.name) {
+            Some((_, address)) => arguments.extend(["--listen-goim".to_owned(), address]),
+            None => arguments.extend(self.credentials.iter().flat_map(|credentials| credentials.token_flags())),
+        }
+        arguments.extend(self.plan.gateway_flags.iter().cloned());
+        arguments
+    }
+
+    /// Runs a command of the program against the first gateway, and returns its output.
+    ///
+    /// # Errors
+    /// When the command fails or does not end, with its message.
+    pub async fn command(&self, words: &[&str]) -> Result<String, String> {
+        let failed = |why: &dyn std::fmt::Display| format!("switchboard {}: {why}", words.join(" "));
+        let mut command = Command::new(&self.plan.binary);
+        command.args(words).env_remove("SWITCHBOARD_CONFIG").env("SWITCHBOARD_API", &self.addresses.gateways[0].api);
+        if let Some(credentials) = &self.credentials {
+            command.envs(credentials.environment().map_err(|error| failed(&error))?);
+        }
+        let output = tokio::time::timeout(READY_WITHIN, command.stdin(Stdio::null()).kill_on_drop(true).output()).await;
+        let output = output.map_err(|late| failed(&late))?.map_err(|error| failed(&error))?;
+        if !output.status.success() {
+            return Err(failed(&String::from_utf8_lossy(&output.stderr).trim()));
+        }
+        Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
+    }
+}
