@@ -100,7 +100,7 @@ impl Site {
         let address = site.stand_in(Peer::Gateway).address().to_owned();
         for (n, flags) in [
             (1, &["--advertise-peer", &address, "--upstream-url", &upstream, "--upstream-events=connect"][..]),
-            (2, &["--client-token-jwks-url", &keys, "--client-token-jwks-refresh=5s"]),
+            (2, &["--client-token-jwks-url", &keys, "--client-token-jwks-refresh=10s"]),
         ] {
             site.gateways.push(site.cluster.gateway_with(n, "3s", flags).await);
         }
