@@ -469,9 +469,10 @@ impl Members {
     /// of a transfer, so a task completes the transfer even if the caller stops waiting.
     async fn transfer(&self, to: NodeId) -> Result<(), ChangeError> {
         info!(to, "handing leadership over");
+        let term = self.raft.metrics().borrow_watched().current_term;
         self.raft.trigger().transfer_leader(to).await.map_err(|_| ChangeError::Stopped)?;
-        let completed = self.tasks.spawn_to_end(transfer::await_successor(self.raft.clone(), self.local.clone(), to));
-        completed.await.unwrap_or(Err(ChangeError::Stopped))
+        let successor = transfer::await_successor(self.raft.clone(), self.local.clone(), term, to);
+        self.tasks.spawn_to_end(successor).await.unwrap_or(Err(ChangeError::Stopped))
     }
 
     /// Completes a half-done change whenever this member leads. Returns when the replica ends.

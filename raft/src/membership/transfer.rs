@@ -13,8 +13,13 @@ use crate::entry::Vote;
 use crate::net::local_member::LocalMember;
 use crate::settings::NodeId;
 
-/// Waits until `to` leads, for as long as a transfer may take.
-pub(super) async fn await_successor(raft: OpenRaft, local: Arc<LocalMember>, to: NodeId) -> Result<(), ChangeError> {
+/// Waits until `to` leads, for as long as a transfer may take. This member led in `term`.
+pub(super) async fn await_successor(
+    raft: OpenRaft,
+    local: Arc<LocalMember>,
+    term: u64,
+    to: NodeId,
+) -> Result<(), ChangeError> {
     let mut metrics = raft.server_metrics();
     let other = Deadline::after(local.limits.transfer_within + local.elections.duration()).limit(async {
         loop {
@@ -33,7 +38,7 @@ pub(super) async fn await_successor(raft: OpenRaft, local: Arc<LocalMember>, to:
         Ok(None) => Err(ChangeError::Stopped),
         Err(_) => {
             warn!(to, "leadership was handed over, and nobody took it; an election follows");
-            resign(&raft, to).await;
+            resign(&raft, term, to).await;
             Err(ChangeError::Unknown)
         }
     }
@@ -43,8 +48,11 @@ pub(super) async fn await_successor(raft: OpenRaft, local: Arc<LocalMember>, to:
 /// heartbeats after it began a transfer, and waits for its successor without limit. So this member
 /// grants `to` the vote that `to` should have asked for, which is always safe. That makes this
 /// member a follower, which can be elected like any other.
-async fn resign(raft: &OpenRaft, to: NodeId) {
-    let term = raft.metrics().borrow_watched().current_term;
+///
+/// `term` is that of the transfer, not the current one. If `to` has asked in the meantime and leads
+/// in the next term, a vote beyond that term would reach `to` as its own, and contradict its
+/// leadership.
+async fn resign(raft: &OpenRaft, term: u64, to: NodeId) {
     let last_log_id = raft.data_metrics().borrow_watched().last_log;
     let request = VoteRequest { vote: Vote::new(term + 1, to), last_log_id, leadership_transfer: true };
     if let Err(e) = raft.vote(request).await {
