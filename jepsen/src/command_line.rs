@@ -205,6 +205,7 @@ fn test(arguments: &Test, workload: Workload, faults: Vec<Fault>, binary: PathBu
         // Earlier releases have faults with large terms.
         age: arguments.age.unwrap_or(if arguments.previous.is_some() { Age::New } else { Age::of_seed(seed) }),
         seed,
+        short: arguments.short,
         ..Plan::of(binary)
     };
     (workload.plan)(&mut plan);
@@ -218,7 +219,6 @@ fn test(arguments: &Test, workload: Workload, faults: Vec<Fault>, binary: PathBu
         workload,
         faults,
         time: arguments.time,
-        short: arguments.short,
         seed,
         about: RunOrigin::now(&plan.binary, seed),
         plan,

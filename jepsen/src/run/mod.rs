@@ -45,8 +45,6 @@ pub struct Settings {
     pub faults: Vec<Fault>,
     /// Duration of the faults.
     pub time: Duration,
-    /// Whether a workload with stages runs its short form.
-    pub short: bool,
     /// Seed of all random choices. It repeats the choices, but not the timing of processes and
     /// networks.
     pub seed: u64,
@@ -168,7 +166,7 @@ async fn act(settings: &Settings, recorder: &Recorder) -> Result<(), HarnessErro
         Course::UnderFaults { act, settle } => {
             act_under_faults(&mut cluster, settings, recorder, (act, settle)).await?
         }
-        Course::Stages(stages) => stages(&mut cluster, recorder, settings.short).await?,
+        Course::Stages(stages) => stages(&mut cluster, recorder, settings.plan.short).await?,
     }
     nemesis::note_position(&cluster, recorder).await;
     cluster.end().await

@@ -90,6 +90,8 @@ pub struct Plan {
     pub age: Age,
     /// Seed of the plan's own random choices.
     pub seed: u64,
+    /// Whether a workload with stages runs its short form.
+    pub short: bool,
     /// Trust between the processes of a cluster with credentials and TLS on all listeners.
     pub security: Option<PeerTrust>,
 }
@@ -111,6 +113,7 @@ impl Plan {
             spares: 0,
             age: Age::New,
             seed: 0,
+            short: false,
             security: None,
         }
     }

@@ -86,7 +86,10 @@ fn plan(plan: &mut Plan) {
     // pings.
     plan.node_flags.extend(flags("--heartbeat 250ms --election 1500ms-3s"));
     plan.gateway_flags = flags("--lease 15s --drain 1s --ping 10m");
-    plan.security = Some(if plan.seed.is_multiple_of(2) { PeerTrust::Authority } else { PeerTrust::Secret });
+    // Handshakes with an own authority are the slower ones, too slow for a machine that runs other
+    // tests beside an unoptimized program.
+    let has_authority = !plan.short && plan.seed.is_multiple_of(2);
+    plan.security = Some(if has_authority { PeerTrust::Authority } else { PeerTrust::Secret });
     // A restore refuses a backup at this revision.
     if plan.age == Age::Bits53 {
         plan.age = Age::Bits32;
