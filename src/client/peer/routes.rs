@@ -231,6 +231,7 @@ impl Routes {
     /// As there.
     pub async fn connect_within(&self, address: &str, hops: u8, deadline: Deadline) -> io::Result<RoutedStream> {
         let (mut relays, head_start) = self.relays_to(address, hops);
+        let tries_relays = !relays.is_empty();
         let direct: BoxFuture<'_, Attempt> = self.direct(address).map(|ended| (ended, true)).boxed();
         let mut attempts = FuturesUnordered::from_iter([direct]);
         let mut next = Instant::now() + head_start;
@@ -266,7 +267,10 @@ impl Routes {
         let connected = first.await;
         drop(attempts);
         let connected = connected.ok().flatten();
-        self.note(address, connected.as_ref());
+        // A failure of the direct route alone must not prolong the time without relays.
+        if tries_relays || connected.is_some() {
+            self.note(address, connected.as_ref());
+        }
         connected.ok_or_else(|| why.unwrap_or_else(|| io::ErrorKind::TimedOut.into()))
     }
 

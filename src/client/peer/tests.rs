@@ -161,3 +161,22 @@ async fn http_without_a_certificate_is_refused() {
     stream.write_all(&HTTP_PREAMBLE).await.unwrap();
     assert!(node.greeting().await.contains("another protocol"));
 }
+
+#[tokio::test]
+async fn relays_are_tried_again_however_often_the_direct_route_fails() {
+    let mut relay = Process::start(PeerName::node(1), Kind::Plain).await;
+    // The address is taken, and refuses connections.
+    let unreachable = tokio::net::TcpSocket::new_v4().unwrap();
+    unreachable.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let address = unreachable.local_addr().unwrap().to_string();
+    let routes = routes(PeerName::gateway("gw-1"), Kind::Plain);
+    routes.learn(vec![relay.address.clone()]);
+    let (deadline, mut relayed) = (Deadline::after(Duration::from_secs(30)), 0);
+    let mut ticks = tokio::time::interval(Duration::from_millis(50));
+    while relayed < 2 {
+        assert!(!deadline.has_passed(), "the relay was asked {relayed} times");
+        ticks.tick().await;
+        assert!(routes.connect(&address, Deadline::after(Duration::from_millis(200))).await.is_err());
+        relayed += usize::from(relay.greetings.try_recv().is_ok());
+    }
+}
