@@ -153,9 +153,9 @@ pub(crate) enum Greeting {
 pub(crate) enum Refusal {
     #[error("it does not speak this protocol")]
     Garbage,
-    #[error("its hello has form {theirs}, this member knows form {ours}; run releases that follow each other")]
+    #[error("its hello has form {theirs}, this member knows form {ours}; upgrade the older node")]
     HelloForm { theirs: u8, ours: u8 },
-    #[error("it speaks versions {theirs:?} of the protocol, this member {ours:?}; run releases that follow each other")]
+    #[error("it speaks versions {theirs:?} of the protocol, this member {ours:?}; upgrade the older node")]
     Version { theirs: (u8, u8), ours: (u8, u8) },
     #[error(
         "it writes entries of form {writes}, this member reads forms {oldest} to {newest}; upgrade this member first"
