@@ -70,7 +70,7 @@ const WHOLE: Size = Size {
 const SHORT: Size = Size {
     rolling_restarts: 2,
     rounds: 4,
-    leader_changes: 5,
+    leader_changes: 6,
     gateway_names: 140,
     gateway_processes: 2,
     log_mib: 0,

@@ -72,7 +72,8 @@ pub(super) async fn change_leaders(operator: &mut Operator<'_>, count: u64) -> R
     }
 }
 
-/// Passes data through the log, and lets every node take a snapshot.
+/// Passes data through the log, and lets every node take a snapshot. The first node leads
+/// afterwards: a leader has more files and tasks, and the ends of all rounds must be comparable.
 pub(super) async fn take_snapshots(operator: &mut Operator<'_>, log_mib: u64) -> Result<Value, StageError> {
     let gateway = CustomGateway::open(operator, "bulk").await?;
     gateway.register(operator).await?;
@@ -87,6 +88,10 @@ pub(super) async fn take_snapshots(operator: &mut Operator<'_>, log_mib: u64) ->
     for name in operator.cluster.members() {
         let taken = until(async || operator.ask(&name, Method::POST, "/v1/cluster/snapshot", &Value::Null).await);
         revisions.push(taken.await?["revision"].take());
+    }
+    let first = operator.cluster.members().remove(0);
+    if operator.cluster.leader().await.as_ref() != Some(&first) {
+        operator.cluster.transfer_leader(&first, READY_WITHIN).await?;
     }
     Ok(json!({ "revisions": revisions }))
 }
