@@ -56,7 +56,12 @@ fn simulation_goes_on_while_a_leader_hands_over() {
 
 /// Asserts that these seeds find a planted bug, by the expected invariant.
 fn finds(plant: &str, seeds: &str, faults: &str, invariant: &str) {
-    let (valid, text) = simulate(&["--seeds", seeds, "--faults", faults, "--plant", plant, "--until-found"]);
+    finds_with(&[], plant, seeds, faults, invariant);
+}
+
+fn finds_with(flags: &[&str], plant: &str, seeds: &str, faults: &str, invariant: &str) {
+    let search = ["--seeds", seeds, "--faults", faults, "--plant", plant, "--until-found"];
+    let (valid, text) = simulate(&[&search, flags].concat());
     assert!(!valid, "{plant} was not found within {seeds}: {text}");
     let verdict = text.lines().find(|line| line.contains(": VIOLATION of ")).expect("a verdict names an invariant");
     assert!(verdict.contains(invariant), "{plant} was found as {verdict}");
@@ -70,7 +75,9 @@ fn simulation_finds_disks_that_acknowledge_what_is_not_synced() {
 
 #[test]
 fn simulation_finds_renewals_without_a_quorum() {
-    finds("renews-unconfirmed", "5..13", "40s", "I5");
+    finds_with(&["--strand-leader"], "renews-unconfirmed", "1..5", "12s", "I5");
+    let (valid, text) = simulate(&["--seed", "1", "--faults", "12s", "--strand-leader"]);
+    assert!(valid, "{text}");
 }
 
 #[test]

@@ -38,6 +38,8 @@ pub(super) struct Plan {
     pub(super) planted: PlantedBug,
     /// Whether single links break, too, and availability is checked.
     pub(super) partial: bool,
+    /// Whether the first fault leaves the leader alone with a gateway.
+    pub(super) strands_leader: bool,
 }
 
 /// Result of a run.
@@ -87,7 +89,7 @@ pub(super) fn run(plan: &Plan) -> Verdict {
     let clients = Machine::new(host, String::from("the clients"), &mut rng);
     let seats = cluster.nodes.iter().map(|seat| &seat.machine).chain(cluster.gateways.iter().map(|seat| &seat.machine));
     book.pages().names = seats.map(|machine| machine.name.clone()).collect();
-    let faults = Faults::new(rng.fork());
+    let faults = Faults::new(rng.fork(), plan.strands_leader);
     let mut checks = Checks::default();
     checks.availability = plan.partial.then(Availability::default);
     let mut course = SimulationRun { cluster, clients, faults, checks, book, now: Duration::ZERO };

@@ -36,13 +36,15 @@ pub(super) struct Faults {
     undoing: Vec<(Duration, Undo)>,
     /// Shortest and longest pause between two faults, in ms.
     pause: (u64, u64),
+    /// Whether the next fault leaves the leader alone with a gateway.
+    strands_leader: bool,
 }
 
 impl Faults {
-    pub(super) fn new(mut rng: Rng) -> Self {
+    pub(super) fn new(mut rng: Rng, strands_leader: bool) -> Self {
         let slow = rng.bool();
         let pause = if slow { (800, 5000) } else { (100, 2000) };
-        Self { rng, next: Duration::from_secs(4), undoing: Vec::new(), pause }
+        Self { rng, next: Duration::from_secs(4), undoing: Vec::new(), pause, strands_leader }
     }
 
     fn soon(&mut self, (least, most): (u64, u64)) -> Duration {
@@ -52,9 +54,15 @@ impl Faults {
     /// Undoes due faults, and injects the next one if its time has come.
     pub(super) fn step(&mut self, cluster: &mut Cluster, checks: &mut Checks, now: Duration) {
         self.undo_due(cluster, checks, now);
-        if now >= self.next {
+        if now < self.next {
+            return;
+        }
+        if !self.strands_leader {
             self.next = now + self.soon(self.pause);
             self.strike(cluster, checks, now);
+        } else if let Some((leader, _)) = cluster.leader() {
+            self.strands_leader = false;
+            self.strand(cluster, checks, leader, now);
         }
     }
 
@@ -184,6 +192,19 @@ impl Faults {
         checks.disturbed = now;
         cluster.book.count("partitions");
         self.cut(cluster, links, CUT_MS, now);
+    }
+
+    /// Separates the leader and one gateway from all others, for longer than an election and a
+    /// lease. Random partitions are rarely this one, which only confirmed renewals survive.
+    fn strand(&mut self, cluster: &mut Cluster, checks: &mut Checks, leader: usize, now: Duration) {
+        let (nodes, gateways) = (cluster.nodes.len(), cluster.gateways.len());
+        let stranded = [leader, nodes + self.rng.usize(0..gateways)];
+        let others = (0..nodes + gateways).filter(|host| !stranded.contains(host));
+        let links = others.flat_map(|other| stranded.map(|host| [(host, other), (other, host)])).flatten().collect();
+        checks.disturbed = now;
+        cluster.book.count("partitions");
+        self.next = now + ALONE;
+        self.cut(cluster, links, (CUT_MS.1 - 1000, CUT_MS.1), now);
     }
 
     fn cut_off_gateway(&mut self, cluster: &mut Cluster, at: usize, now: Duration) {

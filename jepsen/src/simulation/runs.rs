@@ -43,6 +43,9 @@ pub struct Arguments {
     /// Break single links, too, and check that every process that reaches a majority is served.
     #[arg(long)]
     partial: bool,
+    /// Begin with a partition that leaves the leader alone with one gateway.
+    #[arg(long)]
+    strand_leader: bool,
     /// Plant a bug, to test the checks.
     #[arg(long, value_name = "BUG", value_enum, default_value = "nothing")]
     plant: PlantedBug,
@@ -63,7 +66,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let age = arguments.age.unwrap_or_else(|| Age::of_seed(seed));
-    let plan = Plan { seed, age, faults: arguments.faults, planted: arguments.plant, partial: arguments.partial };
+    let Arguments { faults, plant: planted, partial, strand_leader: strands_leader, .. } = *arguments;
+    let plan = Plan { seed, age, faults, planted, partial, strands_leader };
     // A separate thread, because the main thread may have drawn random numbers already.
     let verdict = std::thread::scope(|scope| scope.spawn(|| course::run(&plan)).join());
     let Ok(verdict) = verdict else {
@@ -117,6 +121,9 @@ fn told(arguments: &Arguments) -> String {
     }
     if arguments.partial {
         told += " --partial";
+    }
+    if arguments.strand_leader {
+        told += " --strand-leader";
     }
     if arguments.plant != PlantedBug::Nothing {
         told += &format!(" --plant {}", name_of(arguments.plant));
@@ -194,6 +201,7 @@ fn begin(arguments: &Arguments, seed: u64) -> std::io::Result<std::process::Chil
     Command::new(std::env::current_exe()?)
         .args(["simulate", "--seed", &seed.to_string(), "--faults", &faults, "--plant", &name_of(arguments.plant)])
         .args(arguments.partial.then_some("--partial"))
+        .args(arguments.strand_leader.then_some("--strand-leader"))
         .args(arguments.age.map(|age| format!("--age={age}")))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
