@@ -111,3 +111,19 @@ async fn only_a_transfer_of_the_current_term_overrides_the_lease() {
         assert_eq!(candidate.vote(request, RPCOption::new(SECOND)).await.unwrap().vote_granted, granted, "term {term}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_that_has_voted_for_its_successor_invents_no_later_vote() {
+    let Scene { world, leader, follower, vote, .. } = Scene::start().await;
+    let own_vote = || world.nodes[&leader].parts().0.server_metrics().borrow_watched().vote;
+    let hears_no_more = async {
+        while own_vote() == vote {
+            sleep(Duration::from_millis(1)).await;
+        }
+        world.links.cut(leader, [2, 3]);
+    };
+    let (transferred, ()) = tokio::join!(world.nodes[&leader].transfer_leader(follower), hears_no_more);
+    assert!(transferred.is_err(), "the successor was not heard");
+    sleep(Duration::from_millis(50)).await;
+    assert_ne!(own_vote(), Vote::new(vote.leader_id.term + 2, follower));
+}
