@@ -169,6 +169,10 @@ async fn a_flood_from_one_address_keeps_nobody_out_and_delays_no_push() {
     cluster.start_gateway_with("gw-1", &["--handshakes-max", "200", "--handshake-timeout", "1s"]).await;
     cluster.wait_ready().await;
     let mut bystander = cluster.connect("gw-1", "bystander").await;
+    // The node opens its link now: that has a fixed time limit, which a busy machine can exceed.
+    let api = cluster.node(1).api();
+    cluster.http.post(&api, "/v1/users/bystander/push", json!({ "data": "before" })).await;
+    assert_eq!(bystander.expect_push().await, "before");
     let address = cluster.gateway("gw-1").address("clients").to_owned();
     let over = Arc::new(AtomicBool::new(false));
     let flood: Vec<_> = (0..2)
@@ -188,7 +192,6 @@ async fn a_flood_from_one_address_keeps_nobody_out_and_delays_no_push() {
             })
         })
         .collect();
-    let api = cluster.node(1).api();
     let gateway_api = cluster.gateway("gw-1").api();
     eventually("the flood fills the places of its address", async || {
         (cluster.exceeded(&gateway_api, "handshakes_max").await > 0.0).then_some(())

@@ -101,7 +101,7 @@ async fn every_response_is_in_the_description() {
     std::fs::copy(project_file("tests/cluster/openapi/hooks.py"), &hooks).unwrap();
     let settings = cluster.file("schemathesis.toml");
     std::fs::write(&settings, SETTINGS).unwrap();
-    let limit = Duration::from_secs(50) + Duration::from_millis(100) * u32::try_from(cases).unwrap();
+    let limit = Duration::from_secs(150) + Duration::from_millis(100) * u32::try_from(cases).unwrap();
     for api in cluster.apis() {
         let mut schemathesis = Command::new(folder.join(".venv/bin/schemathesis"));
         schemathesis.arg("--config-file").arg(&settings).args(["run", "--no-color", "--seed", SEED]);

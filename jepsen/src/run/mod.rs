@@ -164,7 +164,7 @@ async fn act(settings: &Settings, recorder: &Recorder) -> Result<(), HarnessErro
     nemesis::note_position(&cluster, recorder).await;
     match settings.workload.course {
         Course::UnderFaults { act, settle } => {
-            act_under_faults(&mut cluster, settings, recorder, (act, settle)).await?
+            act_under_faults(&mut cluster, settings, recorder, (act, settle)).await?;
         }
         Course::Stages(stages) => stages(&mut cluster, recorder, settings.plan.short).await?,
     }
