@@ -63,12 +63,12 @@ compile_time() {
     done | sort -n | sed -n 2p
 }
 
-# Most tests wait most of the time, so a core runs three at once, or two if it is slow.
+# Most tests wait most of the time, so a core runs four at once, or three if it is slow.
 choose_test_threads() {
     [[ -z ${RUST_TEST_THREADS:-} ]] || return 0
     local took
     took=$(compile_time)
-    RUST_TEST_THREADS=$(($(nproc) * (took < compile_time_slow ? 3 : 2)))
+    RUST_TEST_THREADS=$(($(nproc) * (took < compile_time_slow ? 4 : 3)))
     echo "== $RUST_TEST_THREADS tests at once; a small library compiles in $((took / 1000)) ms"
 }
 

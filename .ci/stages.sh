@@ -11,6 +11,10 @@ set -o allexport
 # one build.
 test_command="cargo test --workspace --locked"
 
+# Clippy compiles the packages of the workspace, and so lints them on the way. A pass of its own
+# would take half as long as the build.
+RUSTC_WORKSPACE_WRAPPER=clippy-driver
+
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 scratch=$(mktemp -d)
 touch "$scratch/summary"
@@ -112,9 +116,9 @@ finish() {
     echo "all is well"
 }
 
-# Builds the tests and the programs, unless this run has done so.
+# Builds the tests, the benchmarks and the programs, unless this run has done so.
 build() {
-    [[ -e $scratch/built ]] || $test_command --no-run
+    [[ -e $scratch/built ]] || $test_command --all-targets --no-run
     touch "$scratch/built"
 }
 
@@ -132,7 +136,7 @@ jepsen() {
     echo "SKIPPED the verdict of jepsen $*: too little happened"
 }
 
-# failures WORKLOADS: each workload for 30 s under crashes, freezes and partitions.
+# failures WORKLOADS SECONDS: each workload under crashes, freezes and partitions.
 failures() {
     local faults=kill,pause
     if has_namespaces; then
@@ -140,5 +144,5 @@ failures() {
     else
         echo "SKIPPED partitions: they need root and network namespaces"
     fi
-    jepsen test --workload "$1" --nemesis "$faults" --time 30
+    jepsen test --workload "$1" --nemesis "$faults" --time "$2"
 }

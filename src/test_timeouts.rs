@@ -1,4 +1,4 @@
-//! Timeouts of tests, scaled to the speed of the machine.
+//! Time that tests take: timeouts, scaled to the speed of the machine, and short and long forms.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -19,4 +19,10 @@ pub(crate) fn scaled(timeout: Duration) -> Duration {
 /// all of it.
 pub(crate) fn patience() -> Duration {
     scaled(Duration::from_secs(30))
+}
+
+/// Size of a test: `long` with `SWITCHBOARD_TEST_LONG`, and otherwise `short`.
+#[allow(dead_code, reason = "some of the packages that include this file have no long test")]
+pub(crate) fn effort<T>(short: T, long: T) -> T {
+    if std::env::var_os("SWITCHBOARD_TEST_LONG").is_some_and(|value| !value.is_empty()) { long } else { short }
 }

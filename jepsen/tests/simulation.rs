@@ -1,7 +1,13 @@
 //! Tests of the simulation: some seeds are valid, a seed is reproducible, and planted bugs are
 //! found.
 
+#[path = "../../src/test_timeouts.rs"]
+#[expect(dead_code, reason = "simulated time needs no timeouts")]
+mod test_timeouts;
+
 use std::process::{Command, Output};
+
+use test_timeouts::effort;
 
 /// Runs `jepsen simulate` with these arguments. Returns whether the run found nothing, and its
 /// output.
@@ -20,10 +26,11 @@ fn trace(text: &str) -> Vec<&str> {
 
 #[test]
 fn simulation_of_some_seeds_finds_nothing() {
-    let (valid, text) = simulate(&["--seeds", "1..3", "--faults", "20s"]);
+    let (seeds, faults) = effort((1, "8s"), (2, "20s"));
+    let (valid, text) = simulate(&["--seeds", &format!("1..{}", seeds + 1), "--faults", faults]);
     assert!(valid, "{text}");
-    assert!(text.contains("2 seeds valid"), "{text}");
-    for border in ["seed 1: on both sides of 2^7: ", "seed 2: on both sides of 2^14: "] {
+    assert!(text.contains(&format!("{seeds} seeds valid")), "{text}");
+    for border in &["seed 1: on both sides of 2^7: ", "seed 2: on both sides of 2^14: "][..seeds] {
         assert!(text.lines().any(|line| line.starts_with(border) && line.contains("serials")), "{text}");
     }
 }
@@ -31,6 +38,7 @@ fn simulation_of_some_seeds_finds_nothing() {
 /// A gateway that reaches a majority through any node is served, and no single failure ends a
 /// session.
 #[test]
+#[ignore = "a long run: .ci/full long"]
 fn simulation_of_single_links_that_break_ends_nobodys_session() {
     let (valid, text) = simulate(&["--seeds", "2..3", "--faults", "20s", "--partial"]);
     assert!(valid && text.contains("pairs cut"), "{text}");
@@ -49,6 +57,7 @@ fn simulation_of_one_seed_is_the_same_byte_for_byte() {
 /// A leader that transfers its leadership refuses reads at once. Clients that repeated a refused
 /// read without a pause kept that leader so busy that simulated time stopped.
 #[test]
+#[ignore = "a long run: .ci/full long"]
 fn simulation_goes_on_while_a_leader_hands_over() {
     let (valid, text) = simulate(&["--seeds", "11..12", "--faults", "5s"]);
     assert!(valid && text.contains("hand-overs 1"), "{text}");
@@ -76,6 +85,11 @@ fn simulation_finds_disks_that_acknowledge_what_is_not_synced() {
 #[test]
 fn simulation_finds_renewals_without_a_quorum() {
     finds_with(&["--strand-leader"], "renews-unconfirmed", "1..5", "12s", "I5");
+}
+
+#[test]
+#[ignore = "a long run: .ci/full long"]
+fn simulation_of_a_stranded_leader_finds_nothing() {
     let (valid, text) = simulate(&["--seed", "1", "--faults", "12s", "--strand-leader"]);
     assert!(valid, "{text}");
 }

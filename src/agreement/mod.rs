@@ -13,6 +13,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use switchboard_node::LoneNode;
 
+use crate::test_timeouts::effort;
 use feeds::FeedRun;
 use log::RandomLog;
 use replicas::ReplicaRun;
@@ -58,7 +59,7 @@ async fn replicas_and_feeds_show_what_the_log_says() {
     let fresh = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().subsec_nanos();
     let seeds = match std::env::var("SWITCHBOARD_SEED") {
         Ok(seed) => vec![seed.parse().unwrap()],
-        Err(_) => vec![1, 2, 3, 4, 5, u64::from(fresh)],
+        Err(_) => (1..=effort(1, 5)).chain([u64::from(fresh)]).collect(),
     };
     let mut seen = Coverage::default();
     for seed in seeds {
@@ -67,7 +68,7 @@ async fn replicas_and_feeds_show_what_the_log_says() {
     }
     let Coverage { lines, marks, compacted, histories, online, offline, not_held } = seen;
     let all = [lines, marks, compacted, histories, online, offline, not_held];
-    assert!(all.iter().all(|count| *count > 20), "{seen:?}");
+    assert!(all.iter().all(|count| *count > effort(0, 20)), "{seen:?}");
 }
 
 impl Run {

@@ -21,6 +21,7 @@ const TROUBLE: Duration = Duration::from_secs(14);
 const CLIENTS: usize = 8;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long run: .ci/full long"]
 async fn after_random_failures_everything_adds_up() {
     let seed = std::env::var("SWITCHBOARD_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or_else(|| fastrand::u64(..));
     println!("SWITCHBOARD_SEED={seed}");

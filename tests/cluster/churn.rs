@@ -30,6 +30,7 @@ struct Churn {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "a long run: .ci/full long"]
 async fn members_come_and_go_and_die_and_nothing_acknowledged_is_lost() {
     let seed = std::env::var("SWITCHBOARD_SEED").ok().and_then(|s| s.parse().ok()).unwrap_or_else(|| fastrand::u64(..));
     println!("SWITCHBOARD_SEED={seed}");

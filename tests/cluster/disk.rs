@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::time::Instant;
 
-use crate::harness::{Cluster, Load, eventually, scaled};
+use crate::harness::{Cluster, Load, effort, eventually, scaled};
 
 /// Asserts that the last message after a failed disk names the place, the error and the remedy.
 fn assert_says(log: &str, place: &str, what: &str) {
@@ -31,13 +31,14 @@ async fn a_disk_that_fails_once_ends_its_node_and_nothing_acknowledged_is_lost()
     let nodes: Vec<String> = cluster.nodes.values().map(|node| node.api()).collect();
     let load = Load::start(&nodes, 4);
     let (broken, full) = ("Input/output error", "No space left on device (os error 28). Free some space there");
-    for (whose, rule, what) in [
-        (FaultyNode::Leader, "fsync eio", broken),
+    let faults = [
+        (FaultyNode::Leader, "write enospc", full),
         (FaultyNode::Follower, "fsync eio", broken),
+        (FaultyNode::Leader, "fsync eio", broken),
         (FaultyNode::Leader, "write eio", broken),
         (FaultyNode::Follower, "write eio", broken),
-        (FaultyNode::Leader, "write enospc", full),
-    ] {
+    ];
+    for (whose, rule, what) in faults.into_iter().take(effort(2, usize::MAX)) {
         load.more(100).await;
         let id = match whose {
             FaultyNode::Leader => cluster.leader().await,
@@ -68,9 +69,8 @@ async fn a_disk_that_fails_for_snapshots_ends_its_node_too() {
     cluster.start_all(&["--snapshot-every", "100"], 0).await;
     let nodes: Vec<String> = cluster.nodes.values().map(|node| node.api()).collect();
     let load = Load::start(&nodes, 4);
-    for (rule, whose) in
-        [("fsync eio in snapshots", FaultyNode::Follower), ("write eio in snapshots", FaultyNode::Leader)]
-    {
+    let faults = [("fsync eio in snapshots", FaultyNode::Follower), ("write eio in snapshots", FaultyNode::Leader)];
+    for (rule, whose) in faults.into_iter().take(effort(1, usize::MAX)) {
         let id = match whose {
             FaultyNode::Leader => cluster.leader().await,
             FaultyNode::Follower => cluster.follower().await,
@@ -102,7 +102,8 @@ async fn slow_disks_delay_commits_and_neither_heartbeats_nor_renewals() {
     load.more(50).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let term = cluster.http.get(&nodes[0], "/v1/cluster").await.body["term"].as_u64().unwrap();
-    for (whose, slow) in [(vec![leader], 700), (vec![follower], 700), (vec![1, 2, 3], 700), (vec![1, 2, 3], 1500)] {
+    let delays = [(vec![1, 2, 3], 700), (vec![leader], 700), (vec![follower], 700), (vec![1, 2, 3], 1500)];
+    for (whose, slow) in delays.into_iter().take(effort(1, usize::MAX)) {
         // The delay is longer than an election timeout, which is scaled, too.
         let slow = scaled(Duration::from_millis(slow));
         whose.iter().for_each(|id| cluster.disk(*id).obey(&format!("fsync delay {}", slow.as_millis())));

@@ -19,7 +19,7 @@ use crate::harness::{Cluster, Follower};
 const CASES: &str = "SWITCHBOARD_OPENAPI_CASES";
 
 /// Number of requests without this variable. Generating one takes 0.1 s; `.ci/full` sends more.
-const CASES_DEFAULT: usize = 210;
+const CASES_DEFAULT: usize = 70;
 
 /// Number of operations in the description, rounded up: each gets the same number of requests.
 const OPERATIONS: usize = 70;
@@ -122,6 +122,7 @@ export const outcome: components["schemas"]["PushAnswer"]["outcome"] = "delivere
 "#;
 
 #[tokio::test]
+#[ignore = "a long run: .ci/full long"]
 async fn a_generator_makes_types_for_a_client() {
     let Some(folder) = NODE_LIBRARIES.folder().await else { return };
     let cluster = Cluster::start(1, 0).await;

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Http, Socket, eventually, in_time, pause, scaled};
+use crate::harness::{Cluster, Http, Socket, effort, eventually, in_time, pause, scaled};
 
 /// Starts nodes, and two gateways with these flags.
 async fn exclusive(nodes: u64, flags: &[&str]) -> Cluster {
@@ -181,7 +181,8 @@ async fn claim(cluster: &Cluster, names: usize) -> Vec<[(Socket, bool, Option<u1
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_names_that_two_gateways_claim_at_once_have_one_owner_each() {
     let cluster = exclusive(3, &["--policy", "oldest_wins"]).await;
-    let claims = claim(&cluster, 1000).await;
+    let names = effort(200, 1000);
+    let claims = claim(&cluster, names).await;
     let mut both = 0;
     for (name, pair) in claims.iter().enumerate() {
         let [a, b] = pair.each_ref().map(|(_, welcomed, closed)| (*welcomed, *closed));
@@ -193,15 +194,15 @@ async fn a_thousand_names_that_two_gateways_claim_at_once_have_one_owner_each() 
             assert_eq!(owner(&cluster, &format!("name-{name}")).await, winner.0.id);
         }
     }
-    assert!(both > 0 && both < 1000, "both gateways won some: {both}");
+    assert!(both > 0 && both < names, "both gateways won some: {both}");
     let stats = cluster.http.get(&cluster.node(1).api(), "/v1/stats").await.body;
-    assert_eq!(stats["connections"], 1000);
+    assert_eq!(stats["connections"], names);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn names_that_are_claimed_at_once_go_to_the_newest_and_the_other_is_told() {
     let cluster = exclusive(3, &["--policy", "newest_wins"]).await;
-    for (name, mut pair) in claim(&cluster, 200).await.into_iter().enumerate() {
+    for (name, mut pair) in claim(&cluster, effort(40, 200)).await.into_iter().enumerate() {
         let owner = owner(&cluster, &format!("name-{name}")).await;
         let position = pair.iter().position(|(socket, ..)| socket.id == owner).expect("one of the two is the owner");
         let (other, welcomed, closed) = &mut pair[1 - position];

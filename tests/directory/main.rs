@@ -10,3 +10,6 @@ mod places;
 mod random;
 mod replica;
 mod stories;
+#[path = "../../src/test_timeouts.rs"]
+#[expect(dead_code, reason = "these tests never wait")]
+mod test_timeouts;

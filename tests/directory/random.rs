@@ -1,6 +1,7 @@
 //! Thousands of random entries, each compared with the model in everything that is visible.
 //!
-//! `SWITCHBOARD_SEED=n` repeats one run. Without it, the test uses two fixed seeds and a new one.
+//! `SWITCHBOARD_SEED=n` repeats one run. Without it, the test uses a new seed, and in its long form
+//! two fixed ones, too.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use super::generate::{Generator, USERS};
 use super::model::{Expected, Model};
 use super::places::State;
 use super::replica::Replica;
+use super::test_timeouts::effort;
 
 const ENTRIES: u64 = 2500;
 
@@ -96,14 +98,15 @@ fn the_directory_does_what_the_model_does() {
     }
     let fresh = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().subsec_nanos();
     let unseen: Vec<Vec<&str>> = std::thread::scope(|scope| {
-        let runs = [1, 2, u64::from(fresh)].map(|seed| {
+        let runs = effort(vec![u64::from(fresh)], vec![1, 2, u64::from(fresh)]).into_iter().map(|seed| {
             let thread = std::thread::Builder::new().name(format!("SWITCHBOARD_SEED={seed}"));
             thread.spawn_scoped(scope, move || Run::new(seed).run()).unwrap()
         });
-        runs.into_iter().map(|run| run.join().expect("the run finds no difference")).collect()
+        runs.collect::<Vec<_>>().into_iter().map(|run| run.join().expect("the run finds no difference")).collect()
     });
     let never: Vec<_> = KINDS.iter().filter(|kind| unseen.iter().all(|run| run.contains(kind))).collect();
-    assert!(never.is_empty(), "no run had {never:?}");
+    // One run may lack a few rare kinds.
+    assert!(never.len() <= effort(KINDS.len() / 8, 0), "no run had {never:?}");
 }
 
 struct Run {

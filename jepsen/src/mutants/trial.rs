@@ -162,6 +162,7 @@ impl Trial {
             .args(arguments.split_whitespace())
             .current_dir(&self.tree)
             .env("CARGO_TARGET_DIR", &self.built)
+            .env("SWITCHBOARD_TEST_LONG", "1")
             .stdin(Stdio::null())
             .stdout(out)
             .stderr(errors)

@@ -14,6 +14,7 @@ use switchboard_push::view::{FreshnessError, View};
 use super::Replica;
 use super::follow::{WatchEnd, WatchFollower};
 use crate::settings::ReplicaMode;
+use crate::test_timeouts::effort;
 
 const GATEWAYS: u64 = 3;
 const USERS: u64 = 12;
@@ -144,7 +145,7 @@ fn take_all(follower: &mut WatchFollower, frames: Vec<WatchFrame>) {
 
 #[test]
 fn a_replica_shows_what_the_directory_shows_at_every_revision() {
-    for seed in 1..60 {
+    for seed in 1..effort(15, 60) {
         let mut world = RandomDirectory::new(seed);
         for _ in 0..world.rng.usize(0..40) {
             world.step();
@@ -267,7 +268,7 @@ fn readers_see_whole_revisions_while_the_writer_works() {
     let stop = AtomicBool::new(false);
     // Connections that a reader has to see, by revision.
     let mut expected = vec![(world.directory.revision(), users_shown(&world))];
-    let frames: Vec<WatchFrame> = (0..3000)
+    let frames: Vec<WatchFrame> = (0..effort(1000, 3000))
         .map(|_| {
             let frame = world.step();
             expected.push((world.directory.revision(), users_shown(&world)));

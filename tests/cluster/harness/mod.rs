@@ -36,7 +36,7 @@ pub use load::Load;
 pub use process::{CommandOutput, PROGRAM, Process, verb};
 pub use socket::{Socket, connect_from, while_they_stay};
 pub use switchboard_test_kit::pause;
-pub(crate) use test_timeouts::{patience, scaled};
+pub(crate) use test_timeouts::{effort, patience, scaled};
 
 /// Default lease of a gateway. Test clusters use it [`scaled`].
 pub const LEASE: Duration = Duration::from_secs(3);
@@ -144,6 +144,7 @@ impl Cluster {
         }
         if !self.defaults {
             environment.push(("SWITCHBOARD_ELECTION".to_owned(), ELECTION.map(setting).join("-")));
+            environment.push(("SWITCHBOARD_HEARTBEAT".to_owned(), setting(ELECTION[0] / 3)));
         }
         let process = Process::start_program(self.program.clone(), &arguments, &log, &environment).await;
         self.nodes.insert(id, process);

@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use serde_json::Value;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
-use crate::harness::{Cluster, Process};
+use crate::harness::{Cluster, Process, effort};
 
 /// Maximum attempts per second from one process to one address.
 const ATTEMPTS_PER_SECOND_MAX: f64 = 20.0;
@@ -31,10 +31,7 @@ const ONSET_MIN: Duration = Duration::from_millis(2500);
 /// Time in which attempts and lines are counted. From 30 s on, all lines of a process count
 /// together. A shorter time may hold the first line about each effect of the fault, so only
 /// repetitions count.
-static WINDOW: LazyLock<Duration> = LazyLock::new(|| {
-    let seconds = std::env::var("SWITCHBOARD_TEST_FAULT_SECONDS");
-    Duration::from_secs(seconds.map_or(2, |seconds| seconds.parse().expect("it is a number of seconds")))
-});
+static WINDOW: LazyLock<Duration> = LazyLock::new(|| Duration::from_secs(effort(2, 65)));
 
 /// Beginning of a warning about the machine of a process, which a busy test run causes.
 const STALLED: &str = "this node was stalled";

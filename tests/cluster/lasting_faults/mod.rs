@@ -11,11 +11,12 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_test_kit::{Fault, StandIn};
 
-use crate::harness::Cluster;
+use crate::harness::{Cluster, effort};
 
-/// Runs a test for all faults side by side.
+/// Runs a test for all faults side by side. The short form has only a dead peer.
 async fn for_each_fault(test: impl AsyncFn(Fault)) {
-    join_all(Fault::ALL.map(|fault| test(fault))).await;
+    let faults = effort(&[Fault::Dead][..], &Fault::ALL);
+    join_all(faults.iter().map(|fault| test(*fault))).await;
 }
 
 /// Dead peer in the network of a cluster.

@@ -12,6 +12,7 @@ use super::{append, entry, files_below, id, limits, opened, opened_for, scratch,
 use crate::LogEngine;
 use crate::entry::{Entry, LogId, Vote};
 use crate::log::{Owner, RecoveryError, dir_in};
+use crate::tests::test_timeouts::effort;
 
 for_each_engine!(
     a_flipped_bit_never_changes_what_is_read,
@@ -157,7 +158,7 @@ async fn a_flipped_bit_never_changes_what_is_read(engine: LogEngine) {
             let came = outcome(flipped.path(), engine, &whole, &what).await;
             assert!(allowed.contains(&came), "{what}, {region}: {came:?}");
             *seen.entry((region, came)).or_default() += 1;
-            at += step_over(bytes, at);
+            at += step_over(bytes, at).max(effort(5, 1));
         }
     }
     for ((region, came), times) in seen {

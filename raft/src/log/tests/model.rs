@@ -10,6 +10,7 @@ use super::{append, entry, id, opened, run, scratch, vote};
 use crate::LogEngine;
 use crate::entry::{Entry, LogId, Vote};
 use crate::log::LogStore;
+use crate::tests::test_timeouts::effort;
 
 /// Expected contents of the log.
 #[derive(Default)]
@@ -151,7 +152,7 @@ async fn follows_the_model(engine: LogEngine, steps: &[Step]) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 48, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: effort(12, 48), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
     fn is_the_same_when_reopened_after_every_operation(steps in steps()) {

@@ -18,6 +18,7 @@ use super::*;
 use crate::connection::outbox::ResumePosition;
 use crate::delivery::fanout::{self, Audience};
 use crate::peers::queries;
+use crate::test_timeouts::effort;
 
 /// Connected client with its serial and its resume token.
 pub(super) struct ConnectedClient {
@@ -442,7 +443,6 @@ async fn a_client_starts_without_replay_if_its_gateway_had_no_session() {
 /// A client reconnects again and again while messages are sent to its topic.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_that_reconnects_often_misses_no_message_of_its_topic() {
-    const RETURNS: usize = 300;
     /// Maximum number of messages by which the client lags. The replay buffer must be able to hold
     /// them.
     const LAG_MAX: usize = 100;
@@ -469,7 +469,7 @@ async fn a_client_that_reconnects_often_misses_no_message_of_its_topic() {
     let coming_and_going = async {
         let (mut known, _) = bench.come("topics=room").await;
         let (mut seq, mut last) = (0, None);
-        for turn in 0..RETURNS {
+        for turn in 0..effort(60, 300) {
             for _ in 0..turn % 7 {
                 let (got, id) = known.heard().await;
                 let n: usize = id.parse().unwrap();

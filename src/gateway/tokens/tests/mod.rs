@@ -22,7 +22,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::test_timeouts::patience;
+use crate::test_timeouts::{effort, patience};
 use keys::{SECRET, claims, ed25519, jwks, p256, p384, rsa, settings, token};
 
 /// Fixed time, in ms since 1970.
@@ -435,7 +435,7 @@ async fn a_set_in_a_file_is_read_again_when_it_changes() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(if cfg!(debug_assertions) { 300 } else { 3000 }))]
+    #![proptest_config(ProptestConfig::with_cases(effort(80, 3000)))]
 
     #[test]
     fn mangled_tokens_are_refused_and_nothing_panics(
