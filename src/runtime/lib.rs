@@ -16,6 +16,7 @@ pub mod keyed_queue;
 pub mod lock;
 pub mod memory;
 pub mod net;
+pub mod secret_file;
 pub mod secrets;
 #[cfg(feature = "simulation")]
 pub mod simulation;

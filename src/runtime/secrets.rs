@@ -4,6 +4,9 @@
 //! everywhere, then remove the old one. So there can be several. The first one is in use, and all
 //! are accepted. No key is used for two purposes: each purpose has keys of its own, derived with
 //! HKDF-SHA-256.
+//!
+//! The release `15d2877` took comments for secrets. So their keys still decrypt, and for a limited
+//! time identify processes of that release.
 
 use std::fmt;
 use std::fs::OpenOptions;
@@ -11,13 +14,16 @@ use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::{aead, hkdf};
+use tokio::time::Instant;
 
 use crate::chance;
 use crate::lock::Lock;
+use crate::secret_file::is_filler;
 use crate::text_file::{TextFileError, read_text};
 
 /// Shortest secret, in characters: 128 random bits as hexadecimal digits.
@@ -25,6 +31,10 @@ pub const SECRET_CHARS_MIN: usize = 32;
 
 /// Maximum secrets at once.
 const SECRETS_MAX: usize = 16;
+
+/// Time after the start of a process in which it trusts the key of a leading comment: enough for a
+/// rolling upgrade.
+const COMMENT_TRUSTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
 /// Start of a sealed text.
 const SEALED_PREFIX: &str = "swsealed1:";
@@ -43,7 +53,7 @@ pub enum SecretsError {
     #[error(transparent)]
     Read(#[from] TextFileError),
     /// The files contain no secret.
-    #[error("{} holds no secret: write one line, such as the output of `openssl rand -hex 32`", path.display())]
+    #[error("{} holds no secret, and a comment is none: write one line, such as the output of `openssl rand -hex 32`", path.display())]
     Empty {
         /// The first file.
         path: PathBuf,
@@ -61,6 +71,12 @@ pub enum SecretsError {
         /// Length of the secret.
         chars: usize,
     },
+    /// A file has a key or certificate, whose first lines everybody knows.
+    #[error("{} holds a key or certificate in PEM, and no secret: `openssl rand -hex 32` prints one", path.display())]
+    Pem {
+        /// The file.
+        path: PathBuf,
+    },
     /// There are too many secrets.
     #[error("there are {0} secrets; at most {SECRETS_MAX} can be accepted at once")]
     TooMany(usize),
@@ -69,7 +85,18 @@ pub enum SecretsError {
 /// Shared secrets of a cluster, read from files.
 pub struct ClusterSecrets {
     files: Vec<PathBuf>,
-    secrets: Lock<Arc<[Arc<str>]>>,
+    lines: Lock<Arc<SecretLines>>,
+    started: Instant,
+}
+
+/// Content of the files.
+#[derive(Default, PartialEq, Eq)]
+struct SecretLines {
+    secrets: Vec<String>,
+    /// Comments that are as long as a secret.
+    comments: Vec<String>,
+    /// Whether the first of these comments stands above all secrets.
+    has_leading_comment: bool,
 }
 
 impl fmt::Debug for ClusterSecrets {
@@ -80,13 +107,12 @@ impl fmt::Debug for ClusterSecrets {
 }
 
 impl ClusterSecrets {
-    /// Reads the secrets: every line of every file that is not empty.
+    /// Reads the secrets: every line of every file, except for empty ones and comments.
     ///
     /// # Errors
     /// If a file can't be read, or a secret is too short.
     pub fn read(files: &[PathBuf]) -> Result<Self, SecretsError> {
-        let secrets = Lock::new(read(files)?);
-        Ok(Self { files: files.to_vec(), secrets })
+        Ok(Self { files: files.to_vec(), lines: Lock::new(read(files)?), started: Instant::now() })
     }
 
     /// Reads the files again. Returns whether the secrets have changed. After an error the former
@@ -96,16 +122,37 @@ impl ClusterSecrets {
     /// As in [`Self::read`].
     pub fn reload(&self) -> Result<bool, SecretsError> {
         let fresh = read(&self.files)?;
-        let mut secrets = self.secrets.lock();
-        let has_changed = *secrets != fresh;
-        *secrets = fresh;
+        let mut lines = self.lines.lock();
+        let has_changed = *lines != fresh;
+        *lines = fresh;
         Ok(has_changed)
     }
 
     /// Keys for `purpose`, one for each secret. The first one is in use.
     pub fn keys(&self, purpose: &str) -> Vec<DerivedKey> {
-        let secrets = Arc::clone(&self.secrets.lock());
-        secrets.iter().map(|secret| derive(secret, purpose)).collect()
+        self.lines().secrets.iter().map(|secret| derive(secret, purpose)).collect()
+    }
+
+    /// Key that processes of `15d2877` have in use if a comment stands above the secrets, while
+    /// this process trusts it.
+    pub fn key_of_comment(&self, purpose: &str) -> Option<DerivedKey> {
+        let lines = self.lines();
+        let is_trusted = lines.has_leading_comment && self.started.elapsed() < COMMENT_TRUSTED_FOR;
+        is_trusted.then(|| derive(&lines.comments[0], purpose))
+    }
+
+    /// Advice to the operator, if a comment stands above the secrets.
+    pub fn warning(&self) -> Option<&'static str> {
+        self.lines().has_leading_comment.then_some(
+            "a comment stands above the cluster secret, and the release 15d2877 took it for the secret. So that such a \
+             cluster can upgrade, this process trusts certificates made from the comment for 24 hours after its start. \
+             When all processes run this release, move the comment below the secret. If that release has run with \
+             this file, replace the secrets of apps and webhooks, too: its backups are encrypted with the comment",
+        )
+    }
+
+    fn lines(&self) -> Arc<SecretLines> {
+        Arc::clone(&self.lines.lock())
     }
 
     /// Encrypts a text for `purpose`. The result is text, too, and different each time.
@@ -125,10 +172,11 @@ impl ClusterSecrets {
     pub fn open(&self, purpose: &str, sealed: &str) -> Option<Plaintext> {
         let bytes = STANDARD_NO_PAD.decode(sealed.strip_prefix(SEALED_PREFIX)?).ok()?;
         let (nonce, encrypted) = bytes.split_first_chunk::<{ aead::NONCE_LEN }>()?;
-        self.keys(purpose).iter().enumerate().find_map(|(position, key)| {
+        let lines = self.lines();
+        lines.secrets.iter().chain(&lines.comments).enumerate().find_map(|(position, secret)| {
             let mut text = encrypted.to_vec();
             let nonce = aead::Nonce::assume_unique_for_key(*nonce);
-            let opened = cipher(key).open_in_place(nonce, aead::Aad::empty(), &mut text).ok()?;
+            let opened = cipher(&derive(secret, purpose)).open_in_place(nonce, aead::Aad::empty(), &mut text).ok()?;
             Some(Plaintext { text: String::from_utf8(opened.to_vec()).ok()?, is_current: position == 0 })
         })
     }
@@ -170,25 +218,28 @@ impl fmt::Debug for Plaintext {
     }
 }
 
-fn read(files: &[PathBuf]) -> Result<Arc<[Arc<str>]>, SecretsError> {
-    let mut secrets = Vec::new();
+fn read(files: &[PathBuf]) -> Result<Arc<SecretLines>, SecretsError> {
+    let mut lines = SecretLines::default();
     for path in files {
-        let text = read_text(path)?;
-        for (index, line) in text.lines().enumerate() {
-            let secret = line.trim();
-            if !secret.is_empty() {
-                secrets.push(checked(path, index + 1, secret)?);
+        for (index, line) in read_text(path)?.lines().map(str::trim).enumerate() {
+            if line.starts_with("-----BEGIN ") {
+                return Err(SecretsError::Pem { path: path.clone() });
+            } else if !line.is_empty() && !is_filler(line) {
+                lines.secrets.push(checked(path, index + 1, line)?);
+            } else if line.chars().count() >= SECRET_CHARS_MIN && lines.comments.len() < SECRETS_MAX {
+                lines.has_leading_comment |= lines.secrets.is_empty();
+                lines.comments.push(line.to_owned());
             }
         }
     }
-    match secrets.len() {
+    match lines.secrets.len() {
         0 => Err(SecretsError::Empty { path: files.first().cloned().unwrap_or_default() }),
         count if count > SECRETS_MAX => Err(SecretsError::TooMany(count)),
-        _ => Ok(secrets.into()),
+        _ => Ok(Arc::new(lines)),
     }
 }
 
-fn checked(path: &Path, line: usize, secret: &str) -> Result<Arc<str>, SecretsError> {
+fn checked(path: &Path, line: usize, secret: &str) -> Result<String, SecretsError> {
     match secret.chars().count() {
         chars if chars < SECRET_CHARS_MIN => Err(SecretsError::Short { path: path.to_owned(), line, chars }),
         _ => Ok(secret.into()),
@@ -214,6 +265,7 @@ mod tests {
 
     const FIRST: &str = "first 0123456789abcdef0123456789abcdef";
     const SECOND: &str = "second 0123456789abcdef0123456789abcdef";
+    const COMMENT: &str = "# managed by our configuration tool, do not edit";
 
     fn file(text: &str) -> tempfile::NamedTempFile {
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -249,6 +301,23 @@ mod tests {
         assert_eq!(here.keys("peers").len(), 1, "the former secret stays");
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_comment_is_no_secret_and_still_opens_what_was_sealed_with_it() {
+        let lines = Lock::new(Arc::new(SecretLines { secrets: vec![COMMENT.to_owned()], ..SecretLines::default() }));
+        let released = ClusterSecrets { files: Vec::new(), lines, started: Instant::now() };
+        let above = secrets(&file(&format!("{COMMENT}\n{FIRST}")));
+        let below = secrets(&file(&format!("# short\n{FIRST}\n{COMMENT}")));
+        for here in [&above, &below] {
+            assert_eq!(here.keys("peers"), secrets(&file(FIRST)).keys("peers"));
+            let opened = here.open("apps", &released.seal("apps", "hush"));
+            assert_eq!(opened, Some(Plaintext { text: String::from("hush"), is_current: false }));
+        }
+        assert_eq!(above.key_of_comment("peers"), Some(released.keys("peers")[0]));
+        assert!(above.warning().is_some() && below.warning().is_none() && below.key_of_comment("peers").is_none());
+        tokio::time::advance(COMMENT_TRUSTED_FOR).await;
+        assert_eq!(above.key_of_comment("peers"), None);
+    }
+
     #[test]
     fn a_secret_is_the_same_however_its_file_was_saved() {
         let meant = secrets(&file(FIRST)).keys("peers");
@@ -259,7 +328,9 @@ mod tests {
 
     #[test]
     fn a_file_without_a_usable_secret_is_named_and_its_content_is_not() {
-        for (text, why) in [("", "holds no secret"), ("\n \n", "holds no secret"), ("\nhush", "line 2")] {
+        let pem = format!("-----BEGIN OPENSSH PRIVATE KEY-----\n{FIRST}");
+        let none = "holds no secret";
+        for (text, why) in [("", none), ("\n \n", none), (COMMENT, none), ("\nhush", "line 2"), (&pem, "in PEM")] {
             let file = file(text);
             let refused = ClusterSecrets::read(&[file.path().to_owned()]).unwrap_err().to_string();
             assert!(refused.contains(why) && refused.contains(file.path().to_str().unwrap()), "{refused}");

@@ -47,7 +47,7 @@ const ARROWS: [(&str, &[&str]); 10] = [
 ];
 
 /// Parts of `src/runtime/` that each part may import.
-const RUNTIME_ARROWS: [(&str, &[&str]); 12] = [
+const RUNTIME_ARROWS: [(&str, &[&str]); 13] = [
     ("simulation", &[]),
     ("clock", &["simulation"]),
     ("threads", &["simulation"]),
@@ -57,7 +57,8 @@ const RUNTIME_ARROWS: [(&str, &[&str]); 12] = [
     ("expiring_map", &["chance"]),
     ("keyed_queue", &["chance"]),
     ("text_file", &["threads"]),
-    ("secrets", &["chance", "lock", "text_file"]),
+    ("secret_file", &["text_file"]),
+    ("secrets", &["chance", "lock", "secret_file", "text_file"]),
     ("net", &["chance", "clock", "lock", "secrets", "simulation", "text_file", "threads"]),
     ("memory", &["threads"]),
 ];

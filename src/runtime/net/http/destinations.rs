@@ -239,6 +239,22 @@ impl Destinations {
         if is_link_local(ip) { Err(ForbiddenDestination::LinkLocal(ip)) } else { Ok(()) }
     }
 
+    /// Checks `host:port` before a proxy connects to it. The proxy chooses the address, so the rule
+    /// must allow all of them. Only the proxy may know the addresses of a name.
+    pub(super) async fn check_for_proxy(&self, address: &str) -> io::Result<()> {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let refused = |forbidden| io::Error::new(io::ErrorKind::PermissionDenied, forbidden);
+        let found = Deadline::after(net::CONNECT_TIMEOUT).limit((self.resolve)(address.to_owned())).await;
+        let found = found.ok().and_then(Result::ok).unwrap_or_default();
+        if found.is_empty() && !self.allowed.is_empty() && !self.allowed.iter().any(|allowed| allowed.names(host)) {
+            return Err(refused(ForbiddenDestination::NotAllowed(host.to_owned())));
+        }
+        for address in found {
+            self.check(host, address).await.map_err(refused)?;
+        }
+        Ok(())
+    }
+
     /// Connects to `host:port`, at one of the addresses that the rule allows.
     ///
     /// # Errors

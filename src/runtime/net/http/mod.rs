@@ -18,12 +18,14 @@ mod socket;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod tunnel;
+mod verifier;
 
 pub use client::{Client, ClientError, PeerKind, Response, ResponseStream, check_url};
 pub use cluster_listeners::ListAddresses;
 pub use credentials::{without_password, without_secrets};
 pub use destinations::{AllowedDestination, Destinations, ForbiddenDestination};
 pub use proxies::{Network, Proxies};
-pub use serve::{LongTargets, ServeLimits, ShutdownToken, serve, serve_stream};
+pub use serve::{ListenerAddress, LongTargets, ServeLimits, ShutdownToken, serve, serve_stream};
 pub use socket::Socket;
 pub use tls::{Authorities, AuthoritiesError, DialFn, connect_encrypted};

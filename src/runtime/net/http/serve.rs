@@ -115,6 +115,10 @@ impl ServeLimits {
 #[derive(Debug, Clone)]
 pub struct ShutdownToken(pub CancellationToken);
 
+/// Extension of every request that [`serve`] has accepted: the address of its listener.
+#[derive(Debug, Clone, Copy)]
+pub struct ListenerAddress(pub SocketAddr);
+
 /// Serves `router` until `stop`. Then running requests may finish within [`ServeLimits::drain`],
 /// and the remaining connections are closed.
 ///
@@ -143,7 +147,8 @@ pub async fn serve(listener: Listener, router: Router, limits: ServeLimits, stop
                 };
                 let pace = ActivityTracker::new();
                 let socket = Socket::new(stream, limits.write_stall, Arc::clone(&pace), permit);
-                let served = connection(socket, pace, from, router.clone(), Arc::clone(&limits), stop.clone());
+                let to = Some(ListenerAddress(listener.address()));
+                let served = connection(socket, pace, from, to, router.clone(), Arc::clone(&limits), stop.clone());
                 connections.spawn(async move {
                     served.await;
                     drop(place);
@@ -174,7 +179,7 @@ pub fn serve_stream(
     let pace = ActivityTracker::new();
     let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("nobody else has the permit");
     let socket = Socket::new(stream, limits.write_stall, Arc::clone(&pace), permit);
-    Box::pin(connection(socket, pace, from, router, limits, stop))
+    Box::pin(connection(socket, pace, from, None, router, limits, stop))
 }
 
 fn report(ended: Result<(), JoinError>) {
@@ -216,20 +221,13 @@ async fn connection(
     mut socket: Socket,
     pace: Arc<ActivityTracker>,
     from: SocketAddr,
+    to: Option<ListenerAddress>,
     router: Router,
     limits: Arc<ServeLimits>,
     stop: CancellationToken,
 ) {
     let stopping = stop.clone();
-    let named = Deadline::after(limits.header_timeout).limit(limits.proxies.connection(&mut socket, from));
-    let from = match stop.run_until_cancelled(named).await {
-        Some(Ok(Ok(client))) => client,
-        // Load balancers open and close connections without data as a health check.
-        Some(Ok(Err(error))) if error.kind() == io::ErrorKind::UnexpectedEof => return,
-        Some(Ok(Err(error))) => return tracing::info!(%from, %error, "a connection of a trusted proxy was refused"),
-        Some(Err(_)) => return tracing::info!(%from, "a trusted proxy sent no PROXY protocol header in time"),
-        None => return,
-    };
+    let Some(from) = client_address(&mut socket, from, &limits, &stop).await else { return };
     if let Some(tls) = &limits.tls
         && !encrypted(&mut socket, tls, from, &limits, &stop).await
     {
@@ -241,7 +239,10 @@ async fn connection(
     let buffer_bytes_max =
         (2 * limits.header_bytes_max).max(16 << 10) + limits.long_targets.map_or(0, |long| long.bytes_max);
     let asked = AtomicBool::new(false);
-    let service = service_fn(|request| {
+    let service = service_fn(|mut request: Request<Incoming>| {
+        if let Some(to) = to {
+            request.extensions_mut().insert(to);
+        }
         asked.store(true, Ordering::Relaxed);
         pace.begin_request();
         let (router, stopping) = (router.clone(), stopping.clone());
@@ -275,6 +276,24 @@ async fn connection(
     if let Err(error) = ended {
         tracing::debug!(%from, %error, "an HTTP connection ended early");
     }
+}
+
+/// Address of the client, which a trusted proxy may name; `None` if the connection can't go on.
+async fn client_address(
+    socket: &mut Socket,
+    from: SocketAddr,
+    limits: &ServeLimits,
+    stop: &CancellationToken,
+) -> Option<SocketAddr> {
+    let named = Deadline::after(limits.header_timeout).limit(limits.proxies.connection(socket, from));
+    match stop.run_until_cancelled(named).await? {
+        Ok(Ok(client)) => return Some(client),
+        // Load balancers open and close connections without data as a health check.
+        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {}
+        Ok(Err(error)) => tracing::info!(%from, %error, "a connection of a trusted proxy was refused"),
+        Err(_) => tracing::info!(%from, "a trusted proxy sent no PROXY protocol header in time"),
+    }
+    None
 }
 
 /// Makes the TLS handshake. Returns whether the connection can go on.

@@ -18,7 +18,7 @@ use axum::http::uri::Scheme;
 use futures_util::future::BoxFuture;
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::rt::TokioIo;
-use rustls::pki_types::pem::PemObject;
+use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use switchboard_deadline::Deadline;
@@ -27,8 +27,10 @@ use tokio_rustls::TlsConnector;
 
 use super::client::address_of;
 use super::destinations::{Destinations, ForbiddenDestination};
+use super::tunnel;
+use super::verifier::ServerVerifier;
 use crate::net;
-use crate::net::tls::provider;
+use crate::net::tls::{certificates, client_provider};
 use crate::threads;
 
 /// Longest wait for the TLS handshake after connecting: two round trips of a slow network and the
@@ -54,7 +56,7 @@ pub enum AuthoritiesError {
         why: String,
     },
     /// The file contains no certificates.
-    #[error("{} holds no certificate in PEM (BEGIN CERTIFICATE)", path.display())]
+    #[error("{} holds no certificate in PEM (BEGIN CERTIFICATE) or DER", path.display())]
     Empty {
         /// The file.
         path: PathBuf,
@@ -72,16 +74,15 @@ pub enum AuthoritiesError {
 }
 
 impl Authorities {
-    /// Reads certificates in PEM from a file.
+    /// Reads certificates in PEM or DER from a file.
     ///
     /// # Errors
     /// If the file contains no certificate, or an invalid one: an operator who names a file relies
     /// on all of it.
     pub fn read(path: &Path) -> Result<Self, AuthoritiesError> {
         let unread = |why: String| AuthoritiesError::Read { path: path.to_owned(), why };
-        let text = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
-        let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
-        let certificates = read.map_err(|error| unread(error.to_string()))?;
+        let bytes = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
+        let certificates = certificates(&bytes).map_err(|error| unread(error.to_string()))?;
         if certificates.is_empty() {
             return Err(AuthoritiesError::Empty { path: path.to_owned() });
         }
@@ -136,8 +137,8 @@ fn configure(Authorities(named): Authorities) -> io::Result<Arc<ClientConfig>> {
     let system = rustls_native_certs::load_native_certs();
     let mut roots = RootCertStore::empty();
     // System stores contain some unreadable certificates, which are skipped.
-    roots.add_parsable_certificates(system.certs);
-    roots.add_parsable_certificates(named);
+    let trusted = [system.certs, named].concat();
+    roots.add_parsable_certificates(trusted.iter().cloned());
     if roots.is_empty() {
         let why = system.errors.first().map(|error| format!(" ({error})")).unwrap_or_default();
         return Err(io::Error::other(format!(
@@ -145,8 +146,11 @@ fn configure(Authorities(named): Authorities) -> io::Result<Arc<ClientConfig>> {
              (ca-certificates), or name some with --ca-file"
         )));
     }
-    let versions = ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions();
-    let mut config = versions.map_err(io::Error::other)?.with_root_certificates(roots).with_no_client_auth();
+    let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), client_provider()).build();
+    let verifier = Arc::new(ServerVerifier { chains: chains.map_err(io::Error::other)?, trusted });
+    let versions = ClientConfig::builder_with_provider(client_provider()).with_safe_default_protocol_versions();
+    let builder = versions.map_err(io::Error::other)?.dangerous().with_custom_certificate_verifier(verifier);
+    let mut config = builder.with_no_client_auth();
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     Ok(Arc::new(config))
 }
@@ -234,7 +238,31 @@ impl tower_service::Service<Uri> for Connector {
 /// Connector for plain TCP, through [`net::connect`], which a simulator can replace, or through a
 /// function.
 #[derive(Debug, Clone)]
-struct TcpConnector(Dialer);
+pub(super) struct TcpConnector(pub(super) Dialer);
+
+impl Dialer {
+    async fn connect(&self, uri: &Uri) -> io::Result<net::Stream> {
+        let address = address_of(uri);
+        let directly = async |address: String| match self {
+            Self::Direct => net::connect(&address).await,
+            Self::Limited(destinations) => destinations.connect(&address).await,
+            Self::Custom(dial) => dial(address).await,
+        };
+        let Some(proxy) = tunnel::proxy_for(uri).filter(|_| !matches!(self, Self::Custom(_))) else {
+            return directly(address).await;
+        };
+        if let Self::Limited(destinations) = self {
+            destinations.check_for_proxy(&address).await?;
+        }
+        match tunnel::connect(&proxy, uri.clone()).await {
+            Ok(stream) => Ok(stream),
+            // The proxy of an environment may not reach the private network.
+            Err(refused) => {
+                directly(address).await.map_err(|error| io::Error::other(format!("{error}, and {refused}")))
+            }
+        }
+    }
+}
 
 impl tower_service::Service<Uri> for TcpConnector {
     type Response = TokioIo<net::Stream>;
@@ -247,15 +275,7 @@ impl tower_service::Service<Uri> for TcpConnector {
 
     fn call(&mut self, uri: Uri) -> Self::Future {
         let dialer = self.0.clone();
-        Box::pin(async move {
-            let address = address_of(&uri);
-            let connected = match dialer {
-                Dialer::Direct => net::connect(&address).await,
-                Dialer::Limited(destinations) => destinations.connect(&address).await,
-                Dialer::Custom(dial) => dial(address).await,
-            };
-            connected.map(TokioIo::new)
-        })
+        Box::pin(async move { dialer.connect(&uri).await.map(TokioIo::new) })
     }
 }
 

@@ -1,19 +1,25 @@
-//! Certificate files of operators: a chain in PEM, and its private key.
+//! Certificate files of operators: a chain and its private key, and their validation.
 
 use std::fmt;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 use x509_cert::der::Decode;
 use x509_cert::ext::pkix::SubjectAltName;
 use x509_cert::ext::pkix::name::GeneralName;
 
+use super::encodings::{self, DamagedPem};
 use super::provider;
-use crate::net::{TextFileError, read_text};
+use crate::clock;
+use crate::net::{TextFileError, read_bytes};
+
+/// Time before its start from which a process uses a certificate, because the clock of its issuer
+/// may be ahead.
+const EARLY_S: u64 = 300;
 
 /// Certificate chain with its private key.
 #[derive(Clone)]
@@ -48,13 +54,27 @@ pub enum CertificateError {
     #[error(transparent)]
     Read(#[from] TextFileError),
     /// The file contains no certificate.
-    #[error("{} holds no certificate in PEM (BEGIN CERTIFICATE)", path.display())]
+    #[error("{} holds no certificate in PEM (BEGIN CERTIFICATE) or DER", path.display())]
     NoCertificate {
         /// The file.
         path: PathBuf,
     },
+    /// The file is damaged.
+    #[error("{} can't be read: {DamagedPem}", path.display())]
+    Damaged {
+        /// The file.
+        path: PathBuf,
+    },
+    /// The certificate is outside its period of validity.
+    #[error("the certificate in {} {why}", path.display())]
+    Period {
+        /// The file.
+        path: PathBuf,
+        /// End of the sentence.
+        why: String,
+    },
     /// The file contains no private key.
-    #[error("{} holds no private key in PEM (BEGIN PRIVATE KEY) without a password", path.display())]
+    #[error("{} holds no private key in PEM (BEGIN PRIVATE KEY) or DER without a password", path.display())]
     NoKey {
         /// The file.
         path: PathBuf,
@@ -79,15 +99,14 @@ impl fmt::Debug for Certificate {
 }
 
 impl Certificate {
-    /// Reads a chain, the certificate of the server first, and its key. Both may be in one file.
+    /// Reads a chain in any order, and its key. Both may be in one file.
     ///
     /// # Errors
     /// If a file can't be read, or certificate and key do not belong together.
     pub fn read(certificate: &Path, key: &Path) -> Result<Self, CertificateError> {
         let chain = chain(certificate)?;
-        let key_pem = read_text(key)?;
-        let private = PrivateKeyDer::from_pem_slice(key_pem.as_bytes());
-        let private = private.map_err(|_| CertificateError::NoKey { path: key.to_owned() })?;
+        let private = encodings::private_key(&read_bytes(key)?);
+        let private = private.ok_or_else(|| CertificateError::NoKey { path: key.to_owned() })?;
         Self::of(chain, private).map_err(|why| CertificateError::Unusable {
             certificate: certificate.to_owned(),
             key: key.to_owned(),
@@ -99,32 +118,74 @@ impl Certificate {
     ///
     /// # Errors
     /// A sentence with the reason why they can't be used.
-    pub(super) fn of(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<Self, String> {
-        let first = chain.first().ok_or("there is no certificate")?;
-        let facts = CertificateFacts::of(first).ok_or("the first certificate can't be read")?;
-        let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| error.to_string())?;
-        Ok(Self { certified: Arc::new(certified), facts })
+    pub(super) fn of(mut chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<Self, String> {
+        let key = provider().key_provider.load_private_key(key);
+        let key = key.map_err(|_| "the key is none of RSA with 2048 to 4096 bits, P-256, P-384 and Ed25519")?;
+        let check = |der: &CertificateDer<'static>| CertifiedKey::new(vec![der.clone()], Arc::clone(&key)).keys_match();
+        let Some(own) = chain.iter().position(|der| check(der).is_ok()) else {
+            let is_other_key = chain.iter().any(|der| matches!(check(der), Err(rustls::Error::InconsistentKeys(_))));
+            return Err(String::from(match is_other_key {
+                true => "the key belongs to another certificate",
+                false => "the certificate is damaged, or is not of X.509 version 3",
+            }));
+        };
+        let own = chain.remove(own);
+        let facts = CertificateFacts::of(&own).ok_or("the certificate is damaged")?;
+        Ok(Self { certified: Arc::new(CertifiedKey::new(ordered(own, chain), key)), facts })
+    }
+
+    /// Checks that the certificate of this file is valid now, and returns the time for which that
+    /// holds.
+    pub(super) fn check_period(&self, path: &Path) -> Result<UnixTime, CertificateError> {
+        let (CertificateFacts { from_s, until_s, .. }, now_s) = (&self.facts, clock::wall_ms() / 1000);
+        let date = |s: &u64| clock::rfc3339(s.saturating_mul(1000));
+        let why = if *until_s < now_s {
+            format!("has expired at {}", date(until_s))
+        } else if *from_s > now_s + EARLY_S {
+            format!("is not valid before {}, or the clock of this machine is wrong", date(from_s))
+        } else {
+            return Ok(UnixTime::since_unix_epoch(Duration::from_secs(now_s.max(*from_s))));
+        };
+        Err(CertificateError::Period { path: path.to_owned(), why })
     }
 
     /// Whether the certificate is valid for this host name.
     pub fn covers(&self, host: &str) -> bool {
-        let host = host.trim_end_matches('.').to_ascii_lowercase();
-        self.facts.hosts.iter().any(|name| match name.strip_prefix("*.") {
-            // A wildcard stands for exactly one label.
-            Some(parent) => host.split_once('.').is_some_and(|(label, rest)| !label.is_empty() && rest == parent),
-            None => *name == host,
-        })
+        self.facts.hosts.iter().any(|name| name_covers(name, host))
     }
+}
+
+/// Whether a name in a certificate, in lower case, stands for a host.
+pub(in crate::net) fn name_covers(name: &str, host: &str) -> bool {
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    match name.strip_prefix("*.") {
+        // A wildcard stands for exactly one label.
+        Some(parent) => host.split_once('.').is_some_and(|(label, rest)| !label.is_empty() && rest == parent),
+        None => name == host,
+    }
+}
+
+/// Chain in which each certificate is followed by that of its issuer, as TLS 1.2 requires.
+/// Certificates outside this path come last.
+fn ordered(own: CertificateDer<'static>, mut rest: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>> {
+    let mut chain = vec![own];
+    while let Some(CertificateFacts { issuer, .. }) = chain.last().and_then(|last| CertificateFacts::of(last)) {
+        rest.retain(|der| !chain.contains(der));
+        let is_issuer = |der: &CertificateDer<'_>| CertificateFacts::of(der).is_some_and(|it| it.subject == issuer);
+        let Some(next) = rest.iter().position(is_issuer) else { break };
+        chain.push(rest.remove(next));
+    }
+    chain.extend(rest);
+    chain
 }
 
 /// Reads all certificates of a file.
 pub(super) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-    let pem = read_text(path)?;
-    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
-    chain
-        .ok()
-        .filter(|chain| !chain.is_empty())
-        .ok_or_else(|| CertificateError::NoCertificate { path: path.to_owned() })
+    match encodings::certificates(&read_bytes(path)?) {
+        Ok(chain) if chain.is_empty() => Err(CertificateError::NoCertificate { path: path.to_owned() }),
+        Ok(chain) => Ok(chain),
+        Err(DamagedPem) => Err(CertificateError::Damaged { path: path.to_owned() }),
+    }
 }
 
 impl CertificateFacts {
@@ -157,9 +218,9 @@ impl CertificateFacts {
     }
 }
 
-/// Reads names and validity of the first certificate in a text; `None` if there is none.
-pub fn read_facts(pem: &str) -> Option<CertificateFacts> {
-    CertificateFacts::of(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
+/// Reads names and validity of the first certificate in a file's bytes; `None` if there is none.
+pub fn read_facts(file: impl AsRef<[u8]>) -> Option<CertificateFacts> {
+    CertificateFacts::of(encodings::certificates(file.as_ref()).ok()?.first()?)
 }
 
 fn address(bytes: &[u8]) -> Option<String> {

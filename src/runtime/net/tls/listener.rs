@@ -50,27 +50,37 @@ impl ListenerTls {
     /// `accepts_plain`, connections without TLS are accepted, too.
     ///
     /// # Errors
-    /// If a file can't be used.
+    /// If a file can't be used, or no certificate is valid now. An expired certificate beside a
+    /// valid one is no error, because the other names still work.
     pub fn load(files: Vec<(PathBuf, PathBuf)>, accepts_plain: bool) -> Result<Self, CertificateError> {
-        let store = Arc::new(CertificateStore(Lock::new(read(&files)?)));
+        let certificates = read(&files)?;
+        let mut invalid: Vec<_> = outside_period(&certificates, &files).map(|(_, error)| error).collect();
+        if !invalid.is_empty() && invalid.len() == files.len() {
+            return Err(invalid.swap_remove(0));
+        }
+        let store = Arc::new(CertificateStore(Lock::new(certificates.into())));
         let config = Arc::new(configure(Arc::clone(&store)).expect("the settings are constant"));
         Ok(Self { files, store, config, accepts_plain })
     }
 
-    /// Reads the files again. Returns whether a certificate has changed. After an error the former
-    /// ones stay. Open connections are not affected.
+    /// Reads the files again. Returns whether a certificate has changed. A certificate that can't
+    /// be used leaves the former one in place. Open connections are not affected.
     ///
     /// # Errors
-    /// As in [`Self::load`].
+    /// If a file can't be used, or a certificate is not valid now.
     pub fn reload(&self) -> Result<bool, CertificateError> {
-        let fresh = read(&self.files)?;
+        let mut fresh = read(&self.files)?;
+        let invalid: Vec<_> = outside_period(&fresh, &self.files).collect();
         let chains = |certificates: &[Certificate]| -> Vec<_> {
             certificates.iter().map(|certificate| certificate.certified.cert.clone()).collect()
         };
         let mut certificates = self.store.0.lock();
+        for (at, _) in &invalid {
+            fresh[*at] = certificates[*at].clone();
+        }
         let has_changed = chains(&certificates) != chains(&fresh);
-        *certificates = fresh;
-        Ok(has_changed)
+        *certificates = fresh.into();
+        invalid.into_iter().next().map_or(Ok(has_changed), |(_, error)| Err(error))
     }
 
     /// Names and validity of all certificates.
@@ -103,8 +113,17 @@ impl ListenerTls {
     }
 }
 
-fn read(files: &[(PathBuf, PathBuf)]) -> Result<Arc<[Certificate]>, CertificateError> {
+fn read(files: &[(PathBuf, PathBuf)]) -> Result<Vec<Certificate>, CertificateError> {
     files.iter().map(|(certificate, key)| Certificate::read(certificate, key)).collect()
+}
+
+/// Positions of the certificates that are not valid now, each with the reason.
+fn outside_period(
+    certificates: &[Certificate],
+    files: &[(PathBuf, PathBuf)],
+) -> impl Iterator<Item = (usize, CertificateError)> {
+    let checked = certificates.iter().zip(files).map(|(certificate, (path, _))| certificate.check_period(path));
+    checked.enumerate().filter_map(|(at, checked)| Some((at, checked.err()?)))
 }
 
 fn configure(store: Arc<CertificateStore>) -> Result<ServerConfig, Error> {

@@ -10,9 +10,12 @@
 mod authority;
 mod certificate;
 mod compact;
+mod encodings;
 mod listener;
 mod peer_name;
 mod peers;
+#[cfg(test)]
+mod tests;
 
 use std::sync::Arc;
 
@@ -20,8 +23,10 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;
 
 pub use authority::{Authority, AuthorityError, CertificateOrder, IssuedCertificate, Lifetime};
+pub(super) use certificate::name_covers;
 pub use certificate::{Certificate, CertificateError, CertificateFacts, read_facts};
 pub(super) use compact::CompactTls;
+pub(super) use encodings::certificates;
 pub use listener::{ListenerTls, OpeningByte};
 pub use peer_name::{PeerName, PeerRole};
 pub use peers::{PeerCredentials, PeerTls, PeerTlsError};
@@ -29,7 +34,7 @@ pub use peers::{PeerCredentials, PeerTls, PeerTlsError};
 /// First byte of every TLS connection. No other protocol of these listeners begins with it.
 pub const TLS_RECORD: u8 = 0x16;
 
-/// Cryptography of all TLS connections.
+/// Cryptography of listeners, and of streams between processes.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     #[expect(deprecated, reason = "the provider that is advised takes minutes to build")]
     let provider = rustls::crypto::ring::default_provider();
@@ -37,4 +42,11 @@ pub(super) fn provider() -> Arc<CryptoProvider> {
     // as long with it. Every TLS client supports one of these.
     let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
     Arc::new(CryptoProvider { kx_groups, ..provider })
+}
+
+/// Cryptography of connections to other servers, some of which have only P-384.
+pub(super) fn client_provider() -> Arc<CryptoProvider> {
+    let mut provider = Arc::unwrap_or_clone(provider());
+    provider.kx_groups.push(kx_group::SECP384R1);
+    Arc::new(provider)
 }

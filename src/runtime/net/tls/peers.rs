@@ -72,6 +72,14 @@ pub enum PeerTlsError {
         /// This process.
         wanted: PeerName,
     },
+    /// Other processes would refuse the certificate.
+    #[error("other processes would refuse the certificate in {}: {why}", path.display())]
+    Untrusted {
+        /// File with the certificate.
+        path: PathBuf,
+        /// Reason.
+        why: String,
+    },
     /// The authorities can't be used.
     #[error("{}: {why}", path.display())]
     Authorities {
@@ -110,7 +118,7 @@ impl PeerTls {
     /// accepted, too.
     ///
     /// # Errors
-    /// If a file can't be used, or the certificate is for another process.
+    /// If a file can't be used, or other processes would refuse the certificate.
     pub fn load(credentials: PeerCredentials, name: PeerName, accepts_plain: bool) -> Result<Self, PeerTlsError> {
         let configs = Lock::new(Arc::new(configure(&credentials, &name)?));
         Ok(Self { name, credentials, accepts_plain, configs })
@@ -188,7 +196,8 @@ fn nameless() -> io::Error {
 fn configure(credentials: &PeerCredentials, name: &PeerName) -> Result<Configs, PeerTlsError> {
     let (authorities, own, sources) = match credentials {
         PeerCredentials::Secret(secrets) => {
-            let keys = secrets.keys(PURPOSE);
+            let mut keys = secrets.keys(PURPOSE);
+            keys.extend(secrets.key_of_comment(PURPOSE));
             let authorities: Vec<Authority> = keys.iter().map(Authority::derived).collect();
             let order = CertificateOrder { hosts: Vec::new(), uris: vec![name.uri()], lifetime: Lifetime::Unlimited };
             let issued = authorities[0].issue(&order).expect("the URI of a process has only ASCII characters");
@@ -200,6 +209,7 @@ fn configure(credentials: &PeerCredentials, name: &PeerName) -> Result<Configs, 
             let own = Certificate::read(certificate, key)?;
             check_name(&own, name, certificate)?;
             let authorities = chain(authorities)?;
+            check_trust(&own, &authorities, certificate)?;
             let sources = authorities.iter().chain(&own.certified.cert).map(|der| der.to_vec()).collect();
             (authorities, own, sources)
         }
@@ -226,6 +236,36 @@ fn check_name(own: &Certificate, wanted: &PeerName, path: &Path) -> Result<(), P
     }
     let found = names.first().map_or_else(|| String::from("no process"), ToString::to_string);
     Err(PeerTlsError::OtherName { path: path.to_owned(), found, wanted: wanted.clone() })
+}
+
+/// Checks the own certificate as other processes do, for both directions of a stream.
+fn check_trust(own: &Certificate, authorities: &[CertificateDer<'static>], path: &Path) -> Result<(), PeerTlsError> {
+    let (now, provider) = (own.check_period(path)?, provider());
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(authorities.iter().cloned());
+    let roots = Arc::new(roots);
+    let refused = |why: String| PeerTlsError::Untrusted { path: path.to_owned(), why };
+    let callers = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
+    let callers = callers.map_err(|_| refused(String::from("--peer-ca-file holds no usable authority")))?;
+    let (first, rest) = own.certified.cert.split_first().expect("a chain has a certificate");
+    let host = ServerName::try_from(NO_HOST).expect("the constant is a host name");
+    let as_server = PeerVerifier { roots, provider }.verify_server_cert(first, rest, &host, &[], now).err();
+    let as_client = callers.verify_client_cert(first, rest, now).err();
+    let Some((error, usage)) = as_server.zip(Some("serverAuth")).or(as_client.zip(Some("clientAuth"))) else {
+        return Ok(());
+    };
+    Err(refused(match error {
+        Error::InvalidCertificate(Untrusted::UnknownIssuer | Untrusted::BadSignature) => {
+            String::from("no authority of --peer-ca-file has issued it, or its file lacks an intermediate certificate")
+        }
+        Error::InvalidCertificate(Untrusted::InvalidPurpose | Untrusted::InvalidPurposeContext { .. }) => {
+            format!("it lacks the extended key usage {usage}")
+        }
+        Error::InvalidCertificate(Untrusted::Expired | Untrusted::ExpiredContext { .. }) => {
+            String::from("an intermediate certificate has expired")
+        }
+        other => format!("it is no valid certificate of a process ({other})"),
+    }))
 }
 
 fn tls(authorities: &[CertificateDer<'static>], own: &Certificate) -> Result<(TlsConnector, TlsAcceptor), Error> {

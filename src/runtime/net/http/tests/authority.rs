@@ -29,11 +29,21 @@ impl Authority {
         change(&mut params);
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.0).unwrap();
-        let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
-        #[expect(deprecated, reason = "as in the client")]
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let config = ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions().unwrap();
-        let config = config.with_no_client_auth().with_single_cert(vec![certificate.into()], key).unwrap();
-        TlsAcceptor::from(Arc::new(config))
+        acceptor(certificate, &key, None)
     }
+}
+
+/// TLS acceptor with a certificate, and perhaps with only one group for the key exchange.
+pub(crate) fn acceptor(
+    certificate: rcgen::Certificate,
+    key: &KeyPair,
+    group: Option<&'static dyn rustls::crypto::SupportedKxGroup>,
+) -> TlsAcceptor {
+    let key = PrivateKeyDer::try_from(key.serialize_der()).unwrap();
+    #[expect(deprecated, reason = "as in the client")]
+    let mut provider = rustls::crypto::ring::default_provider();
+    provider.kx_groups = group.map_or(provider.kx_groups, |group| vec![group]);
+    let config = ServerConfig::builder_with_provider(Arc::new(provider)).with_safe_default_protocol_versions().unwrap();
+    let config = config.with_no_client_auth().with_single_cert(vec![certificate.into()], key).unwrap();
+    TlsAcceptor::from(Arc::new(config))
 }

@@ -6,7 +6,7 @@ use rcgen::{CertificateParams, date_time_ymd};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::task::JoinSet;
 
-use super::authority::Authority;
+use super::authority::{Authority, acceptor};
 use super::{Client, ClientError, get_from, patience};
 use crate::net::Listener;
 use crate::net::http::{Authorities, AuthoritiesError};
@@ -23,7 +23,10 @@ async fn serve(
     name: &str,
     change: impl FnOnce(&mut CertificateParams),
 ) -> (String, JoinSet<()>) {
-    let acceptor = authority.acceptor(name, change);
+    serve_with(authority.acceptor(name, change)).await
+}
+
+async fn serve_with(acceptor: tokio_rustls::TlsAcceptor) -> (String, JoinSet<()>) {
     let listener = Listener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("https://{}/", listener.address());
     let mut tasks = JoinSet::new();
@@ -44,6 +47,31 @@ async fn serve(
         }
     });
     (url, tasks)
+}
+
+#[tokio::test]
+async fn a_self_signed_server_with_only_p384_is_reached_if_its_certificate_is_named() {
+    for (names, common_name, year, expected) in [
+        (&["127.0.0.1"][..], "server", 3000, "hello"),
+        (&[], "127.0.0.1", 3000, "hello"),
+        (&["example.com"], "127.0.0.1", 3000, "not for 127.0.0.1, but for example.com"),
+        (&["127.0.0.1"], "server", 2001, "has expired"),
+    ] {
+        let mut params = CertificateParams::new(names.iter().map(ToString::to_string).collect::<Vec<_>>()).unwrap();
+        params.distinguished_name.push(rcgen::DnType::CommonName, common_name);
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.not_after = date_time_ymd(year, 1, 1);
+        let key = rcgen::KeyPair::generate().unwrap();
+        let certificate = params.self_signed(&key).unwrap();
+        let [named, stranger] = [certificate.pem(), Authority::new("other").pem()]
+            .map(|pem| Client::trusting(Authorities::read(file(&pem).path()).unwrap()));
+        let (url, _server) =
+            serve_with(acceptor(certificate, &key, Some(rustls::crypto::ring::kx_group::SECP384R1))).await;
+        let answer = get_from(&named, &url, patience()).await;
+        let text = answer.map_or_else(|error| error.to_string(), |answer| format!("{:?}", answer.body));
+        assert!(text.contains(expected), "{text}");
+        get_from(&stranger, &url, patience()).await.unwrap_err();
+    }
 }
 
 #[tokio::test]
