@@ -89,23 +89,30 @@ impl Directory {
     /// Collects the connections that conflict with a claim: live ones with or without a claim of
     /// their own, hidden and waiting ones only with an overlapping claim.
     pub(super) fn rivals(&self, user: &str, claim: (Per, &str)) -> Vec<Rival> {
+        self.rivals_among(user, claim, false)
+    }
+
+    /// Like [`Self::rivals`]. With `claims_only`, connections without a claim may be left out.
+    pub(super) fn rivals_among(&self, user: &str, claim: (Per, &str), claims_only: bool) -> Vec<Rival> {
         let mut rivals = Vec::new();
         if let Some(held) = self.users.get(hash_of(user), user, &self.pages) {
-            for (epoch, _) in held.runs() {
-                let live = self.sessions.contains_key(&epoch);
-                if !live && !self.keeps_claims(epoch) {
-                    continue;
+            let is_served = |epoch: Epoch| self.sessions.contains_key(&epoch) || self.keeps_claims(epoch);
+            let ids = match claim {
+                (Per::Device, device) => held.near(device, claims_only),
+                (Per::User, _) => {
+                    let epochs = held.runs().map(|(epoch, _)| epoch).filter(|epoch| is_served(*epoch));
+                    epochs
+                        .flat_map(|epoch| held.serials(epoch).map(move |serial| ConnectionId { epoch, serial }))
+                        .collect()
                 }
-                let standing = if live { RivalState::Live } else { RivalState::Hidden };
-                let ids = held.serials(epoch).map(|serial| ConnectionId { epoch, serial });
-                let all = ids.filter_map(|id| Some((id, self.pages.get(id)?)));
-                let those = all.filter(|(_, there)| {
-                    (live || there.claim.is_some()) && is_claimed(there.claim, there.device(), claim)
-                });
-                rivals.extend(those.map(|(id, there)| {
-                    let connection = Arc::new(there.to_connection());
-                    Rival { id, connection, standing }
-                }));
+            };
+            for (id, there) in ids.into_iter().filter_map(|id| Some((id, self.pages.get(id)?))) {
+                let live = self.sessions.contains_key(&id.epoch);
+                let blocks = live || (there.claim.is_some() && is_served(id.epoch));
+                if blocks && is_claimed(there.claim, there.device(), claim) {
+                    let standing = if live { RivalState::Live } else { RivalState::Hidden };
+                    rivals.push(Rival { id, connection: Arc::new(there.to_connection()), standing });
+                }
             }
         }
         if let Some(contest) = self.contests.get(user) {

@@ -101,8 +101,8 @@ impl Directory {
         }
         match register.policy {
             Policy::Multi { max, per } => {
-                let live = self.count(register, per);
-                if live >= max as usize {
+                // The count of the user takes no search, and no device has more.
+                if [Per::User, per].into_iter().all(|per| self.count(register, per) >= max as usize) {
                     Err(OpRefused::ConnectionLimit { max })
                 } else {
                     Ok(RegistrationDecision::Free)
@@ -164,7 +164,7 @@ impl Directory {
             // A socket without a claim can exist beside others, but not beside a connection that
             // claimed its user or device in the meantime.
             Policy::Multi { .. } => {
-                let all = self.rivals(&register.user, (Per::Device, &register.device));
+                let all = self.rivals_among(&register.user, (Per::Device, &register.device), true);
                 let claims = |rival: &&Rival| rival.connection.claim.is_some() && rival.connection.granted > since;
                 all.iter().find(claims).map(|rival| rival.id)
             }
@@ -193,12 +193,10 @@ impl Directory {
         let hash = hash_of(&register.user);
         let Some(held) = self.users.get(hash, &register.user, &self.pages) else { return 0 };
         let counts = |epoch: &Epoch| self.sessions.contains_key(epoch) && !self.is_drained(*epoch);
-        let live = held.runs().filter(|(epoch, _)| counts(epoch));
         match per {
-            Per::User => live.map(|(_, count)| count).sum(),
+            Per::User => held.runs().filter(|(epoch, _)| counts(epoch)).map(|(_, count)| count).sum(),
             Per::Device => {
-                let ids =
-                    live.flat_map(|(epoch, _)| held.serials(epoch).map(move |serial| ConnectionId { epoch, serial }));
+                let ids = held.near(&register.device, false).into_iter().filter(|id| counts(&id.epoch));
                 ids.filter(|id| self.pages.get(*id).is_some_and(|there| there.device() == &*register.device)).count()
             }
         }

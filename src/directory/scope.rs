@@ -52,6 +52,12 @@ pub fn lower_bound(app: Option<&str>) -> Arc<str> {
     app.map_or_else(|| String::from_iter([SEPARATOR, char::MAX]).into(), |app| scoped(app, ""))
 }
 
+/// Text that follows all stored names of an app, and precedes those of later apps. The space is the
+/// character after the separator.
+pub(super) fn upper_bound(app: &str) -> Arc<str> {
+    format!("{SEPARATOR}{app} ").into()
+}
+
 /// Maximum length of a topic in an app, in bytes.
 pub fn topic_bytes_max(app: Option<&str>) -> usize {
     if app.is_some() { CHANNEL_BYTES_MAX } else { NAME_BYTES_MAX }

@@ -4,8 +4,11 @@ use std::slice;
 
 use imbl::OrdSet;
 
+use super::command::Per;
 use super::ids::{ConnectionId, Epoch, Serial};
+use super::packed::PackedConnection;
 use super::pages::{Location, Pages};
+use super::users::hash_of;
 
 /// Connections of one user, ordered by id.
 pub(super) enum ConnectionsOfUser<'a> {
@@ -40,6 +43,18 @@ impl ConnectionsOfUser<'_> {
         few.iter().copied().chain(many)
     }
 
+    /// Connections that may be in the way of a claim to a device, ordered by id: those of the
+    /// device, and those that claim the whole user. Others may be among them.
+    pub(super) fn near(&self, device: &str, claims_only: bool) -> Vec<ConnectionId> {
+        let (few, many) = self.parts();
+        let groups = [Group::User, Group::Claiming(hash_of(device)), Group::Sharing(hash_of(device))];
+        let groups = &groups[..if claims_only { 2 } else { 3 }];
+        let many = many.into_iter().flat_map(|many| groups.iter().flat_map(|group| many.of_group(*group)));
+        let mut ids: Vec<ConnectionId> = few.iter().map(|(id, _)| *id).chain(many).collect();
+        ids.sort_unstable();
+        ids
+    }
+
     pub(super) fn contains(&self, id: ConnectionId) -> bool {
         let (few, many) = self.parts();
         few.iter().any(|(few, _)| *few == id) || many.is_some_and(|many| many.ids.contains(&id))
@@ -62,10 +77,32 @@ fn last_of(epoch: Epoch) -> ConnectionId {
     ConnectionId { epoch, serial: Serial::MAX }
 }
 
+/// Connections of a user that a newcomer treats alike. Devices are hashes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Group {
+    /// Claim to the whole user.
+    User,
+    /// Claim to a device.
+    Claiming(u64),
+    /// No claim.
+    Sharing(u64),
+}
+
+impl Group {
+    fn of(connection: &PackedConnection<'_>) -> Self {
+        match connection.claim {
+            Some(Per::User) => Self::User,
+            Some(Per::Device) => Self::Claiming(hash_of(connection.device())),
+            None => Self::Sharing(hash_of(connection.device())),
+        }
+    }
+}
+
 /// Connections of a user who has too many to visit each of them.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ConnectionSet {
     ids: OrdSet<ConnectionId>,
+    by_group: OrdSet<(Group, ConnectionId)>,
     /// Number of connections in each session, ordered by epoch.
     counts: Vec<(Epoch, usize)>,
 }
@@ -79,8 +116,14 @@ impl ConnectionSet {
         self.ids.iter().copied()
     }
 
+    fn of_group(&self, group: Group) -> impl Iterator<Item = ConnectionId> {
+        self.by_group.range((group, first_of(0))..=(group, last_of(Epoch::MAX))).map(|(_, id)| *id)
+    }
+
     /// Adds a connection that is not in the set.
-    pub(super) fn insert(&mut self, id: ConnectionId) {
+    pub(super) fn insert(&mut self, place: Location, pages: &Pages) {
+        let id = pages.id_at(place);
+        self.by_group.insert((Group::of(&pages.at(place)), id));
         self.ids.insert(id);
         match self.counts.binary_search_by_key(&id.epoch, |(epoch, _)| *epoch) {
             Ok(at) => self.counts[at].1 += 1,
@@ -89,7 +132,9 @@ impl ConnectionSet {
     }
 
     /// Removes a connection, if it is in the set.
-    pub(super) fn remove(&mut self, id: ConnectionId) {
+    pub(super) fn remove(&mut self, place: Location, pages: &Pages) {
+        let id = pages.id_at(place);
+        self.by_group.remove(&(Group::of(&pages.at(place)), id));
         if self.ids.remove(&id).is_none() {
             return;
         }
@@ -101,9 +146,13 @@ impl ConnectionSet {
         }
     }
 
-    /// Checks that the counts match the ids.
-    pub(super) fn check(&self) -> Result<(), String> {
+    /// Checks that the groups and the counts match the ids.
+    pub(super) fn check(&self, pages: &Pages) -> Result<(), String> {
         let ids: Vec<ConnectionId> = self.ids().collect();
+        let is_grouped = |id| pages.get(id).is_some_and(|there| self.by_group.contains(&(Group::of(&there), id)));
+        if ids.len() != self.by_group.len() || !self.ids().all(is_grouped) {
+            return Err(format!("{ids:?} are grouped as {:?}", self.by_group));
+        }
         let counts: Vec<_> = ids.chunk_by(|a, b| a.epoch == b.epoch).map(|run| (run[0].epoch, run.len())).collect();
         if counts == self.counts { Ok(()) } else { Err(format!("{counts:?} are counted as {:?}", self.counts)) }
     }

@@ -111,16 +111,16 @@ impl UserIndex {
             if others.last() == Some(&Slot::many(hash))
                 && let Some(many) = self.many.get_mut(user)
             {
-                many.insert(pages.id_at(place));
+                many.insert(place, pages);
                 self.in_many += 1;
                 return;
             }
             let of_user: Vec<Location> = places_of(others, user, pages).collect();
             if of_user.len() == FEW {
                 let mut many = ConnectionSet::default();
-                many.insert(pages.id_at(place));
+                many.insert(place, pages);
                 for place in of_user {
-                    many.insert(pages.id_at(place));
+                    many.insert(place, pages);
                     remove_slot(shard, Slot::at(hash, place));
                 }
                 self.many.insert(user.into(), many);
@@ -154,7 +154,7 @@ impl UserIndex {
         }
         let user = pages.at(place).user;
         let Some(many) = self.many.get_mut(user) else { return };
-        many.remove(pages.id_at(place));
+        many.remove(place, pages);
         self.in_many -= 1;
         if many.len() < FEW / 2 {
             let places: Vec<Location> = many.ids().filter_map(|id| pages.place(id)).collect();
@@ -171,10 +171,10 @@ impl UserIndex {
     /// Estimated memory use, in bytes.
     pub(super) fn state_bytes(&self) -> u64 {
         // Measured by the benchmark `directory`: a shard with the overhead of its allocation; a
-        // slot with its share of the unused capacity; an id in a set with the overhead of its node.
+        // slot with its share of the unused capacity; an id in two sets with the overhead of nodes.
         const SHARD_BYTES: usize = 72;
         const SLOT_BYTES: usize = 9;
-        const ID_BYTES: usize = 24;
+        const ID_BYTES: usize = 72;
         let shards = self.count.min(ROWS * ROWS);
         (shards * SHARD_BYTES + self.slots * SLOT_BYTES + self.in_many * ID_BYTES) as u64
     }
@@ -203,7 +203,7 @@ impl UserIndex {
             }
         }
         for (user, many) in &self.many {
-            many.check()?;
+            many.check(pages)?;
             in_many += many.len();
             let is_theirs = |id| pages.get(id).is_some_and(|connection| connection.user == &**user);
             let hash = hash_of(user);

@@ -148,6 +148,12 @@ impl App {
         *other == Self { version: other.version, ..self.clone() }
     }
 
+    /// Whether this is a later version of an app with the same id, and not a new app after its
+    /// removal. Each change gives a fixed app the time of its file.
+    pub fn continues(&self, former: &Self) -> bool {
+        self.created_ms == former.created_ms || (self.is_fixed && self.key == former.key)
+    }
+
     /// Size of the texts, in bytes.
     pub fn bytes(&self) -> usize {
         let webhooks = self.webhooks.iter().map(|webhook| webhook.url.len() + webhook.channel_prefix.len());

@@ -3,6 +3,7 @@
 pub(super) mod app;
 pub(super) mod counts;
 pub(super) mod members;
+mod remains;
 #[cfg(test)]
 mod tests;
 

@@ -113,3 +113,67 @@ fn a_member_outlives_its_session_until_the_log_removes_it() {
     assert_eq!(users(&directory), ["ann"]);
     assert_eq!((directory.absent_members().count(), directory.topics("").count()), (1, 0));
 }
+
+#[test]
+fn the_remains_of_a_removed_app_are_found_among_those_of_others() {
+    let mut directory = Directory::new();
+    let users = ["shop", "shop-2", "sho"].map(|app| {
+        put(&mut directory, App::new(app, app, "secret", 0));
+        scope::scoped(app, "alice")
+    });
+    for user in users.iter().cloned().chain(["alice".into()]) {
+        let revocation = crate::Revocation { issued_before_ms: 1, until_ms: 2 };
+        apply(
+            &mut directory,
+            Command::Ban { user: Arc::clone(&user), ban: crate::Ban { until_ms: None, reason: None } },
+        );
+        apply(&mut directory, Command::RevokeTokens { user, revocation });
+    }
+    assert!(!directory.has_remains_of("shop") && directory.removal_of_remains().next().is_none());
+    apply(&mut directory, Command::App(AppCommand::Remove("shop".into())));
+    for command in directory.removal_of_remains().collect::<Vec<_>>() {
+        assert!(directory.has_remains_of("shop") && !directory.has_remains_of("s"));
+        apply(&mut directory, command);
+    }
+    assert!(!directory.has_remains_of("shop"));
+    assert_eq!((directory.bans().count(), directory.revocations().count()), (3, 3));
+}
+
+#[test]
+fn a_newcomer_of_one_device_meets_no_connection_of_the_others() {
+    let mut directory = with_sessions();
+    let (multi, oldest) =
+        (Policy::Multi { max: 2, per: crate::Per::Device }, Policy::OldestWins { per: crate::Per::Device });
+    let register = |serial: u64, device: u64| {
+        let (user, device) = ("alice".into(), device.to_string().into());
+        let policy = if serial.is_multiple_of(2) { multi } else { oldest };
+        Op::Register(Register {
+            serial,
+            user,
+            device,
+            policy,
+            connected_at_ms: 0,
+            remote: None,
+            meta: None,
+            since: None,
+        })
+    };
+    let ops = (0..500).map(|n| register(n, n)).chain([register(500, 6), register(502, 6), register(503, 7)]).collect();
+    let applied = apply(&mut directory, Command::Batch(Batch { epoch: 1, seq: None, ops }));
+    let Outcome::Batch(Ok(done)) = &applied.outcomes[0] else { panic!("{:?}", applied.outcomes) };
+    assert!(done.ops[..501].iter().all(|op| matches!(op, OpOutcome::Registered { .. })));
+    assert!(matches!(done.ops[501], OpOutcome::Refused(OpRefused::ConnectionLimit { max: 2 })));
+    assert!(matches!(done.ops[502], OpOutcome::Refused(OpRefused::Conflict { .. })));
+    let held = directory.users.get(crate::users::hash_of("alice"), "alice", &directory.pages).unwrap();
+    let near = |device, claims_only| held.near(device, claims_only).iter().map(|id| id.serial).collect::<Vec<_>>();
+    assert_eq!([near("6", false), near("6", true), near("7", true)], [vec![6, 500], vec![], vec![7]]);
+}
+
+#[test]
+fn an_app_outlasts_a_changed_file_and_a_new_key_but_not_its_removal() {
+    let continues = |key, created_ms, is_fixed| {
+        App { is_fixed, ..App::new("1", key, "s", created_ms) }.continues(&App::new("1", "key", "s", 1))
+    };
+    assert!(continues("key", 2, true) && continues("new", 1, false));
+    assert!(!continues("key", 2, false) && !continues("new", 2, true));
+}
