@@ -78,8 +78,8 @@ pub struct MintArgs {
     /// Name of that key in a key set (kid)
     #[arg(long, value_name = "ID")]
     pub key_id: Option<String>,
-    /// HS256, HS384, HS512, RS256, RS384, RS512, ES256, ES384 or EdDSA (also called Ed25519). By
-    /// default, the first that fits the key
+    /// HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 or EdDSA (also
+    /// called Ed25519). By default, the first that fits the key
     #[arg(long)]
     pub algorithm: Option<String>,
     /// Shared secret, as an alternative to a private key.

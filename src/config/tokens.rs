@@ -7,7 +7,7 @@ use clap::Args;
 use switchboard_api::pattern::Pattern;
 use switchboard_gateway::tokens::{JwksLocation, JwksSource, KeyError, KeySet, Secret, Settings};
 use switchboard_runtime::net::http::check_url;
-use switchboard_runtime::net::{TextFileError, read_text};
+use switchboard_runtime::net::read_text;
 
 use super::ConfigError;
 use super::origins::client_origins;
@@ -67,6 +67,10 @@ pub struct TokenArgs {
     #[arg(long, value_name = "CLAIM", env = "SWITCHBOARD_CLIENT_TOKEN_USER_CLAIM", default_value = Settings::default().user_claim)]
     pub client_token_user_claim: String,
 
+    /// Claim that contains the app, in a cluster with apps
+    #[arg(long, value_name = "CLAIM", env = "SWITCHBOARD_CLIENT_TOKEN_APP_CLAIM", default_value = Settings::default().app_claim)]
+    pub client_token_app_claim: String,
+
     /// Tolerated difference between the clocks of the token issuer and of this machine
     #[arg(long, value_name = "TIME", env = "SWITCHBOARD_CLIENT_TOKEN_LEEWAY", default_value = time_text(Settings::default().leeway), value_parser = duration)]
     pub client_token_leeway: Duration,
@@ -118,6 +122,7 @@ impl TokenArgs {
             audience: self.client_token_audience.clone(),
             issuer: self.client_token_issuer.clone(),
             user_claim: self.client_token_user_claim.clone(),
+            app_claim: self.client_token_app_claim.clone(),
             leeway: self.client_token_leeway,
         }))
     }
@@ -171,7 +176,7 @@ impl TokenArgs {
 }
 
 /// Error for an unreadable file. `error` names the file.
-fn unread(flag: &str, error: &TextFileError) -> ConfigError {
+fn unread(flag: &str, error: &impl std::fmt::Display) -> ConfigError {
     ConfigError(format!("--{flag}: {error}"))
 }
 

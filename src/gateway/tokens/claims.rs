@@ -15,6 +15,13 @@ use super::TokenError;
 /// Placeholder for the user id of the token in its rights.
 const USER: &str = "{user}";
 
+/// Default name of the claim with the app.
+pub(super) const APP_CLAIM: &str = "app";
+
+/// Time in ms since 1970 beyond which the issuer has written milliseconds for seconds: the year
+/// 5138.
+pub(super) const TIME_MS_MAX: u64 = 100_000_000_000_000;
+
 /// Maximum number of topics, and of patterns, in one claim.
 const LIST_MAX: usize = 256;
 
@@ -65,7 +72,7 @@ impl Grant {
     pub fn read(claims: Map<String, Value>, user_claim: &str) -> Result<Self, TokenError> {
         let mut claims = Claims(claims);
         let expires_ms = claims.expires_ms()?;
-        claims.grant(user_claim, expires_ms)
+        claims.grant(user_claim, APP_CLAIM, expires_ms)
     }
 }
 
@@ -125,8 +132,13 @@ impl Claims {
         self.date_ms("exp")
     }
 
-    /// Reads the grant; `user_claim` is the claim with the user id.
-    pub(super) fn grant(mut self, user_claim: &str, expires_ms: Option<u64>) -> Result<Grant, TokenError> {
+    /// Reads the grant, with the user id and the app from the named claims.
+    pub(super) fn grant(
+        mut self,
+        user_claim: &str,
+        app_claim: &str,
+        expires_ms: Option<u64>,
+    ) -> Result<Grant, TokenError> {
         let user = match self.0.remove(user_claim) {
             Some(Value::String(user)) => user,
             // Some issuers have numeric user ids.
@@ -147,9 +159,12 @@ impl Claims {
             return Err(wrong("meta", "has to be at most 4096 bytes of JSON"));
         }
         // Ids of apps are often numbers, and other issuers may use the claim for anything.
-        let app = self.0.remove("app").filter(|app| !app.is_null());
+        let app = self.0.remove(app_claim).filter(|app| !app.is_null());
         let app = app.map(|app| app.as_str().map_or_else(|| app.to_string(), str::to_owned));
-        let (issued_ms, policy, rights) = (self.date_ms("iat")?, self.policy()?, self.rights(app.as_deref(), &user)?);
+        // An `iat` that is no time counts as missing, and one in milliseconds as such, so that the
+        // token escapes no logout.
+        let issued_ms = self.date_ms("iat").unwrap_or(None).map(|ms| if ms > TIME_MS_MAX { ms / 1000 } else { ms });
+        let (policy, rights) = (self.policy()?, self.rights(app.as_deref(), &user)?);
         let shared = |text: String| Arc::from(text);
         let (device, meta) = (device.map(shared), meta.map(shared));
         Ok(Grant { user: user.into(), app, device, meta, expires_ms, issued_ms, policy, rights })
@@ -181,7 +196,8 @@ impl Claims {
             let max = scope::topic_bytes_max(app);
             return Err(wrong("topics", format!("has to name topics of 1 to {max} bytes without control characters")));
         }
-        let (subscribe, follow) = (self.texts("subscribe")?, self.texts("follow")?);
+        // Tokens for the release `c11ec70` may use `follow` for something else.
+        let (subscribe, follow) = (self.texts("subscribe")?, self.texts("follow").unwrap_or_default());
         let rights = TokenRights {
             topics: topics.into_iter().map(Arc::from).collect(),
             subscribe: subscribe.iter().map(|text| pattern_of(text, user)).collect(),

@@ -5,13 +5,14 @@ use std::fmt;
 use std::path::Path;
 use std::str::FromStr;
 
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse};
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse};
 use jsonwebtoken::{Algorithm, AlgorithmFamily, DecodingKey, DecodingKeyKind};
 use p256::pkcs8::der::asn1::UintRef;
 use p256::pkcs8::der::{Reader, SliceReader};
 use serde::Deserialize;
 use serde_json::{Value, json};
-use switchboard_runtime::net::{TextFileError, decode_marked, read_bytes};
+use switchboard_runtime::net::{decode_marked, read_bytes};
+use switchboard_runtime::secret_file::{SecretFileError, without_filler};
 
 use super::signatures::without_zeros;
 
@@ -33,6 +34,10 @@ const ED25519_BYTES: usize = 32;
 /// Name of the algorithm of Ed25519 keys since RFC 9864. The older name `EdDSA` is equivalent for
 /// them.
 const ED25519: &str = "Ed25519";
+
+/// Algorithms of an RSA key, the usual one first.
+pub(super) const RSA_ALGORITHMS: [Algorithm; 6] =
+    [Algorithm::RS256, Algorithm::RS384, Algorithm::RS512, Algorithm::PS256, Algorithm::PS384, Algorithm::PS512];
 
 /// Algorithm with this name.
 pub(super) fn algorithm_named(name: &str) -> Option<Algorithm> {
@@ -81,9 +86,9 @@ pub enum KeyError {
 
 /// Secret that is shared with the issuer of the tokens. It is never displayed.
 ///
-/// A line end, spaces, quotation marks or a byte-order mark can get into a secret file by accident.
-/// The issuer may sign with them or without them, and nothing shows which. So a secret has several
-/// readings, and a gateway accepts all of them.
+/// A line end, spaces, quotation marks, comments or a byte-order mark can get into a secret file by
+/// accident. The issuer may sign with them or without them, and nothing shows which. So a secret
+/// has several readings, and a gateway accepts all of them.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Vec<Vec<u8>>);
 
@@ -91,9 +96,15 @@ impl Secret {
     /// Reads a secret from a file, without the line end.
     ///
     /// # Errors
-    /// If the file can't be read.
-    pub fn read(path: &Path) -> Result<Self, TextFileError> {
-        read_bytes(path).map(|bytes| Self::new(&bytes))
+    /// If the file can't be read, or has only comments.
+    pub fn read(path: &Path) -> Result<Self, SecretFileError> {
+        let mut secret = Self::new(&read_bytes(path)?);
+        if let Ok(text) = std::str::from_utf8(secret.as_bytes()) {
+            let rest = without_filler(text).ok_or_else(|| SecretFileError::OnlyFiller { path: path.to_owned() })?;
+            let readings = Self::new(rest.as_bytes()).0.into_iter().filter(|reading| !secret.0.contains(reading));
+            secret.0.extend(readings.collect::<Vec<_>>());
+        }
+        Ok(secret)
     }
 
     fn new(bytes: &[u8]) -> Self {
@@ -245,6 +256,12 @@ impl Key {
         if jwk.common.public_key_use.as_ref().is_some_and(|meant| *meant != PublicKeyUse::Signature) {
             return None;
         }
+        // Some issuers publish the operation of the private half.
+        let is_for_signatures =
+            |operation: &KeyOperations| matches!(operation, KeyOperations::Verify | KeyOperations::Sign);
+        if jwk.common.key_operations.as_ref().is_some_and(|all| !all.is_empty() && !all.iter().any(is_for_signatures)) {
+            return None;
+        }
         match &jwk.algorithm {
             AlgorithmParameters::OctetKey(_) if !may_be_secret => return None,
             AlgorithmParameters::OctetKeyPair(parameters) if parameters.curve != EllipticCurve::Ed25519 => return None,
@@ -287,7 +304,7 @@ fn algorithms_of(key: &DecodingKey) -> Option<Result<Vec<Algorithm>, KeyError>> 
         DecodingKeyKind::RsaModulusExponent { n, .. } => {
             let modulus = without_zeros(n).len();
             return Some(match MODULUS_BYTES.contains(&modulus) {
-                true => Ok(vec![Algorithm::RS256, Algorithm::RS384, Algorithm::RS512]),
+                true => Ok(RSA_ALGORITHMS.to_vec()),
                 false => Err(KeyError::RsaBits(modulus * 8)),
             });
         }

@@ -24,7 +24,10 @@ pub enum MintError {
     #[error("{0} can't be signed with that key")]
     Algorithm(String),
     /// The algorithm is unknown.
-    #[error("there is no algorithm {0}; there are HS256, HS384, HS512, RS256, RS384, RS512, ES256, ES384 and EdDSA")]
+    #[error(
+        "there is no algorithm {0}; there are HS256, HS384, HS512, RS256, RS384, RS512, PS256, PS384, PS512, ES256, ES384 \
+         and EdDSA"
+    )]
     UnknownAlgorithm(String),
 }
 
@@ -61,7 +64,7 @@ impl Minter {
     fn new(key: EncodingKey, algorithm: Option<&str>) -> Result<Self, MintError> {
         let possible: &[Algorithm] = match key.family() {
             AlgorithmFamily::Hmac => &[Algorithm::HS256, Algorithm::HS384, Algorithm::HS512],
-            AlgorithmFamily::Rsa => &[Algorithm::RS256, Algorithm::RS384, Algorithm::RS512],
+            AlgorithmFamily::Rsa => &super::keys::RSA_ALGORITHMS,
             AlgorithmFamily::Ec => &[Algorithm::ES256, Algorithm::ES384],
             AlgorithmFamily::Ed => &[Algorithm::EdDSA],
         };

@@ -81,6 +81,9 @@ fn rsa(algorithm: Algorithm) -> Option<(&'static RsaParameters, &'static dyn Rsa
         Algorithm::RS256 => Some((&signature::RSA_PKCS1_2048_8192_SHA256, &signature::RSA_PKCS1_SHA256)),
         Algorithm::RS384 => Some((&signature::RSA_PKCS1_2048_8192_SHA384, &signature::RSA_PKCS1_SHA384)),
         Algorithm::RS512 => Some((&signature::RSA_PKCS1_2048_8192_SHA512, &signature::RSA_PKCS1_SHA512)),
+        Algorithm::PS256 => Some((&signature::RSA_PSS_2048_8192_SHA256, &signature::RSA_PSS_SHA256)),
+        Algorithm::PS384 => Some((&signature::RSA_PSS_2048_8192_SHA384, &signature::RSA_PSS_SHA384)),
+        Algorithm::PS512 => Some((&signature::RSA_PSS_2048_8192_SHA512, &signature::RSA_PSS_SHA512)),
         _ => None,
     }
 }

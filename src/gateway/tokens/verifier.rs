@@ -14,7 +14,7 @@ use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
 
 use super::Grant;
-use super::claims::{Claims, wrong};
+use super::claims::{APP_CLAIM, Claims, TIME_MS_MAX, wrong};
 use super::jwks::{JwksCache, JwksSource};
 use super::keys::{KeySet, algorithm_named};
 use super::signatures::verify;
@@ -43,6 +43,8 @@ pub struct Settings {
     pub issuer: Vec<String>,
     /// Claim with the user id.
     pub user_claim: String,
+    /// Claim with the id of the app.
+    pub app_claim: String,
     /// Tolerated difference between the clocks of the issuer and this process.
     pub leeway: Duration,
 }
@@ -55,6 +57,7 @@ impl Default for Settings {
             audience: Vec::new(),
             issuer: Vec::new(),
             user_claim: String::from("sub"),
+            app_claim: String::from(APP_CLAIM),
             leeway: Duration::from_secs(5),
         }
     }
@@ -67,6 +70,8 @@ pub struct Verifier {
     jwks: Option<JwksCache>,
     /// Limits the log line about tokens with an audience when none is configured.
     no_audience: LogThrottle,
+    /// Limits the log line about tokens whose expiry is in milliseconds.
+    endless: LogThrottle,
 }
 
 /// Reason why a token is refused. The message is for the client, and never contains a part of the
@@ -182,7 +187,7 @@ impl Verifier {
     /// [`Self::keep_keys`] runs.
     pub fn new(settings: Settings, process: &Arc<str>) -> Self {
         let jwks = settings.jwks.clone().map(|source| JwksCache::new(source, process));
-        Self { settings, jwks, no_audience: LogThrottle::default() }
+        Self { settings, jwks, no_audience: LogThrottle::default(), endless: LogThrottle::default() }
     }
 
     /// Sets the minimum pause between two reads of the key set.
@@ -298,7 +303,10 @@ impl Verifier {
         if expires_ms.is_some_and(|expires_ms| expires_ms <= now_ms) {
             return Err(TokenError::Expired);
         }
-        claims.grant(&self.settings.user_claim, expires_ms)
+        if expires_ms.is_some_and(|expires_ms| expires_ms > TIME_MS_MAX) && self.endless.is_due() {
+            tracing::warn!("a token never expires: its `exp` seems to be in milliseconds, and has to be in seconds");
+        }
+        claims.grant(&self.settings.user_claim, &self.settings.app_claim, expires_ms)
     }
 }
 

@@ -53,7 +53,7 @@ fn every_algorithm_is_taken_with_its_own_key_from_a_file_and_from_a_set() {
     }
     let others = p256(9);
     for (pair, algorithms) in [
-        (rsa(), &["RS256", "RS384", "RS512"][..]),
+        (rsa(), &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"][..]),
         (p256(1), &["ES256"]),
         (p384(1), &["ES384"]),
         (ed25519(1), &["EdDSA"]),
@@ -78,6 +78,41 @@ fn every_algorithm_is_taken_with_its_own_key_from_a_file_and_from_a_set() {
         assert_eq!(KeySet::public_pem(pair.private_pem.as_bytes()).unwrap_err(), KeyError::Private);
         assert!(Minter::private_pem(pair.public_pem.as_bytes(), None).is_err(), "a public key signs nothing");
     }
+}
+
+#[test]
+fn claims_that_other_issuers_use_for_something_else_give_no_rights() {
+    let seconds = NOW_MS / 1000;
+    for other in [json!(true), json!(7), json!({ "a": "*" }), json!(["*", 1])] {
+        assert!(!grant(&json!({ "sub": "a", "follow": other })).unwrap().rights.may_follow("bob"), "{other}");
+    }
+    for (iat, issued_ms) in [(json!("2030-01-01"), None), (json!(NOW_MS), Some(NOW_MS)), (json!(seconds), Some(NOW_MS))]
+    {
+        assert_eq!(grant(&json!({ "sub": "a", "iat": iat })).unwrap().issued_ms, issued_ms, "{iat}");
+    }
+    let by_tenant = with(Settings { app_claim: String::from("tenant"), ..settings(KeySet::secret(SECRET).unwrap()) });
+    let grant = by_tenant.check(&token(&json!({ "sub": "a", "app": "ios", "tenant": "shop" })), NOW_MS).unwrap();
+    assert_eq!(grant.app.as_deref(), Some("shop"));
+}
+
+#[test]
+fn a_key_for_other_operations_checks_no_token() {
+    for (operations, is_usable) in [(json!(["verify"]), true), (json!(["encrypt", "wrapKey"]), false)] {
+        let mut set: Value = serde_json::from_str(&jwks(&[("a", &p256(1))])).unwrap();
+        set["keys"][0]["key_ops"] = operations;
+        assert_eq!(KeySet::jwks(set.to_string().as_bytes(), false).is_ok(), is_usable, "{set}");
+    }
+}
+
+#[test]
+fn a_comment_in_a_secret_file_is_no_secret() {
+    let (file, comment) =
+        (tempfile::NamedTempFile::new().unwrap(), "# managed by our configuration tool, do not edit\n");
+    std::fs::write(file.path(), comment).unwrap();
+    assert!(Secret::read(file.path()).unwrap_err().to_string().contains("only comments"));
+    std::fs::write(file.path(), [comment.as_bytes(), SECRET, b"\n"].concat()).unwrap();
+    let verifier = verifier(KeySet::shared(&Secret::read(file.path()).unwrap()).unwrap());
+    assert!(verifier.check(&token(&json!({ "sub": "a" })), NOW_MS).is_ok());
 }
 
 #[test]
