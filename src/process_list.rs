@@ -46,7 +46,7 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
         let value = match (variable, parts.next()) {
             (None, _) => None,
             (Some(_), Some(value)) => Some(OsString::from_vec(value.to_vec())),
-            (Some(_), None) => given.clone().next().cloned(),
+            (Some(_), None) => given.clone().next().filter(|next| !is_flag(next)).cloned(),
         };
         match (variable, value) {
             // An empty flag is an error, and an empty variable is not.
@@ -60,6 +60,16 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
         }
     }
     (!variables.is_empty()).then_some(Relaunch { arguments: rest, variables })
+}
+
+/// Whether an argument has the form of a flag. It follows a secret flag if the shell has dropped an
+/// empty value, and the parser refuses that. A random secret may begin with a hyphen, too.
+fn is_flag(argument: &OsStr) -> bool {
+    match argument.as_bytes().split(|byte| *byte == b'=').next().unwrap_or_default() {
+        [b'-', b'-', name @ ..] => name.iter().all(|byte| byte.is_ascii_lowercase() || *byte == b'-'),
+        [b'-', rest @ ..] => rest.len() == 1 || rest.iter().all(u8::is_ascii_lowercase),
+        _ => false,
+    }
 }
 
 /// Collects the flags whose values are secrets, with their variables.
@@ -87,6 +97,7 @@ mod tests {
     fn secrets_move_from_the_arguments_to_the_environment() {
         for (line, arguments, variables) in [
             ("switchboard status --key hush", "switchboard status", "SWITCHBOARD_KEY hush"),
+            ("switchboard status --key --7fK2pQ", "switchboard status", "SWITCHBOARD_KEY --7fK2pQ"),
             ("switchboard status --key=hu=sh -o json", "switchboard status -o json", "SWITCHBOARD_KEY hu=sh"),
             (
                 "switchboard gateway --client-token-hmac-secret-key hush --id a",
@@ -96,9 +107,14 @@ mod tests {
         ] {
             assert_eq!(moved(line), Some((arguments.to_owned(), variables.to_owned())), "{line}");
         }
-        for line in
-            ["switchboard status", "switchboard status --key", "switchboard status --key=", "switchboard --keys a"]
-        {
+        for line in [
+            "switchboard gateway --client-token-hmac-secret-key --client-token-audience=my-production-chat-app",
+            "switchboard status --key -o json",
+            "switchboard status",
+            "switchboard status --key",
+            "switchboard status --key=",
+            "switchboard --keys a",
+        ] {
             assert_eq!(moved(line), None, "{line}");
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::json;
 use switchboard_runtime::clock;
-use switchboard_runtime::net::read_text;
+use switchboard_runtime::net::read_bytes;
 use switchboard_runtime::net::tls::{
     Authority, AuthorityError, CertificateFacts, CertificateOrder, IssuedCertificate, Lifetime, PeerName, read_facts,
 };
@@ -159,8 +159,9 @@ fn unwritten(path: &Path, error: &io::Error) -> CommandError {
 
 fn show(file: &Path, output: OutputOptions) -> Result<(), CommandError> {
     let refused = |why: String| CommandError::new(Exit::Usage, format!("cert show: {why}"));
-    let text = read_text(file).map_err(|error| refused(error.to_string()))?;
-    let facts = read_facts(&text).ok_or_else(|| refused(format!("{} holds no certificate in PEM", file.display())))?;
+    let bytes = read_bytes(file).map_err(|error| refused(error.to_string()))?;
+    let facts =
+        read_facts(bytes).ok_or_else(|| refused(format!("{} holds no certificate in PEM or DER", file.display())))?;
     let CertificateFacts { subject, issuer, hosts, uris, from_s, until_s } = facts;
     let [from, until] = [from_s, until_s].map(|s| clock::rfc3339(s.saturating_mul(1000)));
     let process = uris.iter().find_map(|uri| PeerName::of_uri(uri)).map(|name| name.to_string());
@@ -199,7 +200,7 @@ mod tests {
             (CertOwner::Server { hosts: vec!["a.example".into(), "::1".into()] }, "a.example.pem", "a.example"),
         ] {
             issue(dir, year, &owner, output).unwrap();
-            let facts = read_facts(&std::fs::read_to_string(dir.join(file)).unwrap()).unwrap();
+            let facts = read_facts(std::fs::read(dir.join(file)).unwrap()).unwrap();
             assert_eq!(facts.name(), name);
             let refused = issue(dir, year, &owner, output).unwrap_err().message;
             assert!(refused.contains("exists already"), "{refused}");

@@ -1,16 +1,18 @@
 //! `switchboard keys`: keys of services for the API.
 
+use std::io::IsTerminal;
 use std::time::Duration;
 
 use axum::http::Method;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use switchboard_client::wire::http::{InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
+use switchboard_runtime::clock;
 
 use super::completion::Name;
 use super::http::{ApiClient, WITHIN, encoded};
 use super::print::{self, or_none};
-use super::{ApiOptions, CommandError, times};
+use super::{ApiOptions, CommandError, Exit, times};
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
@@ -47,6 +49,9 @@ pub enum KeysVerb {
         /// Name of the key
         #[arg(add = Name::Key)]
         name: String,
+        /// Revoke the last admin key without a question. Only a terminal gets the question
+        #[arg(long)]
+        yes: bool,
         /// API and output format.
         #[command(flatten)]
         api: ApiOptions,
@@ -88,7 +93,7 @@ pub(super) async fn run(args: &KeysArgs) -> Result<(), CommandError> {
         None => list(&args.list).await,
         Some(KeysVerb::List { api }) => list(api).await,
         Some(KeysVerb::Create(args)) => create(args).await,
-        Some(KeysVerb::Revoke { name, api }) => revoke(name, api).await,
+        Some(KeysVerb::Revoke { name, yes, api }) => revoke(name, *yes, api).await,
     }
 }
 
@@ -137,7 +142,39 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
     Ok(())
 }
 
-async fn revoke(name: &str, api: &ApiOptions) -> Result<(), CommandError> {
+/// Whether a key is the only one that can create other keys.
+async fn is_last_admin(name: &str, api: &ApiOptions) -> Result<bool, CommandError> {
+    let answer = ApiClient::new(api)?.get("/v1/keys").await?;
+    let Ok(list) = serde_json::from_slice::<KeyList<InApp<KeyDetails>>>(&answer.body) else { return Ok(false) };
+    let is_admin = |InApp { app, value: key }: &&InApp<KeyDetails>| {
+        let has_ended = key.expires.as_deref().and_then(clock::wall_ms_of).is_some_and(|ms| ms <= clock::wall_ms());
+        let is_unlimited = app.is_none() && key.users.is_empty() && key.topics.is_empty();
+        is_unlimited && !has_ended && key.roles.iter().any(|role| role == "admin")
+    };
+    Ok(list.keys.iter().filter(is_admin).map(|key| &key.value.name).eq([name]))
+}
+
+/// Warns before the last admin key ends, and asks a person at a terminal. Scripts go on.
+fn confirm_last_admin(name: &str, yes: bool) -> Result<(), CommandError> {
+    print::note(&format!(
+        "switchboard: warning: {name} is the last admin key. To get another one afterwards, restart the directory nodes \
+         with a new key in --first-key-file"
+    ));
+    if yes || !(std::io::stdin().is_terminal() && std::io::stderr().is_terminal()) {
+        return Ok(());
+    }
+    print::note("Revoke it? [y/N]");
+    let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(CommandError::new(Exit::Failed, format!("{name} stays valid"))),
+    }
+}
+
+async fn revoke(name: &str, yes: bool, api: &ApiOptions) -> Result<(), CommandError> {
+    if is_last_admin(name, api).await? {
+        confirm_last_admin(name, yes)?;
+    }
     let path = format!("/v1/keys/{}", encoded(name));
     let answer = ApiClient::new(api)?.send(Method::DELETE, &path, Bytes::new(), None, WITHIN).await?;
     if !answer.status.is_success() {

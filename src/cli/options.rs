@@ -15,7 +15,7 @@ use clap::{ArgMatches, Args, Command, FromArgMatches};
 use serde::{Deserialize, Serialize};
 use switchboard_directory::limits::is_app_key;
 use switchboard_runtime::net::http::Authorities;
-use switchboard_runtime::net::read_text;
+use switchboard_runtime::secret_file::read_secret;
 
 use super::completion::Name;
 use super::profiles::Profile;
@@ -111,7 +111,7 @@ impl KeyText {
     /// Reads a key from a file with one line.
     pub(super) fn read(file: &Path) -> Result<Self, CommandError> {
         let refused = |why: String| CommandError::new(Exit::Usage, format!("--key-file: {why}"));
-        let text = read_text(file).map_err(|error| refused(error.to_string()))?;
+        let text = read_secret(file).map_err(|error| refused(error.to_string()))?;
         match text.trim() {
             "" => Err(refused(format!("{} is empty; it has to contain a key", file.display()))),
             key => Ok(Self(key.to_owned())),

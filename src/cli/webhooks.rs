@@ -8,7 +8,7 @@ use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
 use switchboard_client::wire::http::{DeadLetters, WebhookAnswer, WebhookBody, WebhookList};
-use switchboard_runtime::net::read_text;
+use switchboard_runtime::secret_file::read_secret;
 
 use super::completion::Name;
 use super::http::{ApiClient, WITHIN, encoded};
@@ -151,7 +151,7 @@ async fn add(args: &WebhookArgs) -> Result<(), CommandError> {
 }
 
 fn secret_in(file: &Path) -> Result<String, CommandError> {
-    let text = read_text(file).map_err(|error| {
+    let text = read_secret(file).map_err(|error| {
         CommandError::new(Exit::Usage, format!("--secret-file: {error}; give a file with a secret"))
     })?;
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())

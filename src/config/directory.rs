@@ -11,8 +11,8 @@ use switchboard_client::lease;
 use switchboard_directory::{ApiKey, KeyHash, Role};
 use switchboard_node::{LogEngine, Origin, Settings};
 use switchboard_runtime::clock;
-use switchboard_runtime::net::read_text;
 use switchboard_runtime::net::tls::PeerName;
+use switchboard_runtime::secret_file::read_secret;
 use switchboard_runtime::secrets::SECRET_CHARS_MIN;
 
 use super::goim_nodes::GoimNodesArgs;
@@ -189,6 +189,11 @@ impl DirectoryArgs {
             let ids: Vec<String> = self.peers.iter().map(|(id, _)| id.to_string()).collect();
             return refuse(format!("--peers names a node twice: {}; each has a number of its own", ids.join(", ")));
         }
+        if let Some((id, _)) =
+            peers.iter().find(|(id, peer)| **id != self.id && self.advertise_peer.as_ref() == Some(peer))
+        {
+            return refuse(format!("--advertise-peer is the address of node {id} in --peers; each node has its own"));
+        }
         if !self.join && !peers.contains_key(&self.id) {
             return refuse(format!(
                 "--peers does not name this node ({}); it is the same list on every founding member",
@@ -273,7 +278,7 @@ impl DirectoryArgs {
 /// Reads the first key for services.
 fn first_key(path: &Path) -> Result<ApiKey, ConfigError> {
     let refused = |why: &dyn Display| ConfigError(format!("--first-key-file: {why}"));
-    let text = read_text(path).map_err(|error| refused(&error))?;
+    let text = read_secret(path).map_err(|error| refused(&error))?;
     let text = text.trim();
     if text.chars().count() < SECRET_CHARS_MIN || text.contains(char::is_whitespace) {
         let advice = "`openssl rand -hex 32` prints one";

@@ -44,7 +44,11 @@ impl Credentials {
         let mut errors = Vec::new();
         loop {
             let is_due = warned.is_none_or(|at| at.elapsed() >= WARN_EVERY);
-            if self.report_expiry(is_due) && is_due {
+            let comment = self.secrets.as_ref().and_then(|secrets| secrets.warning()).filter(|_| is_due);
+            if let Some(warning) = comment {
+                tracing::warn!(process = %self.process, "{warning}");
+            }
+            if (self.report_expiry(is_due) || comment.is_some()) && is_due {
                 warned = Some(Instant::now());
             }
             // The wait ends with the signal or with its time.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use switchboard_client::wire::http::{AppBody, AppWebhookBody};
 use switchboard_directory::AppEvent;
-use switchboard_runtime::net::read_text;
+use switchboard_runtime::secret_file::read_secret;
 
 use crate::cli::{CommandError, Exit, times};
 
@@ -21,7 +21,7 @@ pub(super) struct SecretFlags {
 impl SecretFlags {
     /// Text of the file, without the white space around it.
     pub(super) fn read(&self) -> Result<Option<String>, CommandError> {
-        let text = self.app_secret_file.as_deref().map(read_text).transpose();
+        let text = self.app_secret_file.as_deref().map(read_secret).transpose();
         let text = text.map_err(|error| CommandError::new(Exit::Failed, format!("--app-secret-file: {error}")))?;
         Ok(text.map(|text| text.trim().to_owned()))
     }
