@@ -4,6 +4,7 @@
 //! check only the users and topics in queries and bodies, with the `Caller` of the request. Its
 //! `Tenant` turns names from outside into the stored names of one app.
 
+mod browsers;
 mod caller;
 mod connections;
 mod credentials;
@@ -21,10 +22,10 @@ use switchboard_directory::scope;
 
 pub(super) use caller::Caller;
 pub(super) use connections::check_connection;
-pub(super) use credentials::{X_API_KEY, end_of_key};
+pub(super) use credentials::end_of_key;
 pub(crate) use rights::Rights;
 pub(super) use rights::rights;
-pub(super) use tenant::Tenant;
+pub(super) use tenant::{IgnoredApp, Tenant};
 
 use super::audit::{AuditTarget, AuditedRequest};
 use super::request::Segment;
@@ -81,6 +82,9 @@ pub(super) async fn check(State(api): State<Api>, request: Request, next: Next) 
         Err(RuleMissing::Route) => return without_rule(route.as_str()).into_response(),
     };
     let (mut parts, body) = request.into_parts();
+    if let Err(refused) = browsers::check(&api.limits, &parts) {
+        return refused.into_response();
+    }
     let is_needed =
         !rule.action.is_empty() || rule.reach == Reach::Connection || api.limits.access.keys != KeyPolicy::Ignored;
     let segment = match rule.names_an_object() && is_needed {

@@ -33,7 +33,7 @@ const LOG: &str = "switchboard::audit";
 /// Maximum wait for the directory to store a record. After it, the caller gets the answer anyway.
 const RECORDED_WITHIN: Duration = Duration::from_secs(1);
 
-/// Interval between log lines about refused strangers.
+/// Interval between log lines about refused strangers, and about records that were not stored.
 const STRANGERS_EVERY: Duration = Duration::from_secs(1);
 
 /// Character between the action and the app in a record, whose format has no field for an app.
@@ -50,6 +50,7 @@ pub(super) struct AuditLog {
     /// Requests end here even if their callers disconnect, because they may have taken effect.
     requests: TaskSet,
     strangers: Arc<LogThrottle>,
+    losses: Arc<LogThrottle>,
 }
 
 impl AuditLog {
@@ -60,6 +61,7 @@ impl AuditLog {
             name: format!("{role} {id}").into(),
             requests: TaskSet::new("requests for the audit log"),
             strangers: Arc::new(LogThrottle::every(STRANGERS_EVERY)),
+            losses: Arc::new(LogThrottle::every(STRANGERS_EVERY)),
         }
     }
 }
@@ -139,7 +141,7 @@ impl AuditedRequest {
     pub(super) async fn report(self, api: Api, answer: impl Future<Output = Response> + Send + 'static) -> Response {
         let (answered, waits) = oneshot::channel();
         let (backend, process) = (Arc::clone(&api.backend), Arc::clone(&api.process));
-        let strangers = Arc::clone(&api.audit.strangers);
+        let (strangers, losses) = (Arc::clone(&api.audit.strangers), Arc::clone(&api.audit.losses));
         let has_keys = api.limits.access.keys != KeyPolicy::Ignored;
         api.audit.requests.run(async move {
             let answer = answer.await;
@@ -157,7 +159,7 @@ impl AuditedRequest {
                 log(&record);
             }
             if has_keys && !is_stranger {
-                store(&*backend, &process, record).await;
+                store(&*backend, &process, record, &losses).await;
             }
             // The caller may have disconnected.
             let _ = answered.send(answer);
@@ -193,7 +195,7 @@ fn log(record: &AuditRecord) {
 
 /// Stores a record in the directory. A failure is logged and counted, and does not change the
 /// answer.
-async fn store(backend: &dyn Backend, process: &Arc<str>, record: AuditRecord) {
+async fn store(backend: &dyn Backend, process: &Arc<str>, record: AuditRecord, losses: &LogThrottle) {
     let stored = backend.ask_later(LaterRequest::RecordAudit(vec![record]));
     let why = match Deadline::after(RECORDED_WITHIN).limit(stored).await {
         Ok(Ok(Answer::Changed(Ok(_)))) => return,
@@ -203,7 +205,9 @@ async fn store(backend: &dyn Backend, process: &Arc<str>, record: AuditRecord) {
         Err(_) => String::from("the directory did not answer in time"),
     };
     telemetry::audit_lost(process);
-    tracing::warn!(target: LOG, why, "the directory has not stored the last request; only this log has it");
+    if losses.is_due() {
+        tracing::warn!(target: LOG, why, "the directory has not stored the last request; only this log has it");
+    }
 }
 
 /// `GET /v1/audit?limit=&cursor=&key=&user=`

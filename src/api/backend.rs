@@ -57,6 +57,16 @@ pub trait Backend: Send + Sync + 'static {
     /// missing only after [`View::linearize`].
     fn apps(&self) -> Apps;
 
+    /// Clients for the APIs of directory nodes, if this process has any.
+    fn nodes(&self) -> Option<&crate::nodes::NodeClients> {
+        None
+    }
+
+    /// Whether the cluster has or had an app, as far as this process knows.
+    fn has_had_apps(&self) -> bool {
+        !self.apps().is_empty()
+    }
+
     /// Sends a request to the directory: to this node if it is the leader, otherwise to the current
     /// leader. Changes of the leader are followed until the request is no longer useful.
     fn ask(&self, request: RequestBody) -> BoxFuture<'_, Result<Answer, Failure>>;

@@ -11,6 +11,7 @@ use switchboard_directory::{
 use switchboard_runtime::clock;
 
 use super::Error;
+use super::spelling::start_of;
 
 /// Default maximum of connections per user.
 const CONNECTIONS_MAX: u32 = 16;
@@ -34,7 +35,7 @@ pub(super) fn op(index: usize, body: OpBody) -> Result<Op, Error> {
         "join" => Ok(Op::Join { topics: topics(index, body.topics)? }),
         "leave" => Ok(Op::Leave { topics: topics(index, body.topics)? }),
         other => {
-            let why = format!("op: {other:?} is none of register, unregister, meta, join, leave");
+            let why = format!("op: {:?} is none of register, unregister, meta, join, leave", start_of(other));
             Err(refused(&why))
         }
     }

@@ -14,6 +14,8 @@ use serde_json::{Map, Value};
 use switchboard_client::wire::http::{ErrorCode, InApp};
 use switchboard_deadline::Deadline;
 
+use super::body_budget::BodyShare;
+use super::unknown_names::UnknownNames;
 use super::{ApiLimits, Error, strict};
 
 /// Maximum bytes to read and discard of a refused body, as a multiple of its limit. A client whose
@@ -26,7 +28,8 @@ pub(super) async fn json<T: DeserializeOwned>(
     bytes_max: usize,
     limits: &ApiLimits,
 ) -> Result<T, Error> {
-    parse(&text(&bytes(request, bytes_max, limits).await?)?)
+    let unknown = unknown_names(&request);
+    parse(&text(&bytes(request, bytes_max, limits).await?)?, bytes_max, &unknown)
 }
 
 /// Like [`json`], for an optional body.
@@ -34,25 +37,31 @@ pub(super) async fn json_or_default<T: DeserializeOwned + Default>(
     request: Request,
     limits: &ApiLimits,
 ) -> Result<T, Error> {
-    let body = bytes(request, limits.body_bytes_max, limits).await?;
+    let (unknown, bytes_max) = (unknown_names(&request), limits.body_bytes_max);
+    let body = bytes(request, bytes_max, limits).await?;
     let text = text(&body)?;
-    if text.is_empty() { Ok(T::default()) } else { parse(&text) }
+    if text.is_empty() { Ok(T::default()) } else { parse(&text, bytes_max, &unknown) }
 }
 
 /// Like [`json`], for a body that may name an app. The field is taken out first, because a
-/// flattened type would ignore unknown fields.
+/// flattened type would hide unknown fields.
 pub(super) async fn json_in_app<T: DeserializeOwned>(request: Request, limits: &ApiLimits) -> Result<InApp<T>, Error> {
-    let body = bytes(request, limits.body_bytes_max, limits).await?;
+    let (unknown, bytes_max) = (unknown_names(&request), limits.body_bytes_max);
+    let body = bytes(request, bytes_max, limits).await?;
     let text = text(&body)?;
     let mut fields: Map<String, Value> = serde_json::from_str(&text).unwrap_or_default();
-    let Some(app) = fields.remove("app") else { return Ok(InApp::new(None, parse(&text)?)) };
+    let Some(app) = fields.remove("app") else { return Ok(InApp::new(None, parse(&text, bytes_max, &unknown)?)) };
     let app = serde_json::from_value(app).map_err(|_| Error::bad_request("app: not a string"))?;
-    Ok(InApp { app, value: parse(&Value::Object(fields).to_string())? })
+    Ok(InApp { app, value: parse(&Value::Object(fields).to_string(), bytes_max, &unknown)? })
+}
+
+fn unknown_names(request: &Request) -> UnknownNames {
+    request.extensions().get().cloned().unwrap_or(UnknownNames::Refused)
 }
 
 /// Parses the text of a body, which must be a JSON object.
-fn parse<T: DeserializeOwned>(body: &str) -> Result<T, Error> {
-    let parsed = strict::parse(body).map_err(Error::bad_request)?;
+fn parse<T: DeserializeOwned>(body: &str, bytes_max: usize, unknown: &UnknownNames) -> Result<T, Error> {
+    let parsed = strict::parse_body(body, bytes_max, unknown)?;
     if body.trim_ascii_start().starts_with('{') {
         Ok(parsed)
     } else {
@@ -104,7 +113,8 @@ async fn read(
 ) -> Result<Bytes, Error> {
     let deadline = Deadline::after(limits.body_timeout);
     let asks_first = request.headers().contains_key(EXPECT);
-    let mut body = request.into_body();
+    let (parts, mut body) = request.into_parts();
+    let size = body.size_hint().exact().and_then(|size| usize::try_from(size).ok());
     let refused = match accepted {
         Err(refused) => Some(refused),
         Ok(()) if body.size_hint().lower() > bytes_max as u64 => Some(too_large(bytes_max)),
@@ -134,6 +144,12 @@ async fn read(
         if read.len() + data.len() > bytes_max {
             drain(body, bytes_max, deadline).await;
             return Err(too_large(bytes_max));
+        }
+        if let Err(refused) =
+            BodyShare::cover(&parts, read.len() + data.len(), size.unwrap_or(bytes_max), deadline).await
+        {
+            drain(body, bytes_max, Deadline::after(limits.body_timeout)).await;
+            return Err(refused);
         }
         if read.is_empty() && body.is_end_stream() {
             return Ok(data);

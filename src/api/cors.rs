@@ -6,10 +6,8 @@ use std::time::Duration;
 
 use axum::http::uri::Scheme;
 use axum::http::{HeaderName, HeaderValue, Method, Uri, header};
-use switchboard_client::wire::http::APP_HEADER;
-use tower_http::cors::{Any, CorsLayer};
+use tower_http::cors::{AllowHeaders, Any, CorsLayer};
 
-use super::access::X_API_KEY;
 use super::answer::{X_REVISION, X_STALENESS};
 
 /// Time for which browsers cache the permission. Chromium limits it to this value.
@@ -47,25 +45,13 @@ impl FromStr for Origin {
 /// Creates the CORS layer; `None` without configured origins.
 pub(super) fn layer(origins: &[Origin]) -> Option<CorsLayer> {
     const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-    const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-    const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
     if origins.is_empty() {
         return None;
     }
     let layer = CorsLayer::new()
         .allow_methods([Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
-        .allow_headers([
-            header::ACCEPT,
-            header::AUTHORIZATION,
-            header::CONTENT_TYPE,
-            header::IF_MATCH,
-            HeaderName::from_static(APP_HEADER),
-            IDEMPOTENCY_KEY,
-            LAST_EVENT_ID,
-            X_API_KEY,
-            X_REQUEST_ID,
-        ])
-        .expose_headers([X_REVISION, X_STALENESS, X_REQUEST_ID, header::RETRY_AFTER])
+        .allow_headers(AllowHeaders::mirror_request())
+        .expose_headers([X_REVISION, X_STALENESS, X_REQUEST_ID, header::RETRY_AFTER, header::WARNING])
         .max_age(REMEMBERED);
     let one = |origin: &Origin| match origin {
         Origin::Any => None,

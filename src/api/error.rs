@@ -28,7 +28,14 @@ pub(super) struct ExceededSetting(pub(super) &'static str);
 impl Error {
     pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         let temporary = matches!(code, ErrorCode::RateLimited | ErrorCode::Unavailable | ErrorCode::Timeout);
-        let error = ErrorDetail { code, message: message.into(), temporary, applied: None, leader: None, owner: None };
+        let error = ErrorDetail {
+            code,
+            message: shortened(message.into()),
+            temporary,
+            applied: None,
+            leader: None,
+            owner: None,
+        };
         let body = Box::new(ErrorBody { error, more: Map::new() });
         Self { status: status_of(code), body, revision: None, limit: None }
     }
@@ -141,6 +148,16 @@ impl Error {
         }
         error
     }
+}
+
+/// Message without its middle, if it quotes a long text of the caller.
+pub(super) fn shortened(message: String) -> String {
+    const END_BYTES: usize = 512;
+    if message.len() <= 2 * END_BYTES {
+        return message;
+    }
+    let (start, end) = (message.floor_char_boundary(END_BYTES), message.floor_char_boundary(message.len() - END_BYTES));
+    format!("{}…{}", &message[..start], &message[end..])
 }
 
 fn owner_body(owner: &Owner) -> OwnerBody {

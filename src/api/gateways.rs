@@ -7,7 +7,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use switchboard_client::wire::http::{ErrorCode, Gateway, Gateways, ReconnectBackoff, Stats};
+use switchboard_client::wire::http::{ErrorCode, Gateway, GatewayList, Gateways, ReconnectBackoff, Stats};
 use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, Epoch, Session};
@@ -17,7 +17,7 @@ use super::access::Caller;
 use super::answer::RevisionHeaders;
 use super::read::Freshness;
 use super::request::Query;
-use super::{Api, Backend, Error};
+use super::{Api, Backend, Error, nodes};
 
 /// Time limit for reading the remaining leases from the leader. The rest of the answer does not
 /// depend on them.
@@ -44,14 +44,21 @@ pub(super) async fn list(State(api): State<Api>, caller: Caller, query: Query, u
     let look =
         |view: &dyn View| if is_of_app { sessions_of(&api.state(), caller.tenant.app()) } else { view.sessions() };
     let (sessions, revision, shows) = fresh.read(api.backend.view(), look).await?;
-    let gateways = bodies(&sessions, &api.backend.view().drains(), &leases(&*api.backend).await);
-    Ok(shows.json(StatusCode::OK, &Gateways { gateways, backoff: BACKOFF, revision }))
+    let drains = api.backend.view().drains();
+    let gateways = bodies(&sessions, &drains, &leases(&*api.backend).await);
+    let absent = drains.keys().filter(|name| gateways.iter().all(|gateway| gateway.id != ***name));
+    let drained_absent = absent.map(ToString::to_string).collect();
+    let list = Gateways { gateways, backoff: BACKOFF, revision };
+    Ok(shows.json(StatusCode::OK, &GatewayList { list, drained_absent }))
 }
 
 /// `GET /v1/stats`
 pub(super) async fn stats(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let is_of_app = !wants_all_apps(&caller, &query)?;
+    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+        return Ok(relayed);
+    }
     if !api.backend.view().holds_all() {
         return api.pass_on(&uri, &fresh).await;
     }

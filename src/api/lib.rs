@@ -15,12 +15,14 @@ pub mod access;
 #[expect(clippy::unwrap_used, reason = "it is for tests, which end where what they believe is wrong")]
 mod alone;
 mod answer;
+pub mod app_metrics;
 mod apps;
 mod audit;
 mod backend;
 mod bans;
 mod batch;
 mod body;
+mod body_budget;
 mod connections;
 mod console;
 mod control;
@@ -37,6 +39,7 @@ mod limits;
 mod logout;
 pub mod marks;
 mod members;
+pub mod nodes;
 mod not_implemented;
 mod observe;
 mod openapi;
@@ -50,6 +53,7 @@ mod read;
 mod request;
 mod respell;
 mod sessions;
+pub mod shares;
 pub mod signature;
 mod spelling;
 mod state;
@@ -63,6 +67,7 @@ mod test_timeouts;
 mod tests;
 pub mod token_bucket;
 mod topics;
+mod unknown_names;
 mod users;
 mod watch;
 mod webhooks;
@@ -114,6 +119,7 @@ pub fn routers(backend: Arc<dyn Backend>, limits: ApiLimits, taken: &[String]) -
         backend,
         watches: Arc::new(Semaphore::new(limits.watches_max)),
         asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
+        bodies: shares::Shares::new(limits.bodies_bytes_max),
         limits: Arc::new(limits),
         process: telemetry::process_name(&info.role, &info.id),
         rates: Arc::default(),
@@ -204,6 +210,8 @@ struct Api {
     watches: Arc<Semaphore>,
     /// Permits for requests that wait for the leader.
     asks: Arc<Semaphore>,
+    /// Budget for large bodies.
+    bodies: Arc<shares::Shares>,
     /// Value of the label `process` in metrics.
     process: Arc<str>,
     rates: Arc<token_bucket::Rates<KeyHash>>,

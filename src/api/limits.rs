@@ -41,6 +41,8 @@ pub struct ApiLimits {
     pub lookup_users_max: usize,
     /// Maximum size of all other bodies, in bytes.
     pub body_bytes_max: usize,
+    /// Maximum size of the large bodies in flight of one app, in bytes. Further ones wait.
+    pub bodies_bytes_max: usize,
     /// Time limit for receiving a body.
     pub body_timeout: Duration,
     /// Maximum connections per page of a list.
@@ -96,6 +98,7 @@ impl Default for ApiLimits {
             lookup_bytes_max: 4 << 20,
             lookup_users_max: 10_000,
             body_bytes_max: 64 << 10,
+            bodies_bytes_max: 64 << 20,
             body_timeout: Duration::from_secs(10),
             page_max: 10_000,
             page_scan_max: 20_000,

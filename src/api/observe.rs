@@ -1,5 +1,5 @@
-//! Middleware for all requests: request ids, metrics, a log line at level `debug`, and headers for
-//! proxies.
+//! Middleware for all requests: request ids, metrics, a log line at level `debug`, the budget for
+//! bodies, and headers for proxies.
 
 use std::net::SocketAddr;
 
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::Api;
 use super::answer::X_REQUEST_ID;
+use super::body_budget::BodyShare;
 use super::error::ExceededSetting;
 use crate::telemetry;
 
@@ -44,6 +45,7 @@ pub(super) async fn observe(State(api): State<Api>, mut request: Request, next: 
     let shows_path = route.is_some() && tracing::enabled!(tracing::Level::DEBUG);
     let path = shows_path.then(|| request.uri().path().to_owned());
 
+    let _share = BodyShare::attach(&api.bodies, &mut request);
     let mut response = next.run(request).await;
 
     let route = route.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);

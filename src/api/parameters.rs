@@ -1,16 +1,13 @@
-//! Check of query parameters.
-//!
-//! Unknown parameters of a write are refused, because the write would do something else than
-//! intended. Reads ignore unknown parameters, which browsers and proxies may add, unless one looks
-//! like a misspelt known parameter. The interface of goim has parameters of its own, and ignores
-//! others as goim does.
+//! Check of query parameters, and the warnings about [unknown names](super::unknown_names). The
+//! interface of goim has parameters of its own, and ignores others as goim does.
 
 use axum::extract::{MatchedPath, Query, Request};
 use axum::http::Method;
 use axum::middleware::Next;
 use axum::response::Response;
 
-use super::access::rules;
+use super::access::{IgnoredApp, rules};
+use super::unknown_names::UnknownNames;
 use super::{Error, goim, spelling};
 
 /// Parameters for the freshness of a read.
@@ -36,6 +33,7 @@ const OF_READS: &[&str] = &[
     "check",
     "key",
     "all_apps",
+    "node",
 ];
 
 /// Parameters of a write.
@@ -49,32 +47,35 @@ fn of_write(route: &str) -> &'static [&'static str] {
     }
 }
 
-/// Refuses a request with an unknown or misspelt parameter.
-pub(super) async fn check(request: Request, next: Next) -> Result<Response, Error> {
+/// Checks the parameters of a request, and adds the warnings about unknown names to its answer.
+pub(super) async fn check(mut request: Request, next: Next) -> Result<Response, Error> {
+    let unknown = UnknownNames::of(request.headers());
     if request.uri().query().is_some_and(|query| !query.is_empty())
         && let Some(route) = request.extensions().get::<MatchedPath>()
         && !goim::is_path(route.as_str())
         && let Ok(Query(pairs)) = Query::<Vec<(String, String)>>::try_from_uri(request.uri())
     {
         let is_read = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
-        let takes_app = rules::find(route.as_str(), request.method()).is_ok_and(rules::Rule::takes_app);
-        for (name, _) in pairs.iter().filter(|(name, _)| !takes_app || name != "app") {
-            check_name(name, is_read, route.as_str())?;
-        }
+        let takes_app = rules::find(route.as_str(), request.method()).is_ok_and(rules::Rule::takes_app)
+            && request.extensions().get::<IgnoredApp>().is_none();
+        let names: Vec<&str> =
+            pairs.iter().map(|(name, _)| &**name).filter(|name| !takes_app || *name != "app").collect();
+        let known = if is_read { OF_READS } else { of_write(route.as_str()) };
+        check_names(&names, known, &unknown).map_err(|why| Error::bad_request(format!("query: {why}")))?;
     }
-    Ok(next.run(request).await)
+    request.extensions_mut().insert(unknown.clone());
+    let mut response = next.run(request).await;
+    unknown.report(response.headers_mut());
+    Ok(response)
 }
 
-fn check_name(name: &str, is_read: bool, route: &str) -> Result<(), Error> {
-    let known = if is_read { OF_READS } else { of_write(route) };
-    if known.contains(&name) || (is_read && spelling::nearest(name, known).is_none()) {
-        return Ok(());
+fn check_names(names: &[&str], known: &[&str], unknown: &UnknownNames) -> Result<(), String> {
+    for name in names.iter().filter(|name| !known.contains(name)) {
+        if unknown.meet("parameter", name, known)?.is_some_and(|meant| !names.contains(&meant)) {
+            return Err(spelling::unknown("parameter", name, known));
+        }
     }
-    let why = match known {
-        [] => format!("unknown parameter `{name}`; this route takes none in its query, its fields go into the body"),
-        known => spelling::unknown("parameter", name, known),
-    };
-    Err(Error::bad_request(format!("query: {why}")))
+    Ok(())
 }
 
 #[cfg(test)]
@@ -82,20 +83,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_misspelt_parameter_is_refused_and_a_foreign_one_only_by_writes() {
-        let check =
-            |name, is_read, route| check_name(name, is_read, route).map_err(|error| error.into_body().error.message);
-        assert_eq!(check("timeout_ms", false, "/v1/users/{user}/push"), Ok(()));
-        assert_eq!(check("code", false, "/v1/connections/{id}"), Ok(()));
-        let refused = check("cod", false, "/v1/connections/{id}").unwrap_err();
-        assert_eq!(refused, "query: unknown parameter `cod`; did you mean `code`?");
-        assert!(check("until", false, "/v1/bans/{user}").unwrap_err().contains("into the body"));
-        for foreign in ["_", "lastEventId", "utm_source", "x", "pretty", "access_token"] {
-            assert_eq!(check(foreign, true, "/v1/watch"), Ok(()), "{foreign}");
-            assert!(check(foreign, false, "/v1/broadcast").is_err(), "{foreign}");
+    fn only_a_near_miss_of_an_absent_parameter_is_refused() {
+        let check = |names: &[&str], known| check_names(names, known, &UnknownNames::Reported(Default::default()));
+        let of_delete = of_write("/v1/connections/{id}");
+        assert_eq!(check(&["code", "cod", "trace"], of_delete), Ok(()));
+        assert_eq!(check(&["cod"], of_delete).unwrap_err(), "unknown parameter `cod`; did you mean `code`?");
+        for foreign in ["_", "lastEventId", "utm_source", "x", "pretty", "access_token", "user_agent"] {
+            assert_eq!(check(&[foreign], OF_READS), Ok(()), "{foreign}");
+            assert!(check_names(&[foreign], OF_READS, &UnknownNames::Refused).is_err(), "{foreign}");
         }
         for misspelt in ["from_revison", "consistancy", "timeout", "type", "users", "offline_after"] {
-            assert!(check(misspelt, true, "/v1/watch").is_err(), "{misspelt}");
+            assert!(check(&[misspelt], OF_READS).is_err(), "{misspelt}");
         }
     }
 }

@@ -1,18 +1,19 @@
 //! Routes for the process itself, and for the state of the group.
 
 use axum::extract::{Request, State};
-use axum::http::{StatusCode, header};
+use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Serialize;
-use switchboard_client::wire::http::{Applied, ErrorCode};
+use switchboard_client::wire::http::{Applied, Cluster, ErrorCode};
 use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_deadline::Deadline;
 
 use super::answer::{self, RevisionHeaders};
+use super::request::Query;
 use super::watch::event_source;
-use super::{Api, Error, goim};
+use super::{Api, Error, goim, nodes};
 use crate::telemetry;
 
 /// Route that stays available if the process must not answer for the cluster.
@@ -67,7 +68,7 @@ pub(super) async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
 
 /// `GET /metrics`
 pub(super) async fn metrics(State(api): State<Api>) -> Response {
-    let text = telemetry::render(&api.process);
+    let text = telemetry::render(&api.process) + &crate::app_metrics::render(&api.process, &api.backend.apps());
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }
 
@@ -77,11 +78,18 @@ pub(super) async fn info(State(api): State<Api>) -> Response {
 }
 
 /// `GET /v1/cluster`
-pub(super) async fn cluster(State(api): State<Api>) -> Result<Response, Error> {
+pub(super) async fn cluster(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+        return Ok(relayed);
+    }
+    let cluster = cluster_of(&api).await?;
+    Ok(RevisionHeaders::revision(cluster.applied).json(StatusCode::OK, &cluster))
+}
+
+/// Directory nodes as this process sees them.
+pub(super) async fn cluster_of(api: &Api) -> Result<Cluster, Error> {
     match Deadline::after(api.limits.read_timeout).limit(api.backend.ask(RequestBody::Cluster)).await {
-        Ok(Ok(Answer::Cluster(cluster))) => {
-            Ok(RevisionHeaders::revision(cluster.applied).json(StatusCode::OK, &cluster))
-        }
+        Ok(Ok(Answer::Cluster(cluster))) => Ok(cluster),
         Ok(Ok(other)) => Err(super::unexpected(&other)),
         Ok(Err(failure)) => Err(Error::of_question(&failure)),
         Err(_) => Err(Error::new(ErrorCode::Timeout, "no directory node answered in time")),

@@ -14,6 +14,7 @@ use axum::http::request::Parts;
 use switchboard_directory::limits::{NAME_BYTES_MAX, USER_BYTES_MAX, is_name, is_optional_name, is_user};
 use switchboard_directory::{ConnectionId, Epoch, scope};
 
+use super::spelling::start_of;
 use super::{ApiLimits, Error};
 
 pub(super) use super::body::{json, json_in_app, json_or_default, raw};
@@ -93,7 +94,7 @@ pub(super) fn check_user(field: impl Display, text: &str) -> Result<(), Error> {
 
 /// Parses a session id in the field `name`.
 pub(super) fn session(name: &str, id: &str) -> Result<Epoch, Error> {
-    let refused = || Error::bad_request(format!("{name}: {id:?} is not a session id, such as s-812"));
+    let refused = || Error::bad_request(format!("{name}: {:?} is not a session id, such as s-812", start_of(id)));
     Segment(id.to_owned()).session().ok_or_else(refused)
 }
 
@@ -109,7 +110,8 @@ pub(super) fn connection(text: &str) -> Result<Option<ConnectionId>, Error> {
 /// Parses the connection ids in the field `name`.
 pub(super) fn connections(name: &str, ids: &[String]) -> Result<Vec<ConnectionId>, Error> {
     let id = |text: &String| {
-        let refused = || Error::bad_request(format!("{name}: {text:?} is not a connection id, such as c-812-7"));
+        let refused =
+            || Error::bad_request(format!("{name}: {:?} is not a connection id, such as c-812-7", start_of(text)));
         text.parse().map_err(|_| refused())
     };
     ids.iter().map(id).collect()

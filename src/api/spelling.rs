@@ -1,24 +1,48 @@
-//! Suggestions for misspelt names.
+//! Misspelt names, and quotations of callers' texts in messages.
+
+/// Maximum length of a quotation, in bytes.
+const QUOTED_BYTES_MAX: usize = 64;
+
+/// Units at the end of names, without underscores.
+const UNITS: [&str; 3] = ["ms", "pers", "persecond"];
+
+/// Start of a caller's text, for a message.
+pub(super) fn start_of(text: &str) -> &str {
+    &text[..text.floor_char_boundary(QUOTED_BYTES_MAX)]
+}
 
 /// Sentence about an unknown name, with the nearest or all `known` names. `kind` is the kind of
 /// name.
 pub(super) fn unknown(kind: &str, name: &str, known: &[&str]) -> String {
-    if let Some(near) = nearest(name, known) {
-        return format!("unknown {kind} `{name}`; did you mean `{near}`?");
+    let start = format!("unknown {kind} `{}`", start_of(name));
+    match nearest(name, known) {
+        Some(near) => format!("{start}; did you mean `{near}`?"),
+        None if known.is_empty() => format!("{start}; this route takes none"),
+        None => format!("{start}; there are `{}`", known.join("`, `")),
     }
-    let known: Vec<_> = known.iter().map(|known| format!("`{known}`")).collect();
-    format!("unknown {kind} `{name}`; there are {}", known.join(", "))
 }
 
-/// Known name of which `name` is most likely a misspelling.
+/// Known name of which `name` is a near miss: in another case, without its unit, or with a typing
+/// error. A longer name such as `event_id` is none, because callers add such fields on purpose.
 pub(super) fn nearest<'k>(name: &str, known: &[&'k str]) -> Option<&'k str> {
-    let is_near = |(known, distance): &(&str, usize)| {
-        let is_part = name.len().min(known.len()) > 2 && (known.starts_with(name) || name.starts_with(known));
-        is_part || *distance <= name.len().max(known.len()) / 3
+    let letters = |name: &str| start_of(name).replace(['_', '-'], "").to_ascii_lowercase();
+    let name = letters(name);
+    let miss = |known: &&'k str| {
+        let meant = letters(known);
+        let errors = if meant.strip_prefix(&name).is_some_and(|unit| UNITS.contains(&unit)) {
+            0
+        } else {
+            distance(&name, &meant)
+        };
+        let errors_max = match meant.len() {
+            _ if meant.get(..1) != name.get(..1) => 0,
+            0..4 => 0,
+            4..10 => 1,
+            _ => 2,
+        };
+        (errors <= errors_max).then_some((errors, *known))
     };
-    let lower = name.to_ascii_lowercase().replace('-', "_");
-    let distances = known.iter().map(|known| (*known, distance(&lower, known)));
-    distances.filter(is_near).min_by_key(|(_, distance)| *distance).map(|(known, _)| known)
+    known.iter().filter_map(miss).min().map(|(_, known)| known)
 }
 
 /// Edit distance: inserted, deleted, replaced or swapped letters.
@@ -62,6 +86,9 @@ mod tests {
             ("data-b64", Some("data_b64")),
             ("_", None),
             ("colour", None),
+            ("reason_code", None),
+            ("data_center", None),
+            ("season", None),
             ("", None),
         ] {
             assert_eq!(nearest(name, &known), near, "{name}");

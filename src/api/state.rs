@@ -2,7 +2,7 @@
 
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use switchboard_client::wire::http::ErrorCode;
@@ -12,13 +12,16 @@ use tokio_util::sync::CancellationToken;
 use super::answer::RevisionHeaders;
 use super::read::Freshness;
 use super::request::Query;
-use super::{Api, Backup, Error, StateError, StateHashRequest};
+use super::{Api, Backup, Error, StateError, StateHashRequest, nodes};
 
 /// File name for browsers and `curl -OJ`.
 const CONTENT_DISPOSITION: HeaderValue = HeaderValue::from_static("attachment; filename=\"switchboard.backup\"");
 
 /// `GET /v1/cluster/hash`
-pub(super) async fn hash(State(api): State<Api>, query: Query) -> Result<Response, Error> {
+pub(super) async fn hash(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+        return Ok(relayed);
+    }
     let fresh = Freshness::of_own_state(&query, &api.limits)?;
     let revision = query.parsed("revision")?;
     let check = query.parsed("check")?.unwrap_or(false);
@@ -34,7 +37,15 @@ pub(super) async fn snapshot(State(api): State<Api>) -> Result<Response, Error> 
 }
 
 /// `GET /v1/cluster/backup`
-pub(super) async fn backup(State(api): State<Api>, query: Query, request: Request) -> Result<Response, Error> {
+pub(super) async fn backup(
+    State(api): State<Api>,
+    query: Query,
+    uri: Uri,
+    request: Request,
+) -> Result<Response, Error> {
+    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+        return Ok(relayed);
+    }
     // The backup includes every change acknowledged before the request. With `consistency=cached`,
     // a node without a quorum sends its own state.
     Freshness::from_query(&query, &api.limits)?.freshen(api.backend.view()).await?;

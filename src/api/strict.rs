@@ -1,40 +1,62 @@
-//! JSON parser for request bodies that refuses unknown fields and names the invalid field.
+//! JSON parser for request bodies that notices unknown fields, names the invalid field, and limits
+//! the memory of lists while it reads them.
 //!
 //! serde ignores unknown fields by default, and reports an invalid value by line and column only.
 //! The generated code passes the names of all fields to the deserializer, so this module needs no
 //! list of them.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::fmt::{self, Write};
 
 use serde::de::value::StrDeserializer;
 use serde::de::{
-    Deserialize, DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, MapAccess,
-    SeqAccess, Visitor,
+    Deserialize, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, IgnoredAny, IntoDeserializer, MapAccess,
+    SeqAccess, Unexpected, Visitor,
 };
 use serde_json::error::Category;
 
-use super::spelling;
+use super::unknown_names::UnknownNames;
+use super::{Error, spelling};
 
-/// Parses a body.
+/// Memory for the entries of lists that every body has, in bytes: 32,768 texts.
+const LIST_BYTES_MIN: usize = 768 << 10;
+
+/// Parses a text of the operator, and refuses all unknown fields.
 ///
 /// # Errors
 /// A sentence with the invalid field and the expected value.
-pub(super) fn parse<T: DeserializeOwned>(body: &str) -> Result<T, String> {
-    let fault = Fault::default();
-    let mut json = serde_json::Deserializer::from_str(body);
-    let parsed = T::deserialize(StrictDeserializer { inner: &mut json, fault: &fault });
-    let parsed = parsed.and_then(|parsed| json.end().map(|()| parsed));
-    parsed.map_err(|error| fault.describe(&error))
+pub(super) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+    parse_body(text, text.len(), &UnknownNames::Refused).map_err(|error| error.into_body().error.message)
 }
 
-/// Facts about the first error, collected from the innermost value outwards.
-#[derive(Debug, Default)]
+/// Parses the body of a route that takes `bytes_max` bytes. `{}` has 2 bytes as text and hundreds
+/// as a value, so the entries of all lists together may take only 1.5 times that size.
+pub(super) fn parse_body<T: DeserializeOwned>(
+    body: &str,
+    bytes_max: usize,
+    unknown: &UnknownNames,
+) -> Result<T, Error> {
+    let list_bytes_left = Cell::new(Some((bytes_max + bytes_max / 2).max(LIST_BYTES_MIN)));
+    let fault = Fault { path: RefCell::default(), why: RefCell::default(), list_bytes_left, unknown: unknown.clone() };
+    let mut json = serde_json::Deserializer::from_str(body);
+    let parsed = T::deserialize(StrictDeserializer { inner: &mut json, fault: &fault });
+    parsed.and_then(|parsed| json.end().map(|()| parsed)).map_err(|error| match fault.list_bytes_left.get() {
+        Some(_) => Error::bad_request(fault.describe(&error)),
+        None => Error::too_large(fault.describe(&error)).beyond("list_entries"),
+    })
+}
+
+/// Rules of a run, and the facts about its first error, collected from the innermost value
+/// outwards.
+#[derive(Debug)]
 struct Fault {
     /// Path to the error through fields and list indices, the innermost first.
     path: RefCell<Vec<Step>>,
     why: RefCell<Option<String>>,
+    /// `None` after the lists have exceeded their memory.
+    list_bytes_left: Cell<Option<usize>>,
+    unknown: UnknownNames,
 }
 
 #[derive(Debug)]
@@ -82,7 +104,9 @@ macro_rules! expect {
     ($($method:ident: $expected:expr,)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
             let fault = self.fault;
-            self.inner.$method(visitor).inspect_err(|_| fault.is_because(|| format!("not {}", $expected)))
+            let is_text = matches!(stringify!($method), "deserialize_str" | "deserialize_string");
+            let read = if is_text { self.inner.$method(visitor) } else { self.inner.deserialize_any(NoText(visitor)) };
+            read.inspect_err(|_| fault.is_because(|| format!("not {}", $expected)))
         }
     )*};
 }
@@ -126,16 +150,16 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_seq(NestedVisitor { visitor, fault: self.fault, fields: None })
+        self.inner.deserialize_any(NestedVisitor { visitor, fault: self.fault, fields: None })
     }
 
     fn deserialize_struct<V: Visitor<'de>>(
         self,
-        name: &'static str,
+        _name: &'static str,
         fields: &'static [&'static str],
         visitor: V,
     ) -> Result<V::Value, D::Error> {
-        self.inner.deserialize_struct(name, fields, NestedVisitor { visitor, fault: self.fault, fields: Some(fields) })
+        self.inner.deserialize_any(NestedVisitor { visitor, fault: self.fault, fields: Some(fields) })
     }
 
     fn deserialize_enum<V: Visitor<'de>>(
@@ -147,6 +171,30 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for StrictDeserializer<'_, D> 
         let words = || format!("not one of `{}`", variants.join("`, `"));
         let fault = self.fault;
         self.inner.deserialize_enum(name, variants, visitor).inspect_err(|_| fault.is_because(words))
+    }
+}
+
+/// Visitor of a number or a boolean. The error of serde for a text in its place would quote the
+/// whole text, in up to six times its size.
+struct NoText<V>(V);
+
+impl<'de, V: Visitor<'de>> Visitor<'de> for NoText<V> {
+    type Value = V::Value;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.expecting(f)
+    }
+
+    fn visit_bool<E: serde::de::Error>(self, value: bool) -> Result<V::Value, E> {
+        self.0.visit_bool(value)
+    }
+
+    fn visit_u64<E: serde::de::Error>(self, value: u64) -> Result<V::Value, E> {
+        self.0.visit_u64(value)
+    }
+
+    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<V::Value, E> {
+        Err(E::invalid_type(Unexpected::Str(spelling::start_of(text)), &self))
     }
 }
 
@@ -169,8 +217,8 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NestedVisitor<'_, V> {
         self.visitor.visit_none()
     }
 
-    fn visit_unit<E: serde::de::Error>(self) -> Result<V::Value, E> {
-        self.visitor.visit_unit()
+    fn visit_str<E: serde::de::Error>(self, text: &str) -> Result<V::Value, E> {
+        Err(E::invalid_type(Unexpected::Str(spelling::start_of(text)), &self))
     }
 
     fn visit_some<D: Deserializer<'de>>(self, inner: D) -> Result<V::Value, D::Error> {
@@ -180,18 +228,14 @@ impl<'de, V: Visitor<'de>> Visitor<'de> for NestedVisitor<'_, V> {
     fn visit_seq<A: SeqAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
         if self.fields.is_some() {
             // serde would also accept a list with the values of the fields in order.
-            return Err(A::Error::invalid_type(serde::de::Unexpected::Seq, &self));
+            return Err(A::Error::invalid_type(Unexpected::Seq, &self));
         }
         self.visitor.visit_seq(Items { inner, fault: self.fault, index: 0 })
     }
 
     fn visit_map<A: MapAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        let fields = self.fields.unwrap_or_default();
-        self.visitor.visit_map(Fields { inner, fault: self.fault, fields, current: "" })
-    }
-
-    fn visit_enum<A: EnumAccess<'de>>(self, inner: A) -> Result<V::Value, A::Error> {
-        self.visitor.visit_enum(inner)
+        let Some(fields) = self.fields else { return Err(A::Error::invalid_type(Unexpected::Map, &self)) };
+        self.visitor.visit_map(Fields { inner, fault: self.fault, fields, current: "", present: 0, missed: Vec::new() })
     }
 }
 
@@ -208,6 +252,13 @@ impl<'de, A: SeqAccess<'de>> SeqAccess<'de> for Items<'_, A> {
         let Self { inner, fault, index } = self;
         let next = inner.next_element_seed(Seed { seed, fault }).inspect_err(|_| fault.is_inside(Step::Index(*index)));
         *index += 1;
+        if let Ok(Some(_)) = next {
+            fault.list_bytes_left.update(|left| left?.checked_sub(size_of::<S::Value>()));
+            if fault.list_bytes_left.get().is_none() {
+                fault.is_because(|| String::from("the lists of this body have more entries than the route takes"));
+                return Err(A::Error::custom("too many entries"));
+            }
+        }
         next
     }
 }
@@ -217,17 +268,44 @@ struct Fields<'f, A> {
     fault: &'f Fault,
     fields: &'static [&'static str],
     current: &'static str,
+    /// One bit for each known field that the object has.
+    present: u64,
+    /// Known fields with a near miss in the object, each with that miss.
+    missed: Vec<(&'static str, String)>,
+}
+
+impl<'de, A: MapAccess<'de>> Fields<'_, A> {
+    /// Name of the next known field, after skipping the unknown ones.
+    fn next_known(&mut self) -> Result<Option<&'static str>, A::Error> {
+        let refused = |why: String| {
+            self.fault.is_because(|| why);
+            A::Error::custom("unknown field")
+        };
+        let bit_of = |name: &str| self.fields.iter().position(|field| *field == name).map(|at| (at, 1_u64 << at));
+        while let Some(Name(name)) = self.inner.next_key()? {
+            if let Some((at, bit)) = bit_of(&name) {
+                self.present |= bit;
+                return Ok(Some(self.fields[at]));
+            }
+            let meant = self.fault.unknown.meet("field", &name, self.fields).map_err(refused)?;
+            if let Some(meant) = meant.filter(|meant| self.missed.iter().all(|(known, _)| known != meant)) {
+                self.missed.push((meant, spelling::start_of(&name).to_owned()));
+            }
+            self.inner.next_value::<IgnoredAny>()?;
+        }
+        let is_absent = |meant: &str| bit_of(meant).is_some_and(|(_, bit)| self.present & bit == 0);
+        match self.missed.iter().find(|(meant, _)| is_absent(meant)) {
+            Some((_, name)) => Err(refused(spelling::unknown("field", name, self.fields))),
+            None => Ok(None),
+        }
+    }
 }
 
 impl<'de, A: MapAccess<'de>> MapAccess<'de> for Fields<'_, A> {
     type Error = A::Error;
 
     fn next_key_seed<K: DeserializeSeed<'de>>(&mut self, seed: K) -> Result<Option<K::Value>, A::Error> {
-        let Some(Name(name)) = self.inner.next_key()? else { return Ok(None) };
-        let Some(known) = self.fields.iter().find(|field| **field == name) else {
-            self.fault.is_because(|| spelling::unknown("field", &name, self.fields));
-            return Err(A::Error::custom("unknown field"));
-        };
+        let Some(known) = self.next_known()? else { return Ok(None) };
         self.current = known;
         let known: StrDeserializer<'_, A::Error> = known.into_deserializer();
         seed.deserialize(known).map(Some)

@@ -124,9 +124,6 @@ const METRICS_HELP: &[(Kind, &str, &str)] = {
         (Counter, "switchboard_gateway_sent_away_total", "Clients told to leave."),
         (Gauge, "switchboard_gateway_pending_connections", "Clients that wait for their registration."),
         (Gauge, "switchboard_gateway_topics", "Topics with a subscriber at this gateway."),
-        (Gauge, "switchboard_app_connections", "Connections of an app in the cluster."),
-        (Counter, "switchboard_app_events_total", "Accepted events of the Pusher protocol, by app and source."),
-        (Counter, "switchboard_app_webhook_events_total", "Events for the webhooks of an app, by result."),
         (Gauge, "switchboard_gateway_subscriptions", "Subscriptions of the gateway's clients."),
         (Gauge, "switchboard_gateway_connections", "Client sockets of this gateway."),
         (Counter, "switchboard_gateway_connects_total", "Connection attempts of clients, by result."),
@@ -278,13 +275,6 @@ pub fn http_request(process: &Arc<str>, route: &str, code: u16, took: Duration) 
 /// Records a refusal or a close caused by a limit. `limit` is the name of its setting.
 pub fn limit_exceeded(process: &Arc<str>, limit: &'static str) {
     counter!("switchboard_limits_exceeded_total", PROCESS_LABEL => Arc::clone(process), "limit" => limit).increment(1);
-}
-
-/// Counts events of the Pusher protocol from a `service` or a `client` of an app.
-pub fn app_events(process: &Arc<str>, app: &Arc<str>, source: &'static str, events: usize) {
-    let (process, app) = (Arc::clone(process), Arc::clone(app));
-    counter!("switchboard_app_events_total", PROCESS_LABEL => process, "app" => app, "source" => source)
-        .increment(events as u64);
 }
 
 /// Records the end of a certificate, in seconds since 1970. `name` is its first host name or URI.

@@ -241,22 +241,22 @@ impl LiveCheck {
 
     /// Sends a request to every member.
     async fn ask_all<T: serde::de::DeserializeOwned>(&self, path: &str, within: Duration) -> Vec<Result<T, NodeError>> {
-        join_all(self.members.iter().map(|member| self.ask(&member.api, path, within))).await
+        join_all(self.members.iter().map(|member| self.ask(member, path, within))).await
     }
 
     async fn ask<T: serde::de::DeserializeOwned>(
         &self,
-        api: &str,
+        member: &Member,
         path: &str,
         within: Duration,
     ) -> Result<T, NodeError> {
-        let answer = self.caller.get_at(api, path, within).await;
+        let answer = self.caller.get_at_node(member, path, within).await;
         let answer = answer.map_err(|error| NodeError { text: error.to_string() })?;
         if answer.status.is_success() {
             return serde_json::from_slice(&answer.body).map_err(|error| NodeError { text: error.to_string() });
         }
         let text = match serde_json::from_slice::<ErrorBody>(&answer.body) {
-            Ok(body) if body.error.code == ErrorCode::NotImplemented => format!("{api} is no directory node"),
+            Ok(body) if body.error.code == ErrorCode::NotImplemented => format!("{} is no directory node", member.api),
             Ok(body) => body.error.message,
             Err(_) => format!("it answered {}", answer.status),
         };

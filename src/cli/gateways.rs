@@ -1,7 +1,7 @@
 //! `switchboard gateways`: list and maintenance of gateways.
 
 use clap::{Args, Subcommand};
-use switchboard_client::wire::http::Gateways;
+use switchboard_client::wire::http::GatewayList;
 
 use super::completion::Name;
 use super::drain::{self, DrainArgs};
@@ -63,7 +63,7 @@ pub(super) async fn run(args: &GatewaysArgs) -> Result<(), CommandError> {
 async fn list(api: &ApiOptions) -> Result<(), CommandError> {
     let answer = ApiClient::new(api)?.get("/v1/gateways").await?;
     api.output.body(&answer.body)?;
-    let list: Gateways = print::body("gateways list", &answer)?;
+    let GatewayList { list, drained_absent } = print::body("gateways list", &answer)?;
     if api.output.is_text() {
         let columns = ["gateway", "epoch", "connections", "weight", "lease left", "draining", "url", "api"];
         let mut table = api.output.table(&columns, &[]);
@@ -81,6 +81,9 @@ async fn list(api: &ApiOptions) -> Result<(), CommandError> {
             table.row(cells, []);
         }
         table.show()?;
+        if !drained_absent.is_empty() {
+            print::note(&format!("drained and not running: {}", drained_absent.join(", ")));
+        }
     }
     Ok(())
 }

@@ -3,12 +3,13 @@
 use std::ops::Deref;
 use std::time::Duration;
 
-use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, Method};
+use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, WARNING};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use switchboard_api::nodes::X_NODE;
 use switchboard_bridge::api::ApiTarget;
-use switchboard_client::wire::http::APP_HEADER;
+use switchboard_client::wire::http::{APP_HEADER, Member};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net;
 use switchboard_runtime::net::http::{
@@ -60,7 +61,11 @@ pub(super) struct Answer {
 }
 
 impl Answer {
+    /// Takes an answer, and shows its warnings.
     pub(super) fn new(api: &str, response: Response) -> Self {
+        for warning in response.headers.get_all(WARNING).iter().filter_map(|warning| warning.to_str().ok()) {
+            super::print::note(&format!("switchboard: warning: {}", warning.split('"').nth(1).unwrap_or(warning)));
+        }
         Self { api: without_secrets(api), response }
     }
 
@@ -259,6 +264,32 @@ impl ApiClient {
     pub(super) async fn get_at(&self, api: &str, path: &str, within: Duration) -> Result<Response, ClientError> {
         let url = format!("{}{path}", self.url(api));
         self.client.request(Method::GET, &url, self.headers(api), Bytes::new(), self.timeout.unwrap_or(within)).await
+    }
+
+    /// Sends a `GET` to a directory node. If the address that the node announces does not work from
+    /// here, the given APIs relay the request, and the answer has the header [`X_NODE`].
+    pub(super) async fn get_at_node(
+        &self,
+        node: &Member,
+        path: &str,
+        within: Duration,
+    ) -> Result<Response, ClientError> {
+        let direct = self.get_at(&node.api, path, within).await;
+        match &direct {
+            // A listener with TLS answers plain HTTP with 400.
+            Ok(answer) if answer.status != StatusCode::BAD_REQUEST => return direct,
+            Err(ClientError::Timeout { .. }) => return direct,
+            Ok(_) | Err(_) => {}
+        }
+        let path = format!("{path}{}node={}", if path.contains('?') { '&' } else { '?' }, node.id);
+        for api in self.apis.iter().filter(|api| **api != self.url(&node.api)) {
+            match self.get_at(api, &path, within).await {
+                Ok(answer) if answer.headers.contains_key(X_NODE) => return Ok(answer),
+                Ok(_) => break,
+                Err(_) => {}
+            }
+        }
+        direct
     }
 
     /// Opens a stream at one API. `within` limits the wait for its head.

@@ -151,7 +151,8 @@ async fn save(file: &Path, overwrite: bool, options: &ApiOptions) -> Result<(), 
 /// Opens a backup stream, preferably at a node that is not the leader. Also returns the address of
 /// the node.
 async fn open(caller: &ApiClient) -> Result<(String, ResponseStream), CommandError> {
-    let mut nodes = Vec::new();
+    const PATH: &str = "/v1/cluster/backup";
+    let (mut nodes, mut relayed) = (Vec::new(), Vec::new());
     let answer = caller.get("/v1/cluster").await?;
     if let Ok(mut cluster) = print::body::<Cluster>("snapshot save", &answer) {
         // Followers that answer first, then the leader, then all other nodes.
@@ -160,13 +161,15 @@ async fn open(caller: &ApiClient) -> Result<(String, ResponseStream), CommandErr
             "leader" => 1,
             _ => 2,
         });
+        relayed.extend(cluster.members.iter().map(|member| format!("{PATH}?node={}", member.id)));
         nodes.extend(cluster.members.into_iter().map(|member| member.api).filter(|api| !api.is_empty()));
     }
-    // The nodes' own addresses may be unreachable from here. The given ones are the fallback.
+    // The nodes' own addresses may be unreachable from here. The given ones answer or relay then.
     nodes.extend(caller.apis().iter().cloned());
+    let relays = caller.apis().iter().flat_map(|api| relayed.iter().map(|path| (api.clone(), path.as_str())));
     let mut refused = None;
-    for node in nodes {
-        match caller.stream(&node, "/v1/cluster/backup", TAKEN_WITHIN).await {
+    for (node, path) in nodes.into_iter().map(|node| (node, PATH)).chain(relays).collect::<Vec<_>>() {
+        match caller.stream(&node, path, TAKEN_WITHIN).await {
             Ok(stream) if stream.status.is_success() => return Ok((node, stream)),
             Ok(stream) => {
                 let answer = stream.refusal().await;

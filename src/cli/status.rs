@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use clap::Args;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
+use switchboard_api::nodes::X_NODE;
 use switchboard_client::wire::http::{Cluster, ErrorBody, ErrorCode, Stats};
 use switchboard_runtime::net::http::ClientError;
 
@@ -174,10 +175,11 @@ struct RollCall {
 
 impl RollCall {
     async fn call(caller: &ApiClient, cluster: &Cluster) -> Self {
-        let asked = cluster.members.iter().map(|member| caller.get_at(&member.api, CONFIRMED, WITHIN));
+        let asked = cluster.members.iter().map(|member| caller.get_at_node(member, CONFIRMED, WITHIN));
         let (mut absentees, mut confirmed_by) = (Vec::new(), None);
         for (member, answer) in cluster.members.iter().zip(join_all(asked).await) {
             match answer {
+                Ok(answer) if answer.headers.contains_key(X_NODE) => {}
                 Ok(answer) if answer.status.is_success() => confirmed_by = Some(member.api.clone()),
                 Ok(_) => {}
                 Err(error) => absentees.push((member.id, error.to_string())),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use switchboard_api::nodes::NodeClients;
 use switchboard_api::{Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History};
 use switchboard_client::Directory;
 use switchboard_client::wire::http::{Info, cluster_id};
@@ -15,7 +16,7 @@ use switchboard_push::{Order, PushRefused, PushReport, Router};
 use tokio::time::Instant;
 
 use crate::delivery::Deliveries;
-use crate::feed::{self, NodeClients};
+use crate::feed;
 use crate::peers::context::PeerContext;
 use crate::peers::queries;
 use crate::readiness::Readiness;
@@ -80,6 +81,14 @@ impl Backend for GatewayBackend {
 
     fn apps(&self) -> Apps {
         self.directory.apps().current()
+    }
+
+    fn nodes(&self) -> Option<&NodeClients> {
+        Some(&self.nodes)
+    }
+
+    fn has_had_apps(&self) -> bool {
+        self.directory.apps().is_in_use()
     }
 
     fn members(&self) -> Members {

@@ -1,7 +1,6 @@
 //! Feeds and histories of changes, served by a directory node: the replica of a gateway has no
 //! past.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -9,16 +8,14 @@ use bytes::Bytes;
 use futures_util::stream;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use switchboard_api::nodes::{NodeApi, NodeClients};
 use switchboard_api::{Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, marks};
 use switchboard_client::Directory;
-use switchboard_client::peer::Routes;
-use switchboard_client::wire::http::{HistoryBody, Member};
+use switchboard_client::wire::http::HistoryBody;
 use switchboard_client::wire::peer::{Answer, RequestBody};
-use switchboard_deadline::Deadline;
 use switchboard_directory::{Revision, scope};
 use switchboard_runtime::chance;
-use switchboard_runtime::net::CONNECT_TIMEOUT;
-use switchboard_runtime::net::http::{Client, PeerKind, Response, ResponseStream};
+use switchboard_runtime::net::http::{Response, ResponseStream};
 
 /// Longest wait for the start of a feed. The node may first have to confirm its state.
 const BEGIN: Duration = Duration::from_secs(3);
@@ -37,49 +34,6 @@ const NOBODY: &str = "no directory node can be reached";
 
 /// Largest error body that is read, in bytes.
 const ERROR_BYTES: usize = 4 << 10;
-
-/// HTTP clients for directory nodes.
-pub(super) struct NodeClients {
-    /// Client for the API listeners of nodes, which may want a key.
-    plain: Client,
-    /// Client over the authenticated streams between processes, if this process has credentials.
-    trusted: Option<Client>,
-    accepts_plain: bool,
-}
-
-/// HTTP API of a directory node.
-struct NodeApi {
-    /// URL without a path.
-    url: String,
-    http: Client,
-}
-
-impl NodeClients {
-    pub(super) fn new(routes: &Routes) -> Self {
-        let trusted = routes.tls().map(|_| {
-            let routes = routes.clone();
-            Client::dialing(Arc::new(move |address: String| {
-                let routes = routes.clone();
-                Box::pin(async move { routes.connect_http(&address, Deadline::after(CONNECT_TIMEOUT)).await })
-            }))
-            .limit_attempts(PeerKind::Process)
-        });
-        let accepts_plain = routes.tls().is_none_or(|tls| tls.accepts_plain());
-        Self { plain: Client::new().limit_attempts(PeerKind::Process), trusted, accepts_plain }
-    }
-
-    /// Ways to the API of a node, in the order in which they should be tried.
-    fn of(&self, member: &Member) -> Vec<NodeApi> {
-        let trusted = self.trusted.iter().map(|http| (&member.peer, http));
-        let plain = self.accepts_plain.then_some((&member.api, &self.plain));
-        let ways = trusted.chain(plain).filter(|(address, _)| !address.is_empty());
-        ways.map(|(address, http)| {
-            let host = address.strip_prefix("http://").unwrap_or(address);
-            NodeApi { url: format!("http://{host}"), http: http.clone() }
-        })
-        .collect()
-    }
-}
 
 /// Opens a feed at the first directory node that serves it.
 pub(super) async fn open(directory: &Directory, http: &NodeClients, request: &FeedRequest) -> Result<Feed, FeedError> {

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use switchboard_api as api;
+use switchboard_api::nodes::NodeClients;
 use switchboard_api::telemetry;
 use switchboard_client::peer::Identity;
 use switchboard_client::wire::close::CloseCode;
@@ -24,7 +25,6 @@ use tokio_util::sync::CancellationToken;
 
 use crate::backend::GatewayBackend;
 use crate::delivery::Deliveries;
-use crate::feed::NodeClients;
 use crate::goim::{self, Goim};
 use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;

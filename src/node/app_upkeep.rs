@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use switchboard_api::pusher::signature::check_secret;
 use switchboard_directory::{App, AppCommand, Apps, Command, FORM_6, Outcome};
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
+use switchboard_runtime::net::LogThrottle;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -103,6 +105,7 @@ impl AppUpkeep {
     /// Does what is due, until the task is dropped.
     pub(super) async fn run(mut self) {
         let (mut report_due, mut seal_due) = (Instant::now() + REPORTS.0, Instant::now());
+        let unreadable = LogThrottle::every(REPORTS.1);
         loop {
             tokio::time::sleep(TICK).await;
             let leads = self.leases.table().leadership.is_some();
@@ -115,6 +118,7 @@ impl AppUpkeep {
                 Err(_) => {}
             }
             if leads && seal_due <= Instant::now() {
+                self.report_unreadable(&unreadable);
                 self.seal().await;
                 seal_due = Instant::now() + SEAL_EVERY;
             }
@@ -146,9 +150,20 @@ impl AppUpkeep {
         }
         // A command that the log would refuse at every turn is not proposed.
         let conflict = commands.iter().find_map(|command| key_conflict(command, &current));
-        let possible = commands.into_iter().filter(|command| key_conflict(command, &current).is_none());
+        let waits =
+            |command: &AppCommand| matches!(command, AppCommand::Put(app) if self.state.read().has_remains_of(&app.id));
+        let possible =
+            commands.into_iter().filter(|command| key_conflict(command, &current).is_none() && !waits(command));
         self.propose_all(&possible.collect::<Vec<_>>()).await?;
         conflict.map_or(Ok(()), Err)
+    }
+
+    /// Warns about an app whose secret no cluster secret decrypts.
+    fn report_unreadable(&self, throttle: &LogThrottle) {
+        let (apps, _) = self.secrets.plain_apps();
+        if let Some(why) = apps.iter().find_map(|app| check_secret(app).err()).filter(|_| throttle.is_due()) {
+            tracing::warn!("{why}");
+        }
     }
 
     /// Encrypts all secrets with the cluster secret that is in use.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api as api;
+use switchboard_api::nodes::NodeClients;
 use switchboard_api::telemetry;
 use switchboard_client as client;
 use switchboard_client::peer::Identity;
@@ -269,6 +270,7 @@ impl Components {
     fn requests(&self) -> Requests {
         let (cluster, from) = (self.identity.cluster.clone(), self.identity.name.clone());
         Requests {
+            refusal_turn: Arc::default(),
             raft: self.raft.clone(),
             proposals: self.proposals.clone(),
             leases: self.leases.clone(),
@@ -326,6 +328,7 @@ impl Components {
             topics: Topics::new(Arc::clone(&self.state)),
             requests,
             others: self.others.clone(),
+            nodes: NodeClients::new(self.others.routes()),
             info: Info {
                 role: "directory".to_owned(),
                 id: self.settings.id.to_string(),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
+use switchboard_api::app_metrics;
 use switchboard_directory::{Apps, Directory};
 use switchboard_raft::{Counters, DURATION_BOUNDS, Durations, Raft, Role};
 
@@ -57,13 +58,14 @@ pub(super) async fn keep(raft: Raft, state: Arc<ReplicatedDirectory>, hub: Arc<W
     }
 }
 
-/// Sets the connections of each app, and 0 for those that existed `before` only. Returns the apps.
+/// Sets the connections of each app, and drops the series of removed ones. Returns the apps.
 fn count_apps(directory: &Directory, before: &Apps, process: &Arc<str>) -> Apps {
     let apps = directory.apps();
-    let removed = before.iter().filter(|app| apps.get(&app.id).is_none()).map(|app| (app, 0));
-    for (app, count) in apps.iter().map(|app| (app, directory.stats_of(Some(&app.id)).connections)).chain(removed) {
-        gauge!("switchboard_app_connections", "process" => Arc::clone(process), "app" => Arc::clone(&app.id))
-            .set(count as f64);
+    let is_the_same =
+        |id: &str| apps.get(id).is_some_and(|app| before.get(id).is_none_or(|former| app.continues(former)));
+    app_metrics::retain(process, is_the_same);
+    for app in apps.iter() {
+        app_metrics::connections(process, &app.id, directory.stats_of(Some(&app.id)).connections);
     }
     apps.clone()
 }

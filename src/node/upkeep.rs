@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard_directory::{ApiKey, Command, Directory, FORM_5, FORM_7, Outcome, Revision};
+use switchboard_directory::{ApiKey, Apps, Command, Directory, FORM_5, FORM_7, Outcome, Revision};
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
 use tokio::time::Instant;
@@ -20,6 +20,10 @@ use crate::log::replicated::ReplicatedDirectory;
 
 /// Interval of the search. A ban ends at most this much late.
 const TICK: Duration = Duration::from_millis(250);
+
+/// Interval of the search for remains of removed apps while the apps look the same. A ban may
+/// arrive after the removal, and an app may come and go between two turns.
+const SWEEP_EVERY: Duration = Duration::from_secs(3);
 
 /// Maximum commands in flight.
 const AT_ONCE_MAX: usize = 256;
@@ -57,14 +61,17 @@ impl Upkeep {
     /// Does what is due, until the task is dropped.
     pub(super) async fn run(mut self) {
         let (mut report_due, mut audit_due) = (Instant::now() + FIRST_REPORT, Instant::now());
+        let mut swept = None;
         loop {
             tokio::time::sleep(TICK).await;
             if !self.leads() {
+                swept = None;
                 report_due = Instant::now() + FIRST_REPORT;
                 continue;
             }
             self.store_first_key(&mut report_due).await;
             self.end_expired().await;
+            self.end_remains(&mut swept).await;
             self.forget_gateways().await;
             if audit_due <= Instant::now() {
                 self.forget_audit().await;
@@ -124,6 +131,26 @@ impl Upkeep {
             // The next turn retries commands that were refused or whose outcome is unknown.
             if count < AT_ONCE_MAX || !ended.into_iter().all(|done| done) {
                 break;
+            }
+        }
+    }
+
+    /// Ends the bans and logouts of removed apps. `swept` has the apps and the time of the last
+    /// complete search.
+    async fn end_remains(&self, swept: &mut Option<(Apps, Instant)>) {
+        let apps = self.state.read().apps().clone();
+        if swept.as_ref().is_some_and(|(known, at)| apps.changes_since(known).is_empty() && at.elapsed() < SWEEP_EVERY)
+        {
+            return;
+        }
+        while self.leads() {
+            let commands: Vec<_> = self.state.frozen().removal_of_remains().take(AT_ONCE_MAX).collect();
+            if commands.is_empty() {
+                *swept = Some((apps, Instant::now()));
+                return;
+            }
+            if join_all(commands.into_iter().map(|command| end(&self.proposals, command))).await.contains(&false) {
+                return;
             }
         }
     }

@@ -183,3 +183,17 @@ async fn a_gateway_that_was_away_finds_that_it_is_drained() {
     assert_eq!(lifted.status, 204);
     cluster.wait_ready().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_drain_of_a_gateway_that_does_not_run_is_listed() {
+    let mut cluster = Cluster::start(1, 2).await;
+    let node = cluster.node(1).api();
+    assert!(cluster.http.post(&node, "/v1/gateways/gw-1/drain", serde_json::json!({})).await.status < 300);
+    cluster.gateways.get_mut("gw-1").unwrap().kill();
+    for api in cluster.apis() {
+        let is_listed = async || cluster.http.get(&api, "/v1/gateways").await.body["drained_absent"][0] == "gw-1";
+        eventually("the drain is listed", async || is_listed().await.then_some(())).await;
+    }
+    let done = cluster.verb(&["gateways", "--api", &node]).await;
+    assert!(done.err.contains("drained and not running: gw-1"), "{done:?}");
+}

@@ -26,6 +26,7 @@ mod goim_http;
 mod harness;
 mod history;
 mod javascript;
+mod large_bodies;
 mod lasting_faults;
 mod limits;
 mod links;

@@ -1,4 +1,5 @@
-//! Requests of services: reused idempotency keys, misspelt fields, and pushes to lists of users.
+//! Requests of services: reused idempotency keys, unknown and misspelt fields, and pushes to lists
+//! of users.
 
 use axum::http::Method;
 use serde_json::{Value, json};
@@ -69,7 +70,6 @@ async fn a_misspelt_field_changes_nothing_and_is_named() {
     for api in cluster.apis() {
         for (method, path, body, expected) in [
             (Method::PUT, "/v1/bans/alice", json!({ "untill": "2099-01-01T00:00:00Z" }), "`until`"),
-            (Method::PUT, "/v1/bans/alice?until=2099-01-01T00:00:00Z", json!({}), "`until`"),
             (Method::POST, "/v1/users/alice/disconnect", json!({ "device": ["tv"] }), "`devices`"),
             (Method::POST, "/v1/users/alice/push", json!({ "data": 1, "exept": [alice.id] }), "`except`"),
             (Method::DELETE, "/v1/connections/c-1-1?cod=4010", Value::Null, "`code`"),
@@ -85,6 +85,41 @@ async fn a_misspelt_field_changes_nothing_and_is_named() {
     let api = cluster.gateway("gw-1").api();
     assert_eq!(cluster.http.post(&api, "/v1/users/alice/push", json!({ "data": "still here" })).await.status, 200);
     assert_eq!(alice.expect_push().await, "still here");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn unknown_fields_and_parameters_are_ignored_with_a_warning_unless_the_caller_is_strict() {
+    let cluster = Cluster::start(1, 1).await;
+    let mut alice = cluster.connect("gw-1", "alice").await;
+    for api in cluster.apis() {
+        for (query, body, warned) in [
+            ("", json!({ "data": 1, "trace_id": { "a": [1] } }), "field `trace_id`"),
+            ("", json!({ "data": 1, "event_id": 7 }), "field `event_id`"),
+            ("", json!({ "date": "today", "data": 1 }), "field `date`"),
+            ("", json!({ "data": 1, "é\r\n\"": 1 }), "field `????`"),
+            ("?trace=1", json!({ "data": 1 }), "parameter `trace`"),
+            ("?app=billing", json!({ "data": 1 }), "parameter `app`"),
+            ("?app=no%20id", json!({ "data": 1 }), "parameter `app`"),
+        ] {
+            let path = format!("/v1/users/alice/push{query}");
+            let strict = [("prefer", "wait=5, handling=strict")];
+            let refused = cluster.http.send(Method::POST, &api, &path, &strict, Some(&body)).await.unwrap();
+            assert_eq!(refused.status, 400, "{path} {body}");
+            let answer = cluster.http.post(&api, &path, body).await;
+            assert_eq!(answer.body["outcome"], "delivered", "{path}: {}", answer.body);
+            assert_eq!(answer.headers["warning"], format!("299 - \"unknown {warned} is ignored\""));
+            assert_eq!(alice.expect_push().await, 1);
+        }
+    }
+    // The users of a removed app are not those of the default app.
+    let node = cluster.node(1).api();
+    assert_eq!(cluster.http.post(&node, "/v1/apps", json!({ "id": "billing" })).await.status, 201);
+    assert_eq!(cluster.http.send(Method::DELETE, &node, "/v1/apps/billing", &[], None).await.unwrap().status, 204);
+    for api in cluster.apis() {
+        cluster.user(&api, "alice").await;
+        let answer = cluster.http.post(&api, "/v1/users/alice/push?app=billing", json!({ "data": 1 })).await;
+        assert_eq!(answer.body["error"]["code"], "not_found", "{}", answer.body);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -88,3 +88,12 @@ async fn a_file_of_another_system_is_read_and_its_keys_are_named() {
         assert!(ended == code && said.contains(part), "{ended}: {said}");
     }
 }
+
+#[tokio::test]
+async fn a_node_does_not_advertise_the_address_of_another() {
+    let cluster = crate::harness::Cluster::found(2);
+    let (arguments, other) = (cluster.node_arguments(1), cluster.peer(2));
+    let words = ["config", "check"].into_iter().chain(arguments.iter().map(String::as_str));
+    let done = cluster.verb(&words.chain(["--advertise-peer", &other]).collect::<Vec<_>>()).await;
+    assert!(done.code == 2 && done.err.contains("the address of node 2"), "{done:?}");
+}

@@ -1,6 +1,8 @@
 //! Apps as tenants: two apps and the default one have users and topics with equal names.
 
+mod removal;
 mod routes;
+mod shares;
 mod sockets;
 
 use serde_json::{Value, json};

@@ -102,8 +102,7 @@ impl Tenant {
         if let Some(app) = known() {
             return Ok(Some(app));
         }
-        let confirmed = Deadline::after(api.limits.read_timeout).limit(api.backend.view().linearize()).await;
-        confirmed.map_err(|_| FreshnessError::Timeout)??;
+        catch_up(api).await?;
         known().map(Some).ok_or_else(|| Error::new(ErrorCode::NotFound, format!("there is no app {id}")))
     }
 }
@@ -116,6 +115,13 @@ impl<S: Send + Sync> FromRequestParts<S> for Tenant {
     }
 }
 
+/// Waits until this process knows all apps that exist now.
+async fn catch_up(api: &Api) -> Result<(), Error> {
+    let confirmed = Deadline::after(api.limits.read_timeout).limit(api.backend.view().linearize()).await;
+    confirmed.map_err(|_| FreshnessError::Timeout)??;
+    Ok(())
+}
+
 /// Finds the app of a request, and checks that the caller may use the route in this app.
 pub(super) async fn select(api: &Api, rule: &Rule, caller: &Caller, parts: &mut Parts) -> Result<Tenant, Error> {
     let forbidden = |why: String| Err(Error::new(ErrorCode::Forbidden, why));
@@ -125,14 +131,14 @@ pub(super) async fn select(api: &Api, rule: &Rule, caller: &Caller, parts: &mut 
             return forbidden(format!("this route concerns the whole cluster, and the key belongs to the app {app}"));
         }
         (Tenancy::Cluster, None)
-            if rule.access == Access::Role(Role::Gateway) && requested(parts).await?.app().is_some() =>
+            if rule.access == Access::Role(Role::Gateway) && requested(api, parts).await?.app().is_some() =>
         {
             return Err(Error::bad_request("app: custom gateways and workers exist only in the default app"));
         }
         (Tenancy::Cluster | Tenancy::Process, _) => return Ok(own.clone()),
         (Tenancy::App | Tenancy::AllApps, _) => {}
     }
-    let tenant = Some(requested(parts).await?).filter(Tenant::is_named).unwrap_or_else(|| own.clone());
+    let tenant = Some(requested(api, parts).await?).filter(Tenant::is_named).unwrap_or_else(|| own.clone());
     match own.app() {
         app if app == tenant.app() => {}
         Some(app) => return forbidden(format!("the key belongs to the app {app}, and reaches no other one")),
@@ -149,10 +155,26 @@ pub(super) async fn select(api: &Api, rule: &Rule, caller: &Caller, parts: &mut 
     Ok(tenant)
 }
 
-/// App in the query and in the header.
-async fn requested(parts: &mut Parts) -> Result<Tenant, Error> {
+/// Extension of a request whose parameter `app` selects nothing.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct IgnoredApp;
+
+/// App in the query and in the header. Services of a cluster that never had an app may use the
+/// parameter for something else.
+async fn requested(api: &Api, parts: &mut Parts) -> Result<Tenant, Error> {
     let query =
         if parts.uri.query().is_some() { Query::from_request_parts(parts, &()).await? } else { Query::default() };
+    if query.values("app").any(|id| id != DEFAULT_APP)
+        && !parts.headers.contains_key(APP_HEADER)
+        && !api.backend.has_had_apps()
+    {
+        // This process may not know the first app yet.
+        catch_up(api).await?;
+        if !api.backend.has_had_apps() {
+            parts.extensions.insert(IgnoredApp);
+            return Ok(Tenant::default());
+        }
+    }
     let of_headers = parts.headers.get_all(APP_HEADER).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
     let mut ids = of_headers.chain(query.values("app").map(Into::into));
     let Some(id) = ids.next() else { return Ok(Tenant::default()) };

@@ -82,6 +82,13 @@ const TIMEOUT: Parameter = query("timeout_ms", "Maximum wait.", |limits| {
     json!({"type": "integer", "minimum": 1, "maximum": most, "default": otherwise})
 });
 
+/// Choice of the answering node.
+pub(super) const OF_NODE: &[Parameter] = &[query(
+    "node",
+    "Relays the request to the directory node with this id.",
+    |_| json!({"type": "integer", "minimum": 1}),
+)];
+
 /// Freshness of a read.
 pub(super) const OF_READS: &[Parameter] = &[
     query("consistency", CONSISTENCY, |_| json!({"enum": ["linearizable", "cached"], "default": "linearizable"})),

@@ -61,7 +61,7 @@ impl Schemas {
         let (mut requests, mut answers) = (self.requests.take_definitions(true), self.answers.take_definitions(true));
         limits::apply(&mut requests, limits);
         limits::apply(&mut answers, limits);
-        requests.values_mut().for_each(|schema| visit(schema, &refuse_unknown_fields));
+        requests.values_mut().for_each(|schema| visit(schema, &allow_unknown_fields));
         answers.values_mut().for_each(|schema| visit(schema, &tell_no_null));
         for (name, schema) in answers {
             let same = requests.entry(name.clone()).or_insert_with(|| schema.clone());
@@ -86,10 +86,10 @@ fn visit(schema: &mut Value, change: &impl Fn(&mut Map<String, Value>)) {
     }
 }
 
-/// Handlers refuse unknown fields of all bodies.
-fn refuse_unknown_fields(schema: &mut Map<String, Value>) {
-    if schema.get("type") == Some(&json!("object")) && schema.contains_key("properties") {
-        schema.insert("additionalProperties".to_owned(), json!(false));
+/// Handlers ignore unknown fields of all bodies, whatever their types say.
+fn allow_unknown_fields(schema: &mut Map<String, Value>) {
+    if schema.get("additionalProperties") == Some(&json!(false)) {
+        schema.remove("additionalProperties");
     }
 }
 

@@ -41,7 +41,10 @@ impl Attributes {
                 "subscription_count" => attributes.subscription_count = true,
                 "cache" => attributes.cache = true,
                 "occupied" | "" => {}
-                _ => return Err(format!("info has {name:?}; it may have user_count, subscription_count and cache")),
+                _ => {
+                    let name = crate::spelling::start_of(name);
+                    return Err(format!("info has {name:?}; it may have user_count, subscription_count and cache"));
+                }
             }
         }
         Ok(attributes)

@@ -13,14 +13,16 @@ use switchboard_push::view::FreshnessError;
 use switchboard_runtime::clock;
 
 use super::find_app;
-use super::signature::is_signed;
+use super::signature::{check_secret, is_signed};
+use crate::access::Tenant;
+use crate::error::shortened;
 use crate::{Api, Error, body};
 
 /// Maximum distance between the time of a request and this machine's clock, in seconds.
 const SKEW_S_MAX: u64 = 600;
 
 /// Maximum size of a body. The signature covers its digest, so only a service can send that much.
-const BODY_BYTES_MAX: usize = 16 << 20;
+pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// Answer without success. Its body is a sentence, which the libraries show.
 #[derive(Debug)]
@@ -28,7 +30,7 @@ pub(super) struct Refusal(pub(super) StatusCode, pub(super) String);
 
 impl IntoResponse for Refusal {
     fn into_response(self) -> Response {
-        (self.0, self.1).into_response()
+        (self.0, shortened(self.1)).into_response()
     }
 }
 
@@ -126,10 +128,12 @@ impl FromRequest<Api> for SignedRequest {
             Some(id) => Refusal(StatusCode::NOT_FOUND, format!("There is no app {id:?}")),
             None => unauthorized(String::from("auth_key is not the key of an app")),
         })?;
+        check_secret(&app).map_err(|why| Refusal(StatusCode::SERVICE_UNAVAILABLE, why))?;
         query.check(&app, parts.method.as_str(), parts.uri.path(), clock::wall_ms() / 1000).map_err(unauthorized)?;
         if !app.settings.enabled {
             return Err(Refusal(StatusCode::FORBIDDEN, String::from("The app is disabled")));
         }
+        parts.extensions.insert(Tenant::named(&app.id)?);
         let body = body::raw(Request::from_parts(parts, body), BODY_BYTES_MAX, &api.limits).await?;
         let (digest, claimed) = (hex::encode(Md5::digest(&body)), query.get("body_md5"));
         if !(claimed.eq_ignore_ascii_case(&digest) || claimed.is_empty() && body.is_empty()) {

@@ -12,6 +12,21 @@ fn mac(secret: &Secret, text: &[u8]) -> Option<Hmac<Sha256>> {
     Some(Hmac::<Sha256>::new_from_slice(secret.as_bytes()).ok()?.chain_update(text))
 }
 
+/// Checks that the directory could decrypt the secret of an app.
+///
+/// # Errors
+/// A sentence with the cause and the remedy.
+pub fn check_secret(app: &App) -> Result<(), String> {
+    if !is_sealed(app.secret.reveal()) {
+        return Ok(());
+    }
+    Err(format!(
+        "The secret of the app {0} is encrypted with a cluster secret that the directory nodes do not have. Add the \
+         former one to --cluster-secret-file, or run `switchboard apps rotate {0}`",
+        app.id
+    ))
+}
+
 /// Signs a text with the current secret, if that is usable.
 pub(super) fn sign(app: &App, text: &[u8]) -> Option<String> {
     Some(hex::encode(mac(&app.secret, text)?.finalize().into_bytes()))

@@ -16,8 +16,9 @@ use super::cache;
 use super::events::{ChannelEvent, payload, publish, text_of};
 use super::names::{ChannelKind, check_event, connection_of};
 use super::queries::{Attributes, describe};
-use super::request::{Refusal, SignedRequest};
-use crate::Api;
+use super::request::{BODY_BYTES_MAX, Refusal, SignedRequest};
+use crate::unknown_names::UnknownNames;
+use crate::{Api, app_metrics, body, strict};
 
 /// Maximum channels of one event.
 const CHANNELS_MAX: usize = 100;
@@ -116,7 +117,10 @@ pub(super) async fn batch(State(api): State<Api>, request: SignedRequest) -> Res
 }
 
 fn parse<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<T, Refusal> {
-    Ok(serde_json::from_str(&crate::body::text(body)?).map_err(|error| format!("The body can't be read: {error}"))?)
+    strict::parse_body(&body::text(body)?, BODY_BYTES_MAX, &UnknownNames::Ignored).map_err(|error| {
+        let Refusal(status, why) = error.into();
+        Refusal(status, format!("The body can't be read: {}", why.trim_start_matches("body: ")))
+    })
 }
 
 async fn send(api: &Api, app: &App, orders: Vec<Order>) -> Result<(), Refusal> {
@@ -125,7 +129,7 @@ async fn send(api: &Api, app: &App, orders: Vec<Order>) -> Result<(), Refusal> {
         let why = format!("The app may send {rate} events a second to this process");
         return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, why));
     }
-    crate::telemetry::app_events(&api.process, &app.id, "service", orders.len());
+    app_metrics::events(&api.process, &app.id, "service", orders.len());
     cache::remember(&*api.backend, &orders).await;
     Ok(publish(&*api.backend, orders).await?)
 }

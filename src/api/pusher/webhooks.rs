@@ -178,8 +178,6 @@ impl Queues {
     }
 
     fn count(&self, app: &Arc<str>, result: &'static str, events: usize) {
-        let (process, app) = (Arc::clone(&self.process), Arc::clone(app));
-        metrics::counter!("switchboard_app_webhook_events_total", "process" => process, "app" => app, "result" => result)
-            .increment(events as u64);
+        crate::app_metrics::webhook_events(&self.process, app, result, events);
     }
 }

@@ -408,7 +408,7 @@ async fn other_processes_and_preflights_need_no_key() {
     let asked = [
         ("origin", "https://a.b"),
         ("access-control-request-method", "PUT"),
-        ("access-control-request-headers", "x-api-key"),
+        ("access-control-request-headers", "x-api-key,authorization"),
     ];
     let preflight = api.call(Method::OPTIONS, "/v1/bans/a", &asked, "").await;
     let allowed = preflight.header("access-control-allow-headers").unwrap_or_default();

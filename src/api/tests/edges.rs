@@ -163,3 +163,25 @@ async fn a_listener_ends_with_its_idle_connections() {
     timeout(patience(), api.served).await.expect("it does not wait for silent connections").unwrap();
     drop(silent);
 }
+
+#[tokio::test]
+async fn a_large_body_waits_for_the_budget_and_a_small_one_does_not() {
+    let api = Api::with(ApiLimits { bodies_bytes_max: 150_000, ..ApiLimits::default() }, ServeLimits::default()).await;
+    let body = format!(r#"{{"users":["a"]}}{}"#, " ".repeat(100_000));
+    let head = format!("POST /v1/users:lookup HTTP/1.1\r\nHost: a\r\nContent-Length: {}\r\n\r\n", body.len());
+    let mut slow = net::connect(&api.address).await.unwrap();
+    slow.write_all(format!("{head}{}", &body[..90_000]).as_bytes()).await.unwrap();
+    let large = || Box::pin(api.call(Method::POST, "/v1/users:lookup", &[], body.clone()));
+    let is_waiting = async {
+        loop {
+            let mut request = large();
+            if timeout(scaled(Duration::from_millis(300)), &mut request).await.is_err() {
+                return Some(request);
+            }
+        }
+    };
+    let waiting = timeout(patience(), is_waiting).await.expect("the slow body takes the budget").unwrap();
+    assert_eq!(api.post("/v1/users:lookup", json!({ "users": ["a"] })).await.status, 200);
+    drop(slow);
+    assert_eq!(waiting.await.status, 200);
+}

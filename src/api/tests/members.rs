@@ -77,7 +77,7 @@ async fn what_makes_no_sense_is_refused_before_anybody_is_asked() {
         json!({"id": 4, "peer": "10.0.0.4:0"}),
         json!({"id": 4, "peer": "10.0.0.4:7200", "role": "removed"}),
         json!({"id": 4, "peer": "10.0.0.4:7200", "role": "king"}),
-        json!({"id": 4, "peer": "10.0.0.4:7200", "voter": true}),
+        json!({"id": 4, "peer": "10.0.0.4:7200", "rol": "voter"}),
         json!({"peer": "10.0.0.4:7200"}),
     ] {
         assert_eq!(api.post(MEMBERS, body.clone()).await.error(), (400, "bad_request".into()), "{body}");

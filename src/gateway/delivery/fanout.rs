@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
+use switchboard_api::shares::{SharePermit, Shares};
 use switchboard_client::wire::peer::{Delivery, KEYED_PREFIX, Message, Pick, RESULTS_MAX, Reached, TargetStatus};
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
 use switchboard_runtime::task_set::TaskSet;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{OutgoingMessage, Sockets, tail_of};
@@ -46,10 +46,10 @@ pub(crate) struct PendingBroadcast {
     queued: u64,
 }
 
-/// Broadcasts with a limited rate, and the limit of their number.
+/// Broadcasts with a limited rate, and the limit of their number for each app.
 #[derive(Debug)]
 pub(crate) struct RateLimitedBroadcasts {
-    places: Arc<Semaphore>,
+    places: Arc<Shares>,
     tasks: TaskSet,
 }
 
@@ -156,7 +156,7 @@ impl Audience {
             entries.iter().enumerate().filter(|(_, of)| of.message.keep_ms > 0)
         {
             // A message with a key may have reached the client before it left.
-            let is_repeated = message.id.starts_with(KEYED_PREFIX) && !sockets.remember(&message.id, handle.serial());
+            let is_repeated = message.id.starts_with(KEYED_PREFIX) && !sockets.remember(&message.id, handle);
             if is_repeated || handle.store_broadcast(tail, message.keep_ms.into()) {
                 queued[at] += 1;
             } else if let Some(ClientLocation::Moved(to)) = sockets.table.detached().find(handle.serial()) {
@@ -324,13 +324,14 @@ pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Reache
 
 impl RateLimitedBroadcasts {
     pub(crate) fn new(most: usize) -> Self {
-        Self { places: Arc::new(Semaphore::new(most)), tasks: TaskSet::new("broadcasts with a limited rate") }
+        Self { places: Shares::new(most), tasks: TaskSet::new("broadcasts with a limited rate") }
     }
 
     /// Begins to write a broadcast at a limited rate. Returns `Busy` if too many of them are under
     /// way.
     pub(crate) async fn begin(&self, sockets: &Arc<Sockets>, message: Arc<Message>, audience: Audience) -> Delivery {
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else { return Delivery::Busy };
+        let app = message.topic.as_deref().and_then(scope::app_of);
+        let Some(place) = self.places.try_take(app, 1) else { return Delivery::Busy };
         let (delivered, excepted) = audience.count(sockets).await;
         let entry = OutgoingMessage::new(tail_of(&message).shared(audience.resolved), message, 0);
         let mut queued = [0];
@@ -343,12 +344,7 @@ impl RateLimitedBroadcasts {
 }
 
 /// Puts a message into the outboxes of its targets, `rate_per_s` of them per second.
-async fn write_paced(
-    sockets: Arc<Sockets>,
-    mut entry: OutgoingMessage,
-    audience: Audience,
-    _place: OwnedSemaphorePermit,
-) {
+async fn write_paced(sockets: Arc<Sockets>, mut entry: OutgoingMessage, audience: Audience, _place: SharePermit) {
     let rate = u64::from(audience.pick.rate_per_s.max(1));
     // A slice has at least one connection. Below 50 connections per second the interval is longer.
     let slice = (rate * SLICE_INTERVAL.as_millis() as u64 / 1000).max(1);

@@ -4,19 +4,74 @@
 //! one is still on its way, or not acknowledged yet, the repetition waits for the same event. A key
 //! that comes with another body is refused.
 
+use std::collections::BTreeMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
+use switchboard_api::shares::SHARES;
 use switchboard_client::wire::peer::{Message, Payload};
-use switchboard_directory::Serial;
+use switchboard_directory::{Serial, scope};
 use switchboard_runtime::expiring_map::ExpiringMap;
 use tokio::time::Instant;
 
 use crate::delivery_results::Progress;
 use crate::settings::PeerLimits;
 
-/// Recent messages with a key.
+/// Interval at which the apps without new messages lose their expired ones.
+const SWEEP_EVERY: Duration = Duration::from_secs(1);
+
+/// Recent messages with a key, by app, so that no app displaces those of another.
+#[derive(Debug, Default)]
+pub(super) struct KeyedMessagesOfApps {
+    apps: BTreeMap<String, KeyedMessages>,
+    swept: Option<Instant>,
+}
+
+impl KeyedMessagesOfApps {
+    /// Messages of an app, or with `None` of the default app.
+    pub(super) fn of(&mut self, app: Option<&str>, now: Instant, limits: &PeerLimits) -> &mut KeyedMessages {
+        if self.swept.is_none_or(|swept| swept + SWEEP_EVERY <= now) {
+            self.swept = Some(now);
+            self.sweep(now, limits);
+        }
+        let app = app.unwrap_or_default();
+        if !self.apps.contains_key(app) {
+            self.apps.insert(app.to_owned(), KeyedMessages::default());
+        }
+        self.apps.get_mut(app).expect("it was just inserted")
+    }
+
+    /// Removes a message that was not written after all. Only a topic names the app of a message.
+    pub(super) fn forget(&mut self, message: &Message, serial: Serial) {
+        match message.topic.as_deref().map(|topic| scope::app_of(topic).unwrap_or_default()) {
+            Some(app) => self.apps.get_mut(app).into_iter().for_each(|keyed| keyed.forget(&message.id, serial)),
+            None => self.apps.values_mut().for_each(|keyed| keyed.forget(&message.id, serial)),
+        }
+    }
+
+    /// Removes expired entries. Beyond the shares of all apps, the apps with the most entries lose
+    /// their oldest ones.
+    fn sweep(&mut self, now: Instant, limits: &PeerLimits) {
+        let mut remembered_max = limits.remembered_max + 1;
+        loop {
+            let cut = PeerLimits { remembered_max, ..limits.clone() };
+            self.apps.retain(|_, KeyedMessages { bodies, taken }| {
+                make_room(bodies, now, &cut);
+                make_room(taken, now, &cut);
+                !bodies.is_empty() || !taken.is_empty()
+            });
+            let entries: usize = self.apps.values().map(|keyed| keyed.taken.len().max(keyed.bodies.len())).sum();
+            if entries <= SHARES * limits.remembered_max {
+                return;
+            }
+            remembered_max /= 2;
+        }
+    }
+}
+
+/// Recent messages with a key of one app.
 #[derive(Debug, Default)]
 pub(super) struct KeyedMessages {
     /// Digests of the bodies, by message id.
@@ -146,8 +201,6 @@ impl<'de> Visitor<'de> for Value {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::delivery_results::DeliveryResults;
     use switchboard_client::wire::peer::{Ack, TargetStatus};
@@ -178,6 +231,23 @@ mod tests {
         assert!(is_new(&c, 1, false));
         tokio::time::advance(limits.remembered_for).await;
         assert!(is_new(&c, 1, false));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_messages_of_busy_apps_displace_none_of_a_quiet_one() {
+        let (limits, mut apps) =
+            (PeerLimits { remembered_max: 16, ..PeerLimits::default() }, KeyedMessagesOfApps::default());
+        let mut is_new = |app: &str, serial| {
+            let now = Instant::now();
+            apps.of(Some(app), now, &limits).enter(&"m-k-a".into(), serial, &Arc::default(), now, &limits).is_none()
+        };
+        assert!(is_new("quiet", 0));
+        assert!((1..1000_u64).all(|serial| is_new(&(serial % 10).to_string(), serial)));
+        tokio::time::advance(SWEEP_EVERY).await;
+        assert!(!is_new("quiet", 0));
+        assert!(apps.apps.values().map(|keyed| keyed.taken.len()).sum::<usize>() <= SHARES * 16);
+        apps.of(None, Instant::now() + limits.remembered_for, &limits);
+        assert_eq!(apps.apps.len(), 1, "apps without messages take no memory");
     }
 
     #[tokio::test(start_paused = true)]

@@ -12,7 +12,7 @@ use switchboard_client::wire::later::REPLIES;
 use switchboard_client::wire::peer::{
     Ack, Deliver, Delivery, KEYED_PREFIX, Message, Payload, Pick, Reached, TargetStatus, Targets, Whereabouts,
 };
-use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, scope};
+use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
 use tokio::task::yield_now;
@@ -27,7 +27,7 @@ use crate::settings::PeerLimits;
 use crate::table::ConnectionTable;
 use crate::table::detached::ClientLocation;
 use fanout::{Audience, PendingBroadcast, RateLimitedBroadcasts, YieldCounter};
-use idempotency::KeyedMessages;
+use idempotency::KeyedMessagesOfApps;
 
 /// Bytes that enter outboxes before the sockets may write. A batch can be larger than an outbox,
 /// and a client that reads must not be taken for a slow one.
@@ -53,7 +53,7 @@ pub(super) struct Sockets {
     pub(super) table: Arc<ConnectionTable>,
     pub(super) limits: PeerLimits,
     meters: GatewayMetrics,
-    remembered: Mutex<KeyedMessages>,
+    remembered: Mutex<KeyedMessagesOfApps>,
 }
 
 /// Delivery whose messages have entered the outboxes.
@@ -166,7 +166,7 @@ impl Sockets {
                 let is_keyed = message.id.starts_with(KEYED_PREFIX);
                 let progress = is_keyed.then(Arc::<Progress>::default);
                 if let Some(progress) = &progress
-                    && let Some(first) = self.first(&message.id, target.serial, progress)
+                    && let Some(first) = self.first(&message.id, handle, progress)
                 {
                     first.follow(answers.ticket(position), message.ack);
                     taken += 1;
@@ -176,7 +176,7 @@ impl Sockets {
                 let status = queue.push(tail, (message.ack != Ack::None).then(|| ticket(message.ack)));
                 taken += usize::from(status == TargetStatus::Written);
                 if is_keyed && status != TargetStatus::Written {
-                    self.remembered().forget(&message.id, target.serial);
+                    self.remembered().forget(message, target.serial);
                 }
                 if message.ack == Ack::None || status != TargetStatus::Written {
                     answers.settle(position, status);
@@ -201,7 +201,7 @@ impl Sockets {
                 Some(ClientLocation::Moved(to)) => return Whereabouts::Moved(to),
                 None => return Whereabouts::Unknown,
             };
-            let is_repeated = || message.id.starts_with(KEYED_PREFIX) && !self.remember(&message.id, target.serial);
+            let is_repeated = || message.id.starts_with(KEYED_PREFIX) && !self.remember(&message.id, &handle);
             if is_meant(&handle) && (is_repeated() || handle.store(&tail, message.keep_ms.into())) {
                 self.settled(message, *target, TargetStatus::Queued);
                 return Whereabouts::Away;
@@ -221,32 +221,41 @@ impl Sockets {
     pub(super) fn settled(&self, message: &Message, target: ConnectionId, status: TargetStatus) {
         self.meters.target(status);
         if status == TargetStatus::Gone && message.id.starts_with(KEYED_PREFIX) {
-            self.remembered().forget(&message.id, target.serial);
+            self.remembered().forget(message, target.serial);
         }
     }
 
     /// Records a message with a key that waits for a detached client. Returns whether the message
     /// is new to this connection.
-    pub(super) fn remember(&self, message: &Arc<str>, serial: Serial) -> bool {
-        self.first(message, serial, &Progress::queued()).is_none()
+    pub(super) fn remember(&self, message: &Arc<str>, handle: &Handle) -> bool {
+        self.first(message, handle, &Progress::queued()).is_none()
     }
 
     /// Returns the progress of a message that has come to this connection before; otherwise records
     /// `progress`.
-    fn first(&self, message: &Arc<str>, serial: Serial, progress: &Arc<Progress>) -> Option<Arc<Progress>> {
-        self.remembered().enter(message, serial, progress, Instant::now(), &self.limits)
+    fn first(&self, message: &Arc<str>, handle: &Handle, progress: &Arc<Progress>) -> Option<Arc<Progress>> {
+        let (app, now) = (scope::app_of(&handle.client.user), Instant::now());
+        self.remembered().of(app, now, &self.limits).enter(message, handle.serial(), progress, now, &self.limits)
     }
 
     /// Whether a message has a key that came with another body before.
-    fn is_key_reused(&self, message: &Message) -> bool {
+    fn is_key_reused(&self, message: &Message, targets: &Targets) -> bool {
         if !message.id.starts_with(KEYED_PREFIX) {
             return false;
         }
         let digest = idempotency::digest(message);
-        !self.remembered().claim(&message.id, digest, Instant::now(), &self.limits)
+        let handle = match targets {
+            Targets::Each(ids) | Targets::Away(_, ids) => {
+                ids.iter().find_map(|id| self.table.get(id.serial).or_else(|| self.table.detached().get(id.serial)))
+            }
+            Targets::Many(_) => None,
+        };
+        let name = handle.as_ref().map(|handle| &handle.client.user).or(message.topic.as_ref());
+        let (app, now) = (name.and_then(|name| scope::app_of(name)), Instant::now());
+        !self.remembered().of(app, now, &self.limits).claim(&message.id, digest, now, &self.limits)
     }
 
-    fn remembered(&self) -> std::sync::MutexGuard<'_, KeyedMessages> {
+    fn remembered(&self) -> std::sync::MutexGuard<'_, KeyedMessagesOfApps> {
         self.remembered.lock().expect("no code panics while holding this lock")
     }
 }
@@ -263,7 +272,7 @@ impl Local for Deliveries {
         let mut rest = deliveries.into_iter().peekable();
         while let Some(Deliver { message, targets, resolved, .. }) = rest.next() {
             let mut bytes = cost(&message);
-            if self.sockets.is_key_reused(&message) {
+            if self.sockets.is_key_reused(&message, &targets) {
                 entered.push(PendingDelivery::Known(push::key::refusal()));
                 continue;
             }
@@ -280,7 +289,7 @@ impl Local for Deliveries {
                     let is_for_the_same = |next: &Deliver, topic: &Option<Arc<str>>| {
                         let is_for_them = matches!(&next.targets, Targets::Many(of) if *of == pick);
                         let is_next = is_for_them && next.message.topic == *topic && next.resolved == resolved;
-                        is_next && !self.sockets.is_key_reused(&next.message)
+                        is_next && !self.sockets.is_key_reused(&next.message, &next.targets)
                     };
                     while bytes < BATCH_BYTES_MAX
                         && let Some(next) = rest.next_if(|next| is_for_the_same(next, &messages[0].topic))

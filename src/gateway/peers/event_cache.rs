@@ -49,6 +49,11 @@ impl EventCache {
         self.0.get(scope::split(topic).0?)?.by_topic.get(topic).cloned()
     }
 
+    /// Removes the events of the apps for which `stays` is false.
+    pub(crate) fn retain(&mut self, stays: impl Fn(&str) -> bool) {
+        self.0.retain(|app, _| stays(app));
+    }
+
     /// Removes the events whose time is over.
     pub(crate) fn expire(&mut self, now_ms: u64) {
         self.0.retain(|_, events| {

@@ -6,7 +6,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use switchboard_api::pusher::events::text_of;
 use switchboard_api::pusher::names::ChannelKind;
-use switchboard_api::pusher::signature::is_signed;
+use switchboard_api::pusher::signature::{check_secret, is_signed};
 use switchboard_directory::limits::{TEXT_BYTES_MAX, is_user};
 use switchboard_directory::scope::Membership;
 use switchboard_directory::{App, Invalid};
@@ -53,6 +53,7 @@ fn user_id(json: &RawValue) -> Result<String, String> {
 
 /// Checks `key:signature`. The error shows the signed text, which holds no secret.
 fn check(app: &App, text: &str, auth: &str) -> Result<(), String> {
+    check_secret(app)?;
     match auth.split_once(':').filter(|(key, _)| **key == *app.key) {
         Some((_, signature)) if is_signed(app, text, signature) => Ok(()),
         Some((_, got)) => Err(format!("Invalid signature: Expected HMAC SHA256 hex digest of {text}, but got {got}")),

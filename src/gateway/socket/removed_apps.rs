@@ -1,9 +1,10 @@
-//! End of the connections of apps that were removed or disabled.
+//! End of all that this gateway holds for apps that were removed or disabled.
 
 use std::sync::Arc;
 
+use switchboard_api::{app_metrics, telemetry};
 use switchboard_client::wire::close::CloseCode;
-use switchboard_directory::{App, Apps, scope};
+use switchboard_directory::{Apps, scope};
 use tokio_util::sync::CancellationToken;
 
 use super::context::SocketContext;
@@ -14,8 +15,9 @@ pub(crate) async fn enforce(context: Arc<SocketContext>, end: CancellationToken)
     let (mut changes, mut before) = (context.replica.directory().apps().follow(), Apps::default());
     while let Some(Ok(())) = end.run_until_cancelled(changes.changed()).await {
         let now = changes.borrow_and_update().clone();
-        let is_over =
-            |id: &str| before.get(id).is_some_and(|app| !now.get(id).is_some_and(|next| continues(app, next)));
+        // Another app may have the id, if this gateway has missed the removal.
+        let next = |id: &str| now.get(id).filter(|next| before.get(id).is_none_or(|app| next.continues(app)));
+        let is_over = |id: &str| before.get(id).is_some() && !next(id).is_some_and(|next| next.settings.enabled);
         if before.iter().any(|app| is_over(&app.id)) {
             let why = CloseReason::because(CloseCode::Unauthorized, String::from("the app was removed or disabled"));
             for handle in context.table.all() {
@@ -23,24 +25,12 @@ pub(crate) async fn enforce(context: Arc<SocketContext>, end: CancellationToken)
                     handle.close(why.clone());
                 }
             }
+            for serial in context.table.detached().end_apps(is_over) {
+                context.table.subscriptions().leave(serial);
+            }
+            context.peers.event_cache.lock().retain(|id| next(id).is_some());
+            app_metrics::retain(&telemetry::process_name("gateway", &context.settings.id), |id| next(id).is_some());
         }
         before = now;
-    }
-}
-
-/// Whether the clients of an app stay with the next app that has its id. That may be another one,
-/// if this gateway has missed the removal. Each change gives a fixed app the time of its file.
-fn continues(app: &App, next: &App) -> bool {
-    next.settings.enabled && (next.key == app.key || next.created_ms == app.created_ms)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clients_outlast_a_changed_file_and_a_new_key_but_not_another_app() {
-        let stays = |key, created_ms| continues(&App::new("1", "key", "s", 1), &App::new("1", key, "s", created_ms));
-        assert_eq!([stays("key", 2), stays("new", 1), stays("new", 2)], [true, true, false]);
     }
 }

@@ -95,6 +95,17 @@ impl DetachedClients {
         self.state.lock().clients.len()
     }
 
+    /// Removes the clients of the apps that are over. Returns those whose subscriptions must end.
+    pub(crate) fn end_apps(&self, is_over: impl Fn(&str) -> bool) -> Vec<Serial> {
+        let clients = &mut self.state.lock().clients;
+        let of_apps = clients.iter().filter(|(_, location)| match location {
+            ClientLocation::Away(handle) => scope::app_of(&handle.client.user).is_some_and(&is_over),
+            ClientLocation::Moved(_) => false,
+        });
+        let serials: Vec<Serial> = of_apps.map(|(serial, _)| *serial).collect();
+        serials.into_iter().filter_map(|serial| finish((serial, clients.remove(&serial)?))).collect()
+    }
+
     /// Removes expired entries. Returns the serials of the clients whose subscriptions end now.
     pub(crate) fn expire(&self, now_ms: u64) -> Vec<Serial> {
         let State { clients, topics_due } = &mut *self.state.lock();

@@ -79,9 +79,9 @@ impl Subscriptions {
     ) -> Result<Vec<Arc<str>>, TooManySubscriptions> {
         let mut state = self.state();
         let held = state.by_connection.get(&serial).map_or(&[][..], Vec::as_slice);
-        let mut added: Vec<Arc<str>> = Vec::new();
-        for topic in topics.iter().filter(|topic| !held.contains(topic)) {
-            if !added.contains(topic) {
+        let (mut added, mut met): (Vec<Arc<str>>, HashSet<_, Hashing>) = Default::default();
+        for topic in topics.iter().filter(|topic| !state.has(serial, topic)) {
+            if met.insert(topic) {
                 // All subscribers share one copy of the name.
                 let known = state.by_topic.get_key_value(topic).map(|(known, _)| known);
                 added.push(Arc::clone(known.unwrap_or(topic)));
@@ -100,7 +100,9 @@ impl Subscriptions {
         state.count += added.len();
         if !added.is_empty() {
             let of_connection = state.by_connection.entry(serial).or_default();
-            of_connection.reserve_exact(added.len());
+            if of_connection.capacity() < of_connection.len() + added.len() {
+                of_connection.reserve_exact(added.len() + of_connection.len() / 4);
+            }
             of_connection.extend(added.iter().cloned());
             drop(state);
             self.changed.notify_waiters();
@@ -112,7 +114,7 @@ impl Subscriptions {
     pub(crate) fn unsubscribe(&self, serial: Serial, topics: &[Arc<str>]) {
         let mut state = self.state();
         let Some(held) = state.by_connection.get_mut(&serial) else { return };
-        let mut gone = Vec::new();
+        let (mut gone, topics) = (Vec::new(), std::collections::BTreeSet::from_iter(topics));
         held.retain(|topic| {
             let ends = topics.contains(topic);
             gone.extend(ends.then(|| Arc::clone(topic)));
@@ -209,7 +211,7 @@ impl Subscriptions {
 
     /// Whether a connection is subscribed to a topic.
     pub(crate) fn has(&self, serial: Serial, topic: &Arc<str>) -> bool {
-        self.state().by_connection.get(&serial).is_some_and(|held| held.contains(topic))
+        self.state().has(serial, topic)
     }
 
     /// The version of a topic's subscribers.
@@ -269,6 +271,12 @@ impl Subscriptions {
 }
 
 impl State {
+    fn has(&self, serial: Serial, topic: &str) -> bool {
+        self.by_topic
+            .get(topic)
+            .is_some_and(|topic| topic.subscribers.contains(serial) || topic.detached.contains(serial))
+    }
+
     /// Removes a connection from topics. Returns whether one of them has lost its last subscriber.
     fn remove(&mut self, serial: Serial, topics: Vec<Arc<str>>) -> bool {
         let mut emptied = false;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
     Backend, Backup, Feed, FeedError, FeedRequest, History, StateError, StateHashRequest, TopicsRequest,
 };
@@ -42,6 +43,7 @@ pub(crate) struct NodeBackend {
     pub(crate) requests: Requests,
     /// Client of the other nodes, for requests that only the leader can answer.
     pub(crate) others: client::Directory,
+    pub(crate) nodes: NodeClients,
     pub(crate) router: Router<NodeView, NoSockets>,
     /// Queries to gateways.
     pub(crate) asks: QueryLinks,
@@ -126,6 +128,14 @@ impl Backend for NodeBackend {
 
     fn apps(&self) -> Apps {
         self.requests.app_secrets.plain_apps().0
+    }
+
+    fn nodes(&self) -> Option<&NodeClients> {
+        Some(&self.nodes)
+    }
+
+    fn has_had_apps(&self) -> bool {
+        self.requests.state.read().form() >= switchboard_directory::FORM_6
     }
 
     fn ask(&self, request: RequestBody) -> BoxFuture<'_, Result<Answer, Failure>> {

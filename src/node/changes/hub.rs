@@ -3,13 +3,13 @@
 //! A watcher is a cursor into the retained changes and costs nothing else. A watcher that falls
 //! behind them gets an error, so it never skips a change unnoticed.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use postcard::ser_flavors;
 use switchboard_client::wire::frames::WatchMessage;
 use switchboard_client::wire::peer::WatchFrame;
-use switchboard_directory::{Directory, Event, Revision, SessionEnd};
+use switchboard_directory::{Directory, Event, Revision, SessionEnd, scope};
 use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_runtime::threads;
 use tokio::sync::{Notify, watch};
@@ -140,6 +140,8 @@ struct RetainedChanges {
     trail: EventIndex,
     /// Changes with ends of sessions that are not listed and indexed yet.
     unsettled: VecDeque<Arc<Change>>,
+    /// Revisions at which apps were created. Earlier changes belong to removed apps with these ids.
+    app_starts: BTreeMap<Arc<str>, Revision>,
 }
 
 #[derive(Debug)]
@@ -269,6 +271,22 @@ impl WatchHub {
     /// Lowest revision after which a watch may begin.
     pub(crate) fn floor(&self) -> Revision {
         self.held().floor
+    }
+
+    /// Records the creation of an app, before the changes of its revision are published.
+    pub(crate) fn start_app(&self, app: &Arc<str>, revision: Revision) {
+        let held = &mut *self.held();
+        // Now and then, so that the search costs little for each app.
+        if held.app_starts.len().is_power_of_two() {
+            held.app_starts.retain(|_, start| *start > held.floor);
+        }
+        held.app_starts.insert(Arc::clone(app), revision);
+    }
+
+    /// Revision up to which the changes under the id of an app belong to a removed app; 0 if none
+    /// of these is retained.
+    pub(crate) fn start_of(&self, app: Option<&str>) -> Revision {
+        app.map_or(0, |_| self.held().start_of(app))
     }
 
     #[cfg(any(test, feature = "testing"))]
@@ -440,7 +458,11 @@ impl RetainedChanges {
         let in_end = |change: &&Arc<Change>| change.ends.iter().any(|end| end.closed_one_of(user));
         let unsettled = self.unsettled.iter().rev().find(in_end).map(|change| (change.revision, change.at_ms));
         let (revision, at_ms) = self.trail.closed(user).max(unsettled)?;
-        (revision > self.floor).then_some(at_ms)
+        (revision > self.floor.max(self.start_of(scope::app_of(user)))).then_some(at_ms)
+    }
+
+    fn start_of(&self, app: Option<&str>) -> Revision {
+        app.and_then(|app| self.app_starts.get(app)).copied().unwrap_or(0)
     }
 }
 

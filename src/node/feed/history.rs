@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use switchboard_api::History;
 use switchboard_client::wire::http::EventLine;
-use switchboard_directory::Revision;
+use switchboard_directory::{Revision, scope};
 use switchboard_runtime::clock;
 
 use crate::changes::closed_connections::RetainedSessionEnd;
@@ -41,7 +41,8 @@ pub(crate) async fn of(hub: &WatchHub, user: &str, revision: Revision) -> Histor
     // Changes that were dropped meanwhile are left out in whole revisions, so that the history has
     // no gaps.
     let oldest_revision = cut.max(hub.floor());
-    found.retain(|(revision, _)| *revision > oldest_revision);
+    let start = oldest_revision.max(hub.start_of(scope::app_of(user)));
+    found.retain(|(revision, _)| *revision > start);
     History { lines: found.into_iter().map(|(_, line)| line).collect(), oldest_revision }
 }
 

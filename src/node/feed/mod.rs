@@ -76,6 +76,8 @@ struct FeedReader {
     tells_marks: bool,
     position: watch::Receiver<Position>,
     restarts: u64,
+    /// Start of the reader's app, when the reader began.
+    app_start: Revision,
     changes: VecDeque<Arc<Change>>,
     expanding: Option<Expansion>,
     ready: VecDeque<FeedEntry>,
@@ -128,6 +130,7 @@ impl Feeds {
             of: Arc::clone(self),
             tells_marks: tells_marks && !request.offline_after.is_zero(),
             absences: Absences::new(request.offline_after),
+            app_start: self.hub.start_of(request.app()),
             request,
             cursor,
             skip,
@@ -198,6 +201,10 @@ impl FeedReader {
             // A reader that fell behind the retained changes learns that when it resumes with its
             // mark.
             self.changes = hub.after(self.cursor, GATHER).ok()?.into();
+            if hub.start_of(self.request.app()) > self.app_start {
+                // Another app has the id now.
+                return None;
+            }
             if !self.changes.is_empty() {
                 self.lag.record(applied.saturating_sub(self.cursor) as f64);
                 continue;
@@ -312,7 +319,8 @@ impl FeedReader {
         let revision = expansion.change.revision;
         let first = expansion.n;
         expansion.n += event_json::count(event);
-        if !concerns(&self.request, event) {
+        let is_of_app = event.user().is_some() || matches!(event, Event::TopicJoined { .. } | Event::TopicLeft { .. });
+        if !concerns(&self.request, event) || (is_of_app && revision <= self.app_start) {
             return;
         }
         let of_event = event_json::lines(event, revision, at);

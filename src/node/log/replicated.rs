@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use switchboard_directory::{Command, Directory, Entry, FORM_3, FORM_7, Outcome, Revision};
+use switchboard_directory::{AppCommand, Command, Directory, Entry, FORM_3, FORM_7, Outcome, Revision};
 use switchboard_push::view::FormerConnections;
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
@@ -204,6 +204,13 @@ impl StateMachine for ReplicatedDirectory {
             let mut backlogs = self.backlogs.lock();
             for change in applied.channel_changes {
                 backlogs.entry(Arc::clone(&change.app)).or_default().add(index, entry.at_ms, change);
+            }
+        }
+        for (command, outcome) in entry.commands.iter().zip(&applied.outcomes) {
+            if let (Command::App(AppCommand::Put(app)), Outcome::App(Ok(true))) = (command, outcome)
+                && app.version == 0
+            {
+                self.hub.start_app(&app.id, index);
             }
         }
         self.hub.publish(index, entry.at_ms, applied.events, applied.ends);

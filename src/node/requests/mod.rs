@@ -2,6 +2,7 @@
 
 pub(super) mod find;
 pub(super) mod members;
+mod refusal_quota;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -45,6 +46,10 @@ const CONFIRM: Duration = Duration::from_secs(1);
 /// was ended, and one for a race.
 const OPEN_ATTEMPTS: usize = 3;
 
+/// Longest wait of a new app for the end of the connections, bans and logouts of a removed one with
+/// its id. It covers the usual lease of a gateway that does not close its clients.
+const REMAINS_WITHIN: Duration = Duration::from_secs(8);
+
 /// Handler of requests.
 #[derive(Debug, Clone)]
 pub(super) struct Requests {
@@ -60,6 +65,8 @@ pub(super) struct Requests {
     pub(super) webhook_secrets: WebhookSecrets,
     pub(super) app_secrets: Arc<AppSecrets>,
     pub(super) gateway_versions: Arc<GatewayVersions>,
+    /// Held while a refused request is counted and recorded, so that a flood can't pass the count.
+    pub(super) refusal_turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Request that has begun. All steps that need an order are done, and only the answer is missing.
@@ -293,6 +300,32 @@ impl Requests {
     /// Carries out a request that needs a newer format of the log. The first such request does not
     /// wait: it is refused unless all members are known to read that format.
     async fn later(&self, request: LaterRequest) -> Result<Answer, Failure> {
+        let refused = |kind, why| Ok(Answer::Changed(Err(ChangeRefused { kind, why })));
+        match &request {
+            LaterRequest::PutApp(app) if !self.outlasts_remains_of(&app.id).await => {
+                let why =
+                    format!("a removed app with the id {} still has connections, bans or logouts; try again", app.id);
+                refused(ChangeRefusal::Busy, why)
+            }
+            LaterRequest::RecordAudit(records) if records.iter().any(refusal_quota::is_refusal) => {
+                let (_turn, directory) = (self.refusal_turn.lock().await, self.state.frozen());
+                match records.iter().try_for_each(|record| refusal_quota::check(&directory, record)) {
+                    Ok(()) => self.propose_later(request).await,
+                    Err(why) => refused(ChangeRefusal::Conflict, why),
+                }
+            }
+            _ => self.propose_later(request).await,
+        }
+    }
+
+    /// Waits until no removed app with this id has remains. Returns `false` after the time limit.
+    async fn outlasts_remains_of(&self, id: &str) -> bool {
+        let mut applied = self.hub.follow();
+        let gone = async { while self.state.read().has_remains_of(id) && applied.changed().await.is_ok() {} };
+        Deadline::after(REMAINS_WITHIN).limit(gone).await.is_ok()
+    }
+
+    async fn propose_later(&self, request: LaterRequest) -> Result<Answer, Failure> {
         let command = match request {
             LaterRequest::RevokeTokens { user, revocation } => Command::RevokeTokens { user, revocation },
             LaterRequest::PutPatientWebhook { webhook, offline_after_ms } => {

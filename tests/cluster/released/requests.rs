@@ -89,6 +89,7 @@ GET /v1/apps/shop
 GET /v1/apps
 GET /v1/users/alice?app=shop
 DELETE /v1/apps/shop
+POST /v1/apps {"id":"stays"}
 GET /v1/audit?limit=1&user=mallory
 POST /goim/push/mids?operation=1000&mids=1 {}
 GET /goim/online/total
@@ -262,7 +263,10 @@ impl Run {
     async fn metrics(&self) -> BTreeSet<String> {
         let mut metrics = BTreeSet::new();
         for (role, api) in ["node", "gateway"].into_iter().zip(self.cluster.apis()) {
-            let answer = self.cluster.http.text(&api, "/metrics").await;
+            // A node samples its gauges once a second.
+            let is_whole = |text: &String| role != "node" || !self.has_apps || text.contains(r#"app="stays""#);
+            let whole = async || Some(self.cluster.http.text(&api, "/metrics").await).filter(is_whole);
+            let answer = crate::harness::eventually("the metrics have the app", whole).await;
             for line in answer.lines().filter(|line| !line.is_empty() && !line.starts_with("# HELP")) {
                 let Some((name, labels)) = line.split_once('{') else {
                     metrics.extend(line.strip_prefix("# TYPE ").map(|typed| format!("{role} {typed}")));

@@ -2,10 +2,13 @@
 //! see.
 
 mod certificates;
+mod https_proxy;
 mod keys;
 mod migration;
+mod one_address;
 mod peers;
 mod sdk;
+mod secret_files;
 mod secrets;
 mod strangers;
 pub mod traffic;

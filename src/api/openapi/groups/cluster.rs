@@ -7,10 +7,11 @@ use switchboard_client::wire::http::{
 
 use crate::openapi::failure::{COMPACTED, CONFLICT, NOT_FOUND, NOT_OFFERED, TIMEOUT};
 use crate::openapi::operation::{Answer, Body, Operation};
-use crate::openapi::parameter::{CACHED, OF_AUDIT, OF_HASH, OF_READS, PAGE};
+use crate::openapi::parameter::{CACHED, OF_AUDIT, OF_HASH, OF_NODE, OF_READS, PAGE};
 
 pub(super) const CLUSTER: &[Operation] = &[
     Operation {
+        parameters: &[OF_NODE],
         answers: &[Answer::json::<Cluster>(200, "Directory nodes as the answering process sees them.")],
         failures: &[TIMEOUT],
         ..Operation::new("GET", "/v1/cluster", "getCluster", "List the directory nodes")
@@ -47,7 +48,7 @@ pub(super) const CLUSTER: &[Operation] = &[
     },
     Operation {
         description: "Only directory nodes have a state.",
-        parameters: &[OF_HASH, CACHED],
+        parameters: &[OF_HASH, OF_NODE, CACHED],
         answers: &[Answer::json::<StateHash>(200, "Hash of the state of the answering node.")],
         failures: &[COMPACTED, NOT_OFFERED, TIMEOUT],
         ..Operation::new("GET", "/v1/cluster/hash", "getStateHash", "Hash the state of a node")
@@ -60,7 +61,7 @@ pub(super) const CLUSTER: &[Operation] = &[
     },
     Operation {
         description: "Only directory nodes have a state.",
-        parameters: &[OF_READS],
+        parameters: &[OF_NODE, OF_READS],
         answers: &[Answer::of(&["application/octet-stream"], "Backup file.")],
         failures: &[NOT_OFFERED, TIMEOUT],
         ..Operation::new("GET", "/v1/cluster/backup", "downloadBackup", "Download a backup")

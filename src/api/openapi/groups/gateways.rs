@@ -1,20 +1,20 @@
 //! Gateways, drains and totals.
 
-use switchboard_client::wire::http::{DrainAnswer, DrainBody, Gateways, Stats};
+use switchboard_client::wire::http::{DrainAnswer, DrainBody, GatewayList, Stats};
 
 use crate::openapi::failure::{NOT_FOUND, TIMEOUT};
 use crate::openapi::operation::{Answer, Body, Operation};
-use crate::openapi::parameter::{OF_COUNTS, OF_READS};
+use crate::openapi::parameter::{OF_COUNTS, OF_NODE, OF_READS};
 
 pub(super) const OPERATIONS: &[Operation] = &[
     Operation {
         parameters: &[OF_COUNTS, OF_READS],
-        answers: &[Answer::json::<Gateways>(200, "Gateways, ordered by name.")],
+        answers: &[Answer::json::<GatewayList>(200, "Gateways, ordered by name.")],
         failures: &[TIMEOUT],
         ..Operation::new("GET", "/v1/gateways", "listGateways", "List gateways")
     },
     Operation {
-        parameters: &[OF_COUNTS, OF_READS],
+        parameters: &[OF_COUNTS, OF_NODE, OF_READS],
         answers: &[Answer::json::<Stats>(200, "Numbers of connections, users and topics.")],
         failures: &[TIMEOUT],
         ..Operation::new("GET", "/v1/stats", "getStats", "Get totals")

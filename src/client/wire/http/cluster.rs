@@ -31,6 +31,18 @@ pub struct Gateway {
 
 /// Answer to `GET /v1/gateways`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Gateways"))]
+pub struct GatewayList {
+    /// Gateways with a live session.
+    #[serde(flatten)]
+    pub list: Gateways,
+    /// Names of the drained gateways without a session. They accept no clients when they return.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub drained_absent: Vec<String>,
+}
+
+/// Live gateways in the answer to `GET /v1/gateways`.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Gateways {
     /// Gateways, ordered by name.

@@ -32,8 +32,8 @@ pub use super::receipt::{Ack, TargetStatus};
 pub use apps::{AppBody, AppDetails, AppId, AppList, AppWebhookBody, RotateBody};
 pub use audit::{AuditEntry, AuditList};
 pub use cluster::{
-    AddMemberBody, Cluster, Gateway, Gateways, Info, LeaderAnswer, Member, MemberAnswer, MemberRole, ReconnectBackoff,
-    TransferLeaderBody,
+    AddMemberBody, Cluster, Gateway, GatewayList, Gateways, Info, LeaderAnswer, Member, MemberAnswer, MemberRole,
+    ReconnectBackoff, TransferLeaderBody,
 };
 pub use control::{BanAnswer, BanBody, BanList, BannedBody, DisconnectAnswer, DisconnectBody, MetaAnswer};
 pub use drain::{DrainAnswer, DrainBody};

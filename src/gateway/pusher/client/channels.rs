@@ -51,15 +51,67 @@ pub(super) enum Phase {
     Active,
 }
 
-/// Position of a channel among those of a client.
-pub(super) fn position(channels: &[Channel], name: &str) -> Option<usize> {
-    channels.iter().position(|channel| channel.topic.ends_with(name) && scope::bare(&channel.topic) == name)
+/// Channels of a client.
+#[derive(Default)]
+pub(super) struct Channels {
+    /// Ordered by name. A tree would cost a client with one channel a kilobyte.
+    sorted: Vec<Channel>,
+    /// Size of the frames that wait in all pending subscriptions.
+    waiting_bytes: usize,
+}
+
+impl Channel {
+    fn waiting_bytes(&self) -> usize {
+        match &self.phase {
+            Phase::Pending { frames, .. } => frames.as_bytes().len(),
+            Phase::Replayed(_) | Phase::Active => 0,
+        }
+    }
+}
+
+impl Channels {
+    fn position(&self, name: &str) -> Result<usize, usize> {
+        self.sorted.binary_search_by(|channel| scope::bare(&channel.topic).cmp(name))
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Channel> {
+        self.position(name).ok().map(|at| &self.sorted[at])
+    }
+
+    /// Changes a channel, if the client has it.
+    pub(super) fn change<T>(&mut self, name: &str, change: impl FnOnce(&mut Channel) -> T) -> Option<T> {
+        let at = self.position(name).ok()?;
+        let channel = &mut self.sorted[at];
+        self.waiting_bytes -= channel.waiting_bytes();
+        let result = change(channel);
+        self.waiting_bytes += channel.waiting_bytes();
+        Some(result)
+    }
+
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
+    /// Adds a new channel without frames.
+    fn insert(&mut self, channel: Channel) {
+        let (Ok(at) | Err(at)) = self.position(scope::bare(&channel.topic));
+        if self.sorted.len() == self.sorted.capacity() {
+            self.sorted.reserve_exact(1 + self.sorted.len() / 4);
+        }
+        self.sorted.insert(at, channel);
+    }
+
+    fn remove(&mut self, name: &str) -> Option<Channel> {
+        let channel = self.sorted.remove(self.position(name).ok()?);
+        self.waiting_bytes -= channel.waiting_bytes();
+        Some(channel)
+    }
 }
 
 impl Client<'_> {
     pub(super) async fn subscribe(&mut self, request: &Subscribe) -> Step {
         let name = &request.channel;
-        if position(&self.channels, name).is_some() {
+        if self.channels.get(name).is_some() {
             return self.send(&frames::error(None, &format!("Existing subscription to channel {name}"))).await;
         }
         let entered = match authorization::subscription(&self.app, &self.socket_id, self.user.as_deref(), request) {
@@ -96,17 +148,23 @@ impl Client<'_> {
         let (number, is_member) = (self.subscriptions, membership.is_some());
         self.work.add_subscription(Box::pin(settle(self.pusher, Arc::clone(&topic), number, is_member, committed)));
         let phase = Phase::Pending { number, frames: Frames::default(), has_event: false };
-        self.channels.reserve_exact(1);
-        self.channels.push(Channel { topic, membership, phase });
+        self.channels.insert(Channel { topic, membership, phase });
         Ok(())
     }
 
     /// Confirms a subscription, unless the client has ended it meanwhile.
     pub(super) async fn confirm(&mut self, confirmation: Confirmation) -> Step {
         self.write_queued().await?;
-        let is_meant = |channel: &&mut Channel| matches!(channel.phase, Phase::Pending { number, .. } if number == confirmation.number);
-        let Some(Channel { topic, membership, phase }) = self.channels.iter_mut().find(is_meant) else { return Ok(()) };
-        let Phase::Pending { frames: waiting, has_event, .. } = std::mem::replace(phase, Phase::Active) else {
+        let activate = |channel: &mut Channel| match channel.phase {
+            Phase::Pending { number, .. } if number == confirmation.number => {
+                Some((std::mem::replace(&mut channel.phase, Phase::Active), channel.membership.clone()))
+            }
+            _ => None,
+        };
+        let topic = &confirmation.topic;
+        let Some((Phase::Pending { frames: waiting, has_event, .. }, membership)) =
+            self.channels.change(scope::bare(topic), activate).flatten()
+        else {
             return Ok(());
         };
         let (pusher, name, mut out) = (self.pusher, scope::bare(topic), Frames::default());
@@ -121,7 +179,7 @@ impl Client<'_> {
             Some(cached) => {
                 let event = pusher.translations.of(&tail_of(&cached.message).into(), |push| EventFrame::of(push, None));
                 event.iter().for_each(|event| out.text(&event.text));
-                *phase = Phase::Replayed(Arc::clone(&cached.message.id));
+                self.channels.change(name, |channel| channel.phase = Phase::Replayed(Arc::clone(&cached.message.id)));
             }
             None => {
                 out.text(&frames::cache_miss(name));
@@ -133,9 +191,8 @@ impl Client<'_> {
     }
 
     pub(super) async fn unsubscribe(&mut self, name: &str) -> Step {
-        let Some(position) = position(&self.channels, name) else { return Ok(()) };
-        let (Channel { topic, membership, .. }, serial) =
-            (self.channels.remove(position), self.connection.handle.serial());
+        let Some(Channel { topic, membership, .. }) = self.channels.remove(name) else { return Ok(()) };
+        let serial = self.connection.handle.serial();
         let subscriptions = self.pusher.context.table.subscriptions();
         if let Some(membership) = membership {
             self.pusher.presence.leave(&topic, serial);
@@ -149,7 +206,9 @@ impl Client<'_> {
     /// Ends all memberships. Those of a client that is about to return last for the grace.
     pub(super) fn leave_channels(&mut self, returns: bool) {
         let (table, mut memberships) = (Arc::clone(&self.pusher.context.table), Vec::new());
-        for Channel { topic, membership, .. } in self.channels.drain(..).filter(|of| of.membership.is_some()) {
+        for Channel { topic, membership, .. } in
+            std::mem::take(&mut self.channels).sorted.into_iter().filter(|of| of.membership.is_some())
+        {
             self.pusher.presence.leave(&topic, self.connection.handle.serial());
             memberships.extend(membership);
         }
@@ -187,5 +246,5 @@ async fn settle(
         true => Box::pin(cache::recall(&*pusher.backend, &topic)).await,
         false => None,
     };
-    Ok(Confirmation { number, cached })
+    Ok(Confirmation { topic, number, cached })
 }

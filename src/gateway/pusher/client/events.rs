@@ -1,14 +1,13 @@
 //! Events that a client sends to the other subscribers of a channel.
 
 use serde_json::json;
+use switchboard_api::app_metrics;
 use switchboard_api::pusher::events::{ChannelEvent, payload, publish};
 use switchboard_api::pusher::names::ChannelKind;
-use switchboard_api::telemetry;
 use switchboard_directory::AppEvent;
 use switchboard_directory::scope::Membership;
 
 use super::Client;
-use super::channels::position;
 use crate::pusher::frames::EVENT_REFUSED;
 use crate::pusher::requests::ClientEvent;
 
@@ -16,14 +15,14 @@ impl Client<'_> {
     /// Sends an event on its way. The error has the code and the message for the client.
     pub(super) fn pass_on(&mut self, event: &ClientEvent) -> Result<(), (Option<u16>, String)> {
         let (ClientEvent { name, channel, data }, pusher) = (event, self.pusher);
-        let Some(position) = position(&self.channels, channel) else {
+        let Some(membership) = self.channels.get(channel).map(|channel| channel.membership.clone()) else {
             return Err((
                 None,
                 format!("Cannot broadcast client event (connection not subscribed to channel {channel})"),
             ));
         };
         self.check(event).map_err(|why| (Some(EVENT_REFUSED), why))?;
-        let sender = self.channels[position].membership.as_deref().and_then(Membership::of).map(|member| member.user);
+        let sender = membership.as_deref().and_then(Membership::of).map(|member| member.user);
         let except = Some(self.connection_id());
         let order = ChannelEvent { channel, name, data: &payload(data), except, sender }.order(&self.app.id);
         let sending = async move {
@@ -33,7 +32,7 @@ impl Client<'_> {
         if !self.work.add_event(Box::pin(sending)) {
             return Err((Some(EVENT_REFUSED), String::from("Too many client events of this connection are under way")));
         }
-        telemetry::app_events(&pusher.process, &self.app.id, "client", 1);
+        app_metrics::events(&pusher.process, &self.app.id, "client", 1);
         let mut fields = json!({ "event": name, "data": data, "socket_id": self.socket_id });
         if let Some(user) = sender {
             fields["user_id"] = json!(user);

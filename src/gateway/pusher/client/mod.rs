@@ -30,7 +30,7 @@ use crate::foreign::{self, ForeignClient, Turn};
 use crate::settings::ClientLimits;
 use crate::socket::connection_limit::ConnectionPermit;
 use crate::socket::task::DisconnectCause;
-use channels::Channel;
+use channels::Channels;
 use work::Work;
 
 /// Prefix of the random user id of a client that has not signed in.
@@ -49,7 +49,7 @@ struct Client<'a> {
     app: Arc<App>,
     socket_id: String,
     user: Option<Box<User>>,
-    channels: Vec<Channel>,
+    channels: Channels,
     /// Number of subscriptions so far, which tells a new one from an ended one of its channel.
     subscriptions: u64,
     work: Work<'a>,
@@ -102,7 +102,7 @@ impl<'a> Client<'a> {
             connection: ForeignClient::new(context, handle, socket, Instant::now(), silence_max),
             socket_id: String::new(),
             user: None,
-            channels: Vec::new(),
+            channels: Channels::default(),
             subscriptions: 0,
             work: Work::default(),
             frame_rate: TokenBucket::new(frame_burst(limits), context.now_ms()),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use switchboard_client::wire::client::PushTail;
 use switchboard_client::wire::close::CloseCode;
 
-use super::channels::{Channel, Phase, position};
+use super::channels::{Channel, Channels, Phase};
 use super::{Client, Step};
 use crate::connection::handle::Handle;
 use crate::connection::outbox::InFlightPushes;
@@ -21,11 +21,7 @@ impl Client<'_> {
             let (frames, sent) = self.take(&registration)?;
             self.connection.write_pushes(&registration, frames, sent).await?;
         }
-        let waiting = self.channels.iter().map(|channel| match &channel.phase {
-            Phase::Pending { frames, .. } => frames.as_bytes().len(),
-            Phase::Replayed(_) | Phase::Active => 0,
-        });
-        let is_full = waiting.sum::<usize>() > self.pusher.context.settings.clients.outbox_bytes_max;
+        let is_full = self.channels.waiting_bytes() > self.pusher.context.settings.clients.outbox_bytes_max;
         if is_full { Err(DisconnectCause::Closed(CloseCode::Overloaded.into())) } else { Ok(()) }
     }
 
@@ -69,21 +65,23 @@ impl Client<'_> {
             out.text(&event.text);
             return true;
         };
-        let Some(position) = position(&self.channels, name) else { return false };
-        let phase = &mut self.channels[position].phase;
-        if let Phase::Pending { frames, has_event, .. } = phase {
-            frames.text(&event.text);
-            *has_event |= !event.is_of_client;
-        } else if !matches!(std::mem::replace(phase, Phase::Active), Phase::Replayed(id) if *id == *tail.id()) {
-            out.text(&event.text);
-        }
-        true
+        let add = |Channel { phase, .. }: &mut Channel| {
+            if let Phase::Pending { frames, has_event, .. } = phase {
+                frames.text(&event.text);
+                *has_event |= !event.is_of_client;
+            } else if !matches!(std::mem::replace(phase, Phase::Active), Phase::Replayed(id) if *id == *tail.id()) {
+                out.text(&event.text);
+            }
+        };
+        self.channels.change(name, add).is_some()
     }
 }
 
 /// Adds the frames of a notice, which are about one channel.
-fn add_notice(channels: &mut [Channel], out: &mut Frames, notice: &str) {
-    let Some(position) = frames::channel_of(notice).and_then(|name| position(channels, name)) else { return };
-    let out = if let Phase::Pending { frames, .. } = &mut channels[position].phase { frames } else { out };
-    notice.lines().for_each(|frame| out.text(frame));
+fn add_notice(channels: &mut Channels, out: &mut Frames, notice: &str) {
+    let Some(name) = frames::channel_of(notice) else { return };
+    channels.change(name, |channel| {
+        let out = if let Phase::Pending { frames, .. } = &mut channel.phase { frames } else { out };
+        notice.lines().for_each(|frame| out.text(frame));
+    });
 }

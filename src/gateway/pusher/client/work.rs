@@ -1,6 +1,7 @@
 //! Requests of a client that wait for other processes. Its events keep arriving meanwhile.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
@@ -15,6 +16,7 @@ const EVENTS_MAX: usize = 128;
 
 /// Subscription that every sender knows by now.
 pub(super) struct Confirmation {
+    pub(super) topic: Arc<str>,
     pub(super) number: u64,
     pub(super) cached: Option<CachedEvent>,
 }

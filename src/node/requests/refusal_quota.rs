@@ -1,0 +1,27 @@
+//! Share of refused requests in the audit log. Any key can cause them without limit, and each one
+//! would displace the oldest record of somebody else.
+
+use switchboard_directory::{AuditRecord, Directory};
+
+/// Maximum records of refused requests: of one key, and of all keys.
+const REFUSALS_MAX: (usize, usize) = (100, 2000);
+
+/// Whether the request of a record was refused, and so has changed nothing.
+pub(super) fn is_refusal(record: &AuditRecord) -> bool {
+    (400..500).contains(&record.status)
+}
+
+/// Checks that the audit log has room for the record of a refused request.
+pub(super) fn check(directory: &Directory, record: &AuditRecord) -> Result<(), String> {
+    let (mut of_key, mut all) = (0, 0);
+    for (_, stored) in directory.audit_before(None).filter(|(_, stored)| is_refusal(stored)) {
+        of_key += usize::from(stored.key == record.key);
+        all += 1;
+        if of_key >= REFUSALS_MAX.0 {
+            return Err(format!("the audit log has {of_key} refused requests of this key, and takes no more"));
+        } else if all >= REFUSALS_MAX.1 {
+            return Err(format!("the audit log has {all} refused requests, and takes no more"));
+        }
+    }
+    Ok(())
+}
