@@ -1,5 +1,5 @@
-//! CORS headers for web pages of other origins. Without configured origins, browsers block such
-//! pages.
+//! CORS headers for web pages of other origins. `access/browsers` refuses the pages of origins that
+//! are not configured.
 
 use std::str::FromStr;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! Requests to the API of a directory node from another process. With `?node=N`, any process relays
-//! a read of one node's own state, so an operator needs only one address.
+//! Requests to the API of a directory node from another process. With `?directory_node=N`, any
+//! process relays a read of one node's own state, so an operator needs only one address.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use switchboard_runtime::net::CONNECT_TIMEOUT;
 use switchboard_runtime::net::http::{Client, ClientError, PeerKind, ResponseStream};
 
 use crate::request::Query;
-use crate::{Api, Error, answer, process};
+use crate::{Api, Error, KeyPolicy, answer, process};
 
 /// Header of a relayed answer, with the id of its node. Earlier releases ignore the parameter and
 /// answer for themselves, without this header.
@@ -74,11 +74,18 @@ impl NodeClients {
 
 /// Answer of the node that the query names; `None` if it names none.
 pub(crate) async fn relay(api: &Api, query: &Query, uri: &Uri) -> Result<Option<Response>, Error> {
-    let Some(id) = query.parsed::<u64>("node")? else { return Ok(None) };
+    let Some(id) = query.parsed::<u64>("directory_node")? else { return Ok(None) };
+    if api.limits.access.keys != KeyPolicy::Ignored {
+        // A node that has just started accepts the keys on its disk, which may be revoked. The
+        // other node would trust it.
+        api.backend.keys().map_err(|why| Error::new(ErrorCode::Unavailable, why))?;
+    }
     let members = process::cluster_of(api).await?.members;
     let member = members.iter().find(|member| member.id == id);
-    let member = member.ok_or_else(|| Error::bad_request(format!("node: there is no directory node {id}")))?;
-    let others = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).filter(|(name, _)| name != "node");
+    let member =
+        member.ok_or_else(|| Error::bad_request(format!("directory_node: there is no directory node {id}")))?;
+    let others =
+        form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes()).filter(|(name, _)| name != "directory_node");
     let others = form_urlencoded::Serializer::new(String::new()).extend_pairs(others).finish();
     let mut why = String::from("it has no address");
     for NodeApi { url, http } in api.backend.nodes().map(|nodes| nodes.of(member)).unwrap_or_default() {

@@ -33,7 +33,7 @@ const OF_READS: &[&str] = &[
     "check",
     "key",
     "all_apps",
-    "node",
+    "directory_node",
 ];
 
 /// Parameters of a write.

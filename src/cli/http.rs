@@ -281,7 +281,7 @@ impl ApiClient {
             Err(ClientError::Timeout { .. }) => return direct,
             Ok(_) | Err(_) => {}
         }
-        let path = format!("{path}{}node={}", if path.contains('?') { '&' } else { '?' }, node.id);
+        let path = format!("{path}{}directory_node={}", if path.contains('?') { '&' } else { '?' }, node.id);
         for api in self.apis.iter().filter(|api| **api != self.url(&node.api)) {
             match self.get_at(api, &path, within).await {
                 Ok(answer) if answer.headers.contains_key(X_NODE) => return Ok(answer),

@@ -161,7 +161,7 @@ async fn open(caller: &ApiClient) -> Result<(String, ResponseStream), CommandErr
             "leader" => 1,
             _ => 2,
         });
-        relayed.extend(cluster.members.iter().map(|member| format!("{PATH}?node={}", member.id)));
+        relayed.extend(cluster.members.iter().map(|member| format!("{PATH}?directory_node={}", member.id)));
         nodes.extend(cluster.members.into_iter().map(|member| member.api).filter(|api| !api.is_empty()));
     }
     // The nodes' own addresses may be unreachable from here. The given ones answer or relay then.

@@ -84,7 +84,7 @@ const TIMEOUT: Parameter = query("timeout_ms", "Maximum wait.", |limits| {
 
 /// Choice of the answering node.
 pub(super) const OF_NODE: &[Parameter] = &[query(
-    "node",
+    "directory_node",
     "Relays the request to the directory node with this id.",
     |_| json!({"type": "integer", "minimum": 1}),
 )];

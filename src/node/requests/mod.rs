@@ -302,13 +302,14 @@ impl Requests {
     async fn later(&self, request: LaterRequest) -> Result<Answer, Failure> {
         let refused = |kind, why| Ok(Answer::Changed(Err(ChangeRefused { kind, why })));
         match &request {
-            LaterRequest::PutApp(app) if !self.outlasts_remains_of(&app.id).await => {
+            LaterRequest::PutApp(app) if !self.wait_for_end_of_remains(&app.id).await => {
                 let why =
                     format!("a removed app with the id {} still has connections, bans or logouts; try again", app.id);
                 refused(ChangeRefusal::Busy, why)
             }
             LaterRequest::RecordAudit(records) if records.iter().any(refusal_quota::is_refusal) => {
-                let (_turn, directory) = (self.refusal_turn.lock().await, self.state.frozen());
+                let turn = Deadline::after(refusal_quota::TURN_WITHIN).limit(self.refusal_turn.lock()).await;
+                let (_turn, directory) = (turn.map_err(|_| Failure::Overloaded)?, self.state.frozen());
                 match records.iter().try_for_each(|record| refusal_quota::check(&directory, record)) {
                     Ok(()) => self.propose_later(request).await,
                     Err(why) => refused(ChangeRefusal::Conflict, why),
@@ -319,7 +320,7 @@ impl Requests {
     }
 
     /// Waits until no removed app with this id has remains. Returns `false` after the time limit.
-    async fn outlasts_remains_of(&self, id: &str) -> bool {
+    async fn wait_for_end_of_remains(&self, id: &str) -> bool {
         let mut applied = self.hub.follow();
         let gone = async { while self.state.read().has_remains_of(id) && applied.changed().await.is_ok() {} };
         Deadline::after(REMAINS_WITHIN).limit(gone).await.is_ok()

@@ -1,10 +1,15 @@
 //! Share of refused requests in the audit log. Any key can cause them without limit, and each one
 //! would displace the oldest record of somebody else.
 
+use std::time::Duration;
+
 use switchboard_directory::{AuditRecord, Directory};
 
 /// Maximum records of refused requests: of one key, and of all keys.
 const REFUSALS_MAX: (usize, usize) = (100, 2000);
+
+/// Longest wait behind other refusals. The API waits no longer for a record.
+pub(super) const TURN_WITHIN: Duration = Duration::from_secs(1);
 
 /// Whether the request of a record was refused, and so has changed nothing.
 pub(super) fn is_refusal(record: &AuditRecord) -> bool {

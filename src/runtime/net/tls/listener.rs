@@ -50,12 +50,12 @@ impl ListenerTls {
     /// `accepts_plain`, connections without TLS are accepted, too.
     ///
     /// # Errors
-    /// If a file can't be used, or no certificate is valid now. An expired certificate beside a
-    /// valid one is no error, because the other names still work.
+    /// If a file can't be used, or no client could connect. An expired certificate beside a valid
+    /// one, or beside plain connections, is no error.
     pub fn load(files: Vec<(PathBuf, PathBuf)>, accepts_plain: bool) -> Result<Self, CertificateError> {
         let certificates = read(&files)?;
         let mut invalid: Vec<_> = outside_period(&certificates, &files).map(|(_, error)| error).collect();
-        if !invalid.is_empty() && invalid.len() == files.len() {
+        if !accepts_plain && !invalid.is_empty() && invalid.len() == files.len() {
             return Err(invalid.swap_remove(0));
         }
         let store = Arc::new(CertificateStore(Lock::new(certificates.into())));

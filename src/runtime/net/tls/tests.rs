@@ -99,6 +99,7 @@ fn a_listener_keeps_a_valid_certificate_in_place_of_an_expired_one() {
     assert!(listener.facts()[0] == before[0] && listener.facts()[1] != before[1], "only the valid one is new");
     assert!(load(&[&first]).unwrap_err().to_string().contains("has expired"));
     load(&[&first, &second]).expect("the other name still works");
+    ListenerTls::load(vec![(first.clone(), first)], true).expect("plain connections still work");
 }
 
 #[test]
