@@ -201,7 +201,6 @@ async fn the_next_api_is_asked_when_one_can_not_be_reached() {
         (&["webhooks", "remove", "w/9"], "DELETE /v1/webhooks/w%2F9"),
         (&["webhooks", "dead", "w-9"], "GET /v1/webhooks/w-9/dead"),
         (&["keys", "create", "a/b", "--role", "push"], "POST /v1/keys"),
-        (&["keys", "revoke", "a/b"], "DELETE /v1/keys/a%2Fb"),
         (&["audit", "--by", "a b", "--user", "c&d", "--limit", "7"], "GET /v1/audit?limit=7&key=a%20b&user=c%26d"),
         (&["kick", "a/b"], "POST /v1/users/a%2Fb/disconnect"),
         (
@@ -212,6 +211,8 @@ async fn the_next_api_is_asked_when_one_can_not_be_reached() {
         run(&apis, words).await;
         assert_eq!(server.seen(), [request]);
     }
+    run(&apis, &["keys", "revoke", "a/b"]).await;
+    assert_eq!(server.seen(), ["GET /v1/keys", "DELETE /v1/keys/a%2Fb"]);
     assert_eq!(run(&nowhere().await, &["status"]).await, Exit::NoQuorum);
     assert_eq!(run(&nowhere().await, &["topics"]).await, Exit::Failed);
     assert_eq!(run("ftp://127.0.0.1:1", &["status"]).await, Exit::Usage);

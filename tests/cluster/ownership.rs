@@ -181,8 +181,7 @@ async fn claim(cluster: &Cluster, names: usize) -> Vec<[(Socket, bool, Option<u1
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_thousand_names_that_two_gateways_claim_at_once_have_one_owner_each() {
     let cluster = exclusive(3, &["--policy", "oldest_wins"]).await;
-    let names = effort(200, 1000);
-    let claims = claim(&cluster, names).await;
+    let claims = claim(&cluster, 1000).await;
     let mut both = 0;
     for (name, pair) in claims.iter().enumerate() {
         let [a, b] = pair.each_ref().map(|(_, welcomed, closed)| (*welcomed, *closed));
@@ -194,9 +193,9 @@ async fn a_thousand_names_that_two_gateways_claim_at_once_have_one_owner_each() 
             assert_eq!(owner(&cluster, &format!("name-{name}")).await, winner.0.id);
         }
     }
-    assert!(both > 0 && both < names, "both gateways won some: {both}");
+    assert!(both > 0 && both < 1000, "both gateways won some: {both}");
     let stats = cluster.http.get(&cluster.node(1).api(), "/v1/stats").await.body;
-    assert_eq!(stats["connections"], names);
+    assert_eq!(stats["connections"], 1000);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -202,7 +202,7 @@ async fn revisions_grow_and_gateways_follow_whichever_backup_is_restored() {
         let first = replace_by(&mut cluster, &mut client, words).await;
         assert!(first > last, "{words:?}: {first} after {last}");
         // The gateway forgets an app that the backup does not have.
-        let has_app = cluster.http.get(&gateway, "/v1/users/stays?app=shop").await.status == 200;
+        let has_app = cluster.http.get(&gateway, "/v1/apps/shop").await.status == 200;
         assert_eq!(has_app, words == force, "{words:?}");
         if !has_app {
             assert_eq!(cluster.http.post(&gateway, "/v1/apps", json!({ "id": "shop" })).await.status, 201);
