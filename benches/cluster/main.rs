@@ -19,6 +19,7 @@ mod failover;
 mod floors;
 mod frozen;
 mod gateways;
+mod growth;
 mod handover;
 mod idle;
 mod processes;
@@ -66,6 +67,7 @@ async fn main() -> ExitCode {
         "idle",
         "tls",
         "pusher",
+        "growth",
         "builds",
     ];
     if let Some(unknown) = args.iter().find(|arg| !parts.contains(&arg.as_str())) {
@@ -92,6 +94,7 @@ async fn main() -> ExitCode {
             "idle" => idle::run(&mut table).await,
             "tls" => tls::run(&mut table).await,
             "pusher" => pusher::run(&mut table).await,
+            "growth" => growth::run(&mut table).await,
             "builds" => builds::run(&mut table).await,
             _ => frozen::run(&mut table).await,
         }

@@ -36,9 +36,6 @@ const RECORDED_WITHIN: Duration = Duration::from_secs(1);
 /// Interval between log lines about refused strangers, and about records that were not stored.
 const STRANGERS_EVERY: Duration = Duration::from_secs(1);
 
-/// Character between the action and the app in a record, whose format has no field for an app.
-const IN_APP: char = '@';
-
 /// Default number of entries per page.
 const PAGE: usize = 100;
 
@@ -149,7 +146,7 @@ impl AuditedRequest {
             record.status = answer.status().as_u16();
             record.target = target.name.get().cloned().unwrap_or_default();
             if let Some(app) = target.app.get() {
-                record.action = format!("{}{IN_APP}{app}", record.action).into();
+                record.action = format!("{}{}{app}", record.action, AuditRecord::IN_APP).into();
             }
             let record = record.within_limits();
             // Strangers must not fill the log or the directory, and neither must a key that sends
@@ -179,16 +176,11 @@ fn key_name(stored: &str) -> Arc<str> {
     }
 }
 
-/// Action of a record, and its app.
-fn action_of(record: &AuditRecord) -> (&str, Option<&str>) {
-    record.action.split_once(IN_APP).map_or((&record.action, None), |(action, app)| (action, Some(app)))
-}
-
 /// Writes the log line. The field `object` is the target of the record, because log lines have a
 /// `target` of their own. Texts are fields of the type `str`, which every format escapes.
 fn log(record: &AuditRecord) {
     let AuditRecord { key, from, target, status, request_id, .. } = record;
-    let (action, app) = action_of(record);
+    let (action, app) = record.action_and_app();
     let (key, from, object, request_id) = (key.as_deref(), &**from, &**target, &**request_id);
     tracing::info!(target: LOG, key, from, action, app, object, status, request_id, "request");
 }
@@ -222,7 +214,7 @@ pub(super) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, u
     let is_wanted = |record: &AuditRecord| {
         key.is_none_or(|key| record.key.as_deref() == Some(key))
             && user.is_none_or(|user| *record.target == *user && record.action.starts_with("user."))
-            && (!tenant.is_named() || action_of(record).1 == tenant.app())
+            && (!tenant.is_named() || record.action_and_app().1 == tenant.app())
     };
     let look = |_: &dyn View| page(&api.state(), before, limit, is_wanted);
     let ((entries, next_cursor), revision, shows) = fresh.read(api.backend.view(), look).await?;
@@ -253,7 +245,7 @@ fn before(cursor: &str) -> Result<(Revision, u32), Error> {
 }
 
 fn entry(record: &AuditRecord) -> InApp<AuditEntry> {
-    let (action, app) = action_of(record);
+    let (action, app) = record.action_and_app();
     let entry = AuditEntry {
         at: clock::rfc3339(record.at_ms),
         key: record.key.as_deref().map(str::to_owned),

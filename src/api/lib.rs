@@ -117,7 +117,7 @@ pub fn routers(backend: Arc<dyn Backend>, limits: ApiLimits, taken: &[String]) -
     let console = console::routes(Arc::clone(&backend));
     let api = Api {
         backend,
-        watches: Arc::new(Semaphore::new(limits.watches_max)),
+        watches: shares::Shares::within(limits.watches_max, limits.listener.connections_max / 2),
         asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
         bodies: shares::Shares::new(limits.bodies_bytes_max),
         limits: Arc::new(limits),
@@ -207,7 +207,7 @@ struct Api {
     backend: Arc<dyn Backend>,
     limits: Arc<ApiLimits>,
     /// Permits for open watches.
-    watches: Arc<Semaphore>,
+    watches: Arc<shares::Shares>,
     /// Permits for requests that wait for the leader.
     asks: Arc<Semaphore>,
     /// Budget for large bodies.

@@ -51,8 +51,8 @@ pub struct ApiLimits {
     /// have a next one. A scan is not interrupted, so this also limits how long a request occupies
     /// a worker: some milliseconds.
     pub page_scan_max: usize,
-    /// Maximum open watches. Each occupies a connection, so this is less than the limit of
-    /// connections.
+    /// Maximum open watches of one app. Each occupies a connection, so this is less than the limit
+    /// of connections.
     pub watches_max: usize,
     /// Maximum requests that wait for the leader. Further ones would only wait longer, so callers
     /// should retry later. Renewals of leases do not count and are never refused for other

@@ -3,17 +3,17 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use switchboard_directory::limits::SHARES;
 use switchboard_runtime::lock::Lock;
 use tokio::sync::Notify;
-
-/// Number of whole shares that all apps have together.
-pub const SHARES: usize = 4;
 
 /// Amounts that the apps hold.
 #[derive(Debug)]
 pub struct Shares {
     /// Maximum amount of one app.
     share: usize,
+    /// Maximum amount of all apps.
+    total: usize,
     held: Lock<HeldAmounts>,
     returned: Notify,
 }
@@ -35,14 +35,20 @@ pub struct SharePermit {
 impl Shares {
     /// Creates a resource of which one app may hold `share`, and all apps [`SHARES`] times as much.
     pub fn new(share: usize) -> Arc<Self> {
-        Arc::new(Self { share, held: Lock::default(), returned: Notify::new() })
+        Self::within(share, usize::MAX)
+    }
+
+    /// Like [`Self::new`], but all apps hold at most `total`, or one share if that is more.
+    pub fn within(share: usize, total: usize) -> Arc<Self> {
+        let total = total.clamp(share, share.saturating_mul(SHARES));
+        Arc::new(Self { share, total, held: Lock::default(), returned: Notify::new() })
     }
 
     /// Takes an amount for an app, or with `None` for the default app, if there is room.
     pub fn try_take(self: &Arc<Self>, app: Option<&str>, amount: usize) -> Option<SharePermit> {
         let (app, mut held) = (app.unwrap_or_default(), self.held.lock());
         let own = held.by_app.get(app).copied().unwrap_or(0) + amount;
-        if own > self.share || held.total + amount > SHARES * self.share {
+        if own > self.share || held.total + amount > self.total {
             return None;
         }
         held.total += amount;

@@ -15,12 +15,12 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
 use switchboard_client::wire::http::ErrorCode;
 use switchboard_runtime::net::http::ShutdownToken;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::access::{self, Caller, Tenant};
 use super::request::Query;
+use super::shares::SharePermit;
 use super::{Api, Error, Feed, FeedError, FeedItem, FeedRequest, marks};
 
 /// Types of changes.
@@ -57,17 +57,17 @@ pub(super) async fn watch(
     check_users(&caller, &wanted)?;
     let form = StreamFormat::accepted(request.headers());
     let stop = request.extensions().get::<ShutdownToken>().map_or_else(CancellationToken::new, |stop| stop.0.clone());
-    let permit = api.watches.clone().try_acquire_owned();
+    let permit = api.watches.try_take(caller.tenant.app(), 1);
     let end_of_key = access::end_of_key(Arc::clone(&api.backend), caller);
     let full = || Error::new(ErrorCode::RateLimited, "too many watches are open on this process").beyond("watches_max");
     if event_source::is_asked_for(request.headers()) {
         let frames = match permit {
-            Ok(permit) => event_source::frames(api, wanted, stop, permit).boxed(),
-            Err(_) => event_source::refusal(full()).boxed(),
+            Some(permit) => event_source::frames(api, wanted, stop, permit).boxed(),
+            None => event_source::refusal(full()).boxed(),
         };
         return Ok(answer(frames.take_until(end_of_key), form));
     }
-    let permit = permit.map_err(|_| full())?;
+    let permit = permit.ok_or_else(full)?;
     let feed = api.backend.feed(wanted).await?;
     Ok(answer(frames(feed, form, stop, permit).take_until(end_of_key), form))
 }
@@ -171,7 +171,7 @@ struct WatchBody {
     feed: Feed,
     form: StreamFormat,
     stop: CancellationToken,
-    _permit: OwnedSemaphorePermit,
+    _permit: SharePermit,
 }
 
 /// Stream of frames for the body of the answer. It ends with the feed, or when the listener shuts
@@ -180,7 +180,7 @@ fn frames(
     feed: Feed,
     form: StreamFormat,
     stop: CancellationToken,
-    permit: OwnedSemaphorePermit,
+    permit: SharePermit,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> {
     let watching = WatchBody { feed, form, stop, _permit: permit };
     let opened = stream::iter((form == StreamFormat::ServerSentEvents).then(|| Ok(form.heartbeat())));

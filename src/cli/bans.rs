@@ -121,7 +121,7 @@ async fn add(user: &str, ban: BanBody, api: &ApiOptions) -> Result<(), CommandEr
         } else {
             kick::closed(disconnected, &pending)
         };
-        print::line(format!("{user} is banned {until}; {closed}").as_bytes())?;
+        print::sentence(&format!("{user} is banned {until}; {closed}"))?;
     }
     Ok(())
 }
@@ -134,5 +134,5 @@ async fn remove(user: &str, api: &ApiOptions) -> Result<(), CommandError> {
         return Err(CommandError::of_answer("bans remove", &answer));
     }
     // The answer of this route has no body.
-    if api.output.is_text() { print::line(format!("{user} may connect again").as_bytes()) } else { Ok(()) }
+    if api.output.is_text() { print::sentence(&format!("{user} may connect again")) } else { Ok(()) }
 }

@@ -133,5 +133,5 @@ pub(super) async fn undrain(name: &str, api: &ApiOptions) -> Result<(), CommandE
         return Err(CommandError::of_answer("gateways undrain", &answer));
     }
     // The answer of this route has no body.
-    if api.output.is_text() { print::line(format!("{name} takes clients").as_bytes()) } else { Ok(()) }
+    if api.output.is_text() { print::sentence(&format!("{name} takes clients")) } else { Ok(()) }
 }

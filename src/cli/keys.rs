@@ -182,5 +182,5 @@ async fn revoke(name: &str, yes: bool, api: &ApiOptions) -> Result<(), CommandEr
         return Err(CommandError::of_answer("keys revoke", &answer));
     }
     // The answer of this route has no body.
-    if api.output.is_text() { print::line(format!("{name} is revoked").as_bytes()) } else { Ok(()) }
+    if api.output.is_text() { print::sentence(&format!("{name} is revoked")) } else { Ok(()) }
 }

@@ -33,7 +33,7 @@ pub(super) async fn run(args: &LogoutArgs) -> Result<(), CommandError> {
     let LogoutAnswer { user, issued_before, .. } = print::body("logout", &answer)?;
     if args.api.output.is_text() {
         let line = format!("{user} is logged out everywhere; tokens issued since {issued_before} are valid");
-        print::line(line.as_bytes())?;
+        print::sentence(&line)?;
     }
     Ok(())
 }

@@ -30,7 +30,8 @@ pub fn line(bytes: &[u8]) -> Result<(), CommandError> {
 /// Writes a line to stderr. Errors are ignored, because a closed terminal or pipe must not affect
 /// the verb.
 pub fn note(text: &str) {
-    let _ = writeln!(io::stderr().lock(), "{text}");
+    let lines: Vec<_> = text.split('\n').map(visible).collect();
+    let _ = writeln!(io::stderr().lock(), "{}", lines.join("\n"));
 }
 
 /// Shows progress in one line of the terminal, which the next call replaces.
@@ -49,13 +50,20 @@ pub(super) fn body<T: DeserializeOwned>(what: &str, answer: &Answer) -> Result<T
     })
 }
 
-/// Text with visible control characters, so that a name can't move the cursor of a terminal.
+/// Text with visible control characters, so that a name can't move the cursor of a terminal, break
+/// a row, or reverse the columns after it.
 pub(super) fn visible(text: &str) -> Cow<'_, str> {
-    if !text.contains(char::is_control) {
+    let is_hidden = |c: char| c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    if !text.contains(is_hidden) {
         return Cow::Borrowed(text);
     }
-    let escaped = |c: char| if c.is_control() { c.escape_default().to_string() } else { c.to_string() };
+    let escaped = |c: char| if is_hidden(c) { c.escape_default().to_string() } else { c.to_string() };
     Cow::Owned(text.chars().map(escaped).collect())
+}
+
+/// Writes a line for people to stdout, with [`visible`] control characters.
+pub(super) fn sentence(text: &str) -> Result<(), CommandError> {
+    line(visible(text).as_bytes())
 }
 
 /// Text of a value, or the placeholder.
@@ -67,6 +75,6 @@ pub(super) fn or_none(value: Option<impl ToString>) -> String {
 pub(super) fn facts<const N: usize>(rows: [(&str, String); N]) -> Result<(), CommandError> {
     let mut table = Table::new();
     table.load_style(NOTHING);
-    table.add_rows(rows.map(|(name, value)| [name.to_owned(), value]));
+    table.add_rows(rows.map(|(name, value)| [name.to_owned(), visible(&value).into_owned()]));
     line(table.trim_fmt().as_bytes())
 }

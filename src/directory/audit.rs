@@ -36,6 +36,18 @@ pub struct AuditRecord {
 }
 
 impl AuditRecord {
+    /// Character between the action and the app. The format has no field for an app.
+    pub const IN_APP: char = '@';
+
+    /// Name of the action, and its app; `None` for the default app.
+    pub fn action_and_app(&self) -> (&str, Option<&str>) {
+        self.action.split_once(Self::IN_APP).map_or((&self.action, None), |(action, app)| (action, Some(app)))
+    }
+
+    fn app(&self) -> &str {
+        self.action_and_app().1.unwrap_or_default()
+    }
+
     /// Size of the texts, in bytes.
     pub fn bytes(&self) -> usize {
         self.texts().map(|text| text.len()).sum()
@@ -71,6 +83,8 @@ pub(super) struct AuditRecords {
     by_position: OrdMap<AuditPosition, Arc<AuditRecord>>,
     /// Positions by the time of the record, to recognise a repeated record. Derived.
     by_time: OrdSet<(u64, AuditPosition)>,
+    /// Positions by app. Derived.
+    by_app: OrdMap<Arc<str>, OrdSet<AuditPosition>>,
 }
 
 impl AuditRecords {
@@ -88,19 +102,36 @@ impl AuditRecords {
 
     pub(super) fn insert(&mut self, position: AuditPosition, record: Arc<AuditRecord>) {
         self.by_time.insert((record.at_ms, position));
+        self.by_app.entry(record.app().into()).or_default().insert(position);
         self.by_position.insert(position, record);
     }
 
     /// Adds a record, unless it is a copy: a request to store records may arrive twice.
-    fn add(&mut self, revision: Revision, record: &AuditRecord) {
+    fn add(&mut self, revision: Revision, record: &AuditRecord, all_max: usize) {
         if self.contains(record) {
             return;
         }
         let n = self.last().filter(|(last, _)| *last == revision).map_or(0, |(_, n)| n + 1);
         self.insert((revision, n), Arc::new(record.clone()));
-        if self.len() > AUDIT_RECORDS_MAX {
-            self.remove_oldest();
+        if let Some(position) = self.surplus(record.app(), all_max) {
+            self.remove(position);
         }
+    }
+
+    /// Record that has to leave after an app has added one.
+    fn surplus(&self, app: &str, all_max: usize) -> Option<AuditPosition> {
+        let loser = match self.by_app.get(app) {
+            Some(own) if own.len() > AUDIT_RECORDS_MAX => own,
+            _ if self.len() <= all_max => return None,
+            // Without shares the oldest record of any app leaves.
+            _ if all_max == AUDIT_RECORDS_MAX => return self.first(),
+            _ => self.by_app.values().rev().max_by_key(|positions| positions.len())?,
+        };
+        loser.get_min().copied()
+    }
+
+    fn first(&self) -> Option<AuditPosition> {
+        self.by_position.get_min().map(|(position, _)| *position)
     }
 
     fn contains(&self, record: &AuditRecord) -> bool {
@@ -109,22 +140,25 @@ impl AuditRecords {
         of_this_time.any(|(_, position)| self.by_position.get(position).is_some_and(|known| **known == *record))
     }
 
-    fn remove_oldest(&mut self) {
-        if let Some((position, record)) = self.by_position.get_min().cloned() {
-            self.by_position.remove(&position);
-            self.by_time.remove(&(record.at_ms, position));
+    fn remove(&mut self, position: AuditPosition) {
+        let Some(record) = self.by_position.remove(&position) else { return };
+        self.by_time.remove(&(record.at_ms, position));
+        match self.by_app.get_mut(record.app()) {
+            Some(own) if own.len() > 1 => drop(own.remove(&position)),
+            _ => drop(self.by_app.remove(record.app())),
         }
     }
 
-    /// Checks that the two indexes agree, and that all records are valid.
-    pub(super) fn check(&self, revision: Revision) -> Result<(), String> {
+    /// Checks that the indexes agree, and that all records are valid.
+    pub(super) fn check(&self, revision: Revision, all_max: usize) -> Result<(), String> {
         let is_wrong = |(position, record): &(&AuditPosition, &Arc<AuditRecord>)| {
-            let is_found = self.by_time.contains(&(record.at_ms, **position));
+            let is_found = self.by_time.contains(&(record.at_ms, **position))
+                && self.by_app.get(record.app()).is_some_and(|own| own.contains(*position));
             position.0 > revision || !is_found || !record.texts().all(|text| is_within_limits(text))
         };
         match self.iter().find(is_wrong) {
             Some((position, record)) => Err(format!("audit record {position:?} can't be so: {record:?}")),
-            None if self.by_time.len() != self.len() || self.len() > AUDIT_RECORDS_MAX => {
+            None if self.by_time.len() != self.len() || self.len() > all_max => {
                 Err(format!("there are {} audit records, and {} by time", self.len(), self.by_time.len()))
             }
             None => Ok(()),
@@ -138,7 +172,7 @@ impl Directory {
         let are_valid = records.iter().flat_map(AuditRecord::texts).all(|text| is_within_limits(text));
         if are_valid {
             for record in records {
-                self.audit.add(self.revision, record);
+                self.audit.add(self.revision, record, self.of_all_apps(AUDIT_RECORDS_MAX));
             }
         }
         are_valid
@@ -147,8 +181,8 @@ impl Directory {
     /// Removes the audit records from before a revision, and returns their number.
     pub(super) fn forget_audit(&mut self, before: Revision) -> u64 {
         let count = self.audit.len();
-        while self.audit.by_position.get_min().is_some_and(|((revision, _), _)| *revision < before) {
-            self.audit.remove_oldest();
+        while let Some(position) = self.audit.first().filter(|(revision, _)| *revision < before) {
+            self.audit.remove(position);
         }
         (count - self.audit.len()) as u64
     }

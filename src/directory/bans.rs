@@ -60,7 +60,7 @@ impl Directory {
             return Err(Invalid::User);
         }
         check_text(ban.reason.as_ref())?;
-        if self.bans.len() >= BANS_MAX && self.bans.get(user).is_none() {
+        if !self.has_room(self.bans.beside(user), self.bans.len(), BANS_MAX) && self.bans.get(user).is_none() {
             return Err(Invalid::TooManyBans);
         }
         self.bans.insert(Arc::clone(user), BanEntry { made: self.revision, ban: ban.clone() });

@@ -30,6 +30,10 @@ pub const FORM_6: u8 = 6;
 /// state has this format.
 pub const FORM_7: u8 = 7;
 
+/// Format with encrypted credentials in URLs, and with a share of each bounded list for every app.
+/// Used like [`FORM_4`].
+pub const FORM_8: u8 = 8;
+
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -173,6 +177,25 @@ pub enum Command {
         /// Names to remove.
         names: Vec<Arc<str>>,
     },
+    /// Marks the state as one of format 8. Comes before a URL with encrypted credentials, which an
+    /// earlier release would send as they are.
+    AdoptForm8,
+    /// Replaces a URL, usually by the same one with encrypted credentials.
+    SealUrl {
+        /// Owner of the URL.
+        of: UrlOwner,
+        /// New URL.
+        url: Arc<str>,
+    },
+}
+
+/// Owner of a URL that may have credentials.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum UrlOwner {
+    /// Webhook with this number.
+    Webhook(Revision),
+    /// Live session with a `deliver_url`.
+    Session(Epoch),
 }
 
 impl Entry {
@@ -204,6 +227,7 @@ impl Command {
             | Self::SealWebhook { .. } => FORM_5,
             Self::App(_) => FORM_6,
             Self::ForgetGateways { .. } => FORM_7,
+            Self::AdoptForm8 | Self::SealUrl { .. } => FORM_8,
             _ => FORM_3,
         }
     }
@@ -239,6 +263,8 @@ impl Command {
             | Self::FirstKey(_)
             | Self::ForgetAudit { .. }
             | Self::SealWebhook { .. }
+            | Self::AdoptForm8
+            | Self::SealUrl { .. }
             | Self::App(_) => 1,
         }
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use imbl::{OrdMap, OrdSet};
 
 use super::ids::Revision;
+use super::scope;
 
 /// Entry about a user that can expire.
 pub(super) trait ExpiringEntry: Clone {
@@ -19,17 +20,19 @@ pub(super) trait ExpiringEntry: Clone {
     fn made(&self) -> Revision;
 }
 
-/// Map with at most one entry for each user. Snapshots contain the entries; the index by expiry is
-/// derived from them.
+/// Map with at most one entry for each user. Snapshots contain the entries; the index by expiry
+/// and the counts are derived from them.
 #[derive(Debug, Clone)]
 pub(super) struct ExpiringEntries<T> {
     by_user: OrdMap<Arc<str>, T>,
     by_end: OrdSet<(u64, Arc<str>)>,
+    /// Number of entries by app. The default app has the empty id.
+    by_app: OrdMap<Arc<str>, usize>,
 }
 
 impl<T> Default for ExpiringEntries<T> {
     fn default() -> Self {
-        Self { by_user: OrdMap::default(), by_end: OrdSet::default() }
+        Self { by_user: OrdMap::default(), by_end: OrdSet::default(), by_app: OrdMap::default() }
     }
 }
 
@@ -50,11 +53,17 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
         self.by_user.len()
     }
 
+    /// Number of entries in the app of a user.
+    pub(super) fn beside(&self, user: &str) -> usize {
+        self.by_app.get(app_of(user)).copied().unwrap_or(0)
+    }
+
     pub(super) fn insert(&mut self, user: Arc<str>, fact: T) {
         self.remove(&user);
         if let Some(until) = fact.until_ms() {
             self.by_end.insert((until, Arc::clone(&user)));
         }
+        *self.by_app.entry(app_of(&user).into()).or_default() += 1;
         self.by_user.insert(user, fact);
     }
 
@@ -62,6 +71,10 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
         let Some(fact) = self.by_user.remove(user) else { return false };
         if let Some(until) = fact.until_ms() {
             self.by_end.remove(&(until, Arc::clone(user)));
+        }
+        match self.by_app.get_mut(app_of(user)) {
+            Some(count) if *count > 1 => *count -= 1,
+            _ => drop(self.by_app.remove(app_of(user))),
         }
         true
     }
@@ -93,9 +106,14 @@ impl<T: ExpiringEntry> ExpiringEntries<T> {
         let agree = |(until, user): &(u64, Arc<str>)| {
             self.by_user.get(user).is_some_and(|fact| fact.until_ms() == Some(*until))
         };
-        if ends == self.by_end.len() && self.by_end.iter().all(agree) {
+        let is_counted = self.by_app.values().sum::<usize>() == self.len();
+        if is_counted && ends == self.by_end.len() && self.by_end.iter().all(agree) {
             return Ok(());
         }
         Err(format!("{ends} facts about users have an end, and {} are found by theirs", self.by_end.len()))
     }
+}
+
+fn app_of(user: &str) -> &str {
+    scope::app_of(user).unwrap_or_default()
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use super::command::{FORM_4, FORM_5, Per};
 use super::ids::Epoch;
+use super::limits::AUDIT_RECORDS_MAX;
 use super::limits::NAME_BYTES_MAX;
 use super::ownership::overlap;
 use super::packed::PackedConnection;
@@ -30,7 +31,7 @@ impl Directory {
         self.check_webhooks()?;
         self.check_keys()?;
         self.check_apps()?;
-        self.audit.check(self.revision())?;
+        self.audit.check(self.revision(), self.of_all_apps(AUDIT_RECORDS_MAX))?;
         self.topics.check()
     }
 

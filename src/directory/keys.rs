@@ -144,7 +144,7 @@ pub enum KeyRefused {
     #[error("a key with another name has the same text; each key needs a text of its own")]
     TextTaken,
     /// The maximum number of keys exists.
-    #[error("1,000 keys exist already; revoke one first")]
+    #[error("1,000 keys of this app, or 4,000 of all apps, exist already; revoke one first")]
     TooMany,
     /// A field is outside its limits.
     #[error(
@@ -187,6 +187,12 @@ impl ApiKeys {
     /// Key with this name.
     pub fn named(&self, name: &str) -> Option<&Arc<ApiKey>> {
         self.by_name.get(name)
+    }
+
+    /// Number of keys in the app of a name.
+    fn beside(&self, name: &str) -> usize {
+        let app = scope::app_of(name);
+        self.by_name.range(scope::lower_bound(app)..).take_while(|(name, _)| scope::app_of(name) == app).count()
     }
 
     /// All keys, ordered by name.
@@ -238,7 +244,7 @@ impl Directory {
             Some(known) if **known == *key => Ok(false),
             Some(_) => Err(KeyRefused::NameTaken),
             None if self.keys.get(&key.hash).is_some() => Err(KeyRefused::TextTaken),
-            None if self.keys.len() >= KEYS_MAX => Err(KeyRefused::TooMany),
+            None if !self.has_room(self.keys.beside(&key.name), self.keys.len(), KEYS_MAX) => Err(KeyRefused::TooMany),
             None => {
                 self.keys.put(Arc::new(key.clone()));
                 Ok(true)
@@ -259,7 +265,7 @@ impl Directory {
             return Ok(false);
         }
         let replaces = self.keys.named(&key.name).is_some() || self.keys.get(&key.hash).is_some();
-        if !replaces && self.keys.len() > KEYS_MAX {
+        if !replaces && (self.keys.beside(&key.name) > KEYS_MAX || self.keys.len() > self.of_all_apps(KEYS_MAX)) {
             return Err(KeyRefused::TooMany);
         }
         let forgotten = (self.first_keys.len() + 1).saturating_sub(FIRST_KEYS_MAX);
@@ -278,7 +284,7 @@ impl Directory {
         self.keys.check()?;
         let (keys, first_keys) = (self.keys.len(), self.first_keys.len());
         // One place is reserved for the first key.
-        if keys > KEYS_MAX + 1 || first_keys > FIRST_KEYS_MAX {
+        if keys > self.of_all_apps(KEYS_MAX) + 1 || first_keys > FIRST_KEYS_MAX {
             return Err(format!("there are {keys} keys and {first_keys} first keys"));
         }
         Ok(())

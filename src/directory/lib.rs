@@ -40,10 +40,12 @@ mod restore;
 mod revocations;
 pub mod scope;
 mod sessions;
+mod shares;
 mod snapshot;
 mod state;
 mod subject;
 mod topics;
+mod urls;
 mod user_connections;
 mod users;
 mod webhooks;
@@ -53,8 +55,8 @@ pub use apps::members::Members;
 pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
 pub use audit::AuditRecord;
 pub use command::{
-    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, GatewayAddresses,
-    Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, Whom,
+    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8,
+    GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
 };
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};
 pub use keys::{ApiKey, ApiKeys, KeyHash, KeyRefused, NotARole, Role};

@@ -26,10 +26,13 @@ pub const OP_TOPICS_MAX: usize = 256;
 /// beside its connections.
 pub const SESSION_TOPICS_MAX: u64 = 1_000_000;
 
-/// Maximum number of banned users. Bans are a list for operators and services, not a firewall.
+/// Number of whole shares of a bounded resource that all apps have together.
+pub const SHARES: usize = 4;
+
+/// Maximum banned users of an app. Bans are a list for operators and services, not a firewall.
 pub const BANS_MAX: usize = 1_000_000;
 
-/// Maximum number of users with revoked tokens. Each gateway keeps them in memory.
+/// Maximum users of an app with revoked tokens. Each gateway keeps them in memory.
 pub const REVOCATIONS_MAX: usize = 1_000_000;
 
 /// Maximum delay of `user.offline` for a webhook, in ms.
@@ -43,7 +46,7 @@ pub const DRAIN_TARGETS_MAX: usize = 64;
 /// oldest ones removed. Enough for the gateways of a large fleet that are down at one time.
 pub const FORMER_GATEWAYS_MAX: usize = 512;
 
-/// Maximum number of webhooks. Each costs the leader a reader of all changes, and a buffer.
+/// Maximum webhooks of an app. Each costs the leader a reader of all changes, and a buffer.
 pub const WEBHOOKS_MAX: usize = 64;
 
 /// Maximum length of the secret that signs the requests to a webhook, in bytes.
@@ -63,7 +66,7 @@ pub const DEAD_LETTERS_MAX: usize = 100;
 /// Maximum size of the retained dead letters of one webhook, in bytes of text.
 pub const DEAD_LETTER_BYTES_MAX: usize = 64 << 10;
 
-/// Maximum number of keys of services. Every process keeps them in memory. One more place is
+/// Maximum keys of services in an app. Every process keeps them in memory. One more place is
 /// reserved for the first key.
 pub const KEYS_MAX: usize = 1000;
 
@@ -74,7 +77,7 @@ pub const FIRST_KEYS_MAX: usize = 64;
 /// Maximum patterns of users in a key, and maximum patterns of topics.
 pub const KEY_PATTERNS_MAX: usize = 32;
 
-/// Audit records that are retained, the newest ones. Log lines serve longer histories.
+/// Retained audit records of an app, the newest ones. Log lines serve longer histories.
 pub const AUDIT_RECORDS_MAX: usize = 10_000;
 
 /// Maximum length of each text in an audit record, in bytes. It fits every id, and the retained
@@ -90,7 +93,7 @@ pub const APP_ID_BYTES_MAX: usize = 64;
 /// Maximum length of the secret of an app, in bytes.
 pub const APP_SECRET_BYTES_MAX: usize = 256;
 
-/// Maximum webhooks of an app. Each has a queue in every process.
+/// Maximum webhooks in the settings of an app. Each has a queue in every process.
 pub const APP_WEBHOOKS_MAX: usize = 8;
 
 /// Name by which callers select the default app. No other app has this id.

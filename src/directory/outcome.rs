@@ -95,6 +95,10 @@ pub enum Outcome {
     App(Result<bool, AppRefused>),
     /// Of a `ForgetGateways`: number of removed names.
     GatewaysForgotten(u64),
+    /// Of an `AdoptForm8`.
+    Form8Adopted,
+    /// Of a `SealUrl`: whether the owner exists and has the new URL.
+    UrlSealed(bool),
 }
 
 /// Outcomes of a batch that was applied, now or on the arrival of its first copy.
@@ -262,7 +266,7 @@ pub enum Invalid {
     #[error("a topic is 1 to 128 bytes of text without control characters")]
     Topic,
     /// Number of bans.
-    #[error("1,000,000 users are banned already")]
+    #[error("1,000,000 users of this app, or 4,000,000 of all apps, are banned already")]
     TooManyBans,
     /// Number of topics in one operation.
     #[error("an operation names at most 256 topics")]

@@ -32,7 +32,9 @@ pub enum RevocationRefused {
     #[error("a user is 1 to 255 bytes of text without control characters")]
     User,
     /// The maximum number of users have revoked tokens.
-    #[error("tokens of 1,000,000 users are revoked already; give revocations an earlier end")]
+    #[error(
+        "tokens of 1,000,000 users of this app, or of 4,000,000 in all, are revoked already; give revocations an earlier end"
+    )]
     TooMany,
 }
 
@@ -81,7 +83,7 @@ impl Directory {
             return Err(RevocationRefused::User);
         }
         let former = self.revocations.get(user).map(|revoked| revoked.revocation);
-        if former.is_none() && self.revocations.len() >= REVOCATIONS_MAX {
+        if former.is_none() && !self.has_room(self.revocations.beside(user), self.revocations.len(), REVOCATIONS_MAX) {
             return Err(RevocationRefused::TooMany);
         }
         let former = former.unwrap_or(revocation);

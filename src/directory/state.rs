@@ -133,6 +133,8 @@ impl Directory {
                 Command::SealWebhook { id, secret } => Outcome::WebhookSealed(self.seal_webhook(*id, secret)),
                 Command::App(command) => Outcome::App(self.change_app(command, &mut applied.events)),
                 Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
+                Command::AdoptForm8 => Outcome::Form8Adopted,
+                Command::SealUrl { of, url } => Outcome::UrlSealed(self.seal_url(*of, url)),
             };
             applied.outcomes.push(outcome);
         }

@@ -182,7 +182,7 @@ pub struct Registered {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum WebhookRefused {
     /// The maximum number of webhooks is registered.
-    #[error("64 webhooks are registered already; remove one first")]
+    #[error("64 webhooks of this app, or 256 of all apps, are registered already; remove one first")]
     TooMany,
     /// The entry has a second new webhook, which the proposer must prevent. Safe to propose again.
     #[error("two webhooks can't be registered by one log entry")]
@@ -202,7 +202,8 @@ impl Directory {
         if let Some((id, _)) = self.webhooks.iter().find(|(_, known)| known.webhook.key == webhook.key) {
             return Ok(*id);
         }
-        if self.webhooks.len() >= WEBHOOKS_MAX {
+        let own = self.webhooks.values().filter(|known| known.webhook.app() == webhook.app()).count();
+        if !self.has_room(own, self.webhooks.len(), WEBHOOKS_MAX) {
             return Err(WebhookRefused::TooMany);
         }
         if self.webhooks.contains_key(&self.revision) {
@@ -281,7 +282,9 @@ impl Directory {
         };
         match self.webhooks.iter().find(is_wrong) {
             Some((id, known)) => Err(format!("webhook {id} can't be so: {known:?}")),
-            None if self.webhooks.len() > WEBHOOKS_MAX => Err(format!("there are {} webhooks", self.webhooks.len())),
+            None if self.webhooks.len() > self.of_all_apps(WEBHOOKS_MAX) => {
+                Err(format!("there are {} webhooks", self.webhooks.len()))
+            }
             None => Ok(()),
         }
     }

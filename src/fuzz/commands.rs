@@ -8,7 +8,7 @@ use arbitrary::{Arbitrary, Unstructured};
 use switchboard_directory::{
     ApiKey, Applied, AuditRecord, Ban, Batch, Command, ConnectionId, DeadLetter, Directory, Disconnect, Drain,
     DrainPlan, Entry, Epoch, FeedPlace, GatewayAddresses, Handover, KeyHash, Op, OpenSession, Outcome, Per, Policy,
-    Reason, Register, Release, Role, Secret, Webhook, WebhookReport, Whom,
+    Reason, Register, Release, Role, Secret, UrlOwner, Webhook, WebhookReport, Whom,
 };
 
 /// Maximum steps of a sequence. Every step is checked completely, so longer sequences only take
@@ -52,6 +52,7 @@ enum GeneratedCommand {
     RemoveWebhook { nth: u8 },
     ReportWebhook { nth: u8, next: u8, behind: u8, delivered: u8, letters: u8, length: u16 },
     SealWebhook { nth: u8, secret: u16 },
+    SealUrl { nth: u8, of_session: bool, url: u16 },
     PutKey { name: u8, text: u8, roles: u8, patterns: u8, first: bool },
     RemoveKey { name: u8 },
     RecordAudit { at: u8, count: u8, target: u8 },
@@ -258,6 +259,10 @@ impl GeneratedCommand {
             GeneratedCommand::ReportWebhook { nth, next, behind, delivered, letters, length } => {
                 report(*nth, (*next, *behind, *delivered), (*letters, *length))
             }
+            GeneratedCommand::SealUrl { nth, of_session, url } => Command::SealUrl {
+                of: if *of_session { UrlOwner::Session(epoch(epochs, *nth)) } else { UrlOwner::Webhook((*nth).into()) },
+                url: "u".repeat(usize::from(*url) % 5000).into(),
+            },
             GeneratedCommand::SealWebhook { nth, secret } => {
                 let secret = Secret::new("s".repeat(usize::from(*secret) % 300));
                 Command::SealWebhook { id: (*nth).into(), secret }

@@ -233,13 +233,12 @@ async fn give_back_memory(replica: Arc<Replica>, end: CancellationToken) {
     end.run_until_cancelled(memory::keep_giving_back(|| replica.held_bytes())).await;
 }
 
-/// Starts the tasks that serve all clients: timers, token keys, online users, apps, revocations.
+/// Starts the tasks that serve all clients: timers, token keys, online users, revocations.
 fn serve_clients(tasks: &mut JoinSet<()>, context: &Arc<SocketContext>, end: impl Fn() -> CancellationToken) {
     tasks.spawn(look_after(Arc::clone(context), end()));
     tasks.spawn(Arc::clone(context).keep_keys(end()));
     let (following, table, replica) = (&context.following, &context.table, &context.replica);
     tasks.spawn(users::keep_telling(Arc::clone(following), Arc::clone(table), Arc::clone(replica), end()));
-    tasks.spawn(removed_apps::enforce(Arc::clone(context), end()));
     tasks.spawn(revocations::enforce(Arc::clone(context), end()));
 }
 
@@ -363,6 +362,7 @@ impl Parts {
         tasks.spawn(give_back_memory(Arc::clone(&replica), rest()));
         tasks.spawn(replica::follow(replica, directory.clone(), news, rest()));
         serve_clients(&mut tasks, &context, rest);
+        tasks.spawn(removed_apps::enforce(Arc::clone(&context), Arc::clone(&deliveries.sockets), rest()));
         let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());
         let me = Arc::new(Identity { cluster, name, nonce, tls });
         listeners.serve(&mut tasks, &context, (serving, pusher), deliveries, me, &ends.rest);

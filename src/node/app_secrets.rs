@@ -7,6 +7,7 @@ use switchboard_directory::{App, AppChange, Apps, Revision, Secret};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::secrets::{ClusterSecrets, is_sealed};
 
+use crate::log::adoption::Adoption;
 use crate::log::replicated::ReplicatedDirectory;
 
 /// Purpose of the derived encryption keys. A change makes all encrypted secrets unreadable.
@@ -40,7 +41,7 @@ impl AppSecrets {
         *stored = apps;
         for mut change in changes {
             if let AppChange::Put(app) = &mut change {
-                *app = with_secrets(app, open);
+                *app = with_secrets(app, open, |url| Some(self.state.urls().plain(url)));
                 if is_sealed(app.secret.reveal()) {
                     // A difference makes the next call try again: the cluster secret may be there
                     // then.
@@ -53,21 +54,34 @@ impl AppSecrets {
     }
 
     /// App to store in place of this one: encrypted with the cluster secret that is in use.
-    pub(crate) fn sealed(&self, app: &App) -> Arc<App> {
-        with_secrets(app, |text| {
+    pub(crate) async fn sealed(&self, app: &App, adoption: &Adoption) -> Arc<App> {
+        let urls = self.state.urls();
+        let seals_urls =
+            app.webhooks.iter().any(|webhook| urls.sealed(&webhook.url).is_some()) && adoption.form_8().await;
+        let seal = |text: &str| {
             let cluster = self.cluster.as_ref()?;
             if !is_sealed(text) {
                 return Some(cluster.seal(PURPOSE, text));
             }
             let outdated = cluster.open(PURPOSE, text).filter(|opened| !opened.is_current)?;
             Some(cluster.seal(PURPOSE, &outdated.text))
-        })
+        };
+        with_secrets(app, seal, |url| urls.sealed(url).filter(|_| seals_urls))
     }
 }
 
-/// Copy of an app with the secrets that `replace` returns.
-fn with_secrets(app: &App, replace: impl Fn(&str) -> Option<String>) -> Arc<App> {
+/// Copy of an app with the secrets and URLs that the functions return.
+fn with_secrets(
+    app: &App,
+    replace: impl Fn(&str) -> Option<String>,
+    replace_url: impl Fn(&Arc<str>) -> Option<Arc<str>>,
+) -> Arc<App> {
     let mut app = app.clone();
+    for webhook in &mut app.webhooks {
+        if let Some(url) = replace_url(&webhook.url) {
+            webhook.url = url;
+        }
+    }
     for secret in app.previous_secret.iter_mut().map(|(secret, _)| secret).chain([&mut app.secret]) {
         if let Some(text) = replace(secret.reveal()) {
             *secret = Secret::new(text);

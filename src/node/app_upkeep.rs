@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use crate::app_secrets::AppSecrets;
 use crate::gateway_versions::GatewayVersions;
 use crate::leases::Leases;
+use crate::log::adoption::Adoption;
 use crate::log::replicated::ReplicatedDirectory;
 
 /// Interval of the comparison with the settings.
@@ -96,6 +97,7 @@ pub(super) struct AppUpkeep {
     pub(super) leases: Leases,
     pub(super) gateway_versions: Arc<GatewayVersions>,
     pub(super) secrets: Arc<AppSecrets>,
+    pub(super) adoption: Adoption,
     pub(super) configured: ConfiguredApps,
     /// Whether this node has seen its configured apps in the directory.
     pub(super) is_stored: watch::Sender<bool>,
@@ -169,8 +171,11 @@ impl AppUpkeep {
     /// Encrypts all secrets with the cluster secret that is in use.
     async fn seal(&self) {
         let stored = self.state.read().apps().clone();
-        let outdated = stored.iter().filter(|app| self.secrets.sealed(app) != **app);
-        let commands: Vec<_> = outdated.cloned().map(AppCommand::Put).collect();
+        let mut commands = Vec::new();
+        for app in stored.iter() {
+            let sealed = self.secrets.sealed(app, &self.adoption).await;
+            commands.extend((sealed != *app).then_some(AppCommand::Put(sealed)));
+        }
         if let Err(why) = self.propose_all(&commands).await {
             tracing::debug!(why, "the secret of an app could not be encrypted; it is tried again");
         }
@@ -185,7 +190,7 @@ impl AppUpkeep {
 
     async fn propose(&self, command: &AppCommand) -> Result<(), String> {
         let sealed = match command {
-            AppCommand::Put(app) => AppCommand::Put(self.secrets.sealed(app)),
+            AppCommand::Put(app) => AppCommand::Put(self.secrets.sealed(app, &self.adoption).await),
             other => other.clone(),
         };
         match (self.gateway_versions.propose(Command::App(sealed)).await.map_err(|error| error.to_string())?, command) {

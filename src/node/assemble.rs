@@ -34,9 +34,11 @@ use crate::leases::crash_detection::{CrashDetector, Suspects};
 use crate::leases::expiry::Expiry;
 use crate::leases::release_callbacks::ReleaseCallbacks;
 use crate::leases::{self, Leases, Renewal};
+use crate::log::adoption::Adoption;
 use crate::log::hash::StateHasher;
 use crate::log::proposals::{self, Proposals, QueuedProposal};
 use crate::log::replicated::ReplicatedDirectory;
+use crate::log::url_cipher::UrlCipher;
 use crate::log::view::NodeView;
 use crate::readiness::Readiness;
 use crate::requests::{Requests, members};
@@ -91,7 +93,7 @@ impl Components {
         let started = Instant::now();
         let process = telemetry::process_name("directory", &settings.id.to_string());
         let hub = Arc::new(WatchHub::new(settings.retention()));
-        let state = Arc::new(ReplicatedDirectory::new(Arc::clone(&hub), &process));
+        let state = Arc::new(ReplicatedDirectory::new(Arc::clone(&hub), &process, UrlCipher(settings.secrets.clone())));
         let of_raft = settings.raft(api, peer);
         let told = of_raft.advertise.clone();
         let nodes = of_raft.founders.values().map(|founder| founder.peer.clone()).collect();
@@ -162,7 +164,7 @@ impl Components {
         let webhooks = self.webhooks(Arc::clone(&feeds));
         let releases =
             ReleaseCallbacks::new(state(), Arc::clone(&self.hub), self.leases.clone(), self.to_callers(), process());
-        let sealing = self.webhook_secrets().keep_sealed(raft(), state(), self.leases.clone(), self.proposals.clone());
+        let sealing = self.webhook_secrets().keep_sealed(self.adoption(), self.leases.clone());
         let backend = Arc::new(self.backend(requests.clone(), Arc::clone(&view), Arc::clone(&hashes), feeds));
         let app_webhooks = self.app_webhooks(Arc::clone(&backend));
         let router = api::router(backend, self.settings.api.clone());
@@ -236,6 +238,7 @@ impl Components {
             leases: self.leases.clone(),
             gateway_versions: Arc::clone(&self.gateway_versions),
             secrets: Arc::clone(&self.app_secrets),
+            adoption: self.adoption(),
             configured: self.settings.apps.clone(),
             is_stored: self.has_apps.clone(),
         }
@@ -243,7 +246,11 @@ impl Components {
 
     /// Client for URLs that callers name.
     fn to_callers(&self) -> http::Client {
-        http::Client::to_callers(Arc::clone(&self.settings.api.destinations))
+        http::Client::to_callers(Arc::clone(&self.settings.api.destinations)).decrypting(self.settings.secrets.clone())
+    }
+
+    fn adoption(&self) -> Adoption {
+        Adoption { raft: self.raft.clone(), state: Arc::clone(&self.state), proposals: self.proposals.clone() }
     }
 
     fn webhook_secrets(&self) -> WebhookSecrets {
@@ -271,6 +278,7 @@ impl Components {
         let (cluster, from) = (self.identity.cluster.clone(), self.identity.name.clone());
         Requests {
             refusal_turn: Arc::default(),
+            adoption: self.adoption(),
             raft: self.raft.clone(),
             proposals: self.proposals.clone(),
             leases: self.leases.clone(),

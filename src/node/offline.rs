@@ -16,6 +16,7 @@ use switchboard_runtime::{chance, clock};
 
 use crate::changes::hub::{Retention, WatchHub};
 use crate::log::replicated::{FrozenDirectory, ReplicatedDirectory};
+use crate::log::url_cipher::UrlCipher;
 use first_revision::FirstRevision;
 
 /// Error while reading or writing the files of a node.
@@ -173,7 +174,11 @@ fn load(backup: &Backup) -> io::Result<Directory> {
 
 /// Creates a state machine without watchers.
 fn rebuilt() -> ReplicatedDirectory {
-    ReplicatedDirectory::new(Arc::new(WatchHub::new(Retention { events: 0, bytes: 0 })), &Arc::from("offline"))
+    ReplicatedDirectory::new(
+        Arc::new(WatchHub::new(Retention { events: 0, bytes: 0 })),
+        &Arc::from("offline"),
+        UrlCipher::default(),
+    )
 }
 
 /// Seed of a new cluster that was written to a data directory.

@@ -121,7 +121,7 @@ impl LoneNode {
 
     /// Frames of a snapshot, as a watch sends them.
     pub fn snapshot(&self, with_connections: bool) -> Vec<WatchFrame> {
-        let mut frames = vec![watch::sessions(&self.directory)];
+        let mut frames = vec![watch::sessions(&self.directory, &crate::log::url_cipher::UrlCipher::default())];
         let mut topics = self.directory.topics("");
         frames.extend(std::iter::from_fn(|| watch::topics(&mut topics)));
         let mut after = None;

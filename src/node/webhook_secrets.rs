@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use switchboard_api::signature::{Signer, SigningKeys};
 use switchboard_directory::{Command, Directory, FORM_5, Secret};
-use switchboard_raft::Raft;
 use switchboard_runtime::secrets::{ClusterSecrets, is_sealed};
 
 use crate::leases::Leases;
-use crate::log::proposals::Proposals;
-use crate::log::replicated::ReplicatedDirectory;
+use crate::log::adoption::Adoption;
+use crate::log::url_cipher::UrlCipher;
 
 /// Purpose of the derived encryption keys. A change makes all encrypted secrets unreadable.
 const PURPOSE: &str = "webhook secrets";
@@ -69,31 +68,36 @@ impl WebhookSecrets {
         SigningKeys::from_text(&opened.text).map(|keys| Signer::with(&keys)).ok_or(UnusableSecret::Invalid)
     }
 
+    /// Cipher for the URLs of webhooks.
+    pub(crate) fn urls(&self) -> UrlCipher {
+        UrlCipher(self.0.clone())
+    }
+
     /// Commands that encrypt the secrets of webhooks from the time before the cluster secret.
     fn missing(&self, directory: &Directory) -> Vec<Command> {
         let replace = |(id, secret): (_, &Secret)| Some(Command::SealWebhook { id, secret: self.sealed(secret)? });
         directory.webhooks().map(|(id, known)| (id, &known.webhook.secret)).filter_map(replace).collect()
     }
 
-    /// Encrypts all secrets with the cluster secret that is in use, while this node leads. Waits
-    /// until no member runs an earlier release, which could not sign requests as the next leader.
-    pub(crate) async fn keep_sealed(
-        self,
-        raft: Raft,
-        state: Arc<ReplicatedDirectory>,
-        leases: Leases,
-        proposals: Proposals,
-    ) {
+    /// Encrypts all secrets and URLs with the cluster secret that is in use, while this node leads.
+    /// Waits until no member runs an earlier release, which could not use them as the next leader.
+    pub(crate) async fn keep_sealed(self, adoption: Adoption, leases: Leases) {
+        let Adoption { raft, state, proposals } = &adoption;
         loop {
             tokio::time::sleep(EVERY).await;
             if !self.can_seal() || leases.table().leadership.is_none() || !raft.cannot_read(FORM_5).is_empty() {
                 continue;
             }
-            let commands = self.missing(&state.read());
+            let mut commands = self.missing(&state.read());
+            let seal = |(of, url): (_, &Arc<str>)| Some(Command::SealUrl { of, url: state.urls().sealed(url)? });
+            let urls: Vec<Command> = state.read().urls().filter_map(seal).collect();
+            if !urls.is_empty() && adoption.form_8().await {
+                commands.extend(urls);
+            }
             for command in commands {
                 // The next turn repeats a command that failed.
                 if let Err(error) = proposals.propose(command).await {
-                    tracing::debug!(%error, "the secret of a webhook could not be encrypted; it is tried again");
+                    tracing::debug!(%error, "a secret could not be encrypted; it is tried again");
                 }
             }
         }

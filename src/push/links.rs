@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use switchboard_client::peer::{BrokenStream, PendingRequest, PersistentStream, RequestStream, Routes, TaggedAnswer};
-use switchboard_client::wire::later::APPS;
 use switchboard_client::wire::peer::{
     Deliver, Delivered, Delivery, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Hello, Purpose,
 };
@@ -101,7 +100,7 @@ impl QueryLinks {
         let asked = async {
             let slot = self.slot(address);
             let link = self.open(&mut *slot.0.lock().await, address).await?;
-            if matches!(ask, GatewayAsk::Cache { .. }) && link.version() < APPS {
+            if link.version() < ask.since() {
                 return None;
             }
             let sent = link.send(|id| GatewayRequest { id, ask }).await;

@@ -1,6 +1,7 @@
 //! Upkeep of the credentials of a process: reads secrets and certificates again, and warns before a
 //! certificate ends.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -79,6 +80,11 @@ impl Credentials {
         }
         if let Some(peers) = &self.peers {
             report("credentials for other processes", peers.reload().map_err(|error| error.to_string()));
+            let closed: BTreeSet<String> = peers.close_untrusted().iter().map(ToString::to_string).collect();
+            if !closed.is_empty() {
+                let why = "streams are closed, because their secret or authority was removed";
+                tracing::info!(process = %self.process, peers = ?closed, "{why}");
+            }
         }
         if let Some(listener) = &self.listener {
             report("certificates of the listeners", listener.reload().map_err(|error| error.to_string()));

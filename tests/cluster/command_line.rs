@@ -68,7 +68,7 @@ const WITH_PYYAML: &str = "import json, sys, yaml; print(json.dumps(yaml.safe_lo
 const WITH_YAML_1_2: &str = "console.log(JSON.stringify(require('yaml').parse(require('fs').readFileSync(0, 'utf8'))))";
 
 /// Runs a program with this input. Returns its output.
-async fn piped(command: &mut Command, input: &str) -> String {
+pub async fn piped(command: &mut Command, input: &str) -> String {
     use tokio::io::AsyncWriteExt;
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input.as_bytes()).await.unwrap();
@@ -299,4 +299,31 @@ async fn a_load_test_measures_a_cluster_and_leaves_nothing_behind() {
 
     let refused = cluster.verb(&["bench", "--clients", "20000", "--api", &cluster.node(1).api()]).await;
     assert!(refused.code == 2 && refused.err.contains("10000"), "{refused:?}");
+}
+
+/// Runs a program at a terminal, answers its question with the first argument, and prints its exit
+/// code.
+const AT_A_TERMINAL: &str = r#"
+import os, pty, sys
+pid, terminal = pty.fork()
+if pid == 0:
+    os.execv(sys.argv[2], sys.argv[2:])
+seen = b""
+while b"[y/N]" not in seen:
+    seen += os.read(terminal, 1000)
+os.write(terminal, sys.argv[1].encode() + b"\n")
+print(os.waitstatus_to_exitcode(os.waitpid(pid, 0)[1]))
+"#;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_person_is_asked_before_the_last_admin_key_is_revoked() {
+    let cluster = Cluster::start_secured(1, 0).await;
+    let api = cluster.node(1).api();
+    let name = cluster.http.get(&api, "/v1/keys").await.body["keys"][0]["name"].as_str().unwrap().to_owned();
+    for (answer, code, status) in [("", "1", 200), ("Y", "0", 401)] {
+        let Some(mut python) = python().await else { return };
+        python.args(["-c", AT_A_TERMINAL, answer, PROGRAM, "keys", "revoke", &name, "--api", &api]);
+        assert_eq!(piped(python.env("SWITCHBOARD_KEY", cluster.http.key().unwrap()), "").await.trim(), code);
+        assert_eq!(cluster.http.get(&api, "/v1/keys").await.status, status);
+    }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, Http, Socket, effort, eventually, in_time, pause, scaled};
+use crate::harness::{Cluster, Http, Socket, effort, eventually, in_time, pause, scaled, while_they_stay};
 
 /// Starts nodes, and two gateways with these flags.
 async fn exclusive(nodes: u64, flags: &[&str]) -> Cluster {
@@ -118,7 +118,8 @@ async fn where_the_oldest_wins_a_newcomer_is_refused_until_it_has_left() {
     let cluster = exclusive(1, &["--policy", "oldest_wins"]).await;
     let mut first = cluster.connect("gw-1", "alice").await;
     for gateway in ["gw-1", "gw-2"] {
-        let goodbye = arrive(&cluster, gateway, "alice").await.expect_close(4004).await;
+        let refused = async { arrive(&cluster, gateway, "alice").await.expect_close(4004).await };
+        let goodbye = while_they_stay(std::slice::from_mut(&mut first), refused).await;
         assert_eq!(goodbye["reconnect"], false);
         let text = goodbye.to_string();
         assert!(!text.contains(&first.id) && !text.contains("alice") && !text.contains("gw-"), "{text}");
@@ -158,8 +159,8 @@ async fn claim(cluster: &Cluster, names: usize) -> Vec<[(Socket, bool, Option<u1
         let (places, arriving) = (places.clone(), Arc::clone(&arriving));
         claims.spawn(async move {
             let _place = arriving.acquire().await;
-            let path = format!("/ws?user=name-{name}");
             let one = async |place: &String| {
+                let path = format!("/ws?user=name-{name}&device={place}");
                 let mut socket = Socket::try_open_at(place, &path).await.unwrap();
                 let first = socket.next().await.unwrap();
                 let welcomed = first["type"] == "welcome";
@@ -420,4 +421,26 @@ async fn without_a_quorum_exclusive_connections_rest_and_shared_ones_go_on() {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn where_the_oldest_wins_a_client_behind_its_own_lost_socket_is_told_to_return() {
+    let mut cluster = exclusive(1, &["--policy", "oldest_wins"]).await;
+    // The socket stays open and silent, as if the network of the client had failed.
+    let lost = cluster.connect("gw-1", "alice").await;
+    let expect_later = async |cluster: &Cluster, gateway| {
+        let goodbye = arrive(cluster, gateway, "alice").await.expect_close(4105).await;
+        assert!(goodbye["reconnect"] == true && goodbye["after_ms"].as_u64() > Some(600_000), "{goodbye}");
+    };
+    tokio::join!(expect_later(&cluster, "gw-1"), expect_later(&cluster, "gw-2"));
+    Socket::open(cluster.gateway("gw-2"), "/ws?user=alice&device=tv").await.expect_close(4004).await;
+    assert_eq!(owner(&cluster, "alice").await, lost.id, "no newcomer displaces the owner");
+
+    cluster.gateways.get_mut("gw-1").unwrap().kill();
+    eventually("the claim of the dead gateway is released", async || {
+        let frame = arrive(&cluster, "gw-2", "alice").await.next().await.unwrap();
+        assert!(frame["type"] == "welcome" || frame["reconnect"] == true, "{frame}");
+        (frame["type"] == "welcome").then_some(())
+    })
+    .await;
 }

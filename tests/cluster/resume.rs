@@ -130,7 +130,7 @@ async fn one_whose_network_is_gone_unnoticed_comes_back_where_only_one_may_be() 
     let mut silent = Socket::open(cluster.gateway("gw-1"), "/ws?user=bob").await;
     silent.welcome().await;
     let mut stranger = Socket::open(cluster.gateway("gw-2"), "/ws?user=bob").await;
-    stranger.expect_close(4004).await;
+    stranger.expect_close(4105).await;
     for (n, gateway) in (1..).zip(["gw-2", "gw-3", "gw-1"]) {
         assert_eq!(cluster.http.post(&api, "/v1/users/bob/push", json!({ "data": n })).await.status, 200);
         let former = ResumePoint::of(&silent, n - 1);

@@ -116,6 +116,8 @@ impl Model {
                 }
                 Command::App(_) => unreachable!("no apps are generated"),
                 Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
+                Command::AdoptForm8 => Outcome::Form8Adopted,
+                Command::SealUrl { .. } => unreachable!("no URLs are replaced"),
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),
                 Command::FirstKey(key) => Outcome::KeyPut(Ok(self.put_first_key(key))),

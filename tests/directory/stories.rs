@@ -392,7 +392,8 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
             Outcome::AuditRecorded(valid) => writeln!(text, "recorded: {valid}"),
             Outcome::AuditForgotten(count) | Outcome::GatewaysForgotten(count) => writeln!(text, "forgotten: {count}"),
             Outcome::App(changed) => writeln!(text, "app: {changed:?}"),
-            Outcome::WebhookSealed(sealed) => writeln!(text, "sealed: {sealed}"),
+            Outcome::Form8Adopted => writeln!(text, "form 8"),
+            Outcome::WebhookSealed(sealed) | Outcome::UrlSealed(sealed) => writeln!(text, "sealed: {sealed}"),
             Outcome::Reclaimed { left } => writeln!(text, "{left} left"),
             Outcome::Batch(Err(error)) => writeln!(text, "refused: {error}"),
             Outcome::Batch(Ok(BatchDone { revision: applied_at, ops })) => {

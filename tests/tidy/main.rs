@@ -83,6 +83,7 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 24] = [
         "socket",
         &[
             "connection",
+            "delivery",
             "lease",
             "metrics",
             "peers",

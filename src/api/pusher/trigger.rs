@@ -68,7 +68,9 @@ impl PostedEvent {
         }
         let (data, max) = (text_of(self.data.get()), app.settings.event_bytes_max);
         if data.len() > max as usize {
-            let why = format!("The data content of this event exceeds the allowed maximum ({max} bytes)");
+            let why = format!(
+                "The data content of this event exceeds the allowed maximum ({max} bytes); see event_bytes_max of the app"
+            );
             return Err(Refusal(StatusCode::PAYLOAD_TOO_LARGE, why));
         }
         let except = self.socket_id.as_deref().filter(|id| !id.is_empty()).map_or(Ok(None), connection_of)?;
@@ -98,7 +100,8 @@ pub(super) async fn batch(State(api): State<Api>, request: SignedRequest) -> Res
     let (PostedBatch { batch }, app) = (parse(&request.body)?, &request.app);
     let max = app.settings.batch_events_max;
     if !(1..=max as usize).contains(&batch.len()) {
-        return Err(format!("The batch has {} events; it needs 1, and may have {max}", batch.len()).into());
+        let start = if batch.is_empty() { "Empty batch" } else { "Batch too large" };
+        return Err(format!("{start}: it has {} events, and batch_events_max of the app is {max}", batch.len()).into());
     }
     let (mut orders, mut queries) = (Vec::new(), Vec::new());
     for event in &batch {
@@ -126,7 +129,7 @@ fn parse<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<T, Refusal> {
 async fn send(api: &Api, app: &App, orders: Vec<Order>) -> Result<(), Refusal> {
     let rate = app.settings.events_per_second;
     if !api.event_rates.take(&app.id, rate, orders.len()) {
-        let why = format!("The app may send {rate} events a second to this process");
+        let why = format!("The app may send {rate} events a second to this process; see its events_per_second");
         return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, why));
     }
     app_metrics::events(&api.process, &app.id, "service", orders.len());

@@ -9,11 +9,11 @@ use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use switchboard_runtime::chance;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::{HEARTBEAT, StreamFormat};
+use crate::shares::SharePermit;
 use crate::{Api, Error, Feed, FeedError, FeedRequest, marks};
 
 /// Media type that `EventSource` requests.
@@ -53,7 +53,7 @@ struct EventStream {
     /// Whether the stream has reported this problem.
     is_told: bool,
     stop: CancellationToken,
-    _permit: OwnedSemaphorePermit,
+    _permit: SharePermit,
 }
 
 /// Stream of frames for the body of the answer. It ends when the listener shuts down, or when this
@@ -62,7 +62,7 @@ pub(super) fn frames(
     api: Api,
     request: FeedRequest,
     stop: CancellationToken,
-    permit: OwnedSemaphorePermit,
+    permit: SharePermit,
 ) -> impl Stream<Item = Result<Bytes, Infallible>> + Send {
     let events = EventStream { api, request, feed: None, out_since: None, is_told: false, stop, _permit: permit };
     let all = stream::unfold(events, |mut events| async move {

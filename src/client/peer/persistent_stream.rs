@@ -12,16 +12,28 @@ use tokio::time::sleep;
 use super::{RequestStream, Routes, TaggedAnswer};
 use crate::wire::peer::{ClusterMark, Hello};
 
-/// Pause between attempts on the direct route, before jitter.
+/// Pause between attempts to open a replacement, before jitter.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
 /// Persistent stream for requests to one process. A relayed stream is replaced by a direct one when
-/// the direct route works again.
+/// the direct route works again, and every stream after a change of this process's credentials.
 #[derive(Debug)]
 pub struct PersistentStream<A: TaggedAnswer> {
     calls: Arc<RequestStream<A>>,
-    /// Task that tries the direct route for a relayed stream, and returns a stream on it.
-    direct: JoinSet<RequestStream<A>>,
+    target: Target,
+    /// Version of the credentials with which the newest stream is opened.
+    credentials: u64,
+    /// Task that returns the next stream.
+    replacement: JoinSet<RequestStream<A>>,
+}
+
+/// Process at the other end, and the way to it.
+#[derive(Debug, Clone)]
+struct Target {
+    routes: Routes,
+    address: String,
+    hello: Hello,
+    connect_within: Duration,
 }
 
 impl<A: TaggedAnswer> PersistentStream<A> {
@@ -30,12 +42,20 @@ impl<A: TaggedAnswer> PersistentStream<A> {
     /// # Errors
     /// If no route reaches the other side, or the other side refuses.
     pub async fn open(routes: &Routes, address: &str, hello: &Hello, connect_within: Duration) -> io::Result<Self> {
-        let calls = RequestStream::connect(routes, address, hello, Deadline::after(connect_within)).await?;
-        let mut direct = JoinSet::new();
-        if calls.is_relayed() {
-            direct.spawn(directly(routes.without_relays(), address.to_owned(), hello.clone(), connect_within));
+        let target =
+            Target { routes: routes.clone(), address: address.to_owned(), hello: hello.clone(), connect_within };
+        let credentials = target.credentials();
+        let calls = Arc::new(target.connect().await?);
+        let mut stream = Self { calls, target, credentials, replacement: JoinSet::new() };
+        stream.look_for_direct_route();
+        Ok(stream)
+    }
+
+    fn look_for_direct_route(&mut self) {
+        if self.calls.is_relayed() {
+            let direct = Target { routes: self.target.routes.without_relays(), ..self.target.clone() };
+            self.replacement.spawn(direct.keep_connecting(chance::jittered(LOOK_EVERY, 0.3)));
         }
-        Ok(Self { calls: Arc::new(calls), direct })
     }
 
     /// Cluster id and revision of a directory node at the start of the stream. `None` for other
@@ -54,29 +74,41 @@ impl<A: TaggedAnswer> PersistentStream<A> {
         self.calls.is_open()
     }
 
-    /// Current stream, unless it broke. A relayed stream is replaced only while no request is in
-    /// flight, so that no request overtakes another.
+    /// Current stream, unless it broke. A stream is replaced only while no request is in flight, so
+    /// that no request overtakes another.
     pub fn calls(&mut self) -> Option<&Arc<RequestStream<A>>> {
+        let credentials = self.target.credentials();
+        if std::mem::replace(&mut self.credentials, credentials) != credentials {
+            self.replacement = JoinSet::new();
+            self.replacement.spawn(self.target.clone().keep_connecting(Duration::ZERO));
+        }
         if self.calls.is_idle()
-            && let Some(Ok(direct)) = self.direct.try_join_next()
+            && let Some(Ok(next)) = self.replacement.try_join_next()
         {
-            self.calls = Arc::new(direct);
+            self.calls = Arc::new(next);
+            self.look_for_direct_route();
         }
         self.calls.is_open().then_some(&self.calls)
     }
 }
 
-/// Tries the direct route until it works.
-async fn directly<A: TaggedAnswer>(
-    routes: Routes,
-    address: String,
-    hello: Hello,
-    connect_within: Duration,
-) -> RequestStream<A> {
-    loop {
-        sleep(chance::jittered(LOOK_EVERY, 0.3)).await;
-        if let Ok(calls) = RequestStream::connect(&routes, &address, &hello, Deadline::after(connect_within)).await {
-            return calls;
+impl Target {
+    fn credentials(&self) -> u64 {
+        self.routes.tls().map_or(0, |tls| tls.version())
+    }
+
+    async fn connect<A: TaggedAnswer>(&self) -> io::Result<RequestStream<A>> {
+        RequestStream::connect(&self.routes, &self.address, &self.hello, Deadline::after(self.connect_within)).await
+    }
+
+    /// Connects after a pause, and again until that works.
+    async fn keep_connecting<A: TaggedAnswer>(self, mut pause: Duration) -> RequestStream<A> {
+        loop {
+            sleep(pause).await;
+            if let Ok(calls) = self.connect().await {
+                return calls;
+            }
+            pause = chance::jittered(LOOK_EVERY, 0.3);
         }
     }
 }

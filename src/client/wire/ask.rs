@@ -106,6 +106,20 @@ pub enum GatewayAsk {
         /// New event; `None` reads the stored one.
         store: Option<CachedEvent>,
     },
+    /// Pings the client of a connection. Since version 9.
+    Probe(ConnectionId),
+}
+
+impl GatewayAsk {
+    /// First version of the protocol with this query; 0 if all versions have it.
+    #[must_use]
+    pub fn since(&self) -> u8 {
+        match self {
+            Self::Cache { .. } => super::later::APPS,
+            Self::Probe(_) => super::later::PROBES,
+            _ => 0,
+        }
+    }
 }
 
 /// Last event of a cache channel.
@@ -180,6 +194,8 @@ pub enum GatewayAnswer {
     Noted,
     /// To `Cache`: the event that was read, if any.
     Cached(Option<CachedEvent>),
+    /// To `Probe`: whether the client has responded.
+    Probed(bool),
 }
 
 /// Messages that a client missed while it was detached.

@@ -24,6 +24,9 @@ pub const APPS: u8 = 7;
 /// watchers of all versions read it.
 pub const CONFIRMED_WATCHES: u8 = 8;
 
+/// First version in which a gateway probes a client for another gateway.
+pub const PROBES: u8 = 9;
+
 /// First version in which gateways pass on the answers of clients to a message.
 pub const REPLIES: u8 = 5;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_client::wire::close::{ASKED_CODES, CloseCode};
-use switchboard_directory::Release;
+use switchboard_directory::{ConnectionId, Release};
 
 use super::outbox::BufferLimits;
 use crate::settings::ClientLimits;
@@ -33,6 +33,16 @@ struct CloseDetails {
     reason: Option<Arc<str>>,
     message: Option<Cow<'static, str>>,
     redirect: Option<Arc<str>>,
+    obstacle: Option<Obstacle>,
+}
+
+/// Cause of a refused registration that dead connections may be behind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Obstacle {
+    /// Limit of the user or of the app, with its value.
+    Limit(u32),
+    /// Connection that holds the place.
+    Owner(ConnectionId),
 }
 
 impl From<CloseCode> for CloseReason {
@@ -52,11 +62,12 @@ impl CloseReason {
     }
 
     /// Reason for a newcomer, if the policy keeps the connection that owns the place. The newcomer
-    /// does not learn whose it is.
-    pub(crate) fn refused() -> Self {
+    /// does not learn whose it is. `owner` is set if that connection may be a dead one.
+    pub(crate) fn refused(owner: Option<ConnectionId>) -> Self {
         let code = CloseCode::Superseded;
         let message = Some("another connection holds the place, and the policy keeps the older connection".into());
-        let details = CloseDetails { code: code.code(), message, ..CloseDetails::default() };
+        let obstacle = owner.map(Obstacle::Owner);
+        let details = CloseDetails { code: code.code(), message, obstacle, ..CloseDetails::default() };
         Self { details: Some(Arc::new(details)), ..code.into() }
     }
 
@@ -77,10 +88,18 @@ impl CloseReason {
         Self { details: Some(Arc::new(details)), ..code.into() }
     }
 
-    /// Reason for a client above the connection limit of its user.
-    pub(crate) fn crowded(max: u32) -> Self {
-        let why = format!("the user has reached the limit of {max} connections; reconnect when one of them is closed");
-        Self::because(CloseCode::ConnectionLimit, why)
+    /// Reason for a client above a connection limit: that of its `user`, `device` or `app`.
+    pub(crate) fn crowded(of: &str, max: u32) -> Self {
+        let code = CloseCode::ConnectionLimit;
+        let why = format!("the {of} has reached the limit of {max} connections; reconnect when one of them is closed");
+        let (message, obstacle) = (Some(why.into()), Some(Obstacle::Limit(max)));
+        let details = CloseDetails { code: code.code(), message, obstacle, ..CloseDetails::default() };
+        Self { details: Some(Arc::new(details)), ..code.into() }
+    }
+
+    /// Cause of a refused registration, if dead connections may be behind it.
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        self.details.as_ref()?.obstacle
     }
 
     /// Reason for a client above its rate limit.

@@ -55,6 +55,8 @@ pub(crate) struct ConnectionContext {
     pending: AtomicUsize,
     /// Whether these are second registrations of clients.
     is_alias: bool,
+    /// Whether the clients speak the protocol of another server.
+    is_foreign: bool,
     pub(crate) meters: GatewayMetrics,
 }
 
@@ -83,6 +85,7 @@ impl ConnectionContext {
             outbox_bytes: AtomicI64::new(0),
             pending: AtomicUsize::new(0),
             is_alias: false,
+            is_foreign: false,
             meters,
         }
     }

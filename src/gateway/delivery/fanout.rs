@@ -319,6 +319,7 @@ pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Reache
     }
     well.truncate(RESULTS_MAX - reached.results.len());
     reached.results.extend(well);
+    reached.results.iter_mut().for_each(|(id, _)| id.serial = sockets.table.listed(id.serial));
     reached
 }
 

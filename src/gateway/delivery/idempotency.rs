@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use switchboard_api::shares::SHARES;
 use switchboard_client::wire::peer::{Message, Payload};
+use switchboard_directory::limits::SHARES;
 use switchboard_directory::{Serial, scope};
 use switchboard_runtime::expiring_map::ExpiringMap;
 use tokio::time::Instant;
@@ -49,6 +49,11 @@ impl KeyedMessagesOfApps {
             Some(app) => self.apps.get_mut(app).into_iter().for_each(|keyed| keyed.forget(&message.id, serial)),
             None => self.apps.values_mut().for_each(|keyed| keyed.forget(&message.id, serial)),
         }
+    }
+
+    /// Removes the messages of the apps that are not `kept`.
+    pub(super) fn retain(&mut self, is_kept: impl Fn(&str) -> bool) {
+        self.apps.retain(|app, _| app.is_empty() || is_kept(app));
     }
 
     /// Removes expired entries. Beyond the shares of all apps, the apps with the most entries lose

@@ -255,6 +255,11 @@ impl Sockets {
         !self.remembered().of(app, now, &self.limits).claim(&message.id, digest, now, &self.limits)
     }
 
+    /// Forgets the keyed messages of the apps that are not `kept`.
+    pub(crate) fn retain_apps(&self, is_kept: impl Fn(&str) -> bool) {
+        self.remembered().retain(is_kept);
+    }
+
     fn remembered(&self) -> std::sync::MutexGuard<'_, KeyedMessagesOfApps> {
         self.remembered.lock().expect("no code panics while holding this lock")
     }

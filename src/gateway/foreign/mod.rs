@@ -139,11 +139,8 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
             return Err(DisconnectCause::Closed(CloseCode::Overloaded.into()));
         }
         let mut registered = until_granted(self.context, &self.handle).await;
-        if let Err(end) = &registered
-            && user_limit::is_reached(end)
-            && let Some(handle) = user_limit::enter_again(self.context, &self.handle, false).await
-        {
-            self.handle = handle;
+        if let Some(refusal) = registered.as_ref().err().and_then(user_limit::refusal) {
+            self.handle = user_limit::enter_again(self.context, &self.handle, refusal, false).await?;
             registered = until_granted(self.context, &self.handle).await;
         }
         registered?;

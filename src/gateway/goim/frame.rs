@@ -1,6 +1,7 @@
 //! Frames of goim: a header of 16 bytes, big endian, and a body.
 
 use bytes::{Buf, Bytes, BytesMut};
+use switchboard_runtime::net::http::{begins_proxy_header, warn_of_proxy_header};
 
 /// Operations with a meaning of their own. Applications use those from 1000 on.
 pub(super) mod operation {
@@ -55,6 +56,9 @@ struct Header {
 impl Header {
     /// Reads a header from the first 16 bytes, and removes them.
     fn take(bytes: &mut impl Buf) -> Result<Self, FrameError> {
+        if begins_proxy_header(bytes.chunk()) {
+            warn_of_proxy_header();
+        }
         // A negative length is far above the limit as an unsigned one.
         let packet_bytes = usize::try_from(bytes.get_u32()).map_err(|_| FrameError::TooLarge)?;
         let header_bytes = bytes.get_u16();

@@ -27,6 +27,9 @@ const MEMBERS_MAX: usize = 4096;
 /// Topics in one answer.
 const TOPICS_MAX: usize = 10_000;
 
+/// Longest wait for the client of a probed connection. A slower one only makes a newcomer try again.
+pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
+
 /// Answers the queries of a stream, in any order.
 pub(crate) async fn serve(
     reader: FrameReader<ReadHalf>,
@@ -91,6 +94,10 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             context.event_cache.lock().store(topic, event, context.common.now_ms());
             GatewayAnswer::Cached(None)
         }
+        GatewayAsk::Probe(id) => GatewayAnswer::Probed(match context.table.get(id.serial) {
+            Some(handle) if handle.belongs_to(id.epoch) => handle.responds(Deadline::after(PROBE_WITHIN)).await,
+            _ => false,
+        }),
         GatewayAsk::LateBroadcasts { serial, user, known_at, messages } => {
             resume::look_into(&context.table, serial, &user, known_at, &messages);
             GatewayAnswer::Noted

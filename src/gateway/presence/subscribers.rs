@@ -1,12 +1,13 @@
 //! Subscribers of topics at this gateway, for this process and for others.
 
+use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_client::wire::peer::{GatewayAnswer, Member, PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Serial};
+use switchboard_directory::{ConnectionId, Serial, scope};
 
 use crate::connection::handle::Handle;
 use crate::table::ConnectionTable;
@@ -30,10 +31,9 @@ pub(crate) async fn changed(
         let version = subscriptions.version(topic);
         let count = subscriptions.count(topic) as u64;
         if known != Some(version) {
-            let (mut members, more) = list(table, topic, None, PRESENCE_MEMBERS_MAX);
-            if more {
-                members = Vec::new();
-            }
+            let is_small = count <= PRESENCE_MEMBERS_MAX as u64;
+            let listed = is_small.then(|| list(table, topic, None, PRESENCE_MEMBERS_MAX)).filter(|(_, more)| !more);
+            let mut members = listed.map(|(members, _)| members).unwrap_or_default();
             members.iter_mut().for_each(|member| member.meta = shown_meta(table, member.id.serial));
             // A connection that is about to be registered counts as a subscriber, but is no member
             // yet.
@@ -57,10 +57,20 @@ fn shown_meta(table: &ConnectionTable, serial: Serial) -> Option<Arc<str>> {
 /// are more.
 pub(crate) fn list(table: &ConnectionTable, topic: &str, after: Option<Serial>, limit: usize) -> (Vec<Member>, bool) {
     let subscribers = table.subscriptions().of(topic);
-    let mut serials = subscribers.from(after.map_or(0, |after| after.saturating_add(1)));
+    let first = after.map_or(0, |after| after.saturating_add(1));
+    // The directory lists a client that has signed in under a later serial.
+    let renamed = (scope::app_of(topic).is_some() && table.has_successors()).then(|| {
+        subscribers
+            .from(0)
+            .map(|serial| table.listed(serial))
+            .filter(|serial| *serial >= first)
+            .collect::<BTreeSet<_>>()
+    });
+    let unchanged = renamed.is_none().then(|| subscribers.from(first));
+    let mut serials = renamed.into_iter().flatten().chain(unchanged.into_iter().flatten());
     let mut members = Vec::new();
     let member = |handle: Arc<Handle>| {
-        let user = Arc::clone(&table.successor(handle.serial()).as_ref().unwrap_or(&handle).client.user);
+        let user = Arc::clone(&handle.client.user);
         let id = ConnectionId { epoch: handle.grant()?.epoch, serial: handle.serial() };
         Some(Member { id, user, device: Arc::clone(&handle.client.device), meta: None })
     };

@@ -51,13 +51,15 @@ fn user_id(json: &RawValue) -> Result<String, String> {
     id.ok_or_else(|| format!("Invalid user id: {}, or a number", Invalid::User))
 }
 
-/// Checks `key:signature`. The error shows the signed text, which holds no secret.
+/// Checks `key:signature`. The error shows the start of the signed text, which holds no secret.
 fn check(app: &App, text: &str, auth: &str) -> Result<(), String> {
     check_secret(app)?;
     match auth.split_once(':').filter(|(key, _)| **key == *app.key) {
         Some((_, signature)) if is_signed(app, text, signature) => Ok(()),
-        Some((_, got)) => Err(format!("Invalid signature: Expected HMAC SHA256 hex digest of {text}, but got {got}")),
-        None => Err(format!("Invalid key in subscription auth data: '{auth}'")),
+        Some((_, got)) => {
+            Err(format!("Invalid signature: Expected HMAC SHA256 hex digest of {text:.1000}, but got {got:.100}"))
+        }
+        None => Err(format!("Invalid key in subscription auth data: '{auth:.200}'")),
     }
 }
 

@@ -13,6 +13,9 @@ use crate::foreign::pushes::PushFields;
 /// Name of the event for a push without one.
 const DEFAULT_EVENT: &str = "message";
 
+/// Maximum bytes of the name of a refused channel in the refusal.
+const ECHOED_BYTES_MAX: usize = 1024;
+
 /// Code of the error for a refused client event.
 pub(super) const EVENT_REFUSED: u16 = 4301;
 
@@ -49,6 +52,8 @@ pub(super) fn error(code: Option<u16>, message: &str) -> String {
 /// Error that pusher-js and Echo hand to the callbacks of a channel.
 pub(super) fn subscription_error(channel: &str, (kind, status): (&str, u16), message: &str) -> String {
     let data = json!({ "type": kind, "error": message, "status": status });
+    // A longer name is invalid, and is not worth its memory.
+    let channel = &channel[..channel.floor_char_boundary(ECHOED_BYTES_MAX)];
     frame("pusher:subscription_error", Some(channel), data.to_string())
 }
 

@@ -49,7 +49,7 @@ impl Request {
     /// Reads a frame. The error is a sentence for the client.
     pub(super) fn read(text: &str) -> Result<Self, String> {
         let Envelope { event, channel, data } =
-            serde_json::from_str(text).map_err(|error| format!("The frame can't be read: {error}"))?;
+            from_json(text).map_err(|error| format!("The frame can't be read: {error}"))?;
         let data = text_of(data.map_or("{}", RawValue::get));
         Ok(match event.as_str() {
             "pusher:ping" => Self::Ping,
@@ -69,7 +69,15 @@ impl Request {
 
 /// Reads JSON text from a client. The error names `subject`.
 pub(super) fn parse<T: DeserializeOwned>(subject: &str, text: &str) -> Result<T, String> {
-    serde_json::from_str(text).map_err(|error| format!("Invalid {subject}: {error}"))
+    from_json(text).map_err(|error| format!("Invalid {subject}: {error}"))
+}
+
+/// Reads an object. The error of serde for a text in its place would quote all of it.
+fn from_json<'a, T: Deserialize<'a>>(json: &'a str) -> Result<T, String> {
+    if json.trim_ascii_start().starts_with('"') {
+        return Err(String::from("it is a string, not an object"));
+    }
+    serde_json::from_str(json).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]

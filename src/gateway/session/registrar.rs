@@ -499,9 +499,12 @@ fn grant_unlisted(handle: &Handle, epoch: Epoch) {
 /// Close reason for a client whose registration is refused.
 fn refusal(handle: &Handle, refused: &OpRefused) -> CloseReason {
     match refused {
-        OpRefused::ConnectionLimit { max } => CloseReason::crowded(*max),
+        OpRefused::ConnectionLimit { max } => CloseReason::crowded("user", *max),
         OpRefused::Invalid(_) => CloseCode::BadProtocol.into(),
-        OpRefused::Conflict { .. } => CloseReason::refused(),
+        // A live connection of another device is not one that this client has lost.
+        OpRefused::Conflict { owner } => {
+            CloseReason::refused((!owner.live || owner.device == handle.client.device).then_some(owner.id))
+        }
         OpRefused::Superseded { .. } => CloseCode::Superseded.into(),
         OpRefused::Banned(ban) => {
             CloseReason::released(&Release { code: limits::CODE_BANNED, reason: ban.reason.clone() })

@@ -145,7 +145,7 @@ pub(super) fn read(text: &str) -> ClientRequest {
 /// the fields.
 fn frame(text: &str) -> Option<ClientFrame<'_>> {
     let is_object = text.trim_ascii_start().starts_with('{');
-    serde_json::from_str(text).ok().filter(|_| is_object)
+    if is_object && !diagnosis::has_oversized_field(text) { serde_json::from_str(text).ok() } else { None }
 }
 
 /// Content of a `connect` frame, or the same information from an upgrade request.

@@ -194,7 +194,7 @@ struct Client<'a, S> {
     /// Earlier connection that the client resumes.
     back: Option<Box<ResumableClient>>,
     began: Instant,
-    /// Whether the registration was already repeated after the connection limit had refused it.
+    /// Whether the registration was already repeated after a policy or limit had refused it.
     has_retried: bool,
     /// Whether the upstream was told of the connection.
     is_announced: bool,
@@ -205,11 +205,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Client<'_, S> {
     async fn serve(&mut self) -> DisconnectCause {
         loop {
             let end = self.read_and_write().await;
-            if user_limit::is_reached(&end) {
-                if Box::pin(self.enter_again()).await {
-                    continue;
+            if user_limit::refusal(&end).is_some() {
+                match Box::pin(self.enter_again(end)).await {
+                    Ok(()) => continue,
+                    Err(end) => return end,
                 }
-                return user_limit::come_back_later(self.context, end);
             }
             // The client may have sent a close frame while the gateway was writing.
             let within = match end {
@@ -222,18 +222,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Client<'_, S> {
         }
     }
 
-    /// Repeats a refused registration once, if a dead connection made room. Returns whether it did.
-    async fn enter_again(&mut self) -> bool {
+    /// Repeats a refused registration once, if a dead connection made room.
+    async fn enter_again(&mut self, end: DisconnectCause) -> Result<(), DisconnectCause> {
+        let refusal = user_limit::refusal(&end).ok_or(end)?;
         if std::mem::replace(&mut self.has_retried, true) {
-            return false;
+            return Err(user_limit::turn_away(self.context, &self.handle, refusal));
         }
-        match user_limit::enter_again(self.context, &self.handle, self.back.is_some()).await {
-            Some(handle) => {
-                self.handle = handle;
-                true
-            }
-            None => false,
-        }
+        self.handle = user_limit::enter_again(self.context, &self.handle, refusal, self.back.is_some()).await?;
+        Ok(())
     }
 
     /// Reads and writes until the connection ends.

@@ -1,24 +1,27 @@
-//! Connection limit of a user: replaces dead connections before it refuses a new one.
+//! Refusals by a policy or limit: replaces dead connections before it refuses a new one.
 //!
 //! An app that is killed and restarted may leave a dead socket behind until the ping time-out,
-//! because the network does not report the end. So the gateway pings the other clients of this user
-//! before it refuses a new one. It closes those that do not respond, and the new client takes the
-//! place of one of them. Otherwise the new client is told to return when dead connections at other
-//! gateways have timed out, too.
+//! because the network does not report the end. So the gateway has the clients in the way pinged
+//! before it refuses a new one. At a limit, the new client replaces a silent one. The owner under
+//! `oldest_wins` never loses its place to a newcomer, but only an owner that responds makes the
+//! newcomer stay away. Otherwise the newcomer returns when dead connections have timed out.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_client::wire::close::CloseCode;
+use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk};
 use switchboard_deadline::Deadline;
-use switchboard_directory::Reason;
+use switchboard_directory::{ConnectionId, Per, Policy, Reason, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
 
 use super::context::{ResumePolicy, SocketContext};
 use super::task::DisconnectCause;
+use crate::connection::close_reason::{CloseReason, Obstacle};
 use crate::connection::handle::Handle;
+use crate::peers::queries;
 
 /// Longest wait until the directory has removed a dead connection.
 const FORGET_WITHIN: Duration = Duration::from_secs(1);
@@ -26,32 +29,47 @@ const FORGET_WITHIN: Duration = Duration::from_secs(1);
 /// Time from the ping time-out until a dead connection is unregistered.
 const UNREGISTER: Duration = Duration::from_secs(1);
 
-/// Whether the connection limit of the user caused this end.
-pub(crate) fn is_reached(end: &DisconnectCause) -> bool {
-    matches!(end, DisconnectCause::Closed(close_reason) if close_reason.code == CloseCode::ConnectionLimit)
+/// Result of the search for dead connections.
+enum Room {
+    /// The directory has removed a connection that was in the way.
+    Made,
+    /// Living connections are in the way.
+    Taken,
+    /// The owner of the place is silent, can't be asked, or is about to lose the place.
+    Unknown,
 }
 
-/// Delays the reconnect of a refused client until all connections that are dead now have timed out.
-pub(crate) fn come_back_later(context: &SocketContext, end: DisconnectCause) -> DisconnectCause {
-    let limits = &context.settings.clients;
-    match end {
-        DisconnectCause::Closed(close_reason) if close_reason.code == CloseCode::ConnectionLimit => {
-            let jitter_ms = u64::try_from(limits.reconnect_jitter.as_millis()).unwrap_or(u64::MAX);
-            let jitter = Duration::from_millis(chance::below(jitter_ms.max(1)));
-            DisconnectCause::Closed(close_reason.after(limits.heartbeat + limits.pong_timeout + UNREGISTER + jitter))
+/// Refusal and its cause, if dead connections may be behind this end.
+pub(crate) fn refusal(end: &DisconnectCause) -> Option<(CloseReason, Obstacle)> {
+    let DisconnectCause::Closed(close_reason) = end else { return None };
+    Some((close_reason.clone(), close_reason.obstacle()?))
+}
+
+/// Repeats a refused registration if a dead connection made room for it. Otherwise returns the end
+/// of the client.
+pub(crate) async fn enter_again(
+    context: &SocketContext,
+    refused: &Arc<Handle>,
+    refusal: (CloseReason, Obstacle),
+    resumes: bool,
+) -> Result<Arc<Handle>, DisconnectCause> {
+    let search = async {
+        match refusal.1 {
+            Obstacle::Limit(_) => make_room(context, &refused.client.user).await,
+            Obstacle::Owner(owner) => probe_owner(context, owner).await,
         }
-        end => end,
-    }
-}
-
-/// Repeats a refused registration if a dead connection of the user made room for it.
-pub(crate) async fn enter_again(context: &SocketContext, refused: &Arc<Handle>, resumes: bool) -> Option<Arc<Handle>> {
-    let has_room = tokio::select! {
-        () = context.table.draining.begun() => false,
-        has_room = make_room(context, &refused.client.user) => has_room,
     };
-    if !has_room {
-        return None;
+    let room = tokio::select! {
+        () = context.table.draining.begun() => Room::Unknown,
+        room = search => room,
+    };
+    match (room, refusal.1) {
+        (Room::Made, _) => {}
+        (Room::Unknown, Obstacle::Owner(_)) => {
+            let why = "a connection that may be dead holds the place; reconnect when it has timed out";
+            return Err(later(context, CloseReason::because(CloseCode::ConnectionLimit, why.to_owned())));
+        }
+        _ => return Err(turn_away(context, refused, refusal)),
     }
     let topics = context.table.subscriptions().of_connection(refused.serial());
     let handle = Arc::new(refused.for_retry(context.now_ms()));
@@ -60,18 +78,60 @@ pub(crate) async fn enter_again(context: &SocketContext, refused: &Arc<Handle>, 
     }
     context.finish(refused, ResumePolicy::No);
     drop(context.unregister(Arc::clone(refused), Reason::Closed).await);
-    let is_asked = context.register(&handle, topics);
-    is_asked.then(|| {
-        context.wheel.add(Arc::clone(&handle), context.now_ms());
-        handle
-    })
+    if !context.register(&handle, topics) {
+        return Err(DisconnectCause::Closed(CloseCode::Overloaded.into()));
+    }
+    context.wheel.add(Arc::clone(&handle), context.now_ms());
+    Ok(handle)
 }
 
-/// Pings the clients of a user at this gateway and closes those that do not respond. Returns
-/// whether the directory has removed one of them.
-async fn make_room(context: &SocketContext, user: &str) -> bool {
-    let Some(epoch) = context.lease.epoch() else { return false };
-    let Ok(found) = context.replica.user(user).await else { return false };
+/// End of a refused client. The directory reports only the value of a limit, and checks the limit
+/// of the app first.
+pub(crate) fn turn_away(
+    context: &SocketContext,
+    refused: &Handle,
+    refusal: (CloseReason, Obstacle),
+) -> DisconnectCause {
+    let (_, Obstacle::Limit(max)) = refusal else { return DisconnectCause::Closed(refusal.0) };
+    let apps = context.replica.directory().apps().follow().borrow().clone();
+    let app = scope::app_of(&refused.client.user).and_then(|id| apps.get(id));
+    let of = match refused.policy(context.settings.policy) {
+        _ if app.is_some_and(|app| app.settings.connections_max == max) => "app",
+        Policy::Multi { per: Per::Device, .. } => "device",
+        _ => "user",
+    };
+    later(context, CloseReason::crowded(of, max))
+}
+
+/// Delays the reconnect of a client until all connections that are dead now have timed out.
+fn later(context: &SocketContext, close_reason: CloseReason) -> DisconnectCause {
+    let limits = &context.settings.clients;
+    let jitter_ms = u64::try_from(limits.reconnect_jitter.as_millis()).unwrap_or(u64::MAX);
+    let jitter = Duration::from_millis(chance::below(jitter_ms.max(1)));
+    DisconnectCause::Closed(close_reason.after(limits.heartbeat + limits.pong_timeout + UNREGISTER + jitter))
+}
+
+/// Has the gateway of a connection ping its client.
+async fn probe_owner(context: &SocketContext, owner: ConnectionId) -> Room {
+    let (peers, ask) = (&context.peers, GatewayAsk::Probe(owner));
+    let answer = match context.replica.sessions().value.into_iter().find(|(epoch, ..)| *epoch == owner.epoch) {
+        _ if context.lease.epoch() == Some(owner.epoch) => Some(queries::answer(peers, ask).await),
+        // A custom gateway answers for its connections with its lease.
+        Some((_, session, _)) if session.addresses.peer.is_none() => return Room::Taken,
+        Some((epoch, session, _)) => queries::ask(peers, epoch, &session, ask, 2 * queries::PROBE_WITHIN).await,
+        None => None,
+    };
+    match answer {
+        Some(GatewayAnswer::Probed(true)) => Room::Taken,
+        Some(GatewayAnswer::Probed(false)) => once_forgotten(context, owner).await,
+        _ => Room::Unknown,
+    }
+}
+
+/// Pings the clients of a user at this gateway.
+async fn make_room(context: &SocketContext, user: &str) -> Room {
+    let Some(epoch) = context.lease.epoch() else { return Room::Unknown };
+    let Ok(found) = context.replica.user(user).await else { return Room::Unknown };
     let deadline = Deadline::after(context.settings.clients.pong_timeout);
     let here = found.value.iter().map(|found| found.id).filter(|id| id.epoch == epoch);
     let handles = here.filter_map(|id| Some((id, context.table.get(id.serial)?)));
@@ -86,19 +146,21 @@ async fn make_room(context: &SocketContext, user: &str) -> bool {
         }
     }
     match gone {
-        Some(id) => context.replica.is_forgotten(id, Deadline::after(FORGET_WITHIN)).await,
-        None => false,
+        Some(id) => once_forgotten(context, id).await,
+        None => Room::Taken,
     }
 }
 
 /// Whether the socket of a client is closed. Closes the socket if the client does not respond in
 /// time.
 async fn is_gone(handle: &Handle, deadline: Deadline) -> bool {
-    match deadline.limit(handle.probe()).await {
-        Ok(answered) => answered.is_err(),
-        Err(_) => {
-            handle.close(CloseCode::NoPong);
-            true
-        }
+    // Nothing is read from a client that may not be served.
+    if !handle.responds(deadline).await && handle.may_serve() {
+        handle.close(CloseCode::NoPong);
     }
+    handle.is_ending()
+}
+
+async fn once_forgotten(context: &SocketContext, id: ConnectionId) -> Room {
+    if context.replica.is_forgotten(id, Deadline::after(FORGET_WITHIN)).await { Room::Made } else { Room::Unknown }
 }

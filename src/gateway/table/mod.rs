@@ -67,6 +67,15 @@ impl ConnectionTable {
         self.successors.pin().get(&serial).cloned()
     }
 
+    /// Serial under which the directory lists a connection.
+    pub(super) fn listed(&self, serial: Serial) -> Serial {
+        self.successors.pin().get(&serial).map_or(serial, |alias| alias.serial())
+    }
+
+    pub(super) fn has_successors(&self) -> bool {
+        !self.successors.is_empty()
+    }
+
     pub(super) fn set_successor(&self, serial: Serial, alias: Arc<Handle>) {
         self.successors.pin().insert(serial, alias);
         self.subscriptions.renamed(serial);

@@ -13,8 +13,8 @@ use switchboard_client::wire::peer::{
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
-    ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, AuditRecord, Batch, Command, Directory,
-    Entry, KeyHash, Op, Reason, Revocation, Role, Secret,
+    ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, AuditRecord, Batch, Command, ConnectionId,
+    Directory, Entry, KeyHash, Op, Reason, Revocation, Role, Secret, UrlOwner,
 };
 
 use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
@@ -158,6 +158,24 @@ fn form_7_keeps_its_form_and_leaves_a_state_that_earlier_releases_read() {
     assert_eq!((bytes[0], decode_entry(&bytes).as_ref()), (7, Ok(&entries[2])));
     fixture::check(&at("entry-7.hex"), &bytes);
     assert_eq!((directory.gateways(), directory.form()), (0, 3));
+}
+
+#[test]
+fn form_8_keeps_its_form_and_is_written_only_where_it_is_needed() {
+    let seal = |of| Command::SealUrl { of, url: "http://swsealed1:AAAA@example.com/".into() };
+    let (entries, directory) = applied(vec![
+        vec![Command::OpenSession(open("gw-1"))],
+        vec![Command::PutWebhook(webhook(1))],
+        vec![Command::AdoptForm8],
+        vec![seal(UrlOwner::Session(1)), seal(UrlOwner::Webhook(2)), seal(UrlOwner::Webhook(3))],
+    ]);
+    let read = check_form(8, &entries, &[3, 3, 8, 8], &directory);
+    assert_eq!(read.urls().filter(|(_, url)| url.contains("swsealed1")).count(), 2);
+}
+
+#[test]
+fn what_version_9_adds_keeps_its_form() {
+    check("probe-9.hex", &[(GatewayAsk::Probe(ConnectionId { epoch: 5, serial: 7 }), GatewayAnswer::Probed(true))]);
 }
 
 #[test]

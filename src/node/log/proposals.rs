@@ -170,6 +170,7 @@ Command::App(AppCommand::Put(app)) => (false, app.bytes()),
             }
             Command::PutKey(key) | Command::FirstKey(key) => (false, key.bytes()),
             Command::RecordAudit(records) => (false, records.iter().map(AuditRecord::bytes).sum()),
+            Command::SealUrl { url, .. } => (false, url.len()),
             Command::ForgetGateways { names } => (false, names.iter().map(|name| name.len()).sum()),
             Command::Reclaim { .. }
             | Command::ReleaseClaims { .. }
@@ -182,6 +183,7 @@ Command::App(AppCommand::Put(app)) => (false, app.bytes()),
             | Command::RevokeTokens { .. }
             | Command::ForgetRevocation { .. }
             | Command::AdoptForm5
+            | Command::AdoptForm8
             | Command::RemoveKey { .. }
             | Command::ForgetAudit { .. }
             | Command::SealWebhook { .. }
@@ -228,6 +230,8 @@ fn is_essential(command: &Command) -> bool {
         | Command::AdoptForm4
         | Command::RevokeTokens { .. }
         | Command::AdoptForm5
+        | Command::AdoptForm8
+        | Command::SealUrl { .. }
         | Command::PutKey(_)
         | Command::FirstKey(_)
         | Command::RecordAudit(_)

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use switchboard_directory::{AppCommand, Command, Directory, Entry, FORM_3, FORM_7, Outcome, Revision};
+use switchboard_directory::{AppCommand, Command, Directory, Entry, Event, FORM_3, FORM_8, Outcome, Revision};
 use switchboard_push::view::FormerConnections;
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
@@ -15,6 +15,7 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::Instant;
 
 use super::apply_rate::ApplyRate;
+use super::url_cipher::UrlCipher;
 use crate::changes::channel_backlog::ChannelBacklogs;
 use crate::changes::hub::WatchHub;
 use crate::metrics::OpMetrics;
@@ -23,7 +24,7 @@ use crate::metrics::OpMetrics;
 /// format is written only after all members have reported that they read it, so that nodes can be
 /// replaced one by one. Only entries that need it use it, so that an earlier release can take over
 /// a state without them.
-pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_7, writes: FORM_3 };
+pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_8, writes: FORM_3 };
 
 /// The directory behind the log. Readers share a lock with the only writer, which holds the lock
 /// for one entry at a time. The lock is fair, so readers get their turn between consecutive
@@ -38,6 +39,7 @@ pub(crate) struct ReplicatedDirectory {
     pace: ApplyRate,
     backlogs: Lock<ChannelBacklogs>,
     session_ended: Notify,
+    urls: UrlCipher,
 }
 
 /// Encodes an entry for the log.
@@ -48,7 +50,7 @@ pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
 /// Decodes an entry that [`encode_entry`] of this or another release wrote.
 pub(crate) fn decode_entry(data: &[u8]) -> Result<Entry, String> {
     match data {
-        [FORM_3..=FORM_7, entry @ ..] => postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})")),
+        [FORM_3..=FORM_8, entry @ ..] => postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})")),
         [form, ..] => {
             let Formats { oldest, newest, .. } = FORMATS;
             Err(format!("has form {form}, this release reads forms {oldest} to {newest}"))
@@ -63,11 +65,16 @@ pub(crate) fn decode_reply(reply: &[u8]) -> Vec<Outcome> {
 }
 
 impl ReplicatedDirectory {
-    pub(crate) fn new(hub: Arc<WatchHub>, process: &Arc<str>) -> Self {
+    pub(crate) fn new(hub: Arc<WatchHub>, process: &Arc<str>, urls: UrlCipher) -> Self {
         let (meters, departed) = (OpMetrics::new(process), FormerConnections::default());
         let (directory, awaited, pace) = (RwLock::default(), RevisionWaiters::default(), ApplyRate::default());
         let (backlogs, session_ended) = (Lock::default(), Notify::new());
-        Self { directory, awaited, hub, meters, departed, pace, backlogs, session_ended }
+        Self { directory, awaited, hub, meters, departed, pace, backlogs, session_ended, urls }
+    }
+
+    /// Cipher for the URLs in the state.
+    pub(crate) fn urls(&self) -> &UrlCipher {
+        &self.urls
     }
 
     /// Changes of channels that wait for the webhooks of their apps.
@@ -182,7 +189,7 @@ impl StateMachine for ReplicatedDirectory {
                 format!("log entry {index} {why}; run the release that wrote it"),
             )
         })?;
-        let applied = {
+        let mut applied = {
             let mut directory = self.directory.write();
             let applied = directory.apply(index, &entry);
             self.departed.note(&applied.events);
@@ -211,6 +218,11 @@ impl StateMachine for ReplicatedDirectory {
                 && app.version == 0
             {
                 self.hub.start_app(&app.id, index);
+            }
+        }
+        for event in &mut applied.events {
+            if let Event::SessionOpened { session, .. } = event {
+                *session = self.urls.plain_session(session);
             }
         }
         self.hub.publish(index, entry.at_ms, applied.events, applied.ends);

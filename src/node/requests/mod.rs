@@ -27,6 +27,7 @@ use crate::changes::hub::WatchHub;
 use crate::gateway_versions::GatewayVersions;
 use crate::leases::Leases;
 use crate::leases::crash_detection::is_gone;
+use crate::log::adoption::Adoption;
 use crate::log::proposals::{PendingProposal, Proposals};
 use crate::log::replicated::ReplicatedDirectory;
 use crate::webhook_secrets::WebhookSecrets;
@@ -62,6 +63,7 @@ pub(super) struct Requests {
     pub(super) others: Directory,
     pub(super) election_max: Duration,
     pub(super) hello: Arc<Hello>,
+    pub(super) adoption: Adoption,
     pub(super) webhook_secrets: WebhookSecrets,
     pub(super) app_secrets: Arc<AppSecrets>,
     pub(super) gateway_versions: Arc<GatewayVersions>,
@@ -165,7 +167,10 @@ impl Requests {
             StartedRequest::Rest(RequestBody::Disconnect(disconnect)) => {
                 self.asked(Command::Disconnect(disconnect)).await
             }
-            StartedRequest::Rest(RequestBody::Ban { user, ban }) => self.asked(Command::Ban { user, ban }).await,
+            StartedRequest::Rest(RequestBody::Ban { user, ban }) => {
+                self.adoption.shares().await;
+                self.asked(Command::Ban { user, ban }).await
+            }
             StartedRequest::Rest(RequestBody::Unban { user }) => {
                 match self.proposals.propose(Command::Unban { user, made: None }).await {
                     Ok((revision, Outcome::Unbanned(existed))) => Ok(Answer::Unbanned { existed, revision }),
@@ -214,10 +219,13 @@ impl Requests {
 
     /// Opens a session. If another process holds the name, asks that process whether it still
     /// exists.
-    async fn open(&self, open: OpenSession, version: u8) -> Result<Answer, Failure> {
+    async fn open(&self, mut open: OpenSession, version: u8) -> Result<Answer, Failure> {
         let lease = Duration::from_millis(open.lease_ms.into());
         if let Err(why) = lease::check(lease, self.election_max) {
             return Ok(Answer::NotOpened { why });
+        }
+        if let Some(url) = &mut open.addresses.deliver_url {
+            self.seal_url(url).await;
         }
         let _turn = match self.gateway_versions.admit(&open, version).await {
             Ok(turn) => turn,
@@ -282,7 +290,18 @@ impl Requests {
         }
     }
 
-    async fn put_webhook(&self, webhook: Webhook) -> Result<Answer, Failure> {
+    /// Encrypts the credentials in a new URL, unless a member could not use them as the next leader.
+    async fn seal_url(&self, url: &mut Arc<str>) {
+        if let Some(sealed) = self.state.urls().sealed(url)
+            && self.adoption.form_8().await
+        {
+            *url = sealed;
+        }
+    }
+
+    async fn put_webhook(&self, mut webhook: Webhook) -> Result<Answer, Failure> {
+        self.adoption.shares().await;
+        self.seal_url(&mut webhook.url).await;
         self.adopt_form_for_secret(&webhook)?;
         match self.proposals.propose(Command::PutWebhook(webhook)).await? {
             (_, Outcome::WebhookPut(id)) => Ok(Answer::WebhookPut(id)),
@@ -301,6 +320,7 @@ impl Requests {
     /// wait: it is refused unless all members are known to read that format.
     async fn later(&self, request: LaterRequest) -> Result<Answer, Failure> {
         let refused = |kind, why| Ok(Answer::Changed(Err(ChangeRefused { kind, why })));
+        self.adoption.shares().await;
         match &request {
             LaterRequest::PutApp(app) if !self.wait_for_end_of_remains(&app.id).await => {
                 let why =
@@ -329,7 +349,8 @@ impl Requests {
     async fn propose_later(&self, request: LaterRequest) -> Result<Answer, Failure> {
         let command = match request {
             LaterRequest::RevokeTokens { user, revocation } => Command::RevokeTokens { user, revocation },
-            LaterRequest::PutPatientWebhook { webhook, offline_after_ms } => {
+            LaterRequest::PutPatientWebhook { mut webhook, offline_after_ms } => {
+                self.seal_url(&mut webhook.url).await;
                 self.adopt_form_for_secret(&webhook)?;
                 Command::PutPatientWebhook { webhook, offline_after_ms }
             }
@@ -340,7 +361,10 @@ impl Requests {
                 let repeated = stored.filter(|stored| {
                     apps.get(&app.id).is_some_and(|plain| plain.version == stored.version && plain.is_same(&app))
                 });
-                Command::App(AppCommand::Put(repeated.unwrap_or_else(|| self.app_secrets.sealed(&app))))
+                Command::App(AppCommand::Put(match repeated {
+                    Some(stored) => stored,
+                    None => self.app_secrets.sealed(&app, &self.adoption).await,
+                }))
             }
             LaterRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
             LaterRequest::PutKey(key) => Command::PutKey(key),

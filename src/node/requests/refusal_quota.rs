@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use switchboard_directory::{AuditRecord, Directory};
+use switchboard_directory::{AuditRecord, Directory, FORM_8};
 
-/// Maximum records of refused requests: of one key, and of all keys.
+/// Maximum records of refused requests: of one key, and of all keys that compete for the records.
 const REFUSALS_MAX: (usize, usize) = (100, 2000);
 
 /// Longest wait behind other refusals. The API waits no longer for a record.
@@ -19,7 +19,10 @@ pub(super) fn is_refusal(record: &AuditRecord) -> bool {
 /// Checks that the audit log has room for the record of a refused request.
 pub(super) fn check(directory: &Directory, record: &AuditRecord) -> Result<(), String> {
     let (mut of_key, mut all) = (0, 0);
-    for (_, stored) in directory.audit_before(None).filter(|(_, stored)| is_refusal(stored)) {
+    let competes = |stored: &AuditRecord| {
+        directory.form() < FORM_8 || stored.key == record.key || stored.action_and_app().1 == record.action_and_app().1
+    };
+    for (_, stored) in directory.audit_before(None).filter(|(_, stored)| is_refusal(stored) && competes(stored)) {
         of_key += usize::from(stored.key == record.key);
         all += 1;
         if of_key >= REFUSALS_MAX.0 {

@@ -28,6 +28,7 @@ use tokio::time::Instant;
 use crate::app_secrets::AppSecrets;
 use crate::changes::hub::{CompactedError, Position, WatchHub};
 use crate::log::replicated::ReplicatedDirectory;
+use crate::log::url_cipher::UrlCipher;
 use crate::log::view::LastConfirmedRead;
 use crate::metrics::WatchGauge;
 use crate::requests::members;
@@ -150,7 +151,7 @@ impl Watcher<'_> {
     async fn send_snapshot(&mut self, with_connections: bool) -> io::Result<()> {
         let frozen = self.of.state.frozen();
         self.send_access().await?;
-        self.writer.send(sessions(&frozen)).await?;
+        self.writer.send(sessions(&frozen, self.of.state.urls())).await?;
         let mut of_topics = frozen.topics("");
         while let Some(chunk) = topics(&mut of_topics) {
             self.writer.send(chunk).await?;
@@ -313,8 +314,8 @@ async fn until_confirmed(confirming: &mut Option<(Instant, Confirmation)>) -> (u
 }
 
 /// First chunk of a snapshot: sessions and drained gateways.
-pub(crate) fn sessions(frozen: &Directory) -> WatchFrame {
-    let sessions = frozen.sessions().map(|live| (live.epoch, Arc::clone(live.session))).collect();
+pub(crate) fn sessions(frozen: &Directory, urls: &UrlCipher) -> WatchFrame {
+    let sessions = frozen.sessions().map(|live| (live.epoch, urls.plain_session(live.session))).collect();
     let drains = frozen.drains().map(|(gateway, mark)| (Arc::clone(gateway), mark.clone())).collect();
     WatchFrame::SnapshotChunk { sessions, drains, connections: Vec::new() }
 }

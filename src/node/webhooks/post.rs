@@ -58,7 +58,7 @@ pub(super) enum PostError {
 
 impl Post {
     pub(super) fn new(http: Client, secrets: WebhookSecrets, id: Revision, webhook: &Webhook) -> Self {
-        let (url, secret) = (Arc::clone(&webhook.url), webhook.secret.clone());
+        let (url, secret) = (secrets.urls().plain(&webhook.url), webhook.secret.clone());
         let post = Self { http, id: format!("w-{id}"), url, secret, secrets, signed: OnceLock::new() };
         // The cluster secret that decrypts this one may be replaced before the first request.
         let _ = post.signed();

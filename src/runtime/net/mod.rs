@@ -15,6 +15,7 @@
 mod address;
 mod address_limit;
 pub mod attempts;
+mod cutoff;
 mod files;
 pub mod framed;
 pub mod http;

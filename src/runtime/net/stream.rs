@@ -3,12 +3,14 @@
 use std::fmt;
 use std::io;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_rustls::TlsStream;
 
+use super::cutoff::Cutoff;
 use super::streams;
 use super::tls::CompactTls;
 
@@ -20,7 +22,7 @@ enum Transport {
     Plain(streams::Stream),
     /// TLS between processes. The connection below may be encrypted, too: a directory node relays
     /// encrypted streams.
-    Encrypted(Box<TlsStream<Stream>>),
+    Encrypted(Box<TlsStream<Stream>>, Arc<Cutoff>),
     /// TLS of a client or service.
     Compact(Box<CompactTls>),
     /// Place of a socket that is moving to another owner.
@@ -49,8 +51,8 @@ impl Stream {
         Self(Transport::Plain(socket))
     }
 
-    pub(super) fn encrypted(stream: impl Into<TlsStream<Self>>) -> Self {
-        Self(Transport::Encrypted(Box::new(stream.into())))
+    pub(super) fn encrypted(stream: impl Into<TlsStream<Self>>, cutoff: Arc<Cutoff>) -> Self {
+        Self(Transport::Encrypted(Box::new(stream.into()), cutoff))
     }
 
     pub(super) fn compact(tls: CompactTls) -> Self {
@@ -65,9 +67,9 @@ impl Stream {
     fn move_here(&mut self) -> io::Result<()> {
         match self.vacate().0 {
             Transport::Plain(socket) => *self = Self::plain(streams::moved_here(socket)?),
-            Transport::Encrypted(mut tls) => {
+            Transport::Encrypted(mut tls, cutoff) => {
                 tls.get_mut().0.move_here()?;
-                self.0 = Transport::Encrypted(tls);
+                self.0 = Transport::Encrypted(tls, cutoff);
             }
             Transport::Compact(mut tls) => {
                 tls.socket_mut().move_here()?;
@@ -152,7 +154,10 @@ impl AsyncRead for Stream {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Transport::Plain(socket) => Pin::new(socket).poll_read(cx, buf),
-            Transport::Encrypted(tls) => Pin::new(tls).poll_read(cx, buf),
+            Transport::Encrypted(tls, cutoff) => {
+                cutoff.check_as_reader(cx)?;
+                Pin::new(tls).poll_read(cx, buf)
+            }
             Transport::Compact(tls) => Pin::new(tls).poll_read(cx, buf),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }
@@ -172,7 +177,10 @@ impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             Transport::Plain(socket) => Pin::new(socket).poll_write(cx, bytes),
-            Transport::Encrypted(tls) => Pin::new(tls).poll_write(cx, bytes),
+            Transport::Encrypted(tls, cutoff) => {
+                cutoff.check()?;
+                Pin::new(tls).poll_write(cx, bytes)
+            }
             Transport::Compact(tls) => Pin::new(tls).poll_write(cx, bytes),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }
@@ -185,7 +193,10 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match &mut self.get_mut().0 {
             Transport::Plain(socket) => Pin::new(socket).poll_write_vectored(cx, parts),
-            Transport::Encrypted(tls) => Pin::new(tls).poll_write_vectored(cx, parts),
+            Transport::Encrypted(tls, cutoff) => {
+                cutoff.check()?;
+                Pin::new(tls).poll_write_vectored(cx, parts)
+            }
             Transport::Compact(tls) => Pin::new(tls).poll_write_vectored(cx, parts),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }
@@ -194,7 +205,7 @@ impl AsyncWrite for Stream {
     fn is_write_vectored(&self) -> bool {
         match &self.0 {
             Transport::Plain(socket) => socket.is_write_vectored(),
-            Transport::Encrypted(tls) => tls.is_write_vectored(),
+            Transport::Encrypted(tls, _) => tls.is_write_vectored(),
             Transport::Compact(_) | Transport::Vacant => false,
         }
     }
@@ -202,7 +213,7 @@ impl AsyncWrite for Stream {
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Transport::Plain(socket) => Pin::new(socket).poll_flush(cx),
-            Transport::Encrypted(tls) => Pin::new(tls).poll_flush(cx),
+            Transport::Encrypted(tls, _) => Pin::new(tls).poll_flush(cx),
             Transport::Compact(tls) => Pin::new(tls).poll_flush(cx),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }
@@ -211,7 +222,7 @@ impl AsyncWrite for Stream {
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.get_mut().0 {
             Transport::Plain(socket) => Pin::new(socket).poll_shutdown(cx),
-            Transport::Encrypted(tls) => Pin::new(tls).poll_shutdown(cx),
+            Transport::Encrypted(tls, _) => Pin::new(tls).poll_shutdown(cx),
             Transport::Compact(tls) => Pin::new(tls).poll_shutdown(cx),
             Transport::Vacant => Poll::Ready(Err(vacant())),
         }

@@ -12,6 +12,7 @@ mod secret_files;
 mod secrets;
 mod strangers;
 pub mod traffic;
+mod urls;
 
 use std::path::Path;
 

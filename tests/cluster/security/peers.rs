@@ -252,14 +252,23 @@ async fn a_secret_is_replaced_under_load_without_a_failed_request() {
     let (old, new) = (std::fs::read_to_string(&file).unwrap(), random_text());
     let traffic = Traffic::start(&cluster, "alice", cluster.apis(), &["gw-1"]).await;
     let load = Load::start_with(&cluster.http, &cluster.apis(), 1);
+    let late = cluster.file("old-secret");
+    std::fs::write(&late, &old).unwrap();
     for (step, secrets) in (3..).zip([format!("{old}\n{new}\n"), format!("{new}\n{old}\n"), format!("{new}\n")]) {
         reload(&cluster, || replace(&file, &secrets)).await;
         check_newcomer(&mut cluster, &format!("gw-{step}"), &[]).await;
         traffic.more(10).await;
         load.more(10).await;
     }
-    let late = cluster.file("old-secret");
-    std::fs::write(&late, old).unwrap();
+    for node in cluster.nodes.values() {
+        eventually("the streams of the old secret are closed", async || {
+            node.reload();
+            node.log().contains(CLOSED).then_some(())
+        })
+        .await;
+    }
+    traffic.more(10).await;
+    load.more(10).await;
     let mut stranger =
         gateway(&cluster, "late", &[&cluster.peer(1)], &["--cluster-secret-file", late.to_str().unwrap()]);
     assert_eq!(stranger.line().await["ready"], false, "the old secret is no longer accepted");
@@ -300,4 +309,25 @@ async fn an_authority_is_replaced_under_load_without_a_failed_request() {
     check_newcomer(&mut cluster, "gw-3", &newcomer).await;
     traffic.more(10).await;
     assert_eq!(traffic.finish().await, Vec::<String>::new(), "every push succeeds");
+}
+
+/// Log line of a process that has closed streams.
+const CLOSED: &str = "streams are closed, because their secret or authority was removed";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_with_a_removed_secret_loses_its_open_streams() {
+    let mut cluster = Cluster::start_secured(1, 0).await;
+    let (file, stolen) = (PathBuf::from(variable(&cluster, "SWITCHBOARD_CLUSTER_SECRET_FILE")), cluster.file("stolen"));
+    std::fs::copy(&file, &stolen).unwrap();
+    cluster.start_gateway_with("gw-1", &["--cluster-secret-file", stolen.to_str().unwrap()]).await;
+    cluster.wait_ready().await;
+    let _alice = cluster.connect("gw-1", "alice").await;
+    replace(&file, &random_text());
+    eventually("the gateway has lost its session", async || {
+        cluster.node(1).reload();
+        (cluster.user(&cluster.node(1).api(), "alice").await["online"] == false).then_some(())
+    })
+    .await;
+    assert!(cluster.node(1).log().contains(CLOSED));
+    assert_eq!(cluster.http.get(&cluster.gateway("gw-1").api(), "/v1/users/alice").await.status, 503);
 }

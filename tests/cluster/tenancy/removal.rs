@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 use switchboard_test_kit::{PusherApp, PusherSocket};
 
-use super::{call, create_app, expect};
+use super::{call, catch_up, create_app, expect};
 use crate::harness::{Cluster, eventually, in_time};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -72,5 +72,25 @@ async fn a_socket_on_a_paused_gateway_gets_no_event_of_the_new_app() {
         if event.starts_with("Close") {
             break;
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_app_has_no_cached_events_and_no_idempotency_keys() {
+    let cluster = Cluster::start(1, 1).await;
+    let (gateway, app) = (cluster.gateway("gw-1"), PusherApp { id: "1", key: "key", secret: "secret" });
+    let (http, api) = (&cluster.http, gateway.api());
+    for data in ["former", "new"] {
+        expect(201, http.post(&api, "/v1/apps", app.definition()).await);
+        catch_up(&cluster).await;
+        let mut socket = PusherSocket::connect(gateway.address("clients"), app).await.unwrap();
+        socket.subscribe("cache-a", None).await.unwrap();
+        let mut next = async || format!("{:?}", in_time("an event", socket.event()).await);
+        assert!(next().await.contains("pusher:cache_miss"), "{data}");
+        let event = json!({ "name": "e", "channel": "cache-a", "data": data });
+        expect(200, http.post(&api, &app.signed_path("events", &event), event.clone()).await);
+        expect(200, call(http, &api, "POST /v1/topics/cache-a/push?app=1", json!({ "data": data })).await);
+        assert!(next().await.contains(data) && next().await.contains(data));
+        expect(204, call(http, &api, "DELETE /v1/apps/1", Value::Null).await);
     }
 }

@@ -57,8 +57,13 @@ impl PusherApp {
 
     /// Path and query of a signed `POST` with this body, for a route of the app such as `events`.
     pub fn signed_path(&self, route: &str, body: &Value) -> String {
+        self.signed_path_of_text(route, &body.to_string())
+    }
+
+    /// Like [`Self::signed_path`], for a body that need not be JSON.
+    pub fn signed_path_of_text(&self, route: &str, body: &str) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let (path, digest) = (format!("/apps/{}/{route}", self.id), Md5::digest(body.to_string()));
+        let (path, digest) = (format!("/apps/{}/{route}", self.id), Md5::digest(body));
         let query = format!("auth_key={}&auth_timestamp={now}&auth_version=1.0&body_md5={digest:x}", self.key);
         let signature = self.sign(&format!("POST\n{path}\n{query}"));
         format!("{path}?{query}&auth_signature={signature}")

@@ -34,6 +34,7 @@ impl ConnectionContext {
             outbox_bytes: AtomicI64::new(0),
             pending: AtomicUsize::new(0),
             is_alias,
+            is_foreign: true,
             meters: self.meters.clone(),
         }
     }

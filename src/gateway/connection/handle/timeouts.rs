@@ -1,6 +1,7 @@
 //! Timeouts of one client: pings, silence, registration, draining and the expiry of its token.
 
 use switchboard_client::wire::close::CloseCode;
+use switchboard_deadline::Deadline;
 use tokio::sync::oneshot;
 
 use super::{Handle, Outbox};
@@ -76,6 +77,15 @@ impl Handle {
             self.wake.notify_one();
         }
         answered
+    }
+
+    /// Whether the client responds to a ping in time. A client of another protocol counts as there:
+    /// only its own time-out can tell.
+    pub(crate) async fn responds(&self, deadline: Deadline) -> bool {
+        if self.context.is_foreign {
+            return !self.is_ending();
+        }
+        deadline.limit(self.probe()).await.is_ok_and(|answered| answered.is_ok())
     }
 
     /// Records that the client is there now: it has answered a control ping, or has taken more of a

@@ -220,7 +220,7 @@ async fn is_in_use(handle: &Handle, usual: Policy) -> bool {
     if handle.is_stopped() || handle.is_drained() || gives_way {
         return false;
     }
-    Deadline::after(ANSWERS_WITHIN).limit(handle.probe()).await.is_ok_and(|answered| answered.is_ok())
+    handle.responds(Deadline::after(ANSWERS_WITHIN)).await
 }
 
 /// Answers `Resumable`: the topics of a connection. With `stops`, also closes that connection and
@@ -277,7 +277,7 @@ pub(crate) async fn hand_over(
         let gone = MovedClient { id, user, device, topics, onward, late: Vec::new() };
         context.table.late_broadcasts().left(gone, until_ms, context.settings.clients.connections_max);
     }
-    context.table.detached().moved(serial, to, until_ms);
+    context.table.detached().moved(user, serial, to, until_ms);
     let missed = handle.hand_over(seq);
     context.table.subscriptions().leave(serial);
     // Messages that do not fit into one answer are dropped together, and the client starts without

@@ -131,7 +131,9 @@ impl Client<'_> {
         if let Some(own) = membership.as_deref().and_then(Membership::of) {
             let (members, max) = (context.replica.members(), self.app.settings.presence_members_max);
             if !members.contains(&own) && members.of_channel(own.app, name).count() >= max as usize {
-                return Err(format!("The presence channel has its maximum of {max} members"));
+                return Err(format!(
+                    "The presence channel has its maximum of {max} members; see presence_members_max of the app"
+                ));
             }
         }
         let handle = Arc::clone(&self.connection.handle);

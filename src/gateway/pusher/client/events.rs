@@ -18,7 +18,7 @@ impl Client<'_> {
         let Some(membership) = self.channels.get(channel).map(|channel| channel.membership.clone()) else {
             return Err((
                 None,
-                format!("Cannot broadcast client event (connection not subscribed to channel {channel})"),
+                format!("Cannot broadcast client event (connection not subscribed to channel {channel:.200})"),
             ));
         };
         self.check(event).map_err(|why| (Some(EVENT_REFUSED), why))?;
@@ -51,10 +51,14 @@ impl Client<'_> {
             return Err(String::from("Client events need a presence channel, or a private one without encryption"));
         }
         if event.data.len() > bytes_max as usize {
-            return Err(format!("The data content of this event exceeds the allowed maximum ({bytes_max} bytes)"));
+            return Err(format!(
+                "The data content of this event exceeds the allowed maximum ({bytes_max} bytes); see event_bytes_max of the app"
+            ));
         }
         if rate > 0 && !self.event_rate.take(rate, rate, self.pusher.context.now_ms()) {
-            return Err(format!("Rejected client event because of rate limiting: {rate} a second"));
+            return Err(format!(
+                "Rejected client event because of rate limiting: client_events_per_second of the app is {rate}"
+            ));
         }
         Ok(())
     }

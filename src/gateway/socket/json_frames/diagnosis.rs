@@ -1,9 +1,10 @@
 //! Error messages for invalid frames, which name the wrong field.
 
 use std::collections::BTreeMap;
+use std::fmt;
 
 use serde::Deserialize;
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
 use switchboard_client::wire::client::ResumeFrom;
 
@@ -14,6 +15,16 @@ const SHOWN_MAX: usize = 64;
 
 /// Maximum edit distance between a misspelt name and the right one.
 const MISSPELT_MAX: usize = 2;
+
+/// Size from which a field is checked before it is parsed, in bytes. The parser takes up to 20 times
+/// the size of a list, and quotes a text of the wrong type in up to 6 times its size.
+const FIELD_BYTES_MAX: usize = 64 << 10;
+
+/// Maximum entries of a list in a frame: the highest value of `--subscriptions-max`.
+const ENTRIES_MAX: usize = 100_000;
+
+/// Maximum unknown fields among which a misspelt one is searched.
+const UNKNOWN_MAX: usize = 256;
 
 /// Types of client frames.
 const KINDS: [&str; 9] =
@@ -49,12 +60,15 @@ pub(super) fn explain(text: &str) -> ClientRequest {
         #[serde(borrow, default)]
         id: Option<&'a RawValue>,
     }
-    let (fields, Request { id }) = match (fields(text), serde_json::from_str(text)) {
-        (Ok(fields), Ok(request)) => (fields, request),
-        (Err(error), _) | (_, Err(error)) => {
-            return ClientRequest::Garbage(format!("a frame is a JSON object: {error}"));
-        }
+    let (fields, Request { id }) = match fields(text).and_then(|fields| Ok((fields, serde_json::from_str(text)?))) {
+        Ok(read) => read,
+        Err(error) => return ClientRequest::Garbage(format!("a frame is a JSON object: {error}")),
     };
+    if let Some((name, _)) = fields.iter().find(|(name, value)| is_oversized(name, value)) {
+        let why =
+            format!("{name:?} has more than {FIELD_BYTES_MAX} bytes, and is no list of at most {ENTRIES_MAX} texts");
+        return ClientRequest::Answer(Box::new(error(id, "bad_request", why)));
+    }
     let is_wrong = |(name, _, is_valid): &&Field| fields.get(*name).is_some_and(|value| !is_valid(value.get()));
     let why = match FIELDS.iter().find(is_wrong) {
         Some((name, expected, _)) => {
@@ -69,14 +83,58 @@ pub(super) fn explain(text: &str) -> ClientRequest {
     ClientRequest::Answer(Box::new(error(id, "bad_request", why)))
 }
 
+/// Whether a frame has a field that would take too much memory to parse.
+pub(super) fn has_oversized_field(text: &str) -> bool {
+    text.len() > FIELD_BYTES_MAX
+        && !fields(text).is_ok_and(|all| !all.iter().any(|(name, value)| is_oversized(name, value)))
+}
+
+fn is_oversized(name: &str, value: &RawValue) -> bool {
+    let json = value.get();
+    let is_short = || serde_json::from_str::<Vec<IgnoredAny>>(json).is_ok_and(|all| all.len() <= ENTRIES_MAX);
+    let is_list = || matches!(name, "topics" | "users") && json.starts_with('[') && is_short();
+    json.len() > FIELD_BYTES_MAX && is_typed(name) && !is_list()
+}
+
+fn is_typed(name: &str) -> bool {
+    FIELDS.iter().any(|(known, ..)| *known == name)
+}
+
+/// Known fields of a frame, and the first unknown ones with short names. Of a repeated field the
+/// longest value counts.
 fn fields(text: &str) -> serde_json::Result<BTreeMap<String, &RawValue>> {
-    serde_json::from_str(text)
+    struct Fields;
+    impl<'de> Visitor<'de> for Fields {
+        type Value = BTreeMap<String, &'de RawValue>;
+
+        fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+            f.write_str("an object")
+        }
+
+        fn visit_str<E: Error>(self, _: &str) -> Result<Self::Value, E> {
+            Err(E::custom("this is a text"))
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+            let mut fields = Self::Value::new();
+            while let Some((name, value)) = map.next_entry::<String, &RawValue>()? {
+                if is_typed(&name) || (name.len() <= SHOWN_MAX && fields.len() < UNKNOWN_MAX) {
+                    let known = fields.entry(name).or_insert(value);
+                    *known = std::cmp::max_by_key(*known, value, |json| json.get().len());
+                }
+            }
+            Ok(fields)
+        }
+    }
+    let mut json = serde_json::Deserializer::from_str(text);
+    let fields = (&mut json).deserialize_any(Fields)?;
+    json.end().map(|()| fields)
 }
 
 /// Returns a hint at the field of this frame that may be a misspelling of the missing one.
 pub(crate) fn meant(text: &str, missing: &str) -> String {
     let Ok(fields) = fields(text) else { return String::new() };
-    let is_known = |name: &str| ANY.contains(&name) || FIELDS.iter().any(|(known, ..)| *known == name);
+    let is_known = |name: &str| ANY.contains(&name) || is_typed(name);
     let misspelt = fields.keys().find(|name| !is_known(name) && is_near(name, missing));
     misspelt.map_or_else(String::new, |name| format!("; is {name:?} meant to be {missing:?}?"))
 }

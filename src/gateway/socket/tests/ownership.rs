@@ -141,8 +141,10 @@ async fn newcomers_that_wait_are_limited() {
 #[tokio::test]
 async fn a_newcomer_is_refused_without_information_about_the_owner() {
     let bench = Bench::start(|settings| settings.policy = Policy::OldestWins { per: Per::Device }).await;
-    let (_first, _) = bench.welcomed("alice").await;
+    let (mut first, _) = bench.welcomed("alice").await;
     let mut second = RawClient::open(bench.address, "/ws?user=alice&device=web").await;
+    let Some((PING, ping)) = first.frame().await else { panic!("the owner is pinged") };
+    first.send(PONG, &ping).await;
     let goodbye = second.expect_end(4004).await;
     let message = goodbye["message"].as_str().unwrap();
     assert!(message.contains("policy") && !message.contains("gw-1") && !message.contains("c-"), "{message}");

@@ -320,7 +320,7 @@ async fn a_message_under_way_finds_a_client_after_any_number_of_reconnects() {
     let connections = (FIRST..FIRST + TIMES).chain([known.serial]);
     let mut from = before.serial;
     for serial in connections {
-        bench.context.table.detached().moved(from, ConnectionId { epoch: bench.epoch, serial }, u64::MAX);
+        bench.context.table.detached().moved("alice", from, ConnectionId { epoch: bench.epoch, serial }, u64::MAX);
         from = serial;
     }
     fanout::enter(&bench.deliveries.sockets, vec![message], whom).await;

@@ -18,6 +18,7 @@ use super::credentials;
 use super::destinations::{Destinations, ForbiddenDestination};
 use super::tls::{Connector, DialFn, Dialer, Tls, cause_of};
 use crate::net::attempts::{AttemptLimit, HeldBack};
+use crate::secrets::ClusterSecrets;
 
 /// User agent of all requests. Some firewalls refuse requests without one.
 const SENDER: HeaderValue = HeaderValue::from_static(concat!("Switchboard/", env!("CARGO_PKG_VERSION")));
@@ -41,6 +42,7 @@ pub struct Client {
     pool: Pool<Connector, Full<Bytes>>,
     answer_bytes_max: usize,
     attempts: Option<(PeerKind, Arc<AttemptLimit<String>>)>,
+    secrets: Option<Arc<ClusterSecrets>>,
 }
 
 /// Kind of the peers of a client. It decides what counts as one peer, and which answers show that
@@ -179,7 +181,7 @@ impl Client {
             .pool_idle_timeout(POOL_IDLE)
             .pool_max_idle_per_host(POOL_IDLE_PER_HOST_MAX)
             .build(Connector::new(tls, dialer));
-        Self { pool, answer_bytes_max: ANSWER_BYTES_MAX, attempts: None }
+        Self { pool, answer_bytes_max: ANSWER_BYTES_MAX, attempts: None, secrets: None }
     }
 
     /// Limits the attempts at a peer that keeps failing, for this client and its clones together. A
@@ -187,6 +189,12 @@ impl Client {
     #[must_use]
     pub fn limit_attempts(self, kind: PeerKind) -> Self {
         Self { attempts: Some((kind, Arc::default())), ..self }
+    }
+
+    /// Decrypts the credentials in URLs with these secrets.
+    #[must_use]
+    pub fn decrypting(self, secrets: Option<Arc<ClusterSecrets>>) -> Self {
+        Self { secrets, ..self }
     }
 
     /// Sets the limit for the body of an answer.
@@ -254,7 +262,11 @@ impl Client {
         deadline: Deadline,
         within: Duration,
     ) -> Result<axum::http::Response<Incoming>, ClientError> {
-        let (uri, credentials) = credentials::take(parse(url)?);
+        let plain = credentials::open_url(self.secrets.as_deref(), url).ok_or_else(|| ClientError::Url {
+            url: credentials::without_secrets(url),
+            why: "its password is encrypted with a cluster secret that --cluster-secret-file of the directory nodes lacks",
+        })?;
+        let (uri, credentials) = credentials::take(parse(&plain)?);
         let address = address_of(&uri);
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;

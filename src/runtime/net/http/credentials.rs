@@ -1,9 +1,14 @@
-//! Credentials in URLs. Requests send them as HTTP Basic; logs and answers hide them.
+//! Credentials in URLs. Requests send them as HTTP Basic; logs and answers hide them, and
+//! the directory stores them encrypted.
+
+use std::borrow::Cow;
 
 use axum::http::{HeaderValue, Uri};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use percent_encoding::percent_decode_str;
+
+use crate::secrets::{ClusterSecrets, is_sealed};
 
 /// Replacement for a secret.
 const MASK: &str = "***";
@@ -23,6 +28,46 @@ pub(super) fn take(uri: Uri) -> (Uri, Option<HeaderValue>) {
     let mut parts = uri.into_parts();
     parts.authority = Some(host);
     (Uri::from_parts(parts).expect("only the authority is another one"), Some(header))
+}
+
+/// Scheme, credentials and rest of a URL that has credentials.
+fn split(url: &str) -> Option<(&str, &str, &str)> {
+    let (scheme, rest) = url.split_once("://")?;
+    let at = rest[..rest.find(['/', '?', '#']).unwrap_or(rest.len())].rfind('@')?;
+    Some((scheme, &rest[..at], &rest[at + 1..]))
+}
+
+/// Purpose of the key for the credentials of one URL. So a caller who copies encrypted credentials
+/// into a URL with another host does not get them decrypted.
+fn purpose(scheme: &str, rest: &str) -> String {
+    format!("credentials for {scheme}://{rest}")
+}
+
+/// Whether a URL has a user or password that is not encrypted.
+pub fn has_plain_credentials(url: &str) -> bool {
+    split(url).is_some_and(|(_, credentials, _)| !is_sealed(credentials))
+}
+
+/// URL to store in place of this one: its credentials are encrypted with the secret that is in use.
+/// `None` if they are so already, can't be read, or if there are none.
+pub fn seal_url(secrets: &ClusterSecrets, url: &str) -> Option<String> {
+    let (scheme, credentials, rest) = split(url)?;
+    let purpose = purpose(scheme, rest);
+    let plain = match is_sealed(credentials) {
+        true => secrets.open(&purpose, &credentials.replace('_', "/")).filter(|opened| !opened.is_current)?.text,
+        false => credentials.to_owned(),
+    };
+    // A slash would end the authority.
+    Some(format!("{scheme}://{}@{rest}", secrets.seal(&purpose, &plain).replace('/', "_")))
+}
+
+/// URL with plain credentials; `None` if no secret decrypts them.
+pub fn open_url<'a>(secrets: Option<&ClusterSecrets>, url: &'a str) -> Option<Cow<'a, str>> {
+    let Some((scheme, credentials, rest)) = split(url).filter(|(_, credentials, _)| is_sealed(credentials)) else {
+        return Some(url.into());
+    };
+    let opened = secrets?.open(&purpose(scheme, rest), &credentials.replace('_', "/"))?;
+    Some(format!("{scheme}://{}@{rest}", opened.text).into())
 }
 
 /// URL for API answers and settings, without user and password. A text that is no URL stays
@@ -86,5 +131,27 @@ mod tests {
             assert_eq!(without_secrets(url), shown, "{url}");
         }
         assert_eq!(without_password("http://a:b@host/?c=d"), "http://***@host/?c=d");
+    }
+
+    #[test]
+    fn credentials_are_encrypted_for_their_url_and_follow_the_cluster_secret() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let secrets = |letters: &[&str]| {
+            std::fs::write(file.path(), letters.iter().map(|letter| letter.repeat(32) + "\n").collect::<String>())
+                .unwrap();
+            ClusterSecrets::read(&[file.path().to_owned()]).unwrap()
+        };
+        let (old, both, new) = (secrets(&["a"]), secrets(&["b", "a"]), secrets(&["b"]));
+        let long = format!("http://ann:hunter{}@shop.test", "_2".repeat(300));
+        for url in ["https://ann:hunter%2F@shop.test:8443/a@b?c", "http://hunter@shop.test/", &long] {
+            let sealed = seal_url(&old, url).unwrap();
+            assert!(!sealed.contains("hunter") && has_plain_credentials(url) && !has_plain_credentials(&sealed));
+            assert_eq!(without_password(&sealed), without_password(url));
+            assert_eq!(seal_url(&old, &sealed), None, "it is done");
+            assert_eq!((open_url(Some(&new), &sealed), open_url(None, &sealed)), (None, None));
+            assert_eq!(open_url(Some(&new), &seal_url(&both, &sealed).unwrap()).unwrap(), url);
+            assert_eq!(open_url(Some(&old), &sealed.replace("shop.test", "thief.test")), None);
+        }
+        assert_eq!(seal_url(&old, "http://shop.test/a@b"), None);
     }
 }

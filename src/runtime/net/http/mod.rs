@@ -13,6 +13,7 @@ mod credentials;
 mod destinations;
 mod pace;
 mod proxies;
+mod refusals;
 mod serve;
 mod socket;
 #[cfg(test)]
@@ -23,9 +24,10 @@ mod verifier;
 
 pub use client::{Client, ClientError, PeerKind, Response, ResponseStream, check_url};
 pub use cluster_listeners::ListAddresses;
-pub use credentials::{without_password, without_secrets};
+pub use credentials::{has_plain_credentials, open_url, seal_url, without_password, without_secrets};
 pub use destinations::{AllowedDestination, Destinations, ForbiddenDestination};
-pub use proxies::{Network, Proxies};
+pub use proxies::{Network, Proxies, begins_header as begins_proxy_header};
+pub use refusals::warn_of_proxy_header;
 pub use serve::{ListenerAddress, LongTargets, ServeLimits, ShutdownToken, serve, serve_stream};
 pub use socket::Socket;
 pub use tls::{Authorities, AuthoritiesError, DialFn, connect_encrypted};

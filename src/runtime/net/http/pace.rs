@@ -57,6 +57,11 @@ impl ActivityTracker {
         }
     }
 
+    /// Whether a head has begun to arrive, and no handler has got it.
+    pub(super) fn is_in_head(&self) -> bool {
+        matches!(*self.phase(), Phase::Head(_))
+    }
+
     /// Records that a head is complete.
     pub(super) fn begin_request(&self) {
         *self.phase() = Phase::Busy;

@@ -124,6 +124,11 @@ fn hop(text: &str) -> Option<SocketAddr> {
     text.parse().ok().or_else(one)
 }
 
+/// Whether bytes are the start of a PROXY protocol header.
+pub fn begins_header(bytes: &[u8]) -> bool {
+    bytes.starts_with(LINE_START) || bytes.starts_with(&SIGNATURE)
+}
+
 fn wrong(why: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("no header of the PROXY protocol: {why}"))
 }

@@ -26,6 +26,7 @@ use tower_service::Service;
 
 use super::pace::{ActivityTracker, ExceededTimeout, TrackedBody};
 use super::proxies::Proxies;
+use super::refusals;
 use super::socket::Socket;
 use crate::net::tls::ListenerTls;
 use crate::net::{AddressLimit, Listener, Stream};
@@ -201,17 +202,15 @@ enum ReachedLimit {
 fn refuse_connection(stream: &Stream, from: SocketAddr, full: &ReachedLimit, limits: &ServeLimits) {
     let (status, code, message) = match full {
         ReachedLimit::Listener => {
-            ("503 Service Unavailable", "unavailable", "too many connections are open; try again")
+            (StatusCode::SERVICE_UNAVAILABLE, "unavailable", "too many connections are open; try again")
         }
         ReachedLimit::Address => {
-            ("429 Too Many Requests", "rate_limited", "too many connections of this address are open")
+            (StatusCode::TOO_MANY_REQUESTS, "rate_limited", "too many connections of this address are open")
         }
     };
-    let body = refusal_body(code, message, true);
-    let head = format!("HTTP/1.1 {status}\r\nretry-after: 1\r\nconnection: close\r\ncontent-type: application/json");
     // A client that begins with TLS could not read the refusal.
     if limits.tls.is_none() {
-        let _ = stream.try_write(format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()).as_bytes());
+        let _ = stream.try_write(refusals::answer(status, code, message).as_bytes());
     }
     limits.exceeded(limits.connections_setting);
     tracing::debug!(%from, ?full, "a connection above the limit was refused");
@@ -233,7 +232,7 @@ async fn connection(
     {
         return;
     }
-    pace.rest();
+    socket.begin_http();
     // Enough for the largest head and a part of the body. The buffer grows only when a request
     // needs it.
     let buffer_bytes_max =
@@ -304,10 +303,7 @@ async fn encrypted(
     limits: &ServeLimits,
     stop: &CancellationToken,
 ) -> bool {
-    let body = refusal_body("bad_request", "this listener speaks TLS: use https:// or wss://", false);
-    let head = "HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: application/json";
-    let refusal = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    let handshake = Deadline::after(limits.header_timeout).limit(socket.encrypt(tls, refusal.as_bytes()));
+    let handshake = Deadline::after(limits.header_timeout).limit(socket.encrypt(tls));
     match stop.run_until_cancelled(handshake).await {
         Some(Ok(Ok(()))) => return true,
         // Load balancers open and close connections without data as a health check.
@@ -367,14 +363,8 @@ fn refuse(request: &Request<Incoming>, limits: &ServeLimits) -> Option<Response<
     None
 }
 
-/// JSON of an error in the API's format, repeated here because this module does not depend on the
-/// API. `message` must need no escaping.
-fn refusal_body(code: &str, message: &str, temporary: bool) -> String {
-    format!(r#"{{"error":{{"code":"{code}","message":"{message}","temporary":{temporary}}}}}"#)
-}
-
 fn refusal(status: StatusCode, code: &str, message: &str) -> Response<Body> {
-    let mut response = Response::new(Body::from(refusal_body(code, message, false)));
+    let mut response = Response::new(Body::from(refusals::body(code, message, false)));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));

@@ -5,14 +5,16 @@ use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Sleep;
 
 use super::pace::ActivityTracker;
+use super::refusals::{self, Opening};
 use crate::net::Stream;
 use crate::net::tls::{ListenerTls, OpeningByte};
 
@@ -22,6 +24,10 @@ pub struct Socket {
     stream: Stream,
     /// Byte that was read to learn the protocol, and belongs to the request.
     first: Option<u8>,
+    /// Kind of the first bytes; `None` before them.
+    opening: Option<Opening>,
+    /// Rest of an answer that replaces one of hyper. The next flush writes it.
+    refusal: Option<Box<Bytes>>,
     write_stall: Duration,
     /// Set only while a write waits, so that an idle connection needs no timer.
     stalled: Option<Pin<Box<Sleep>>>,
@@ -37,27 +43,54 @@ impl Socket {
         pace: Arc<ActivityTracker>,
         open: OwnedSemaphorePermit,
     ) -> Self {
-        Self { stream, first: None, write_stall, stalled: None, pace, _open: open }
+        Self { stream, first: None, opening: None, refusal: None, write_stall, stalled: None, pace, _open: open }
     }
 
     /// Encrypts the connection, if its first byte begins TLS. Plain HTTP goes on as it is, or gets
-    /// `refusal`.
+    /// a refusal.
     ///
     /// # Errors
     /// Those of the handshake, `UnexpectedEof` for a connection without data, and `InvalidData`
     /// for refused plain HTTP.
-    pub(super) async fn encrypt(&mut self, tls: &ListenerTls, refusal: &[u8]) -> io::Result<()> {
+    pub(super) async fn encrypt(&mut self, tls: &ListenerTls) -> io::Result<()> {
         let first = self.stream.read_u8().await?;
         match tls.classify(first) {
             OpeningByte::Tls => self.stream = tls.accept(self.stream.vacate(), first).await?,
             OpeningByte::Plain => self.first = Some(first),
             OpeningByte::Refused => {
-                self.stream.write_all(refusal).await?;
+                let mut start = [first; 16];
+                let read = self.stream.read(&mut start[1..]).await?;
+                self.stream.write_all(refusals::without_tls(Opening::of(&start[..=read])).as_bytes()).await?;
                 self.stream.shutdown().await?;
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "plain HTTP on a listener with TLS"));
             }
         }
         Ok(())
+    }
+
+    /// Begins HTTP. The bytes so far were a PROXY protocol header or a handshake.
+    pub(super) fn begin_http(&mut self) {
+        self.opening = None;
+        self.pace.rest();
+    }
+
+    /// Takes these bytes if they are an unexplained refusal, and returns whether it did.
+    fn explains(&mut self, written: &[u8]) -> bool {
+        if written.starts_with(b"HTTP/1.1 4") && self.pace.is_in_head() {
+            let refusal = refusals::in_place_of(written, self.opening.unwrap_or(Opening::Other));
+            self.refusal = refusal.map(|text| Box::new(text.into()));
+        }
+        self.refusal.is_some()
+    }
+
+    fn poll_refusal(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        while let Some(rest) = self.refusal.as_mut().filter(|rest| !rest.is_empty()) {
+            match ready!(Pin::new(&mut self.stream).poll_write(cx, rest))? {
+                0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                written => rest.advance(written),
+            }
+        }
+        Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     /// Ends a write or flush that waits too long for the other side to read.
@@ -102,6 +135,7 @@ impl AsyncRead for Socket {
         }
         let read = Pin::new(&mut self.stream).poll_read(cx, buf);
         if buf.filled().len() > before {
+            self.opening.get_or_insert_with(|| Opening::of(&buf.filled()[before..]));
             self.pace.received();
         }
         read
@@ -110,6 +144,9 @@ impl AsyncRead for Socket {
 
 impl AsyncWrite for Socket {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        if self.explains(buf) {
+            return Poll::Ready(Ok(buf.len()));
+        }
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
         self.after_write(cx, written)
     }
@@ -119,6 +156,11 @@ impl AsyncWrite for Socket {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        if let [only] = bufs
+            && self.explains(only)
+        {
+            return Poll::Ready(Ok(only.len()));
+        }
         let written = Pin::new(&mut self.stream).poll_write_vectored(cx, bufs);
         self.after_write(cx, written)
     }
@@ -129,7 +171,7 @@ impl AsyncWrite for Socket {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         // An encrypted connection may still hold a part of the last write.
-        let flushed = Pin::new(&mut self.stream).poll_flush(cx);
+        let flushed = self.poll_refusal(cx);
         self.limit_stall(cx, flushed)
     }
 

@@ -225,6 +225,27 @@ async fn a_trusted_balancer_begins_with_the_proxy_protocol_in_time_or_is_closed(
 }
 
 #[tokio::test]
+async fn a_head_that_the_parser_refuses_gets_the_reason() {
+    let server = Server::start(who(), ServeLimits::default()).await;
+    let with_headers = |count: usize| format!("GET / HTTP/1.1\r\nHost: a\r\n{}\r\n", "a: b\r\n".repeat(count - 1));
+    let binary = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c\xcb\x00\x71\x07\x7f\0\0\x01\x12\x67\x1f\x40";
+    let cases: [(&[u8], &str, &str); 5] = [
+        (b"PROXY TCP4 198.51.100.1 10.0.0.1 4711 80\r\n", "400", "--proxy-protocol"),
+        (binary, "400", "--proxy-protocol"),
+        (b"\x16\x03\x01\x02\x00\x01", "400", "speaks no TLS"),
+        (b"GET /a b HTTP/1.1\r\n", "400", "not valid HTTP"),
+        (&with_headers(101).into_bytes(), "431", "more than 100 headers"),
+    ];
+    for (start, status, reason) in cases {
+        let answer = told(&server, &[start, REQUEST].concat()).await;
+        assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(reason), "{answer}");
+        assert!(answer.ends_with("}}") && answer.matches("HTTP/1.1 4").count() == 1, "{answer}");
+    }
+    let answer = told(&server, &[with_headers(100).as_bytes(), REQUEST].concat()).await;
+    assert_eq!(answer.matches("200 OK").count(), 2, "{answer}");
+}
+
+#[tokio::test]
 async fn a_slow_sender_of_headers_is_closed_and_others_are_served() {
     let server = Server::start(who(), ServeLimits { header_timeout: NOW, ..ServeLimits::default() }).await;
     let mut slow = Vec::new();

@@ -168,7 +168,7 @@ pub async fn connect_encrypted(address: &str, host: &str) -> io::Result<net::Str
     let plain = net::connect(address).await?;
     let handshake = TlsConnector::from(Arc::new(config)).connect(name, plain);
     match Deadline::after(HANDSHAKE_TIMEOUT).limit(handshake).await {
-        Ok(Ok(encrypted)) => Ok(net::Stream::encrypted(encrypted)),
+        Ok(Ok(encrypted)) => Ok(net::Stream::encrypted(encrypted, Arc::default())),
         Ok(Err(error)) => Err(io::Error::other(in_words(&error))),
         Err(_) => Err(io::Error::other("the TLS handshake took too long")),
     }

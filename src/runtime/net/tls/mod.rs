@@ -12,10 +12,12 @@ mod certificate;
 mod compact;
 mod encodings;
 mod listener;
+mod open_streams;
 mod peer_name;
 mod peers;
 #[cfg(test)]
 mod tests;
+mod trust;
 
 use std::sync::Arc;
 

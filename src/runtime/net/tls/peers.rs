@@ -5,27 +5,24 @@
 //! secret. Host names play no part: processes connect to whatever address the directory names, and
 //! the certificate proves which process answers.
 //!
-//! Credentials are read again while the process runs. Streams that are open stay open.
+//! Credentials are read again while the process runs. An open stream ends when the secret or
+//! authority of its other side is removed.
 
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{ResolvesClientCert, Resumption, verify_server_cert_signed_by_trust_anchor};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::client::{ResolvesClientCert, Resumption};
+use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use rustls::version::TLS13;
-use rustls::{
-    CertificateError as Untrusted, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig,
-    SignatureScheme,
-};
-use tokio_rustls::{TlsAcceptor, TlsConnector};
+use rustls::{CertificateError as Untrusted, ClientConfig, Error, ServerConfig};
+use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::certificate::{Certificate, CertificateError, CertificateFacts, chain};
+use super::open_streams::OpenStreams;
+use super::trust::{Trust, no_host};
 use super::{Authority, CertificateOrder, Lifetime, PeerName, provider};
 use crate::lock::Lock;
 use crate::net::Stream;
@@ -33,9 +30,6 @@ use crate::secrets::{ClusterSecrets, SecretsError};
 
 /// Purpose of the keys from which the authorities are derived.
 const PURPOSE: &str = "authority of processes";
-
-/// Name that connections ask for. It is not sent, and no certificate has it.
-const NO_HOST: &str = "process.switchboard.invalid";
 
 /// Source of the certificates.
 #[derive(Debug, Clone)]
@@ -96,11 +90,15 @@ pub struct PeerTls {
     credentials: PeerCredentials,
     accepts_plain: bool,
     configs: Lock<Arc<Configs>>,
+    streams: Lock<OpenStreams>,
 }
 
 struct Configs {
     connector: TlsConnector,
     acceptor: TlsAcceptor,
+    trust: Trust,
+    /// Number of changes since the start of the process.
+    version: u64,
     /// Keys or certificates from which this was made, to notice a change.
     sources: Vec<Vec<u8>>,
     facts: CertificateFacts,
@@ -121,7 +119,7 @@ impl PeerTls {
     /// If a file can't be used, or other processes would refuse the certificate.
     pub fn load(credentials: PeerCredentials, name: PeerName, accepts_plain: bool) -> Result<Self, PeerTlsError> {
         let configs = Lock::new(Arc::new(configure(&credentials, &name)?));
-        Ok(Self { name, credentials, accepts_plain, configs })
+        Ok(Self { name, credentials, accepts_plain, configs, streams: Lock::default() })
     }
 
     /// Reads the credentials again, also the files of a shared secret. Returns whether they have
@@ -138,8 +136,23 @@ impl PeerTls {
         if configs.sources == fresh.sources {
             return Ok(false);
         }
-        *configs = Arc::new(fresh);
+        *configs = Arc::new(Configs { version: configs.version + 1, ..fresh });
         Ok(true)
+    }
+
+    /// Number of changes of the credentials. Callers replace their streams after a change, before
+    /// [`Self::close_untrusted`] breaks them.
+    pub fn version(&self) -> u64 {
+        self.configs.lock().version
+    }
+
+    /// Closes the streams whose other side was untrusted at the previous call, and still is.
+    /// Returns the names of these processes.
+    pub fn close_untrusted(&self) -> Vec<PeerName> {
+        let configs = Arc::clone(&self.configs.lock());
+        // A certificate needs only the usage for the direction of its stream.
+        let is_trusted = |chain: &[_], at| configs.trust.check(chain, at).iter().any(Result::is_ok);
+        self.streams.lock().review(configs.version, is_trusted)
     }
 
     /// Whether processes without TLS are accepted.
@@ -160,11 +173,9 @@ impl PeerTls {
     /// `PermissionDenied` with a sentence if the other side is not trusted; otherwise the error of
     /// the connection.
     pub async fn connect(&self, stream: Stream) -> io::Result<(Stream, PeerName)> {
-        let connector = self.configs.lock().connector.clone();
-        let host = ServerName::try_from(NO_HOST).expect("the constant is a host name");
-        let tls = connector.connect(host, stream).await.map_err(explain)?;
-        let name = tls.get_ref().1.peer_certificates().and_then(name_of).ok_or_else(nameless)?;
-        Ok((Stream::encrypted(tls), name))
+        let configs = Arc::clone(&self.configs.lock());
+        let tls = configs.connector.connect(no_host(), stream).await.map_err(explain)?;
+        self.opened(tls.into(), configs.version)
     }
 
     /// Encrypts a connection that another process has opened, and returns its name. `early` are the
@@ -173,14 +184,19 @@ impl PeerTls {
     /// # Errors
     /// As in [`Self::connect`].
     pub async fn accept(&self, stream: Stream, early: &[u8]) -> io::Result<(Stream, PeerName)> {
-        let acceptor = self.configs.lock().acceptor.clone();
+        let configs = Arc::clone(&self.configs.lock());
         let mut unread = early;
-        let accepting = acceptor.accept_with(stream, |connection| {
+        let accepting = configs.acceptor.accept_with(stream, |connection| {
             while !unread.is_empty() && connection.read_tls(&mut unread).is_ok_and(|read| read > 0) {}
         });
-        let tls = accepting.await.map_err(explain)?;
-        let name = tls.get_ref().1.peer_certificates().and_then(name_of).ok_or_else(nameless)?;
-        Ok((Stream::encrypted(tls), name))
+        self.opened(accepting.await.map_err(explain)?.into(), configs.version)
+    }
+
+    fn opened(&self, tls: TlsStream<Stream>, version: u64) -> io::Result<(Stream, PeerName)> {
+        let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
+        let name = name_of(chain).ok_or_else(nameless)?;
+        let cutoff = self.streams.lock().add(name.clone(), chain, version);
+        Ok((Stream::encrypted(tls, cutoff), name))
     }
 }
 
@@ -209,14 +225,17 @@ fn configure(credentials: &PeerCredentials, name: &PeerName) -> Result<Configs, 
             let own = Certificate::read(certificate, key)?;
             check_name(&own, name, certificate)?;
             let authorities = chain(authorities)?;
-            check_trust(&own, &authorities, certificate)?;
             let sources = authorities.iter().chain(&own.certified.cert).map(|der| der.to_vec()).collect();
             (authorities, own, sources)
         }
     };
     let refused = |why: Error| PeerTlsError::Authorities { path: credentials.authorities(), why: why.to_string() };
-    let (connector, acceptor) = tls(&authorities, &own).map_err(refused)?;
-    Ok(Configs { connector, acceptor, sources, facts: own.facts })
+    let trust = Trust::new(&authorities).map_err(refused)?;
+    if let PeerCredentials::Files { certificate, .. } = credentials {
+        check_trust(&own, &trust, certificate)?;
+    }
+    let (connector, acceptor) = tls(&trust, &own).map_err(refused)?;
+    Ok(Configs { connector, acceptor, trust, version: 0, sources, facts: own.facts })
 }
 
 impl PeerCredentials {
@@ -239,18 +258,9 @@ fn check_name(own: &Certificate, wanted: &PeerName, path: &Path) -> Result<(), P
 }
 
 /// Checks the own certificate as other processes do, for both directions of a stream.
-fn check_trust(own: &Certificate, authorities: &[CertificateDer<'static>], path: &Path) -> Result<(), PeerTlsError> {
-    let (now, provider) = (own.check_period(path)?, provider());
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities.iter().cloned());
-    let roots = Arc::new(roots);
+fn check_trust(own: &Certificate, trust: &Trust, path: &Path) -> Result<(), PeerTlsError> {
     let refused = |why: String| PeerTlsError::Untrusted { path: path.to_owned(), why };
-    let callers = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
-    let callers = callers.map_err(|_| refused(String::from("--peer-ca-file holds no usable authority")))?;
-    let (first, rest) = own.certified.cert.split_first().expect("a chain has a certificate");
-    let host = ServerName::try_from(NO_HOST).expect("the constant is a host name");
-    let as_server = PeerVerifier { roots, provider }.verify_server_cert(first, rest, &host, &[], now).err();
-    let as_client = callers.verify_client_cert(first, rest, now).err();
+    let [as_server, as_client] = trust.check(&own.certified.cert, own.check_period(path)?).map(Result::err);
     let Some((error, usage)) = as_server.zip(Some("serverAuth")).or(as_client.zip(Some("clientAuth"))) else {
         return Ok(());
     };
@@ -268,19 +278,8 @@ fn check_trust(own: &Certificate, authorities: &[CertificateDer<'static>], path:
     }))
 }
 
-fn tls(authorities: &[CertificateDer<'static>], own: &Certificate) -> Result<(TlsConnector, TlsAcceptor), Error> {
-    let provider = provider();
-    let mut roots = RootCertStore::empty();
-    for authority in authorities {
-        roots.add(authority.clone())?;
-    }
-    let roots = Arc::new(roots);
-    // Hints would tell strangers the names of the authorities.
-    let callers = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
-        .clear_root_hint_subjects()
-        .build()
-        .map_err(|error| Error::General(error.to_string()))?;
-    let verifier = Arc::new(PeerVerifier { roots, provider: Arc::clone(&provider) });
+fn tls(trust: &Trust, own: &Certificate) -> Result<(TlsConnector, TlsAcceptor), Error> {
+    let (provider, verifier, callers) = (provider(), Arc::clone(&trust.servers), Arc::clone(&trust.callers));
     let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
     let mut client = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&TLS13])?
@@ -296,52 +295,6 @@ fn tls(authorities: &[CertificateDer<'static>], own: &Certificate) -> Result<(Tl
         .with_cert_resolver(resolver);
     server.send_tls13_tickets = 0;
     Ok((TlsConnector::from(Arc::new(client)), TlsAcceptor::from(Arc::new(server))))
-}
-
-/// Check of the certificate of a process that this one connects to: issued by a trusted authority
-/// and valid now, for any host name.
-#[derive(Debug)]
-struct PeerVerifier {
-    roots: Arc<RootCertStore>,
-    provider: Arc<CryptoProvider>,
-}
-
-impl ServerCertVerifier for PeerVerifier {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let certificate = ParsedCertificate::try_from(end_entity)?;
-        let algorithms = self.provider.signature_verification_algorithms.all;
-        verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, now, algorithms)?;
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.provider.signature_verification_algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }
 
 /// Error that helps an operator to find the wrong setting.
@@ -446,6 +399,34 @@ mod tests {
             }
         }
         assert!(!a.tls.reload().unwrap(), "nothing has changed since");
+    }
+
+    #[tokio::test]
+    async fn a_stream_ends_at_the_second_review_after_its_secret_was_removed() {
+        let [node, thief] = [1, 2].map(|id| Process::new(PeerName::node(id), SECRETS[0]));
+        let listener = Listener::bind("127.0.0.1:0").await.unwrap();
+        let open = async |caller: &PeerTls| {
+            let stream = connect(&listener.address().to_string()).await.unwrap();
+            let accept = async { node.tls.accept(listener.accept().await.0, &[]).await };
+            let (accepted, called) = tokio::try_join!(accept, caller.connect(stream)).unwrap();
+            (accepted.0, called.0)
+        };
+        let (stolen, _far_end) = open(&thief.tls).await;
+        let (mut read, mut write) = stolen.into_split();
+        let reader = tokio::spawn(async move { read.read_u8().await });
+        node.replace_secret(&SECRETS.join("\n"));
+        let honest = Process::new(PeerName::node(3), &[SECRETS[1], SECRETS[0]].join("\n"));
+        let (mut trusted, mut caller) = open(&honest.tls).await;
+        assert_eq!([node.tls.close_untrusted(), node.tls.close_untrusted()], [[], []]);
+
+        node.replace_secret(SECRETS[1]);
+        assert_eq!(node.tls.close_untrusted(), []);
+        assert_eq!(node.tls.close_untrusted(), [PeerName::node(2)]);
+        assert_eq!(reader.await.unwrap().unwrap_err().kind(), io::ErrorKind::ConnectionAborted);
+        assert!(write.write_all(b"news").await.is_err());
+        caller.write_u8(7).await.unwrap();
+        caller.flush().await.unwrap();
+        assert_eq!(trusted.read_u8().await.unwrap(), 7);
     }
 
     #[tokio::test]

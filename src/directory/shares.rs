@@ -1,0 +1,158 @@
+//! Shares of apps in the bounded lists of the directory: bans, logouts, keys, webhooks and audit
+//! records.
+//!
+//! Before format 8 a limit applies to all apps together. From then on it applies to each app, and
+//! all together have [`SHARES`] times as much.
+
+use super::command::FORM_8;
+use super::limits::{AUDIT_RECORDS_MAX, BANS_MAX, KEYS_MAX, REVOCATIONS_MAX, SHARES, WEBHOOKS_MAX};
+use super::state::Directory;
+
+impl Directory {
+    /// Whether an app with `own` of the `all` entries of a list may add one.
+    pub(super) fn has_room(&self, own: usize, all: usize, max: usize) -> bool {
+        own < max && all < self.of_all_apps(max)
+    }
+
+    /// Limit for all apps together.
+    pub(super) fn of_all_apps(&self, max: usize) -> usize {
+        if self.form() >= FORM_8 { SHARES * max } else { max }
+    }
+
+    /// Whether apps are about to compete for a list, so that the state should have format 8.
+    pub fn needs_shares(&self) -> bool {
+        let lists = [
+            (self.bans.len(), BANS_MAX),
+            (self.revocations.len(), REVOCATIONS_MAX),
+            (self.keys.len(), KEYS_MAX),
+            (self.webhooks.len(), WEBHOOKS_MAX),
+            (self.audit.len(), AUDIT_RECORDS_MAX),
+        ];
+        self.form() < FORM_8 && !self.apps.is_empty() && lists.iter().any(|(all, max)| 4 * all >= 3 * max)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use crate::scope::scoped;
+    use crate::{
+        ApiKey, App, AppCommand, AuditRecord, Ban, Command, Entry, KeyHash, Outcome, Revocation, Role, Secret, Webhook,
+    };
+
+    use super::*;
+
+    const APPS: [&str; 5] = ["a", "b", "c", "d", "e"];
+
+    fn apply(directory: &mut Directory, command: Command) -> Outcome {
+        directory.apply(directory.revision() + 1, &Entry { at_ms: 0, commands: vec![command] }).outcomes.remove(0)
+    }
+
+    fn with_apps() -> Directory {
+        let mut directory = Directory::new();
+        for id in APPS {
+            apply(&mut directory, Command::App(AppCommand::Put(Arc::new(App::new(id, id, "secret", 0)))));
+        }
+        directory
+    }
+
+    fn reread(directory: &Directory) -> Directory {
+        let mut bytes = Vec::new();
+        directory.write_to(&mut bytes).unwrap();
+        let read = Directory::read_from(&mut bytes.as_slice()).unwrap();
+        assert_eq!((directory.check_invariants(), read.check_invariants()), (Ok(()), Ok(())));
+        read
+    }
+
+    fn webhook(app: &str, n: u64) -> Command {
+        let (url, secret, prefix) = ("http://a/".into(), Secret::new("s"), Some(scoped(app, "")));
+        Command::PutWebhook(Webhook { key: n, url, secret, types: Vec::new(), user: None, prefix })
+    }
+
+    fn key(app: &str, n: u64) -> Command {
+        let name = scoped(app, &n.to_string());
+        let (hash, roles, users, topics) = (KeyHash::of(&name), vec![Role::Read], Vec::new(), Vec::new());
+        Command::PutKey(ApiKey { name, hash, roles, users, topics, rate_per_s: 0, until_ms: None, created_ms: 0 })
+    }
+
+    fn ban(app: &str, n: u64) -> Command {
+        Command::Ban { user: scoped(app, &n.to_string()), ban: Ban { until_ms: None, reason: None } }
+    }
+
+    fn logout(app: &str, n: u64) -> Command {
+        let revocation = Revocation { issued_before_ms: 1, until_ms: 2 };
+        Command::RevokeTokens { user: scoped(app, &n.to_string()), revocation }
+    }
+
+    /// Adds entries of an app until one is refused, and returns their number.
+    fn fill(directory: &mut Directory, app: &str, command: fn(&str, u64) -> Command) -> usize {
+        let is_added = |_: &usize| {
+            let command = command(app, directory.revision());
+            use Outcome::{Banned, KeyPut, TokensRevoked, WebhookPut};
+            matches!(
+                apply(directory, command),
+                WebhookPut(Ok(_)) | KeyPut(Ok(_)) | Banned(Ok(_)) | TokensRevoked(Ok(_))
+            )
+        };
+        (0..).take_while(is_added).count()
+    }
+
+    fn check_shares(command: fn(&str, u64) -> Command, max: usize) {
+        let mut directory = with_apps();
+        assert!(!directory.needs_shares());
+        assert_eq!([fill(&mut directory, "a", command), fill(&mut directory, "b", command)], [max, 0]);
+        assert!(directory.needs_shares());
+        apply(&mut directory, Command::AdoptForm8);
+        let mut directory = reread(&directory);
+        assert_eq!(APPS.map(|app| fill(&mut directory, app, command)), [0, max, max, max, 0]);
+        assert!(!reread(&directory).needs_shares());
+    }
+
+    #[test]
+    fn an_app_that_fills_its_share_of_keys_or_webhooks_leaves_those_of_others() {
+        check_shares(webhook, WEBHOOKS_MAX);
+        check_shares(key, KEYS_MAX);
+    }
+
+    #[test]
+    #[ignore = "a long run"]
+    fn an_app_that_fills_its_share_of_bans_or_logouts_leaves_those_of_others() {
+        check_shares(ban, BANS_MAX);
+        check_shares(logout, REVOCATIONS_MAX);
+    }
+
+    #[test]
+    fn bans_are_counted_by_app() {
+        let mut directory = with_apps();
+        for (app, n) in [("a", 1), ("a", 2), ("a", 2), ("b", 1)] {
+            apply(&mut directory, ban(app, n));
+        }
+        apply(&mut directory, Command::Unban { user: scoped("b", "1"), made: None });
+        let counts = [scoped("a", "x"), scoped("b", "x"), "x".into()].map(|user| reread(&directory).bans.beside(&user));
+        assert_eq!(counts, [2, 0, 0]);
+    }
+
+    #[test]
+    fn audit_records_displace_only_those_of_their_app_or_of_the_largest_one() {
+        let mut directory = with_apps();
+        apply(&mut directory, Command::AdoptForm8);
+        let mut record = |app: &str, count: usize| {
+            let (action, first): (Arc<str>, _) = (format!("user.ban@{app}").into(), directory.revision() << 20);
+            let (from, process, target, request_id) = Default::default();
+            let one = AuditRecord { at_ms: 0, key: None, from, process, action, target, status: 200, request_id };
+            let records = (first..).take(count).map(|at_ms| AuditRecord { at_ms, ..one.clone() });
+            apply(&mut directory, Command::RecordAudit(records.collect()));
+            APPS.map(|app| {
+                directory.audit_before(None).filter(|(_, record)| record.action_and_app().1 == Some(app)).count()
+            })
+        };
+        let max = AUDIT_RECORDS_MAX;
+        record("a", 3);
+        assert_eq!(record("b", max + 10), [3, max, 0, 0, 0]);
+        record("c", max);
+        record("d", max);
+        assert_eq!(record("e", max + 1), [3, max - 1, max - 1, max - 1, max]);
+        reread(&directory);
+    }
+}
