@@ -26,7 +26,7 @@ pub(crate) async fn run(table: &mut Table) {
         ("newest_wins per device", &["--policy", "newest_wins", "--per", "device"]),
     ] {
         let seconds = [connections(flags, FEW).await, connections(flags, 10 * FEW).await];
-        line(&format!("{} connections of one user, {policy}, in the nodes", 10 * FEW), seconds);
+        line(&format!("{} connections of one user, {policy}, in its gateway and the nodes", 10 * FEW), seconds);
     }
     let seconds = [channels(FEW).await, channels(10 * FEW).await];
     line(&format!("{} channels of one connection, in its gateway and the nodes", 10 * FEW), seconds);
@@ -35,9 +35,10 @@ pub(crate) async fn run(table: &mut Table) {
 async fn connections(flags: &[&str], count: usize) -> f64 {
     let cluster = Cluster::start().await;
     let gateway = cluster.gateway_with(1, "30s", flags).await;
-    let (queries, before) = ((0..count).map(|n| format!("user=one&device=d{n}")).collect(), cluster.cpu());
+    let queries = (0..count).map(|n| format!("user=one&device=d{n}")).collect();
+    let before = cluster.cpu() + gateway.cpu();
     let _crowd = Crowd::gather(&gateway.clients, queries, Pace::AtOnce(64)).await;
-    cluster.cpu() - before
+    cluster.cpu() + gateway.cpu() - before
 }
 
 async fn channels(count: usize) -> f64 {

@@ -24,6 +24,7 @@ mod store;
 mod testing;
 #[cfg(test)]
 mod tests;
+mod user_connections;
 mod user_count;
 
 use std::sync::Arc;

@@ -21,13 +21,11 @@ use switchboard_runtime::chance::Hashing;
 use super::lru::{CachedUsers, EvictionOrder};
 use super::members::MemberWriter;
 use super::routes::{SessionTopics, TopicSessions};
+use super::user_connections::UserConnections;
 use super::user_count::UserCount;
 
 /// Attempts of a reader to find the writer idle. After that the reader waits for the writer.
 const TRIES: usize = 64;
-
-/// Connections of one user in no order, possibly with some of ended sessions.
-type UserConnections = Arc<[(ConnectionId, Arc<Connection>)]>;
 
 /// State for readers.
 #[derive(Debug, Default)]
@@ -66,7 +64,7 @@ impl Store {
             }
             let users = store.users.pin();
             let mut found: Vec<LocatedConnection> = users.get(user).map_or_else(Vec::new, |held| {
-                held.iter().filter_map(|(id, connection)| store.found(*id, connection)).collect()
+                held.iter().filter_map(|(id, connection)| store.found(id, connection)).collect()
             });
             found.sort_unstable_by_key(|found| (found.connection.granted, found.id));
             Some(found)
@@ -265,8 +263,8 @@ impl Writer {
     /// Removes a user and all of the user's connections from memory.
     fn forget(&mut self, order: &mut BTreeSet<ConnectionId>, user: &Arc<str>) {
         let of_user = self.store.users.pin().get(user).cloned();
-        for (id, _) in of_user.iter().flat_map(|of_user| of_user.iter()) {
-            self.remove(order, *id, user);
+        for (id, _) in of_user.iter().flat_map(UserConnections::iter) {
+            self.remove(order, id, user);
         }
     }
 
@@ -306,7 +304,7 @@ impl Writer {
         let connections = self.store.connections.pin();
         for id in &slice {
             if let Some(connection) = connections.remove(id) {
-                self.set_user(&connection.user, |held| held.retain(|(other, _)| other != id));
+                self.set_user(&connection.user, |held| held.without(*id));
             }
         }
         let topics_left = self.routes.reclaim(&self.store.topics, epoch, limit);
@@ -370,10 +368,7 @@ impl Writer {
     fn put(&mut self, order: &mut BTreeSet<ConnectionId>, id: ConnectionId, connection: Arc<Connection>) {
         let before = self.sessions_of(&connection.user);
         let user = Arc::clone(&connection.user);
-        self.set_user(&user, |held| {
-            held.retain(|(other, _)| *other != id);
-            held.push((id, Arc::clone(&connection)));
-        });
+        self.set_user(&user, |held| held.with(id, Arc::clone(&connection)));
         self.store.connections.pin().insert(id, connection);
         if order.insert(id)
             && let Some(held) = self.store.sessions.pin().get(&id.epoch)
@@ -386,7 +381,7 @@ impl Writer {
 
     fn remove(&mut self, order: &mut BTreeSet<ConnectionId>, id: ConnectionId, user: &Arc<str>) {
         let before = self.sessions_of(user);
-        self.set_user(user, |held| held.retain(|(other, _)| *other != id));
+        self.set_user(user, |held| held.without(id));
         self.store.connections.pin().remove(&id);
         if order.remove(&id)
             && let Some(held) = self.store.sessions.pin().get(&id.epoch)
@@ -401,22 +396,17 @@ impl Writer {
         let connections = self.store.connections.pin();
         let Some(old) = connections.get(&id) else { return };
         let new = Arc::new(Connection { meta: Some(Arc::clone(meta)), meta_version: version, ..(**old).clone() });
-        self.set_user(&new.user, |held| {
-            if let Some(entry) = held.iter_mut().find(|(other, _)| *other == id) {
-                entry.1 = Arc::clone(&new);
-            }
-        });
+        self.set_user(&new.user, |held| held.with(id, Arc::clone(&new)));
         connections.insert(id, new);
     }
 
-    fn set_user(&self, user: &Arc<str>, change: impl FnOnce(&mut Vec<(ConnectionId, Arc<Connection>)>)) {
+    fn set_user(&self, user: &Arc<str>, change: impl FnOnce(&UserConnections) -> UserConnections) {
         let users = self.store.users.pin();
-        let mut held = users.get(user).map_or_else(Vec::new, |held| held.to_vec());
-        change(&mut held);
+        let held = change(users.get(user).unwrap_or(&UserConnections::default()));
         if held.is_empty() {
             users.remove(user);
         } else {
-            users.insert(Arc::clone(user), held.into());
+            users.insert(Arc::clone(user), held);
         }
     }
 
@@ -424,9 +414,6 @@ impl Writer {
     fn sessions_of(&self, user: &str) -> Vec<Epoch> {
         let users = self.store.users.pin();
         let Some(held) = users.get(user) else { return Vec::new() };
-        let mut epochs: Vec<Epoch> = held.iter().map(|(id, _)| id.epoch).filter(|e| self.store.is_live(*e)).collect();
-        epochs.sort_unstable();
-        epochs.dedup();
-        epochs
+        held.epochs().filter(|epoch| self.store.is_live(*epoch)).collect()
     }
 }
