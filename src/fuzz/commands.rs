@@ -226,10 +226,7 @@ impl GeneratedCommand {
                 let ops = ops.iter().take(STEPS_MAX).map(|op| op.op(epochs)).collect();
                 Command::Batch(Batch { epoch: epoch(epochs, *session), seq: seq.map(Into::into), ops })
             }
-            GeneratedCommand::Disconnect { whom, code } => {
-                let release = Release { code: *code, reason: None };
-                Command::Disconnect(Disconnect { whom: whom.whom(epochs), release })
-            }
+            GeneratedCommand::Disconnect { whom, code } => disconnect(whom.whom(epochs), *code),
             GeneratedCommand::Ban { user, until } => {
                 let ban = Ban { until_ms: until.map(Into::into), reason: None };
                 Command::Ban { user: pick(&USERS, *user).into(), ban }
@@ -309,6 +306,10 @@ fn audit_record(at: u8, nth: u8, target: u8) -> AuditRecord {
         status: nth.into(),
         request_id: "r".into(),
     }
+}
+
+fn disconnect(whom: Whom, code: u16) -> Command {
+    Command::Disconnect(Disconnect { whom, release: Release { code, reason: None } })
 }
 
 fn report(nth: u8, (next, behind, delivered): (u8, u8, u8), (letters, length): (u8, u16)) -> Command {

@@ -1,4 +1,5 @@
-//! Bodies and frames of the largest size that are made to take much memory, or to get a long answer.
+//! Bodies and frames of the largest size that are made to take much memory, or to get a long
+//! answer.
 
 use axum::http::{HeaderMap, Method};
 use serde_json::{Value, json};

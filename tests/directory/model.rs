@@ -114,10 +114,9 @@ impl Model {
                     }
                     Outcome::WebhookPut(put)
                 }
-                Command::App(_) => unreachable!("no apps are generated"),
+                Command::App(_) | Command::SealUrl { .. } => unreachable!("these are not generated"),
                 Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
                 Command::AdoptForm8 => Outcome::Form8Adopted,
-                Command::SealUrl { .. } => unreachable!("no URLs are replaced"),
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),
                 Command::FirstKey(key) => Outcome::KeyPut(Ok(self.put_first_key(key))),

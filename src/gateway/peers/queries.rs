@@ -27,7 +27,8 @@ const MEMBERS_MAX: usize = 4096;
 /// Topics in one answer.
 const TOPICS_MAX: usize = 10_000;
 
-/// Longest wait for the client of a probed connection. A slower one only makes a newcomer try again.
+/// Longest wait for the client of a probed connection. A slower one only makes a newcomer try
+/// again.
 pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
 
 /// Answers the queries of a stream, in any order.

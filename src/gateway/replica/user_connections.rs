@@ -1,4 +1,5 @@
-//! Connections of one user in a replica. A change makes a new value, while readers keep the old one.
+//! Connections of one user in a replica. A change makes a new value, while readers keep the old
+//! one.
 
 use std::sync::Arc;
 

@@ -290,7 +290,8 @@ impl Requests {
         }
     }
 
-    /// Encrypts the credentials in a new URL, unless a member could not use them as the next leader.
+    /// Encrypts the credentials in a new URL, unless a member could not use them as the next
+    /// leader.
     async fn seal_url(&self, url: &mut Arc<str>) {
         if let Some(sealed) = self.state.urls().sealed(url)
             && self.adoption.form_8().await

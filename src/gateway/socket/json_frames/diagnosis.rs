@@ -16,8 +16,8 @@ const SHOWN_MAX: usize = 64;
 /// Maximum edit distance between a misspelt name and the right one.
 const MISSPELT_MAX: usize = 2;
 
-/// Size from which a field is checked before it is parsed, in bytes. The parser takes up to 20 times
-/// the size of a list, and quotes a text of the wrong type in up to 6 times its size.
+/// Size from which a field is checked before it is parsed, in bytes. The parser takes up to 20
+/// times the size of a list, and quotes a text of the wrong type in up to 6 times its size.
 const FIELD_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum entries of a list in a frame: the highest value of `--subscriptions-max`.
