@@ -7,13 +7,14 @@ use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use serde_json::Value;
 use switchboard_client::wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
 use switchboard_client::wire::peer::TargetStatus;
 use switchboard_runtime::net::http::{Client, PeerKind, Response, ResponseStream, without_secrets};
 
 use crate::delivery::{Attempt, Outcome};
 use crate::health::PartHealth;
-use crate::rules::{Push, Receiver};
+use crate::rules::Push;
 
 /// Longest wait for an answer. A push waits 2 s for its connections, and up to 5 s for a read.
 const WITHIN: Duration = Duration::from_secs(15);
@@ -28,7 +29,7 @@ const CHECK_EVERY: Duration = Duration::from_secs(2);
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Encodes a name for a path or a query.
-fn encoded(name: &str) -> String {
+pub(crate) fn encoded(name: &str) -> String {
     utf8_percent_encode(name, RESERVED).to_string()
 }
 
@@ -121,34 +122,52 @@ impl Api {
         self.health.fails(problem);
     }
 
-    /// Checks from time to time whether the API in use is ready, also without messages.
-    pub async fn keep_checking(&self) {
+    /// Checks from time to time whether the API in use is ready and gives the key these roles, also
+    /// without messages.
+    pub async fn keep_checking(&self, roles: &[&str]) {
         loop {
             let (turn, target) = self.target();
-            let url = format!("{}/readyz", target.url);
-            let asked = self.client.request(Method::GET, &url, target.headers.clone(), Bytes::new(), WITHIN).await;
-            match asked {
-                Ok(answer) if answer.status.is_success() => self.health.works(),
-                Ok(answer) => self.avoid(turn, &problem(answer.status, &answer.body)),
-                Err(error) => self.avoid(turn, &error.to_string()),
+            match self.check(target, roles).await {
+                Ok(()) => self.health.works(),
+                Err(problem) => self.avoid(turn, &problem),
             }
             tokio::time::sleep(CHECK_EVERY).await;
         }
     }
 
+    async fn check(&self, target: &ApiTarget, roles: &[&str]) -> Result<(), String> {
+        let get = async |path: &str| {
+            let url = format!("{}{path}", target.url);
+            let asked = self.client.request(Method::GET, &url, target.headers.clone(), Bytes::new(), WITHIN);
+            asked.await.map_err(|error| error.to_string())
+        };
+        let ready = get("/readyz").await?;
+        if !ready.status.is_success() {
+            return Err(problem(ready.status, &ready.body));
+        }
+        let access = get("/v1/access").await?;
+        if access.status == StatusCode::UNAUTHORIZED && serde_json::from_slice::<ErrorBody>(&access.body).is_ok() {
+            return Err(problem(access.status, &access.body));
+        }
+        // An older API, or a proxy, may not have the route.
+        let access: Value = serde_json::from_slice(&access.body).unwrap_or_default();
+        let lacks = |role: &str| match access["key"]["roles"].as_array() {
+            Some(given) => !given.iter().any(|given| given == role || given == "admin"),
+            None => access["keys"] == "required",
+        };
+        roles.iter().find(|role| lacks(role)).map_or(Ok(()), |role| Err(format!("it needs a key with the role {role}")))
+    }
+
     /// Attempts to push a message.
     pub async fn push(&self, push: Push) -> Attempt {
         let (turn, target) = self.target();
-        let path = match &push.receiver {
-            Receiver::User(user) => format!("/v1/users/{}/push", encoded(user)),
-            Receiver::Topic(topic) => format!("/v1/topics/{}/push", encoded(topic)),
-        };
         let mut headers = target.headers.clone();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
         let key = HeaderValue::try_from(push.idempotency_key).expect("it has letters and digits");
         headers.insert(HeaderName::from_static("idempotency-key"), key);
-        let url = format!("{}{path}", target.url);
+        let url = format!("{}{}", target.url, push.path);
         let attempt = match self.client.request(Method::POST, &url, headers, push.body, WITHIN).await {
+            Ok(response) if push.path.starts_with("/goim/") => goim_attempt(&response),
             Ok(response) => attempt(&response),
             Err(error) => Attempt::Unavailable(error.to_string()),
         };
@@ -250,6 +269,25 @@ fn attempt(answer: &Response) -> Attempt {
         // A key without the role is a mistake of the operator and not of the message.
         ErrorCode::Forbidden if !more.contains_key("role") => Attempt::Refused(why),
         _ => Attempt::Unavailable(why),
+    }
+}
+
+/// Meaning of the answer of goim's routes.
+fn goim_attempt(answer: &Response) -> Attempt {
+    let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+    let (why, data) = (format!("code {} {}", body["code"], body["message"]), &body["data"]);
+    let count = |name: &str| data[name].as_u64().unwrap_or(0);
+    match answer.status {
+        StatusCode::BAD_REQUEST => Attempt::Refused(why),
+        status if !status.is_success() => attempt(answer),
+        _ if body["code"] != 0 || data["unknown"].is_array() => Attempt::Unavailable(why),
+        _ => match (count("delivered"), count("failed"), count("queued")) {
+            (0, 0, 0) => Attempt::Done(Outcome::Offline),
+            (0, 0, _) => Attempt::Done(Outcome::Accepted),
+            (0, ..) => Attempt::Unreached(String::from("no connection was reached")),
+            (_, 0, _) => Attempt::Done(Outcome::Delivered),
+            _ => Attempt::Done(Outcome::Partial),
+        },
     }
 }
 

@@ -4,7 +4,7 @@
 //! with the changes. Whoever begins to write reads the position first, and watches from there. If
 //! the directory no longer has these changes, or is another one, the log gets a `gap`.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::str::FromStr;
 
@@ -72,12 +72,13 @@ struct Line {
 }
 
 impl Change {
-    /// Fields of the change with their values: texts, or JSON for all others.
+    /// Fields of the change with their values: texts, or JSON for all others. Redis stores the
+    /// names once for entries that have them in the same order.
     ///
     /// # Panics
     /// If the change is no JSON object, which its reader has checked.
     pub fn fields(&self) -> Vec<(String, String)> {
-        let fields: HashMap<String, &RawValue> = serde_json::from_slice(&self.json).expect("a change is an object");
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&self.json).expect("a change is an object");
         let text = |value: &RawValue| serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned());
         fields.into_iter().map(|(name, value)| (name, text(value))).collect()
     }
@@ -102,6 +103,9 @@ impl Change {
 pub trait ChangeLog: Send {
     /// Reads the position; `None` if the log is new.
     fn position(&mut self) -> impl Future<Output = Result<Option<Position>, String>> + Send;
+
+    /// Whether the log had entries when it was found without a position.
+    fn has_entries(&self) -> bool;
 
     /// Stores changes and the new position. After an error, the position has to be read again.
     fn store(&mut self, changes: &[Change], position: &Position) -> impl Future<Output = Result<(), String>> + Send;
@@ -182,6 +186,11 @@ impl<L: ChangeLog> Copier<'_, L> {
                 let gap = Change::gap(&other, &now, "other_cluster");
                 (now, Some(gap))
             }
+            // Kafka deletes the offsets of a group that has been idle for a week.
+            None if self.log.has_entries() && self.request.from.is_none() => {
+                let gap = Change::gap(&Position { mark: String::new(), ..now.clone() }, &now, "position_lost");
+                (now, Some(gap))
+            }
             None => (Position { mark: self.request.from.clone().unwrap_or(now.mark), ..now }, None),
         };
         if stored.as_ref() != Some(&position) {
@@ -245,8 +254,7 @@ mod tests {
         assert_eq!(mark(r#"{"revision":13,"type":"progress","mark":"13~9.1"}"#), "13~9.1");
         let identities: Vec<_> = changes.iter().map(|change| (change.identity, change.subject.as_deref())).collect();
         assert_eq!(identities, [((9, 1), Some("ann")), ((8, 0), Some("bob"))]);
-        let mut fields = changes[1].fields();
-        fields.sort_unstable();
+        let fields = changes[1].fields();
         assert_eq!(fields[0], (String::from("mark"), String::from("11~")));
         assert_eq!(fields[2], (String::from("revision"), String::from("8")));
     }

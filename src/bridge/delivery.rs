@@ -2,8 +2,10 @@
 //!
 //! Each receiver has one push in flight, and different receivers go in parallel. A message is
 //! settled when its push has an outcome, or when it is a dead letter. Only then may a source
-//! confirm it to the broker.
+//! confirm it to the broker. The next message of a receiver does not wait for the storing of a dead
+//! letter.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,14 +14,16 @@ use metrics::{counter, gauge, histogram};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::keyed_queue::KeyedQueue;
 use switchboard_runtime::net::LogThrottle;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::backoff::Backoff;
+use crate::health::Health;
 use crate::message::Message;
 use crate::rules::{Push, Receiver, Rules};
 
-/// Pushes in flight for one source. More would only queue in the API.
+/// Requests in flight in each of the [`Lanes`] of one source. More would only queue in the API.
 const PARALLEL: usize = 128;
 
 /// Time for which a push is repeated that reached none of the user's connections. A gateway that
@@ -52,18 +56,25 @@ pub enum Outcome {
     Offline,
     /// The message is a dead letter.
     Dead,
+    /// The message of a channel found no room.
+    Dropped,
+    /// The broker deleted the message before it had another outcome.
+    Trimmed,
 }
 
 impl Outcome {
-    /// Value of the label in metrics.
-    fn label(self) -> &'static str {
-        match self {
+    /// Counts messages with this outcome.
+    pub(crate) fn count(self, messages: u64) {
+        let label = match self {
             Self::Delivered => "delivered",
             Self::Partial => "partial",
             Self::Accepted => "accepted",
             Self::Offline => "offline",
             Self::Dead => "dead",
-        }
+            Self::Dropped => "dropped",
+            Self::Trimmed => "trimmed",
+        };
+        counter!("switchboard_bridge_messages_total", "outcome" => label).increment(messages);
     }
 }
 
@@ -91,8 +102,10 @@ pub struct Outlet {
     pub push: PushFn,
     /// Stores a dead letter. Without this function the log names it.
     pub bury: Option<BuryFn>,
-    /// Limits the log line about dead letters.
-    pub burials: Arc<LogThrottle>,
+    /// Limit the log lines about dead letters, and about those that can't be stored.
+    pub burials: Arc<[LogThrottle; 2]>,
+    /// Readiness of the bridge.
+    pub health: Health,
 }
 
 /// Limits for the messages of one source that are not settled yet.
@@ -115,63 +128,97 @@ impl DeliveryLimits {
 
 /// Messages of one source that are not settled yet. A receipt confirms a message to its broker.
 pub struct Deliveries<R> {
-    outlet: Outlet,
+    lanes: Arc<Lanes>,
     limits: DeliveryLimits,
-    /// Messages by their receiver. Those without one have a queue of their own.
-    queue: KeyedQueue<Option<Receiver>, Job<R>>,
-    in_flight: JoinSet<DeliveryOutcome<R>>,
+    /// Messages by the number of their arrival.
+    open: HashMap<u64, OpenMessage<R>>,
+    next: u64,
+    /// Pushes by their receiver, with the number of their message.
+    queue: KeyedQueue<Receiver, (u64, Push)>,
+    tasks: JoinSet<Progress>,
     bytes: usize,
 }
 
-struct Job<R> {
-    /// Message, and the reason why it has no receiver.
+struct OpenMessage<R> {
     message: Arc<Message>,
-    no_receiver: Option<String>,
     receipt: R,
+    /// Pushes and dead letters that are not complete.
+    parts: usize,
+    bytes: usize,
     since: Instant,
 }
 
-struct DeliveryOutcome<R> {
-    receiver: Option<Receiver>,
-    bytes: usize,
-    receipt: R,
+/// Completed step of the message with this number.
+enum Progress {
+    /// The error is the reason for a dead letter.
+    Pushed(u64, Receiver, Result<Outcome, String>),
+    Buried(u64),
 }
 
-impl<R: Send + 'static> Deliveries<R> {
+/// Outlet with separate limits, so that retries and dead letters delay no new message.
+struct Lanes {
+    outlet: Outlet,
+    first: Semaphore,
+    retries: Semaphore,
+    burials: Semaphore,
+}
+
+impl<R> Deliveries<R> {
     /// Creates the deliveries of a source.
     pub fn new(outlet: Outlet, limits: DeliveryLimits) -> Self {
-        Self { outlet, limits, queue: KeyedQueue::default(), in_flight: JoinSet::new(), bytes: 0 }
+        let [first, retries, burials] = [PARALLEL; 3].map(Semaphore::new);
+        let lanes = Arc::new(Lanes { outlet, first, retries, burials });
+        Self {
+            lanes,
+            limits,
+            open: HashMap::new(),
+            next: 0,
+            queue: KeyedQueue::default(),
+            tasks: JoinSet::new(),
+            bytes: 0,
+        }
     }
 
     /// Whether the source may take another message from its broker.
     pub fn has_room(&self) -> bool {
-        self.count() < self.limits.messages && self.bytes < self.limits.bytes
+        self.queue.item_count() + self.tasks.len() < self.limits.messages && self.bytes < self.limits.bytes
     }
 
     /// Number of messages that are not settled.
     pub fn count(&self) -> usize {
-        self.queue.item_count() + self.in_flight.len()
+        self.open.len()
     }
 
-    /// Adds a message behind all others to its receiver.
-    pub fn add(&mut self, message: Message, receipt: R) {
-        self.bytes += message.size();
+    /// Adds a message behind all others to its receivers.
+    pub fn add(&mut self, message: impl Into<Arc<Message>>, receipt: R) {
+        let (message, number) = (message.into(), self.next);
+        let pushes = self.lanes.outlet.rules.pushes(&message);
+        // All pushes of a message share their body.
+        let (parts, body) = pushes.as_ref().map_or((1, 0), |pushes| (pushes.len(), pushes[0].body.len()));
+        let bytes = message.size() + body;
+        self.open.insert(number, OpenMessage { message, receipt, parts, bytes, since: Instant::now() });
+        (self.next, self.bytes) = (number + 1, self.bytes + bytes);
         gauge!("switchboard_bridge_waiting").increment(1);
-        let (receiver, no_receiver) = match self.outlet.rules.receiver(&message) {
-            Ok(receiver) => (Some(receiver), None),
-            Err(why) => (None, Some(why)),
-        };
-        let job = Job { message: Arc::new(message), no_receiver, receipt, since: Instant::now() };
-        self.queue.push(receiver, job);
+        match pushes {
+            Ok(pushes) => pushes.into_iter().for_each(|push| self.queue.push(push.receiver.clone(), (number, push))),
+            Err(reason) => self.bury(number, reason),
+        }
         self.start();
     }
 
     fn start(&mut self) {
-        while self.in_flight.len() < PARALLEL
-            && let Some((receiver, job)) = self.queue.pop()
-        {
-            self.in_flight.spawn(settle(self.outlet.clone(), receiver, job));
+        while let Some((receiver, (number, push))) = self.queue.pop() {
+            let lanes = Arc::clone(&self.lanes);
+            self.tasks.spawn(async move { Progress::Pushed(number, receiver, lanes.deliver(push).await) });
         }
+    }
+
+    fn bury(&mut self, number: u64, reason: String) {
+        let (lanes, message) = (Arc::clone(&self.lanes), Arc::clone(&self.open[&number].message));
+        self.tasks.spawn(async move {
+            lanes.bury(DeadLetter { message, reason }).await;
+            Progress::Buried(number)
+        });
     }
 
     /// Waits for the next settled message, and returns its receipt. Waits for ever if there are no
@@ -180,76 +227,91 @@ impl<R: Send + 'static> Deliveries<R> {
     /// # Panics
     /// If a delivery panicked.
     pub async fn settled(&mut self) -> R {
-        let Some(settled) = self.in_flight.join_next().await else { return std::future::pending().await };
-        let DeliveryOutcome { receiver, bytes, receipt } =
-            settled.expect("deliveries are only aborted with their source");
+        loop {
+            let Some(progress) = self.tasks.join_next().await else { return std::future::pending().await };
+            let (number, outcome) = match progress.expect("deliveries are only aborted with their source") {
+                Progress::Buried(number) => (number, Ok(Outcome::Dead)),
+                Progress::Pushed(number, receiver, outcome) => {
+                    let outcome = outcome.map_err(|reason| format!("{receiver}: {reason}"));
+                    self.queue.end_turn(receiver);
+                    self.start();
+                    (number, outcome)
+                }
+            };
+            match outcome.map(|outcome| self.complete(number, outcome)) {
+                Ok(Some(receipt)) => return receipt,
+                Ok(None) => {}
+                Err(reason) => self.bury(number, reason),
+            }
+        }
+    }
+
+    /// Completes one part of a message, and returns its receipt after the last.
+    fn complete(&mut self, number: u64, outcome: Outcome) -> Option<R> {
+        outcome.count(1);
+        let open = self.open.get_mut(&number)?;
+        open.parts -= 1;
+        if open.parts > 0 {
+            return None;
+        }
+        let OpenMessage { receipt, bytes, since, .. } = self.open.remove(&number)?;
         self.bytes -= bytes;
         gauge!("switchboard_bridge_waiting").decrement(1);
-        self.queue.end_turn(receiver);
-        self.start();
-        receipt
+        histogram!("switchboard_bridge_delivery_duration_seconds").record(since.elapsed());
+        Some(receipt)
     }
 }
 
 impl<R> Drop for Deliveries<R> {
     fn drop(&mut self) {
-        let count = u32::try_from(self.queue.item_count() + self.in_flight.len()).unwrap_or(u32::MAX);
-        gauge!("switchboard_bridge_waiting").decrement(count);
+        gauge!("switchboard_bridge_waiting").decrement(u32::try_from(self.open.len()).unwrap_or(u32::MAX));
     }
 }
 
-async fn settle<R>(outlet: Outlet, receiver: Option<Receiver>, job: Job<R>) -> DeliveryOutcome<R> {
-    let Job { message, no_receiver, receipt, since } = job;
-    let push = match (&receiver, no_receiver) {
-        (Some(receiver), _) => outlet.rules.push(receiver.clone(), &message),
-        (None, why) => Err(why.unwrap_or_default()),
-    };
-    let outcome = match push {
-        Ok(push) => outlet.deliver(push).await,
-        Err(why) => Err(why),
-    };
-    let outcome = match outcome {
-        Ok(outcome) => outcome,
-        Err(reason) => {
-            outlet.bury(DeadLetter { message: Arc::clone(&message), reason }).await;
-            Outcome::Dead
-        }
-    };
-    counter!("switchboard_bridge_messages_total", "outcome" => outcome.label()).increment(1);
-    histogram!("switchboard_bridge_delivery_duration_seconds").record(since.elapsed());
-    DeliveryOutcome { receiver, bytes: message.size(), receipt }
-}
-
-impl Outlet {
+impl Lanes {
     /// Pushes until there is an outcome. The error is the reason for a dead letter.
     async fn deliver(&self, push: Push) -> Result<Outcome, String> {
         let (mut backoff, mut unreached) = (Backoff::default(), None);
+        let (mut permit, mut is_first, mut _obstacle) = (self.first.acquire().await.ok(), true, None);
         loop {
-            match (self.push)(push.clone()).await {
+            match (self.outlet.push)(push.clone()).await {
                 Attempt::Done(outcome) => return Ok(outcome),
                 Attempt::Refused(why) => return Err(why),
                 Attempt::Unreached(why) => {
                     if unreached.get_or_insert_with(|| Deadline::after(UNREACHED_FOR)).has_passed() {
                         return Err(why);
                     }
+                    (permit, _obstacle) = (None, None);
                 }
-                Attempt::Unavailable(_) => {}
+                // A retry keeps its place, which limits the attempts during an outage.
+                Attempt::Unavailable(why) => _obstacle = Some(self.outlet.health.obstacle("pushes wait", why)),
+            }
+            if std::mem::take(&mut is_first) {
+                permit = None;
             }
             counter!("switchboard_bridge_retries_total").increment(1);
             backoff.pause().await;
+            if permit.is_none() {
+                permit = self.retries.acquire().await.ok();
+            }
         }
     }
 
     /// Stores a dead letter, however long that takes.
     async fn bury(&self, letter: DeadLetter) {
-        let DeadLetter { message, reason } = &letter;
-        if self.burials.is_due() {
-            tracing::warn!(%message, reason, stored = self.bury.is_some(), "a message can't be delivered");
+        let (DeadLetter { message, reason }, Outlet { bury, burials, health, .. }) = (&letter, &self.outlet);
+        if let Some(bury) = bury {
+            let (_permit, mut backoff, mut _obstacle) = (self.burials.acquire().await, Backoff::default(), None);
+            while let Err(error) = bury(letter.clone()).await {
+                if burials[1].is_due() {
+                    tracing::error!(%message, reason, error, "a dead letter can't be stored; the bridge tries again");
+                }
+                _obstacle = Some(health.obstacle("dead letters can't be stored", error));
+                backoff.pause().await;
+            }
         }
-        let Some(bury) = &self.bury else { return };
-        let mut backoff = Backoff::default();
-        while bury(letter.clone()).await.is_err() {
-            backoff.pause().await;
+        if burials[0].is_due() {
+            tracing::warn!(%message, reason, stored = bury.is_some(), "a message can't be delivered");
         }
     }
 }

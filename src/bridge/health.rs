@@ -13,6 +13,24 @@ pub struct Health {
     problems: Arc<Lock<BTreeMap<Arc<str>, String>>>,
     /// Limits the log lines of all parts together, which fail together when a broker does.
     warnings: Arc<LogThrottle>,
+    /// Kinds of work that are being repeated, with their number and the last cause.
+    obstacles: Arc<Lock<BTreeMap<&'static str, (usize, String)>>>,
+}
+
+/// Work that is being repeated. The bridge is not ready until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Obstacle {
+    health: Health,
+    work: &'static str,
+}
+
+impl Drop for Obstacle {
+    fn drop(&mut self) {
+        self.health.obstacles.lock().retain(|work, (count, _)| {
+            *count -= usize::from(*work == self.work);
+            *count > 0
+        });
+    }
 }
 
 /// Health of one part, such as the API or a stream.
@@ -32,13 +50,22 @@ impl Health {
         PartHealth { health: self.clone(), name, logs_success: AtomicBool::new(true) }
     }
 
+    /// Reports that one piece of this work has failed, and is repeated.
+    pub(crate) fn obstacle(&self, work: &'static str, cause: String) -> Obstacle {
+        let mut obstacles = self.obstacles.lock();
+        let (count, last) = obstacles.entry(work).or_default();
+        (*count, *last) = (*count + 1, cause);
+        Obstacle { health: self.clone(), work }
+    }
+
     /// Whether all parts work.
     ///
     /// # Errors
     /// The problems.
     pub fn check(&self) -> Result<(), String> {
-        let problems: Vec<String> =
+        let mut problems: Vec<String> =
             self.problems.lock().iter().map(|(name, problem)| format!("{name}: {problem}")).collect();
+        problems.extend(self.obstacles.lock().iter().map(|(work, (_, cause))| format!("{work}: {cause}")));
         if problems.is_empty() { Ok(()) } else { Err(problems.join("; ")) }
     }
 }

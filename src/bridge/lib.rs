@@ -3,7 +3,7 @@
 //!
 //! A bridge is a client of the API, like any service.
 //!
-//! - [`message`], [`rules`]: from a message to a push
+//! - [`message`], `formats`, [`rules`]: from a message to a push
 //! - [`delivery`]: order, retries and dead letters, for every broker
 //! - [`changes`]: changes for a log of any broker
 //! - [`redis`], `kafka`: the brokers
@@ -13,6 +13,7 @@ pub mod api;
 mod backoff;
 pub mod changes;
 pub mod delivery;
+mod formats;
 pub mod health;
 #[cfg(feature = "kafka")]
 pub mod kafka;
@@ -76,6 +77,12 @@ impl Bridge {
     pub async fn run(self, broker: Broker, stop: CancellationToken) -> Result<(), String> {
         describe_metrics();
         let api = Arc::clone(&self.api);
+        let (pushes, watches) = match &broker {
+            Broker::Redis(redis) => (redis.channels.len() + redis.streams.len() > 0, redis.changes_to.is_some()),
+            #[cfg(feature = "kafka")]
+            Broker::Kafka(kafka) => (!kafka.topics.is_empty(), kafka.changes_to.is_some()),
+        };
+        let roles: Vec<&str> = pushes.then_some("push").into_iter().chain(watches.then_some("read")).collect();
         let work = async {
             match broker {
                 Broker::Redis(settings) => {
@@ -88,7 +95,7 @@ impl Bridge {
         };
         tokio::select! {
             done = work => done,
-            () = api.keep_checking() => Ok(()),
+            () = api.keep_checking(&roles) => Ok(()),
         }
     }
 
@@ -99,7 +106,7 @@ impl Bridge {
             let api = Arc::clone(&api);
             async move { api.push(push).await }.boxed()
         });
-        Outlet { rules: Arc::clone(&self.rules), push, bury, burials: Arc::default() }
+        Outlet { rules: Arc::clone(&self.rules), push, bury, burials: Arc::default(), health: self.health.clone() }
     }
 }
 
@@ -108,6 +115,8 @@ fn describe_metrics() {
     describe_counter!("switchboard_bridge_retries_total", "Pushes that were repeated.");
     describe_gauge!("switchboard_bridge_sources", "Channels and streams of Redis that this bridge serves.");
     describe_gauge!("switchboard_bridge_waiting", "Messages that have no outcome yet.");
+    describe_gauge!("switchboard_bridge_lag", "Messages in a stream or topic that have no outcome yet.");
+    describe_counter!("switchboard_bridge_interruptions_total", "Times that the subscription to a channel broke.");
     let help = "Time from the arrival of a message to its outcome.";
     describe_histogram!("switchboard_bridge_delivery_duration_seconds", help);
     describe_counter!("switchboard_bridge_changes_total", "Changes that the broker has stored.");

@@ -1,11 +1,13 @@
 //! Messages of a broker, and the parts of them that name a receiver or become a push.
 
 use std::borrow::Cow;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
 use switchboard_runtime::net::decode_marked;
 
@@ -55,17 +57,22 @@ impl Message {
         }
     }
 
+    /// Field of an entry with this name, unchanged.
+    fn named(&self, name: &str) -> Option<&[u8]> {
+        let Content::Fields(fields) = &self.content else { return None };
+        fields.iter().find(|(field, _)| field == name).map(|(_, value)| &**value)
+    }
+
     /// Value at a path of field names, separated by dots.
     fn field(&self, path: &str) -> Option<Part> {
         match &self.content {
             Content::Payload(bytes) => within(&text_of(bytes)?, path).map(Part::Json),
-            Content::Fields(fields) => {
-                let named = |name: &str| fields.iter().find(|(field, _)| field == name).map(|(_, value)| value);
-                if let Some(value) = named(path) {
+            Content::Fields(_) => {
+                if let Some(value) = self.named(path) {
                     return Some(Part::of_bytes(value));
                 }
                 let (first, rest) = path.split_once('.')?;
-                within(&text_of(named(first)?)?, rest).map(Part::Json)
+                within(&text_of(self.named(first)?)?, rest).map(Part::Json)
             }
         }
     }
@@ -79,10 +86,13 @@ impl fmt::Display for Message {
 }
 
 /// Object with the fields of an entry. A value that is a JSON object or array stays one. Any other
-/// value is a text, because `007` is an id and no number.
+/// text stays a text, because `007` is an id and no number. Bytes become an object with `data_b64`.
 fn object(fields: &[(String, Vec<u8>)]) -> Box<RawValue> {
     let value = |bytes: &Vec<u8>| {
-        let text = text_of(bytes).unwrap_or_else(|| String::from_utf8_lossy(bytes));
+        let Some(text) = text_of(bytes) else {
+            return RawValue::from_string(format!(r#"{{"data_b64":"{}"}}"#, STANDARD.encode(bytes)))
+                .expect("it is JSON");
+        };
         let is_nested = text.trim_start().starts_with(['{', '[']);
         let json = if is_nested { RawValue::from_string(text.trim().to_owned()).ok() } else { None };
         json.unwrap_or_else(|| string(&text))
@@ -131,14 +141,25 @@ pub enum Part {
 }
 
 impl Part {
-    /// Text has no control characters except tabs and line ends. Small binary messages are often
-    /// valid UTF-8, but have some.
+    /// Text has no characters below U+0020 except tabs and line ends. Small binary messages are
+    /// often valid UTF-8, but have some.
     fn of_bytes(bytes: &[u8]) -> Self {
-        let is_binary = |c: char| c.is_control() && !matches!(c, '\t' | '\n' | '\r');
+        let is_binary = |c: char| c < ' ' && !matches!(c, '\t' | '\n' | '\r');
         match text_of(bytes) {
             Some(text) if !text.contains(is_binary) => Self::Text(text.into_owned()),
             _ => Self::Binary(bytes.to_vec()),
         }
+    }
+
+    /// Items of a JSON array, or the part itself.
+    fn items(self) -> Vec<Self> {
+        let json = match &self {
+            Self::Json(json) => json.get(),
+            Self::Text(text) => text,
+            Self::Binary(_) => "",
+        };
+        let items = serde_json::from_str::<Vec<Box<RawValue>>>(json);
+        items.map_or_else(|_| vec![self], |items| items.into_iter().map(Self::Json).collect())
     }
 
     /// Name of a user, topic or event; `None` for null and for an empty text.
@@ -220,16 +241,12 @@ impl Selector {
     /// Selected part, if the message has it.
     pub fn part(&self, message: &Message) -> Option<Part> {
         match self {
-            Self::Key => message.key.as_deref().map(Part::of_bytes),
+            Self::Key | Self::Header(_) => self.bytes(message).map(Part::of_bytes),
             Self::IntegerKey => {
                 let key = message.key.as_deref()?;
                 let number = <[u8; 8]>::try_from(key).map(i64::from_be_bytes);
                 let number = number.or_else(|_| <[u8; 4]>::try_from(key).map(|bytes| i32::from_be_bytes(bytes).into()));
                 number.ok().map(|number| Part::Text(number.to_string()))
-            }
-            Self::Header(name) => {
-                let mut headers = message.headers.iter();
-                headers.find(|(header, _)| header.eq_ignore_ascii_case(name)).map(|(_, value)| Part::of_bytes(value))
             }
             Self::Field(path) => message.field(path),
             Self::Channel(before, after) => {
@@ -237,6 +254,31 @@ impl Selector {
                 Some(Part::Text(name.to_owned()))
             }
         }
+    }
+
+    /// Selected bytes as the broker has them, if the part is not inside JSON.
+    pub(crate) fn bytes<'a>(&self, message: &'a Message) -> Option<&'a [u8]> {
+        match self {
+            Self::Key => message.key.as_deref(),
+            Self::Header(name) => {
+                let mut headers = message.headers.iter();
+                headers.find(|(header, _)| header.eq_ignore_ascii_case(name)).map(|(_, value)| &**value)
+            }
+            Self::Field(name) => message.named(name),
+            Self::IntegerKey | Self::Channel(..) => None,
+        }
+    }
+
+    /// Selected names, each once: one, or those of an array.
+    ///
+    /// # Errors
+    /// When a value can't be a name.
+    pub fn names(&self, message: &Message) -> Result<BTreeSet<String>, String> {
+        let items = self.part(message).into_iter().flat_map(Part::items);
+        items
+            .filter_map(|item| item.name().transpose())
+            .collect::<Result<_, _>>()
+            .map_err(|why| format!("{self} {why}"))
     }
 
     /// Selected name of a user, topic or event; `None` if the message has none.

@@ -1,5 +1,7 @@
 //! Rules that make a push of a message: its receiver, event, payload and options.
 
+use std::collections::BTreeSet;
+use std::fmt;
 use std::sync::Arc;
 
 use base64::Engine;
@@ -7,10 +9,17 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
+use switchboard_api::pusher::names::connection_of;
 use switchboard_client::wire::http::{PushBody, hex};
 use switchboard_client::wire::peer::Ack;
+use switchboard_directory::ConnectionId;
 
+use crate::api::encoded;
+use crate::formats;
 use crate::message::{Content, Message, Part, Selector};
+
+/// Maximum receivers of one message.
+const RECEIVERS_MAX: usize = 10_000;
 
 /// Receiver of a push.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -19,6 +28,34 @@ pub enum Receiver {
     User(Arc<str>),
     /// All subscribers of a topic.
     Topic(Arc<str>),
+    /// All clients.
+    Everybody,
+}
+
+impl fmt::Display for Receiver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::User(user) => write!(f, "user {user:?}"),
+            Self::Topic(topic) => write!(f, "topic {topic:?}"),
+            Self::Everybody => f.write_str("everybody"),
+        }
+    }
+}
+
+/// Form of the messages.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Format {
+    /// JSON, text or binary data, by the content.
+    #[default]
+    Auto,
+    /// Payloads are texts, also those that look like JSON.
+    Text,
+    /// Payloads are binary data.
+    Binary,
+    /// Packets of socket.io's emitter.
+    SocketIo,
+    /// Records `PushMsg` of goim.
+    Goim,
 }
 
 /// Push of one message.
@@ -26,6 +63,8 @@ pub enum Receiver {
 pub struct Push {
     /// Receiver.
     pub receiver: Receiver,
+    /// Path of the request.
+    pub path: String,
     /// Body of the request.
     pub body: Bytes,
     /// Key with which a repetition is written once.
@@ -43,8 +82,10 @@ pub struct Rules {
     pub event: Option<Selector>,
     /// Place of the payload; the whole message by default.
     pub data: Option<Selector>,
-    /// Whether payloads are pushed as binary data, also if they are text.
-    pub binary: bool,
+    /// Place of the connections that don't get the message.
+    pub except: Option<Selector>,
+    /// Form of the messages.
+    pub format: Format,
     /// Condition for the answer to a push.
     pub ack: Ack,
     /// Time for which a push waits for disconnected clients, in ms.
@@ -52,56 +93,93 @@ pub struct Rules {
 }
 
 impl Rules {
-    /// Receiver of a message.
+    /// Pushes of a message: at least one.
     ///
     /// # Errors
-    /// When the message names none.
-    pub fn receiver(&self, message: &Message) -> Result<Receiver, String> {
-        for selector in &self.users {
-            if let Some(user) = selector.name(message)? {
-                return Ok(Receiver::User(user.into()));
+    /// When the message can't be read, or names no receiver.
+    pub fn pushes(&self, message: &Message) -> Result<Vec<Push>, String> {
+        let (paths, body) = match self.format {
+            Format::Goim => formats::goim(envelope(message)?).map(|pushes| (pushes.paths, pushes.body))?,
+            Format::SocketIo => {
+                let content = Content::Payload(formats::socket_io(envelope(message)?)?.to_string().into());
+                let message = Message { content, ..message.clone() };
+                (self.paths(&message)?, self.body(&message)?)
             }
+            _ => (self.paths(message)?, self.body(message)?),
+        };
+        if paths.len() > RECEIVERS_MAX {
+            return Err(format!("it names {} receivers, and may name {RECEIVERS_MAX}", paths.len()));
         }
-        for selector in &self.topics {
-            if let Some(topic) = selector.name(message)? {
-                return Ok(Receiver::Topic(topic.into()));
+        // A key has at most 128 bytes, and names of channels can be longer.
+        let key = format!("bridge-{}", hex(&Sha256::digest(&message.identity)[..16]));
+        let (body, has_many) = (Bytes::from(body), paths.len() > 1);
+        let push = |(n, (receiver, path))| {
+            let idempotency_key = if has_many { format!("{key}-{n}") } else { key.clone() };
+            Push { receiver, path, body: body.clone(), idempotency_key }
+        };
+        Ok(paths.into_iter().enumerate().map(push).collect())
+    }
+
+    /// Receivers, each with the path of its request.
+    fn paths(&self, message: &Message) -> Result<Vec<(Receiver, String)>, String> {
+        let user: fn(Arc<str>) -> Receiver = Receiver::User;
+        let kinds = [(&self.users, "users", user), (&self.topics, "topics", Receiver::Topic)];
+        for (selectors, route, receiver) in kinds {
+            for selector in selectors {
+                let names = selector.names(message)?;
+                let path =
+                    |name: &String| (receiver(name.as_str().into()), format!("/v1/{route}/{}/push", encoded(name)));
+                if !names.is_empty() {
+                    return Ok(names.iter().map(path).collect());
+                }
             }
         }
         let places: Vec<String> = self.users.iter().chain(&self.topics).map(ToString::to_string).collect();
         Err(format!("it names no receiver in {}", places.join(" or ")))
     }
 
-    /// Push of a message to its receiver.
-    ///
-    /// # Errors
-    /// When the message has an event that can't be one.
-    pub fn push(&self, receiver: Receiver, message: &Message) -> Result<Push, String> {
+    fn body(&self, message: &Message) -> Result<Vec<u8>, String> {
         let event = self.event.as_ref().map_or(Ok(None), |selector| selector.name(message))?;
+        let except = self.except.as_ref().map_or(Ok(BTreeSet::new()), |selector| selector.names(message))?;
+        // Other ids are those of another server's clients.
+        let connection = |id: &String| id.parse::<ConnectionId>().ok().or_else(|| connection_of(id).ok()?);
+        let except = except.iter().filter_map(connection).map(|id| id.to_string()).collect();
         let (data, data_b64) = self.payload(message);
-        let body = PushBody { data, data_b64, event, ack: self.ack, ttl_ms: self.ttl_ms, ..PushBody::default() };
-        let body = serde_json::to_vec(&body).expect("a push has a JSON form");
-        // A key has at most 128 bytes, and names of channels can be longer.
-        let idempotency_key = format!("bridge-{}", hex(&Sha256::digest(&message.identity)[..16]));
-        Ok(Push { receiver, body: body.into(), idempotency_key })
+        let body =
+            PushBody { data, data_b64, event, except, ack: self.ack, ttl_ms: self.ttl_ms, ..PushBody::default() };
+        Ok(serde_json::to_vec(&body).expect("a push has a JSON form"))
     }
 
     /// Payload as JSON, or in base64.
     fn payload(&self, message: &Message) -> (Option<Box<RawValue>>, Option<String>) {
-        let part = match (&self.data, &message.content) {
-            (Some(selector), _) => selector.part(message),
-            (None, Content::Payload(bytes)) if self.binary => Some(Part::Binary(bytes.clone())),
-            (None, _) => Some(message.whole()),
+        let bytes = match (&self.data, &message.content) {
+            (Some(selector), _) => selector.bytes(message),
+            (None, Content::Payload(bytes)) => Some(&**bytes),
+            (None, Content::Fields(_)) => None,
         };
-        let json = match part {
+        let string = |text: &str| serde_json::value::to_raw_value(text).expect("a text has a JSON form");
+        match (self.format, bytes.map(|bytes| (bytes, str::from_utf8(bytes)))) {
+            (Format::Binary, Some((bytes, _))) => return (None, Some(STANDARD.encode(bytes))),
+            (Format::Text, Some((_, Ok(text)))) => return (Some(string(text)), None),
+            _ => {}
+        }
+        let json = match self.data.as_ref().map_or_else(|| Some(message.whole()), |selector| selector.part(message)) {
             // An event without a payload is an ordinary message.
             None => RawValue::from_string(String::from("null")).expect("it is JSON"),
             Some(Part::Json(json)) => json,
             Some(Part::Binary(bytes)) => return (None, Some(STANDARD.encode(bytes))),
-            Some(Part::Text(text)) if self.binary => return (None, Some(STANDARD.encode(text))),
-            Some(Part::Text(text)) => RawValue::from_string(text.trim().to_owned())
-                .unwrap_or_else(|_| serde_json::value::to_raw_value(&text).expect("a text has a JSON form")),
+            Some(Part::Text(text)) if self.format == Format::Binary => return (None, Some(STANDARD.encode(text))),
+            Some(Part::Text(text)) if self.format == Format::Text => string(&text),
+            Some(Part::Text(text)) => RawValue::from_string(text.trim().to_owned()).unwrap_or_else(|_| string(&text)),
         };
         (Some(json), None)
+    }
+}
+
+fn envelope(message: &Message) -> Result<&[u8], String> {
+    match &message.content {
+        Content::Payload(bytes) => Ok(bytes),
+        Content::Fields(_) => Err(String::from("this --message-format is for channels and topics, not for streams")),
     }
 }
 
@@ -118,9 +196,52 @@ mod tests {
     }
 
     fn body(rules: &Rules, payload: &str) -> Value {
-        let message = message(payload);
-        let receiver = rules.receiver(&message).unwrap();
-        serde_json::from_slice(&rules.push(receiver, &message).unwrap().body).unwrap()
+        body_of(rules, Content::Payload(payload.into()))
+    }
+
+    fn body_of(rules: &Rules, content: Content) -> Value {
+        serde_json::from_slice(&rules.pushes(&Message { content, ..message("") }).unwrap()[0].body).unwrap()
+    }
+
+    #[test]
+    fn payloads_arrive_unchanged() {
+        let whole = rules("channel", None, None);
+        assert_eq!(body(&whole, "{\"a\":\"\u{7f}\u{85}\"}")["data"], json!({"a": "\u{7f}\u{85}"}));
+        let entry = |value: &[u8]| Content::Fields(vec![(String::from("body"), value.to_vec())]);
+        assert_eq!(body_of(&whole, entry(b"\x08\x96\x01\xff"))["data"], json!({"body": {"data_b64": "CJYB/w=="}}));
+        let field = |format| Rules { format, ..rules("channel", None, Some("field:body")) };
+        for text in ["42", "null", "\"q\"", " 1\n", "\u{1}"] {
+            assert_eq!(body_of(&field(Format::Text), entry(text.as_bytes()))["data"], text);
+        }
+        assert_eq!(body_of(&field(Format::Binary), entry(b"\xff\xfea\0"))["data_b64"], "//5hAA==");
+    }
+
+    #[test]
+    fn a_message_may_name_several_receivers_and_leave_its_sender_out() {
+        let rules = Rules { except: Some("field:socket".parse().unwrap()), ..rules("field:to", None, None) };
+        let content = Content::Fields(vec![(String::from("to"), br#"["bob",7]"#.to_vec())]);
+        let pushes = rules.pushes(&Message { content, ..message("") }).unwrap();
+        assert_eq!([&pushes[0].path, &pushes[1].path], ["/v1/users/7/push", "/v1/users/bob/push"]);
+        assert_ne!(pushes[0].idempotency_key, pushes[1].idempotency_key);
+        let id = ConnectionId { epoch: 5, serial: 12 };
+        for socket in [id.to_string(), switchboard_api::pusher::names::socket_id(id)] {
+            assert_eq!(
+                body(&rules, &json!({"to": "a", "socket": socket}).to_string())["except"],
+                json!([id.to_string()])
+            );
+        }
+        assert_eq!(body(&rules, r#"{"to":"a","socket":null}"#)["except"], Value::Null);
+    }
+
+    #[test]
+    fn a_packet_of_socket_io_has_rooms_an_event_and_data() {
+        let rules = Rules { format: Format::SocketIo, ..rules("field:rooms", Some("field:event"), Some("field:data")) };
+        let packet = b"\x93\xa7emitter\x83\xa4type\x02\xa4data\x92\xa4chat\x81\xa1n\x01\xa3nsp\xa1/\
+                       \x83\xa5rooms\x92\xa1a\xa1b\xa5flags\x80\xa6except\x90";
+        let content = Content::Payload(packet.to_vec());
+        assert_eq!(rules.pushes(&Message { content: content.clone(), ..message("") }).unwrap().len(), 2);
+        let pushed = body_of(&rules, content);
+        assert_eq!((&pushed["event"], &pushed["data"]), (&json!("chat"), &json!({"n": 1})));
     }
 
     #[test]
@@ -139,14 +260,14 @@ mod tests {
             assert_eq!(body(&by_channel, payload)["data"], data, "{payload}");
         }
         assert_eq!(body(&by_channel, "\u{8}\u{1}")["data_b64"], "CAE=", "a message of two binary bytes");
-        assert_eq!(body(&Rules { binary: true, ..by_channel }, "text")["data_b64"], "dGV4dA==");
+        assert_eq!(body(&Rules { format: Format::Binary, ..by_channel }, "text")["data_b64"], "dGV4dA==");
     }
 
     #[test]
     fn a_message_without_a_user_may_have_a_topic() {
         let topics = vec!["field:room".parse().unwrap()];
         let rules = Rules { topics, ..rules("field:user", None, None) };
-        let receiver = |payload| rules.receiver(&message(payload));
+        let receiver = |payload| rules.pushes(&message(payload)).map(|pushes| pushes[0].receiver.clone());
         assert_eq!(receiver(r#"{"user":"ann","room":"7"}"#), Ok(Receiver::User("ann".into())));
         assert_eq!(receiver(r#"{"room":"7"}"#), Ok(Receiver::Topic("7".into())));
         assert_eq!(receiver("{}").unwrap_err(), "it names no receiver in field:user or field:room");
@@ -157,7 +278,7 @@ mod tests {
         let rules = rules("channel", None, None);
         let key = |identity: &str| {
             let message = Message { identity: identity.to_owned(), ..message("x") };
-            rules.push(rules.receiver(&message).unwrap(), &message).unwrap().idempotency_key
+            rules.pushes(&message).unwrap().remove(0).idempotency_key
         };
         assert_eq!(key("a"), key("a"));
         assert_ne!(key("a"), key("b"));

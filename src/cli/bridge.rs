@@ -1,8 +1,9 @@
 //! `switchboard bridge`: a process that connects Redis or Kafka to the API.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use serde_json::json;
 use switchboard_api::telemetry;
 use switchboard_bridge::api::WatchFilter;
@@ -11,7 +12,7 @@ use switchboard_bridge::health::Health;
 use switchboard_bridge::listener::MetricsListener;
 use switchboard_bridge::message::Selector;
 use switchboard_bridge::redis::{RedisServer, RedisSettings};
-use switchboard_bridge::rules::Rules;
+use switchboard_bridge::rules::{Format, Rules};
 use switchboard_bridge::{Bridge, Broker};
 use switchboard_client::wire::peer::Ack;
 use switchboard_runtime::clock;
@@ -50,10 +51,16 @@ pub enum BrokerArgs {
 /// Arguments of `bridge redis`.
 #[derive(Debug, Clone, Args)]
 pub struct RedisArgs {
-    /// Redis server: redis://USER:PASSWORD@HOST:PORT/DATABASE, or rediss:// for an encrypted
-    /// connection
+    /// Redis server: redis://USER:PASSWORD@HOST:PORT/DATABASE, rediss:// for an encrypted
+    /// connection, unix:///PATH, or redis+sentinel://HOST:PORT,HOST:PORT/MASTER
     #[arg(long, value_name = "URL", env = "SWITCHBOARD_REDIS_URL", hide_env_values = true)]
     pub redis: KeyText,
+    /// Certificate that the bridge presents to Redis
+    #[arg(long, value_name = "FILE", requires = "redis_key_file")]
+    pub redis_cert_file: Option<PathBuf>,
+    /// Private key of that certificate
+    #[arg(long, value_name = "FILE", requires = "redis_cert_file")]
+    pub redis_key_file: Option<PathBuf>,
     /// Channel to read, or a pattern such as `user:*`. Repeatable
     #[arg(long = "channel", value_name = "NAME")]
     pub channels: Vec<String>,
@@ -79,7 +86,7 @@ pub struct KafkaArgs {
     pub topics: Vec<String>,
     /// File with properties of librdkafka, such as `security.protocol=SASL_SSL`
     #[arg(long, value_name = "FILE")]
-    pub kafka_config: Option<std::path::PathBuf>,
+    pub kafka_config: Option<PathBuf>,
     /// Settings for every broker.
     #[command(flatten)]
     pub common: CommonArgs,
@@ -101,8 +108,14 @@ pub struct CommonArgs {
     /// Part of a message that is pushed. By default, the whole message
     #[arg(long, value_name = "PART")]
     pub data_from: Option<Selector>,
+    /// Part of a message that names connections which don't get it, by their ID or Pusher socket ID
+    #[arg(long, value_name = "PART")]
+    pub except_from: Option<Selector>,
+    /// Form of the messages
+    #[arg(long, value_enum, default_value_t, ignore_case = true)]
+    pub message_format: FormatArg,
     /// Push all payloads as binary data
-    #[arg(long)]
+    #[arg(long, conflicts_with = "message_format")]
     pub binary: bool,
     /// Condition for counting a push as delivered
     #[arg(long, value_enum, default_value_t)]
@@ -128,6 +141,21 @@ pub struct CommonArgs {
     /// API.
     #[command(flatten)]
     pub api: ApiOptions,
+}
+
+/// Value of `--message-format`.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub enum FormatArg {
+    /// JSON, text or binary data, by the content
+    #[default]
+    Auto,
+    /// Payloads are texts, also those that look like JSON
+    Text,
+    /// Packets of socket.io's Redis emitter
+    #[value(name = "socket.io")]
+    SocketIo,
+    /// Records that goim's logic writes to Kafka
+    Goim,
 }
 
 /// Changes that the bridge writes.
@@ -203,9 +231,13 @@ fn refused(why: impl Into<String>) -> CommandError {
 }
 
 fn redis(args: &RedisArgs) -> Result<Broker, CommandError> {
-    let RedisArgs { redis, channels, streams, max_entries, common } = args;
+    let RedisArgs { redis, redis_cert_file, redis_key_file, channels, streams, max_entries, common } = args;
     common.check(&[("--channel", channels.len()), ("--stream", streams.len())])?;
-    let server: RedisServer = redis.reveal().parse().map_err(|why| refused(format!("--redis: {why}")))?;
+    let mut server: RedisServer = redis.reveal().parse().map_err(|why| refused(format!("--redis: {why}")))?;
+    if let Some((certificate, key)) = redis_cert_file.clone().zip(redis_key_file.clone()) {
+        server =
+            server.with_certificate(certificate, key).map_err(|why| refused(format!("--redis-cert-file: {why}")))?;
+    }
     Ok(Broker::Redis(RedisSettings {
         server,
         channels: channels.clone(),
@@ -253,7 +285,8 @@ impl CommonArgs {
     fn check(&self, sources: &[(&str, usize)]) -> Result<(), CommandError> {
         let flags: Vec<&str> = sources.iter().map(|(flag, _)| *flag).collect();
         let count: usize = sources.iter().map(|(_, count)| count).sum();
-        let has_receivers = !self.user_from.is_empty() || !self.topic_from.is_empty();
+        let has_receivers =
+            !self.user_from.is_empty() || !self.topic_from.is_empty() || self.message_format == FormatArg::Goim;
         if count == 0 && self.changes.changes_to.is_none() {
             return Err(refused(format!("name what to read with {}, or --changes-to", flags.join(" or "))));
         }
@@ -270,12 +303,21 @@ impl CommonArgs {
     }
 
     fn rules(&self) -> Rules {
+        let format = match self.message_format {
+            _ if self.binary => Format::Binary,
+            FormatArg::Auto => Format::Auto,
+            FormatArg::Text => Format::Text,
+            FormatArg::SocketIo => Format::SocketIo,
+            FormatArg::Goim => Format::Goim,
+        };
+        let usual = |name: &str| (format == Format::SocketIo).then(|| Selector::Field(name.to_owned()));
         Rules {
             users: self.user_from.clone(),
             topics: self.topic_from.clone(),
-            event: self.event_from.clone(),
-            data: self.data_from.clone(),
-            binary: self.binary,
+            event: self.event_from.clone().or_else(|| usual("event")),
+            data: self.data_from.clone().or_else(|| usual("data")),
+            except: self.except_from.clone().or_else(|| usual("except")),
+            format,
             ack: Ack::from(self.ack),
             ttl_ms: self.ttl.map(clock::millis),
         }

@@ -81,7 +81,10 @@ pub fn socket_id(id: ConnectionId) -> String {
 }
 
 /// Connection that a socket id names; `None` for an id that no gateway has made.
-pub(super) fn connection_of(socket_id: &str) -> Result<Option<ConnectionId>, String> {
+///
+/// # Errors
+/// If the text is no socket id.
+pub fn connection_of(socket_id: &str) -> Result<Option<ConnectionId>, String> {
     let is_number = |text: &str| !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
     let (epoch, rest) = socket_id
         .split_once('.')

@@ -16,6 +16,9 @@ struct Api {
     /// Numbers of the pushed messages, by user.
     pushed: Lock<HashMap<String, Vec<u64>>>,
     buried: Lock<Vec<String>>,
+    /// Error for every dead letter.
+    burial_error: Lock<Option<String>>,
+    health: Health,
 }
 
 impl Api {
@@ -53,11 +56,18 @@ impl Api {
             attempt.boxed()
         });
         let bury: BuryFn = Arc::new(move |letter| {
-            burying.buried.lock().push(letter.reason);
-            std::future::ready(Ok(())).boxed()
+            let error = burying.burial_error.lock().clone();
+            burying.buried.lock().extend(error.is_none().then_some(letter.reason));
+            std::future::ready(error.map_or(Ok(()), Err)).boxed()
         });
         let rules = Rules { users: vec!["field:user".parse().unwrap()], ..Rules::default() };
-        let outlet = Outlet { rules: Arc::new(rules), push, bury: Some(bury), burials: Arc::default() };
+        let outlet = Outlet {
+            rules: Arc::new(rules),
+            push,
+            bury: Some(bury),
+            burials: Arc::default(),
+            health: self.health.clone(),
+        };
         Deliveries::new(outlet, limits)
     }
 }
@@ -103,7 +113,7 @@ async fn what_can_never_be_delivered_is_a_dead_letter_and_holds_up_nobody() {
     assert_eq!((receipts, api.pushed_to("ann")), (vec![1, 2, 3], vec![2]));
     let mut buried = api.buried.lock().clone();
     buried.sort_unstable();
-    assert_eq!(buried, ["it names no receiver in field:user", "too large"]);
+    assert_eq!(buried, ["it names no receiver in field:user", "user \"ann\": too large"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -120,7 +130,7 @@ async fn an_outage_lasts_as_long_as_it_wants_and_an_unreached_user_half_a_minute
     let began = Instant::now();
     all_settled(&mut deliveries).await;
     assert!((30..45).contains(&began.elapsed().as_secs()), "{:?}", began.elapsed());
-    assert_eq!(*api.buried.lock(), ["timeout"]);
+    assert_eq!(*api.buried.lock(), ["user \"ann\": timeout"]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -138,4 +148,42 @@ async fn a_source_waits_for_room_in_messages_and_bytes() {
     assert!(!deliveries.has_room(), "a message takes more than 100 bytes");
     deliveries.settled().await;
     assert!(deliveries.has_room() && deliveries.count() == 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_letter_that_is_refused_waits_alone_and_is_reported() {
+    let api = Api::planning("ann", &[Attempt::Refused(String::from("too large"))]);
+    *api.burial_error.lock() = Some(String::from("WRONGTYPE"));
+    let mut deliveries = api.deliveries(MANY);
+    deliveries.add(numbered("ann", 1), 1);
+    deliveries.add(numbered("ann", 2), 2);
+    assert_eq!(deliveries.settled().await, 2);
+    assert_eq!(api.health.check().unwrap_err(), "dead letters can't be stored: WRONGTYPE");
+    *api.burial_error.lock() = None;
+    assert_eq!((deliveries.settled().await, api.health.check()), (1, Ok(())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_users_do_not_delay_the_next_one() {
+    let api = Arc::new(Api::default());
+    let mut deliveries = api.deliveries(MANY);
+    for user in (0..500).map(|n| format!("silent-{n}")) {
+        api.planned.lock().insert(user.clone(), vec![Attempt::Unreached(String::new()); 100]);
+        deliveries.add(numbered(&user, 0), 0);
+    }
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let began = Instant::now();
+    deliveries.add(numbered("ann", 1), 1);
+    assert_eq!((deliveries.settled().await, began.elapsed().as_secs()), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_message_for_several_users_is_settled_after_the_last() {
+    let api = Api::planning("bob", &vec![Attempt::Unavailable(String::from("no majority")); 3]);
+    let mut deliveries = api.deliveries(MANY);
+    deliveries.add(message(r#"{"user":["ann","bob","ann"],"n":1}"#), 1);
+    deliveries.add(numbered("ann", 2), 2);
+    assert_eq!(deliveries.settled().await, 2);
+    assert_eq!(api.health.check().unwrap_err(), "pushes wait: no majority");
+    assert_eq!((deliveries.settled().await, api.pushed_to("ann"), api.pushed_to("bob")), (1, vec![1, 2], vec![1]));
 }

@@ -146,6 +146,10 @@ fn send(producer: &FutureProducer, record: FutureRecord<'_, str, [u8]>) -> Resul
 }
 
 impl ChangeLog for ChangeTopic {
+    fn has_entries(&self) -> bool {
+        self.ends.values().any(|end| *end > 0)
+    }
+
     async fn position(&mut self) -> Result<Option<Position>, String> {
         let (producer, consumer, topic) = (self.producer.clone(), Arc::clone(&self.consumer), Arc::clone(&self.topic));
         let found = apart(move || {

@@ -6,16 +6,18 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use rdkafka::Message as _;
 use rdkafka::consumer::{CommitMode, Consumer, StreamConsumer};
-use rdkafka::error::KafkaError;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Headers};
+use rdkafka::{Message as _, Offset, TopicPartitionList};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::threads;
 use tokio_util::sync::CancellationToken;
 
+use super::assignments::{Assignments, Partition};
 use super::offsets::Offsets;
 use super::{KafkaSettings, WITHIN, apart};
 use crate::backoff::Backoff;
@@ -30,38 +32,47 @@ const FULL_MAX: Duration = Duration::from_secs(60);
 /// Interval of the checks whether the brokers answer.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
 
-/// Partition, and offset within it.
-pub(super) type Place = ((Arc<str>, i32), i64);
+/// Time for which an error of the consumer makes the bridge unready, unless records follow.
+const ERROR_FOR: Duration = Duration::from_secs(15);
 
-/// Subscribes to the topics.
-pub(super) fn subscribe(settings: &KafkaSettings) -> Result<StreamConsumer, KafkaError> {
-    let begin = if settings.from_start { "earliest" } else { "latest" };
+/// Interval of the checks whether the group has accepted the bridge.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
+
+/// Partition, and offset within it.
+pub(super) type Place = (Partition, i64);
+
+type GroupConsumer = StreamConsumer<Assignments>;
+
+/// Creates the consumer, which has not joined its group yet.
+pub(super) fn create(settings: &KafkaSettings) -> Result<GroupConsumer, KafkaError> {
     let defaults = [
-        ("auto.offset.reset", begin),
+        // `Assignments` says where a partition begins. This is for an offset that was deleted.
+        ("auto.offset.reset", "earliest"),
         ("auto.commit.interval.ms", "1000"),
+        ("statistics.interval.ms", "5000"),
         // Records that wait in memory, besides those that are being pushed.
         ("queued.max.messages.kbytes", "32768"),
     ];
     let mut config = settings.client(&defaults);
     // The position is committed from time to time, and only passes records with an outcome.
     config.set("group.id", &settings.group).set("enable.auto.commit", "true").set("enable.auto.offset.store", "false");
-    let consumer: StreamConsumer = config.create()?;
-    consumer.subscribe(&settings.topics.iter().map(String::as_str).collect::<Vec<_>>())?;
-    Ok(consumer)
+    config.create_with_context(Assignments::default())
 }
 
 /// Reads records until `stop`, settles them, and commits.
 pub(super) async fn run(
-    consumer: StreamConsumer,
+    consumer: GroupConsumer,
     settings: KafkaSettings,
     mut deliveries: Deliveries<Place>,
-    health: PartHealth,
+    [brokers, group]: [PartHealth; 2],
     stop: CancellationToken,
 ) {
     let consumer = Arc::new(consumer);
-    tokio::select! {
-        () = pass_on(&consumer, &settings.group, &mut deliveries, &stop) => {}
-        () = check(Arc::clone(&consumer), settings.topics, health) => {}
+    if stop.run_until_cancelled(join(&consumer, &settings, &brokers)).await.is_some() {
+        tokio::select! {
+            () = pass_on(&consumer, &settings.group, &mut deliveries, &group, &stop) => {}
+            () = check(&consumer, &settings.topics, &brokers) => {}
+        }
     }
     // Leaving the group waits for an answer.
     let _ = threads::apart(move || {
@@ -72,36 +83,94 @@ pub(super) async fn run(
     .await;
 }
 
-/// Reports from time to time whether the brokers know all topics.
-async fn check(consumer: Arc<StreamConsumer>, topics: Vec<String>, health: PartHealth) {
+/// Notes where the partitions end now, and subscribes.
+async fn join(consumer: &Arc<GroupConsumer>, settings: &KafkaSettings, health: &PartHealth) {
+    let reset = settings.properties.iter().rfind(|(name, _)| name == "auto.offset.reset");
+    let from_start =
+        reset.map_or(settings.from_start, |(_, to)| matches!(&**to, "earliest" | "smallest" | "beginning"));
+    let mut backoff = Backoff::default();
     loop {
-        for topic in &topics {
-            let (consumer, name) = (Arc::clone(&consumer), topic.clone());
+        let (consumer, topics) = (Arc::clone(consumer), settings.topics.clone());
+        let joined = apart(move || {
+            for topic in topics.iter().filter(|_| !from_start) {
+                note_ends(&consumer, topic)?;
+            }
+            consumer.subscribe(&topics.iter().map(String::as_str).collect::<Vec<_>>())
+        });
+        match joined.await {
+            Ok(()) => return,
+            Err(problem) => health.fails(&problem),
+        }
+        backoff.pause().await;
+    }
+}
+
+fn note_ends(consumer: &GroupConsumer, topic: &str) -> Result<(), KafkaError> {
+    // A name with `^` is a pattern.
+    let metadata = consumer.fetch_metadata(Some(topic).filter(|topic| !topic.starts_with('^')), WITHIN)?;
+    let mut all = TopicPartitionList::new();
+    for topic in metadata.topics() {
+        for partition in topic.partitions() {
+            all.add_partition(topic.name(), partition.id());
+        }
+    }
+    if all.count() == 0 {
+        return Ok(());
+    }
+    // A partition with an offset needs no start, and its leader may be down.
+    for place in consumer.committed_offsets(all, WITHIN)?.elements() {
+        if !matches!(place.offset(), Offset::Offset(_)) {
+            let (_, end) = consumer.fetch_watermarks(place.topic(), place.partition(), WITHIN)?;
+            consumer.context().starts.lock().entry((place.topic().into(), place.partition())).or_insert(end);
+        }
+    }
+    Ok(())
+}
+
+/// Reports from time to time whether the brokers know all topics.
+async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHealth) {
+    loop {
+        let mut problems = Vec::new();
+        for topic in topics {
+            let (consumer, name) = (Arc::clone(consumer), topic.clone());
             let asked = apart(move || consumer.fetch_metadata(Some(&name), WITHIN)).await;
             let problem = match asked {
                 Ok(found) => found.topics().iter().find_map(|topic| topic.error()).map(|error| format!("{error:?}")),
                 Err(error) => Some(error),
             };
-            match problem {
-                None => health.works(),
-                Some(problem) => health.fails(&format!("topic {topic}: {problem}")),
-            }
+            problems.extend(problem.map(|problem| format!("topic {topic}: {problem}")));
+        }
+        if problems.is_empty() {
+            health.works();
+        } else {
+            health.fails(&problems.join(", "));
         }
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
 
-async fn pass_on(consumer: &StreamConsumer, group: &str, deliveries: &mut Deliveries<Place>, stop: &CancellationToken) {
-    let mut partitions = HashMap::<(Arc<str>, i32), Offsets>::new();
-    let (mut backoff, mut is_paused, mut full_until) = (Backoff::default(), false, Deadline::after(FULL_MAX));
+async fn pass_on(
+    consumer: &Arc<GroupConsumer>,
+    group: &str,
+    deliveries: &mut Deliveries<Place>,
+    health: &PartHealth,
+    stop: &CancellationToken,
+) {
+    let Assignments { is_member, is_paused, .. } = &**consumer.context();
+    let mut partitions = HashMap::<Partition, Offsets>::new();
+    let (mut backoff, mut full_until) = (Backoff::default(), Deadline::after(FULL_MAX));
+    // Time until which the last error counts, and whether it has ended all reading.
+    let (mut error_until, mut is_stuck) = (None::<Deadline>, false);
+    let mut looks = tokio::time::interval(LOOK_EVERY);
     while !(stop.is_cancelled() && deliveries.count() == 0) {
         let has_room = deliveries.has_room();
         if has_room {
             full_until = Deadline::after(FULL_MAX);
         }
-        if has_room && is_paused {
-            is_paused = consumer.assignment().and_then(|all| consumer.resume(&all)).is_err();
+        if has_room && is_paused.load(Ordering::Relaxed) {
+            is_paused.store(consumer.assignment().and_then(|all| consumer.resume(&all)).is_err(), Ordering::Relaxed);
         }
+        let reads = has_room || is_paused.load(Ordering::Relaxed);
         tokio::select! {
             (partition, offset) = deliveries.settled() => {
                 let position = partitions.entry(partition.clone()).or_default().settle(offset);
@@ -109,19 +178,30 @@ async fn pass_on(consumer: &StreamConsumer, group: &str, deliveries: &mut Delive
                 let _ = consumer.store_offset(&partition.0, partition.1, position - 1);
             }
             // Paused partitions have no records, but reading them shows that this consumer lives.
-            record = consumer.recv(), if (has_room || is_paused) && !stop.is_cancelled() => match record {
+            record = consumer.recv(), if reads && !is_stuck && !stop.is_cancelled() => match record {
                 Ok(record) => {
                     let partition = (Arc::from(record.topic()), record.partition());
                     partitions.entry(partition.clone()).or_default().begin(record.offset());
                     deliveries.add(received(&record, group), (partition, record.offset()));
-                    backoff = Backoff::default();
+                    (backoff, error_until) = (Backoff::default(), None);
                 }
-                // `check` reports the problem.
-                Err(_) => backoff.pause().await,
+                Err(error) => {
+                    // The library passes over records that it can't decompress.
+                    is_stuck = error.rdkafka_error_code() == Some(RDKafkaErrorCode::NotImplemented);
+                    let cause = if is_stuck { "; records with Zstandard need the feature kafka-zstd" } else { "" };
+                    health.fails(&format!("{error}{cause}"));
+                    error_until = Some(Deadline::after(ERROR_FOR));
+                    backoff.pause().await;
+                }
             },
-            () = full_until.passed(), if !has_room && !is_paused => {
-                is_paused = consumer.assignment().and_then(|all| consumer.pause(&all)).is_ok();
+            () = full_until.passed(), if !reads => {
+                is_paused.store(consumer.assignment().and_then(|all| consumer.pause(&all)).is_ok(), Ordering::Relaxed);
                 full_until = Deadline::after(FULL_MAX);
+            }
+            _ = looks.tick() => {
+                if is_member.load(Ordering::Relaxed) && !is_stuck && error_until.is_none_or(|until| until.has_passed()) {
+                    health.works();
+                }
             }
             () = stop.cancelled(), if !stop.is_cancelled() => {}
         }

@@ -1,5 +1,6 @@
 //! Bridge of Kafka: topics as pushes, and changes into a topic.
 
+mod assignments;
 mod change_topic;
 mod consumer;
 mod offsets;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt;
 use rdkafka::ClientConfig;
-use rdkafka::error::KafkaError;
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 use switchboard_deadline::Deadline;
@@ -98,19 +99,29 @@ impl KafkaSettings {
     }
 }
 
-/// Stores a dead letter: the record as it was, with its origin and the reason in headers.
+/// Stores a dead letter: the record as it was, with its origin and the reason in headers. Of a
+/// record that is too large for the topic, only these headers and its size are stored.
 async fn store(producer: &FutureProducer, topic: &str, letter: &DeadLetter) -> Result<(), String> {
     let DeadLetter { message, reason } = letter;
     let mut headers = OwnedHeaders::new();
     let own = [("dead-reason", reason.as_bytes()), ("dead-topic", message.channel.as_bytes())];
     let own = own.into_iter().chain([("dead-offset", message.place.as_bytes())]);
-    for (key, value) in own.chain(message.headers.iter().map(|(name, value)| (name.as_str(), value.as_slice()))) {
+    for (key, value) in own {
         headers = headers.insert(Header { key, value: Some(value) });
     }
     let Content::Payload(payload) = &message.content else { return Ok(()) };
-    let mut record = FutureRecord::<[u8], [u8]>::to(topic).payload(payload).headers(headers);
+    let add = |all: OwnedHeaders, (key, value): &(String, Vec<u8>)| all.insert(Header { key, value: Some(value) });
+    let all = message.headers.iter().fold(headers.clone(), add);
+    let mut record = FutureRecord::<[u8], [u8]>::to(topic).payload(payload).headers(all);
     record.key = message.key.as_deref();
-    producer.send(record, WITHIN).await.map(drop).map_err(|(error, _)| error.to_string())
+    let stored = match producer.send(record, WITHIN).await {
+        Err((KafkaError::MessageProduction(RDKafkaErrorCode::MessageSizeTooLarge), _)) => {
+            let headers = headers.insert(Header { key: "dead-omitted-bytes", value: Some(&payload.len().to_string()) });
+            producer.send(FutureRecord::<[u8], [u8]>::to(topic).headers(headers), WITHIN).await
+        }
+        stored => stored,
+    };
+    stored.map(drop).map_err(|(error, _)| error.to_string())
 }
 
 /// Runs the bridge until `stop`, and finishes what is under way.
@@ -119,8 +130,9 @@ pub(crate) async fn run(settings: KafkaSettings, bridge: Bridge, stop: Cancellat
     let mut tasks = JoinSet::new();
     if !settings.topics.is_empty() {
         let deliveries = Deliveries::new(bridge.outlet(settings.bury().map_err(unusable)?), DeliveryLimits::shared(1));
-        let consumer = consumer::subscribe(&settings).map_err(unusable)?;
-        let health = bridge.health.part(format!("Kafka {}", settings.brokers));
+        let consumer = consumer::create(&settings).map_err(unusable)?;
+        let parts = [format!("Kafka {}", settings.brokers), format!("group {}", settings.group)];
+        let health = parts.map(|name| bridge.health.part(name));
         tasks.spawn(consumer::run(consumer, settings.clone(), deliveries, health, stop.clone()));
     }
     if let Some(topic) = &settings.changes_to {

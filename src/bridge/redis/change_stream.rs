@@ -17,11 +17,12 @@ pub(super) struct ChangeStream {
     connection: Option<Connection>,
     /// Stored position, as the script has to find it.
     found: String,
+    has_entries: bool,
 }
 
 impl ChangeStream {
     pub(super) fn new(server: RedisServer, key: &str, entries_max: u64) -> Self {
-        Self { server, key: key.to_owned(), entries_max, connection: None, found: String::new() }
+        Self { server, key: key.to_owned(), entries_max, connection: None, found: String::new(), has_entries: false }
     }
 
     /// Key of the position, on the same node of a Redis cluster.
@@ -29,15 +30,8 @@ impl ChangeStream {
         format!("{{{}}}:position", self.key)
     }
 
-    async fn connection(&mut self) -> Result<Connection, RedisError> {
-        match self.connection.take() {
-            Some(connection) => Ok(connection),
-            None => self.server.connect().await,
-        }
-    }
-
     async fn append(&mut self, changes: &[Change], position: &str) -> Result<bool, RedisError> {
-        let connection = self.connection().await?;
+        let connection = self.server.reuse(&mut self.connection).await?;
         let mut script = cmd("EVAL");
         script.arg(SCRIPT).arg(2).arg(&self.key).arg(self.position_key());
         script.arg(&self.found).arg(position).arg(self.entries_max);
@@ -55,10 +49,18 @@ impl ChangeStream {
 }
 
 impl ChangeLog for ChangeStream {
+    fn has_entries(&self) -> bool {
+        self.has_entries
+    }
+
     async fn position(&mut self) -> Result<Option<Position>, String> {
-        let connection = self.connection().await.map_err(|error| error.to_string())?;
+        let connection = self.server.reuse(&mut self.connection).await.map_err(|error| error.to_string())?;
         let read = connection.send::<Option<String>>(cmd("GET").arg(self.position_key())).await;
         self.found = read.map_err(|error| error.to_string())?.unwrap_or_default();
+        if self.found.is_empty() {
+            // A user without the right to count still gets its changes.
+            self.has_entries = connection.send::<u64>(cmd("XLEN").arg(&self.key)).await.is_ok_and(|length| length > 0);
+        }
         self.connection = Some(connection);
         if self.found.is_empty() { Ok(None) } else { self.found.parse().map(Some) }
     }

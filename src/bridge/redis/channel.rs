@@ -1,130 +1,125 @@
-//! Messages of Redis channels. Redis keeps none for a subscriber that is away, so a message is
-//! pushed at most once.
+//! Reader of a Redis channel: pushes the backlog of its subscription, and reports its place.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures_util::StreamExt;
-use metrics::counter;
-use redis::aio::PubSub;
-use redis::{Msg, RedisResult};
+use redis::RedisResult;
 use switchboard_deadline::Deadline;
-use switchboard_runtime::chance;
-use switchboard_runtime::net::LogThrottle;
 use tokio_util::sync::CancellationToken;
 
+use super::backlog::Place;
 use super::leases::LeaseEnd;
-use super::server::{RedisServer, WITHIN, late};
-use crate::backoff::Backoff;
+use super::server::Connection;
+use super::subscription::Subscription;
 use crate::delivery::Deliveries;
-use crate::health::PartHealth;
-use crate::message::{Content, Message};
 
-/// Interval of pings, which find a dead connection.
-const PING_EVERY: Duration = Duration::from_secs(10);
+/// Interval of reports. The successor of a killed bridge repeats the pushes of this time.
+const REPORT_EVERY: Duration = Duration::from_millis(250);
 
-/// Channel, or pattern of channels, to read.
-#[derive(Debug, Clone)]
-pub(super) struct ChannelSource {
-    pub(super) server: RedisServer,
-    pub(super) name: String,
-    /// End of the lease, after which another bridge may have subscribed.
-    pub(super) lease: LeaseEnd,
+/// Longest wait for Redis when the reader stops.
+const LAST_WITHIN: Duration = Duration::from_secs(2);
+
+/// Role of this bridge as the reader of a channel. Dropping it leaves the backlog to others.
+pub(super) struct ChannelReader {
+    subscription: Arc<Subscription>,
+    /// End of the lease, after which another bridge may be the reader.
+    lease: LeaseEnd,
 }
 
-/// Reads a channel until `stop`, and then settles all messages that arrived.
-pub(super) async fn run(
-    source: ChannelSource,
-    mut deliveries: Deliveries<()>,
-    health: PartHealth,
-    stop: CancellationToken,
-) {
-    let (mut backoff, overload) = (Backoff::default(), LogThrottle::default());
-    while !stop.is_cancelled() {
-        let subscribed = tokio::select! {
-            subscribed = source.server.subscribe(&source.name) => subscribed,
-            () = settle(&mut deliveries) => continue,
-        };
-        let problem = match subscribed {
-            Ok(channel) => {
-                health.works();
-                backoff = Backoff::default();
-                match source.pass_on(channel, &mut deliveries, &overload, &stop).await {
-                    Ok(()) => break,
-                    Err(error) => format!("{error}; messages of {:?} are lost until the next connection", source.name),
-                }
+impl ChannelReader {
+    pub(super) fn new(subscription: Arc<Subscription>, lease: LeaseEnd) -> Self {
+        let evicted = subscription.backlog.lock().take_over();
+        if evicted > 0 {
+            subscription.dropped(evicted);
+        }
+        Self { subscription, lease }
+    }
+
+    /// Pushes messages until `stop`, and then all that were published before.
+    pub(super) async fn run(self, deliveries: Deliveries<u64>, stop: CancellationToken) {
+        let mut reporter = Reporter { subscription: &self.subscription, connection: None, reported: None };
+        let reports = async {
+            loop {
+                // The next report makes up for one that fails.
+                let _ = reporter.report().await;
+                tokio::time::sleep(REPORT_EVERY).await;
             }
-            Err(error) => error.to_string(),
         };
-        health.fails(&problem);
         tokio::select! {
-            () = backoff.pause() => {}
-            () = settle(&mut deliveries) => {}
+            () = self.pass_on(deliveries, &stop) => {}
+            () = reports => {}
         }
+        // Without this report the successor repeats some pushes.
+        let _ = Deadline::after(LAST_WITHIN).limit(reporter.report()).await;
     }
-    while deliveries.count() > 0 {
-        deliveries.settled().await;
-    }
-}
 
-/// Lets deliveries go on while something else is waited for.
-async fn settle(deliveries: &mut Deliveries<()>) {
-    loop {
-        deliveries.settled().await;
-    }
-}
-
-impl ChannelSource {
-    /// Passes on messages until `stop` or the end of the lease.
-    async fn pass_on(
-        &self,
-        channel: PubSub,
-        deliveries: &mut Deliveries<()>,
-        overload: &LogThrottle,
-        stop: &CancellationToken,
-    ) -> RedisResult<()> {
-        let (mut control, mut messages) = channel.split();
-        let mut pings = tokio::time::interval(PING_EVERY);
+    async fn pass_on(&self, mut deliveries: Deliveries<u64>, stop: &CancellationToken) {
+        let Subscription { backlog, arrival, .. } = &*self.subscription;
+        let mut last = std::pin::pin!(self.last(stop));
+        let (mut next, mut end) = (0, None);
         loop {
+            // Messages wait while Redis stalls, until it says who the reader is.
+            if self.lease.is_ahead() {
+                let until = end.unwrap_or(u64::MAX).min(backlog.lock().end()).max(next);
+                let messages = backlog.lock().messages(next..until);
+                for (number, message) in messages {
+                    deliveries.add(message, number);
+                }
+                next = until;
+            }
+            if end.is_some_and(|end| next >= end) && deliveries.count() == 0 {
+                return;
+            }
             tokio::select! {
-                () = stop.cancelled() => return Ok(()),
-                () = deliveries.settled() => {}
-                // The client has no limit of its own, so messages are always taken.
-                message = messages.next() => {
-                    let Some(message) = message else { return Err(broken()) };
-                    if !self.lease.is_ahead() {
-                        return Err(std::io::Error::other("the lease of this bridge is over").into());
-                    }
-                    if deliveries.has_room() {
-                        deliveries.add(received(&message), ());
-                    } else {
-                        counter!("switchboard_bridge_messages_total", "outcome" => "dropped").increment(1);
-                        if overload.is_due() {
-                            tracing::warn!(channel = self.name, "messages arrive faster than they can be pushed, and are dropped");
-                        }
-                    }
-                }
-                _ = pings.tick() => {
-                    let pong = Deadline::after(WITHIN).limit(control.ping::<redis::Value>());
-                    pong.await.map_err(late)??;
-                }
+                number = deliveries.settled() => backlog.lock().settle(number),
+                () = arrival.notified() => {}
+                () = tokio::time::sleep(REPORT_EVERY), if !self.lease.is_ahead() => {}
+                number = &mut last, if end.is_none() => end = Some(number),
             }
         }
     }
+
+    /// Waits for `stop`, and returns the number after the messages that were published until then.
+    /// Every bridge that can take over has subscribed by that time.
+    async fn last(&self, stop: &CancellationToken) -> u64 {
+        stop.cancelled().await;
+        let subscription = &self.subscription;
+        let arrived = async {
+            let mark = subscription.mark(&subscription.server.connect().await?).await?;
+            while !subscription.backlog.lock().has_mark(&mark) {
+                tokio::time::sleep(REPORT_EVERY / 25).await;
+            }
+            RedisResult::Ok(())
+        };
+        if subscription.has_marks.load(Ordering::Relaxed) {
+            // Without Redis nothing more arrives.
+            let _ = Deadline::after(LAST_WITHIN).limit(arrived).await;
+        }
+        subscription.backlog.lock().end()
+    }
 }
 
-fn broken() -> redis::RedisError {
-    std::io::Error::from(std::io::ErrorKind::ConnectionReset).into()
+impl Drop for ChannelReader {
+    fn drop(&mut self) {
+        self.subscription.backlog.lock().stand_by();
+    }
 }
 
-fn received(message: &Msg) -> Message {
-    Message {
-        channel: Arc::from(message.get_channel_name()),
-        place: String::new(),
-        // Nobody else repeats this message.
-        identity: chance::nonce(),
-        key: None,
-        headers: Vec::new(),
-        content: Content::Payload(message.get_payload_bytes().to_vec()),
+/// Sender of the reader's place.
+struct Reporter<'a> {
+    subscription: &'a Subscription,
+    connection: Option<Connection>,
+    reported: Option<Place>,
+}
+
+impl Reporter<'_> {
+    async fn report(&mut self) -> RedisResult<()> {
+        let place = self.subscription.backlog.lock().settled();
+        let Some(place) = place.filter(|place| self.reported.as_ref() != Some(place)) else { return Ok(()) };
+        let connection = self.subscription.server.reuse(&mut self.connection).await?;
+        self.subscription.report(&connection, &place).await?;
+        (self.connection, self.reported) = (Some(connection), Some(place));
+        Ok(())
     }
 }

@@ -2,7 +2,8 @@
 --
 -- KEYS: all bridges with the ends of their leases; owners of the sources; bridges of these sources.
 -- ARGV: id of the bridge; its lease in ms, 0 to leave; then each source, and 1 if the bridge reads it.
--- Returns the fair number of sources for one bridge, and the sources that this one owns.
+-- Returns the fair number of sources for one bridge, the number of bridges that report no places in
+-- channels, and the sources that this one owns.
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local id, lease = ARGV[1], tonumber(ARGV[2])
@@ -28,7 +29,7 @@ for at = 3, #ARGV, 2 do
   end
 end
 if lease == 0 then
-  return { 0 }
+  return { 0, 0 }
 end
 local share = math.ceil((#ARGV - 2) / 2 / redis.call('ZCARD', KEYS[3]))
 while #own < share and #free > 0 do
@@ -36,4 +37,8 @@ while #own < share and #free > 0 do
   redis.call('HSET', KEYS[2], source, id)
   own[#own + 1] = source
 end
-return { share, unpack(own) }
+local silent = 0
+for _, bridge in ipairs(redis.call('ZRANGEBYSCORE', KEYS[1], '-inf', '+inf')) do
+  silent = silent + (bridge:sub(1, 6) == 'marks:' and 0 or 1)
+end
+return { share, silent, unpack(own) }

@@ -43,13 +43,17 @@ pub(super) type SourceUse<'a> = (&'a str, bool);
 pub(super) struct Share {
     pub(super) fair: usize,
     pub(super) own: Vec<String>,
+    /// Whether a bridge of `15d2877` runs, which reports no places in channels.
+    pub(super) has_silent_bridge: bool,
+    /// End of the lease.
+    until: Instant,
 }
 
 /// Lease of this bridge.
 pub(super) struct Leases {
     server: RedisServer,
     connection: Option<Connection>,
-    /// Random id of this bridge.
+    /// Random id of this bridge. Its prefix tells others that it reports its places in channels.
     id: String,
     keys: [String; 3],
     pub(super) end: LeaseEnd,
@@ -64,21 +68,26 @@ impl Leases {
         let peers = hex(&Sha256::digest(sorted.join("\n"))[..8]);
         // Keys with equal braces are on the same node of a Redis cluster.
         let keys = ["bridges", "owners", &peers].map(|name| format!("{{switchboard:{group}}}:{name}"));
-        Self { server, connection: None, id: chance::nonce(), keys, end: LeaseEnd::default() }
+        Self { server, connection: None, id: format!("marks:{}", chance::nonce()), keys, end: LeaseEnd::default() }
     }
 
     /// Renews the lease, and returns the sources of this bridge.
     pub(super) async fn renew(&mut self, sources: &[SourceUse<'_>]) -> RedisResult<Share> {
         let began = Instant::now();
         let answer = self.run(LEASE, sources).await?;
-        *self.end.0.lock() = Some(began + LEASE);
         let mut parts = answer.into_iter();
         let fair = match parts.next() {
             Some(Value::Int(fair)) => usize::try_from(fair).unwrap_or(1),
             _ => 1,
         };
+        let has_silent_bridge = parts.next() != Some(Value::Int(0));
         let own = parts.filter_map(|source| redis::from_redis_value(source).ok()).collect();
-        Ok(Share { fair, own })
+        Ok(Share { fair, own, has_silent_bridge, until: began + LEASE })
+    }
+
+    /// Lets the readers go on. Those of sources outside the share must have been stopped.
+    pub(super) fn extend(&self, share: &Share) {
+        *self.end.0.lock() = Some(share.until);
     }
 
     /// Ends the lease, so that others take over at once.

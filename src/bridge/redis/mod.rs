@@ -1,13 +1,24 @@
 //! Bridge of Redis: streams and channels as pushes, and changes into a stream.
+//!
+//! - `address`, `server`: URLs and connections; `leases`: the one reader of each source
+//! - `group`, `stream`: what every bridge knows of a stream, and its reader
+//! - `subscription`, `backlog`, `glob`, `channel`: the same for a channel
+//! - `change_stream`: changes of the directory
 
+mod address;
+mod backlog;
 mod change_stream;
 mod channel;
+mod glob;
+mod group;
 mod leases;
 mod server;
 mod stream;
+mod subscription;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -26,10 +37,11 @@ use crate::delivery::{BuryFn, DeadLetter, Deliveries, DeliveryLimits};
 use crate::message::Content;
 use crate::{Bridge, DRAIN};
 use change_stream::ChangeStream;
-use channel::ChannelSource;
-use leases::{Leases, RENEW_EVERY, SourceUse};
-use server::Connection;
-use stream::StreamSource;
+use channel::ChannelReader;
+use group::Group;
+use leases::{Leases, RENEW_EVERY, Share, SourceUse};
+use server::{Connection, explained};
+use subscription::Subscription;
 
 /// Sources and targets in Redis.
 #[derive(Debug, Clone)]
@@ -53,27 +65,34 @@ pub struct RedisSettings {
 }
 
 /// One thing that a bridge reads, or the stream that it writes.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug)]
 enum Source {
-    Channel(String),
-    Stream(String),
+    Channel(Arc<Subscription>),
+    Stream(Arc<Group>),
     Changes(String),
 }
 
 impl Source {
     fn name(&self) -> String {
         match self {
-            Self::Channel(name) => format!("channel {name}"),
-            Self::Stream(key) => format!("stream {key}"),
+            Self::Channel(subscription) => format!("channel {}", subscription.name),
+            Self::Stream(group) => format!("stream {}", group.stream),
             Self::Changes(key) => format!("changes to {key}"),
         }
     }
 }
 
 impl RedisSettings {
+    fn limits(&self) -> DeliveryLimits {
+        DeliveryLimits::shared(self.channels.len() + self.streams.len())
+    }
+
     fn sources(&self) -> BTreeMap<String, Source> {
-        let channels = self.channels.iter().cloned().map(Source::Channel);
-        let streams = self.streams.iter().cloned().map(Source::Stream);
+        let subscription =
+            |name| Subscription::new(self.server.clone(), &self.group, name, &self.channels, self.limits());
+        let channels = self.channels.iter().map(|name| Source::Channel(Arc::new(subscription(name))));
+        let streams =
+            self.streams.iter().map(|key| Source::Stream(Arc::new(Group::new(key, &self.group, self.from_start))));
         let all = channels.chain(streams).chain(self.changes_to.iter().cloned().map(Source::Changes));
         all.map(|source| (source.name(), source)).collect()
     }
@@ -91,15 +110,12 @@ impl RedisSettings {
             let attempts = Arc::clone(&attempts);
             let stored = async move {
                 let mut connection = connection.lock().await;
-                let own = match connection.take() {
-                    Some(own) => own,
-                    None => server.connect().await?,
-                };
+                let own = server.reuse(&mut connection).await?;
                 own.send::<Value>(&letter_command(&key, entries_max, &letter)).await?;
                 *connection = Some(own);
                 Ok(())
             };
-            async move { server::limited(&attempts, stored).await.map_err(|error| error.to_string()) }.boxed()
+            async move { server::limited(&attempts, stored).await.map_err(|error| explained(&error)) }.boxed()
         }))
     }
 }
@@ -140,12 +156,32 @@ impl SourceReaders {
         self.sources.retain(|_, (_, task)| !task.is_finished());
     }
 
+    /// Aborts the readers of sources that another bridge reads now.
+    fn keep(&mut self, share: &Share) {
+        self.sources.retain(|name, (_, task)| {
+            share.own.contains(name) || {
+                task.abort();
+                false
+            }
+        });
+    }
+
+    /// Stops one reader if this bridge has too many, so that a new bridge gets a part of the work.
+    fn shed(&self, share: &Share) {
+        let mut staying = self.sources.values().filter(|(own, _)| !own.is_cancelled());
+        if staying.clone().count() > share.fair
+            && let Some((own, _)) = staying.next_back()
+        {
+            own.cancel();
+        }
+    }
+
     /// Lets the sources settle what they have read, within [`DRAIN`].
     async fn finish(&mut self) {
         self.sources.values().for_each(|(stop, _)| stop.cancel());
         let ended = async { while self.tasks.join_next().await.is_some() {} };
         if Deadline::after(DRAIN).limit(ended).await.is_err() {
-            tracing::warn!("some messages are not pushed yet; a stream gives them to the next bridge");
+            tracing::warn!("some messages are not pushed yet; those of a channel are lost unless another bridge runs");
         }
         self.tasks.shutdown().await;
     }
@@ -159,37 +195,36 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     let health = bridge.health.part(format!("Redis {}", settings.server));
     let bury = settings.bury();
     let mut running = SourceReaders { tasks: JoinSet::new(), sources: BTreeMap::new() };
+    let sources = Arc::new(sources);
+    let Some(_observers) = stop.run_until_cancelled(observe(&settings.server, &sources, &bridge)).await else { return };
+    let mut had_silent_bridge = false;
     loop {
         running.reap();
         gauge!("switchboard_bridge_sources").set(u32::try_from(running.sources.len()).unwrap_or(u32::MAX));
         let used = uses(&names, &running);
         match leases.renew(&used).await {
             Ok(share) => {
-                health.works();
-                // Another bridge reads these now.
-                running.sources.retain(|name, (_, task)| {
-                    share.own.contains(name) || {
-                        task.abort();
-                        false
-                    }
-                });
-                for name in &share.own {
-                    if !running.sources.contains_key(name) {
+                running.keep(&share);
+                leases.extend(&share);
+                if std::mem::replace(&mut had_silent_bridge, share.has_silent_bridge) || share.has_silent_bridge {
+                    subscriptions(&sources).for_each(|subscription| subscription.backlog.lock().forget());
+                }
+                for (name, source) in sources.iter() {
+                    let is_own = share.own.contains(name);
+                    if is_own && !running.sources.contains_key(name) {
                         let own = CancellationToken::new();
-                        let work = begin(&settings, &sources[name], &bridge, bury.clone(), &leases, own.clone());
-                        let task = running.tasks.spawn(work);
+                        let task =
+                            running.tasks.spawn(begin(&settings, source, &bridge, bury.clone(), &leases, own.clone()));
                         running.sources.insert(name.clone(), (own, task));
                     }
+                    if let Source::Stream(group) = source {
+                        group.is_read.store(is_own, Ordering::Relaxed);
+                    }
                 }
-                // A new bridge gets a part of the work, one source after the other.
-                let mut staying = running.sources.values().filter(|(own, _)| !own.is_cancelled());
-                if staying.clone().count() > share.fair
-                    && let Some((own, _)) = staying.next_back()
-                {
-                    own.cancel();
-                }
+                running.shed(&share);
+                health.works();
             }
-            Err(error) => health.fails(&error.to_string()),
+            Err(error) => health.fails(&explained(&error)),
         }
         if stop.run_until_cancelled(tokio::time::sleep(RENEW_EVERY)).await.is_none() {
             break;
@@ -198,6 +233,34 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     running.finish().await;
     // Without this answer others wait for the end of the lease.
     let _ = leases.leave(&uses(&names, &running)).await;
+}
+
+fn subscriptions(sources: &BTreeMap<String, Source>) -> impl Iterator<Item = &Arc<Subscription>> {
+    sources.values().filter_map(|source| if let Source::Channel(channel) = source { Some(channel) } else { None })
+}
+
+/// Starts the tasks that follow all sources, also those that other bridges read. It returns after
+/// their first attempts, because other bridges hand sources over as soon as this one has a lease.
+async fn observe(server: &RedisServer, sources: &Arc<BTreeMap<String, Source>>, bridge: &Bridge) -> JoinSet<()> {
+    let mut tasks = JoinSet::new();
+    for subscription in subscriptions(sources) {
+        tasks.spawn(Arc::clone(subscription).run(bridge.health.part(format!("channel {}", subscription.name))));
+    }
+    let groups =
+        sources.values().filter_map(|source| if let Source::Stream(group) = source { Some(group) } else { None });
+    let (server, groups, mut connection) = (server.clone(), groups.cloned().collect::<Vec<_>>(), None);
+    // The lease reports a server that fails.
+    let _ = group::survey_all(&server, &mut connection, &groups).await;
+    tasks.spawn(async move {
+        loop {
+            tokio::time::sleep(RENEW_EVERY).await;
+            let _ = group::survey_all(&server, &mut connection, &groups).await;
+        }
+    });
+    for subscription in subscriptions(sources) {
+        subscription.attempted.notified().await;
+    }
+    tasks
 }
 
 fn uses<'a>(names: &'a [String], running: &SourceReaders) -> Vec<SourceUse<'a>> {
@@ -213,20 +276,18 @@ fn begin(
     leases: &Leases,
     stop: CancellationToken,
 ) -> BoxFuture<'static, ()> {
-    let health = bridge.health.part(source.name());
-    let limits = DeliveryLimits::shared(settings.channels.len() + settings.streams.len());
-    let (server, outlet) = (settings.server.clone(), bridge.outlet(bury));
+    let (server, outlet, limits) = (settings.server.clone(), bridge.outlet(bury), settings.limits());
     match source {
-        Source::Channel(name) => {
-            let source = ChannelSource { server, name: name.clone(), lease: leases.end.clone() };
-            channel::run(source, Deliveries::new(outlet, limits), health, stop).boxed()
+        Source::Channel(subscription) => {
+            let reader = ChannelReader::new(Arc::clone(subscription), leases.end.clone());
+            reader.run(Deliveries::new(outlet, limits), stop).boxed()
         }
-        Source::Stream(key) => {
-            let (key, group) = (key.as_str().into(), settings.group.as_str().into());
-            let source = StreamSource { server, key, group, from_start: settings.from_start };
-            stream::run(source, Deliveries::new(outlet, limits), health, stop).boxed()
+        Source::Stream(group) => {
+            let health = bridge.health.part(source.name());
+            stream::run(server, Arc::clone(group), Deliveries::new(outlet, limits), health, stop).boxed()
         }
         Source::Changes(key) => {
+            let health = bridge.health.part(source.name());
             let log = ChangeStream::new(server, key, settings.entries_max);
             let (api, request) = (Arc::clone(&bridge.api), Arc::clone(&bridge.changes));
             async move { changes::copy(log, &api, &request, health, stop).await }.boxed()

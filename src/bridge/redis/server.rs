@@ -1,20 +1,24 @@
-//! Address and credentials of a Redis server, and connections to it.
+//! Connections to a Redis server.
 
 use std::fmt;
+use std::path::PathBuf;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::aio::{MultiplexedConnection, PubSub};
-use redis::{
-    AsyncConnectionConfig, Cmd, ConnectionAddr, FromRedisValue, IntoConnectionInfo, ProtocolVersion,
-    RedisConnectionInfo, RedisError, RedisResult, Value, cmd,
-};
+use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, RedisConnectionInfo, RedisError, RedisResult, Value, cmd};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net;
 use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
-use switchboard_runtime::net::http::{connect_encrypted, without_secrets};
+use switchboard_runtime::net::http::connect_encrypted;
+use switchboard_runtime::net::tls::Certificate;
 use tokio::task::JoinSet;
+use tokio_util::either::Either;
+
+use super::address::{Address, Host, Location, Sentinels};
+use super::glob;
 
 /// Longest wait for the answer to a command. A server that forks or writes its log to a slow disk
 /// stands still for seconds.
@@ -26,25 +30,21 @@ const REFUSALS: [&str; 5] = ["BUSY", "LOADING", "MASTERDOWN", "MISCONF", "NOAUTH
 /// Redis server. Clones share a limit for their attempts to connect.
 #[derive(Clone)]
 pub struct RedisServer {
-    host: String,
-    /// `host:port`.
-    address: String,
-    is_encrypted: bool,
-    settings: RedisConnectionInfo,
-    /// URL without secrets.
-    shown: String,
+    address: Arc<Address>,
+    /// Files with the certificate of this client, and with its key.
+    identity: Option<Arc<(PathBuf, PathBuf)>>,
     attempts: Arc<AttemptLimit<String>>,
 }
 
 impl fmt::Debug for RedisServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown)
+        f.write_str(&self.address.shown)
     }
 }
 
 impl fmt::Display for RedisServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.shown)
+        f.write_str(&self.address.shown)
     }
 }
 
@@ -52,29 +52,11 @@ impl FromStr for RedisServer {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = text.trim();
-        let (scheme, rest) = text.split_once("://").unwrap_or(("redis", text));
-        let shown = without_secrets(&format!("{scheme}://{rest}"));
-        let refused = |why: &str| format!("{shown}: {why}; expected redis://USER:PASSWORD@HOST:PORT/DATABASE");
-        let is_encrypted = match scheme.to_ascii_lowercase().as_str() {
-            "redis" | "valkey" => false,
-            "rediss" | "valkeys" => true,
-            _ => return Err(refused("the scheme is redis, or rediss for an encrypted connection")),
-        };
-        if rest.contains('#') {
-            return Err(refused(
-                "nothing may follow after #; an authority for the certificate is named with --ca-file",
-            ));
-        }
-        // The parser refuses encrypted URLs, because the connection is encrypted here.
-        let info = format!("redis://{rest}").into_connection_info();
-        let info = info.map_err(|error| refused(&error.to_string()))?;
-        let ConnectionAddr::Tcp(host, port) = info.addr() else { return Err(refused("it names no host")) };
-        let address = if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") };
-        let settings = info.redis_settings().clone().set_protocol(ProtocolVersion::RESP2);
-        Ok(Self { host: host.clone(), address, is_encrypted, settings, shown, attempts: Arc::default() })
+        Ok(Self { address: Arc::new(text.parse()?), identity: None, attempts: Arc::default() })
     }
 }
+
+type Transport = Either<net::Stream, net::LocalStream>;
 
 /// Connection for commands. Dropping it closes the connection.
 pub(super) struct Connection {
@@ -83,10 +65,62 @@ pub(super) struct Connection {
 }
 
 impl RedisServer {
-    async fn open(&self) -> RedisResult<net::Stream> {
-        match self.is_encrypted {
-            true => Ok(connect_encrypted(&self.address, &self.host).await?),
-            false => Ok(net::connect(&self.address).await?),
+    /// Presents a certificate to the server. Each new connection reads the files again.
+    ///
+    /// # Errors
+    /// When the files can't be used, or the connection is not encrypted.
+    pub fn with_certificate(self, certificate: PathBuf, key: PathBuf) -> Result<Self, String> {
+        if !self.address.is_encrypted {
+            return Err(format!("{self} is not encrypted; a certificate needs rediss://"));
+        }
+        Certificate::read(&certificate, &key).map_err(|error| error.to_string())?;
+        Ok(Self { identity: Some(Arc::new((certificate, key))), ..self })
+    }
+
+    async fn open(&self) -> RedisResult<Transport> {
+        match &self.address.location {
+            Location::Tcp(host) => self.dial(host).await,
+            Location::Unix(path) => Ok(Either::Right(net::LocalStream::connect(path).await?)),
+            Location::Sentinels(sentinels) => self.dial(&self.master(sentinels).await?).await,
+        }
+    }
+
+    async fn dial(&self, host: &Host) -> RedisResult<Transport> {
+        if !self.address.is_encrypted {
+            return Ok(Either::Left(net::connect(&host.address()).await?));
+        }
+        let identity = self.identity.as_deref().map(|(certificate, key)| Certificate::read(certificate, key));
+        let identity = identity.transpose().map_err(std::io::Error::other)?;
+        Ok(Either::Left(connect_encrypted(&host.address(), &host.name, identity.as_ref()).await?))
+    }
+
+    /// Master that the first Sentinel names. The client of the `redis` crate for Sentinel opens its
+    /// own connections, without the authorities and limits of this process.
+    async fn master(&self, sentinels: &Sentinels) -> RedisResult<Host> {
+        let ask = async |host: &Host| {
+            let connection = Connection::over(self.dial(host).await?, &sentinels.settings, WITHIN).await?;
+            let question = cmd("SENTINEL").arg("GET-MASTER-ADDR-BY-NAME").arg(&sentinels.master).clone();
+            let unknown = || std::io::Error::other(format!("Sentinel knows no master {:?}", sentinels.master));
+            let (name, port) = connection.send::<Option<(String, u16)>>(&question).await?.ok_or_else(unknown)?;
+            Ok(Host { name, port })
+        };
+        let mut answers = FuturesUnordered::new();
+        for host in &sentinels.hosts {
+            answers.push(ask(host));
+        }
+        loop {
+            let answer = answers.next().await.expect("an address has a Sentinel");
+            if answer.is_ok() || answers.is_empty() {
+                return answer;
+            }
+        }
+    }
+
+    /// Takes an open connection, or connects. The caller puts it back after a success.
+    pub(super) async fn reuse(&self, open: &mut Option<Connection>) -> RedisResult<Connection> {
+        match open.take() {
+            Some(connection) => Ok(connection),
+            None => self.connect().await,
         }
     }
 
@@ -98,13 +132,7 @@ impl RedisServer {
     /// Connects for commands that answer within this time.
     pub(super) async fn connect_for(&self, within: Duration) -> RedisResult<Connection> {
         let connected = async {
-            let stream = self.open().await?;
-            let config = AsyncConnectionConfig::new().set_response_timeout(Some(within));
-            let setup = MultiplexedConnection::new_with_config(&self.settings, stream, config);
-            let (commands, driver) = Deadline::after(WITHIN).limit(setup).await.map_err(late)??;
-            let mut tasks = JoinSet::new();
-            tasks.spawn(driver);
-            let connection = Connection { commands, _driver: tasks };
+            let connection = Connection::over(self.open().await?, &self.address.settings, within).await?;
             // A server that refuses commands still accepts connections. Other errors do not count,
             // because the user may lack the right to ping.
             match connection.send::<Value>(&cmd("PING")).await {
@@ -118,8 +146,8 @@ impl RedisServer {
     /// Connects, and subscribes to a channel or to a pattern of channels.
     pub(super) async fn subscribe(&self, name: &str) -> RedisResult<PubSub> {
         let subscribed = async {
-            let mut channel = PubSub::new(&self.settings, self.open().await?).await?;
-            match name.contains(['*', '?', '[']) {
+            let mut channel = PubSub::new(&self.address.settings, self.open().await?).await?;
+            match glob::is_pattern(name) {
                 true => channel.psubscribe(name).await?,
                 false => channel.subscribe(name).await?,
             }
@@ -146,35 +174,32 @@ pub(super) fn late(late: switchboard_deadline::DeadlineExceeded) -> RedisError {
     std::io::Error::from(late).into()
 }
 
+/// Text of an error, with its usual cause.
+pub(super) fn explained(error: &RedisError) -> String {
+    let text = error.to_string();
+    let cause = match error.code() {
+        Some("NOPERM") => "the user also needs the keys ~{switchboard:GROUP}:*; see the rights in the manual",
+        _ if text.contains("READONLY") || error.code() == Some("READONLY") => {
+            "this is a replica; name the master, or its Sentinels with redis+sentinel://"
+        }
+        _ if text.contains("unknown command") => "the address of a Sentinel is redis+sentinel://HOST:PORT/MASTER",
+        _ => return text,
+    };
+    format!("{text} ({cause})")
+}
+
 impl Connection {
+    async fn over(stream: Transport, settings: &RedisConnectionInfo, within: Duration) -> RedisResult<Self> {
+        let config = AsyncConnectionConfig::new().set_response_timeout(Some(within));
+        let setup = MultiplexedConnection::new_with_config(settings, stream, config);
+        let (commands, driver) = Deadline::after(WITHIN).limit(setup).await.map_err(late)??;
+        let mut tasks = JoinSet::new();
+        tasks.spawn(driver);
+        Ok(Self { commands, _driver: tasks })
+    }
+
     /// Sends a command and waits for its answer.
     pub(super) async fn send<T: FromRedisValue>(&self, command: &Cmd) -> RedisResult<T> {
         command.query_async(&mut self.commands.clone()).await
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_url_is_read_in_every_usual_form_and_never_shows_its_password() {
-        for (url, address, is_encrypted) in [
-            ("redis://host", "host:6379", false),
-            (" host:7000\n", "host:7000", false),
-            ("rediss://:hush@host:7000/2", "host:7000", true),
-            ("VALKEY://user:hush@[::1]:7000", "[::1]:7000", false),
-        ] {
-            let server: RedisServer = url.parse().unwrap();
-            assert_eq!((server.address.as_str(), server.is_encrypted), (address, is_encrypted), "{url}");
-            assert!(!format!("{server} {server:?}").contains("hush"));
-        }
-        let server: RedisServer = "redis://ann:h%40sh@host/3".parse().unwrap();
-        let settings = &server.settings;
-        assert_eq!((settings.username(), settings.password(), settings.db()), (Some("ann"), Some("h@sh"), 3));
-        for url in ["", "http://:hush@host", "redis://:hush@host/x", "rediss://:hush@host#insecure", "redis://:hush@"] {
-            let refused = url.parse::<RedisServer>().unwrap_err();
-            assert!(refused.contains("expected redis://") && !refused.contains("hush"), "{refused}");
-        }
     }
 }

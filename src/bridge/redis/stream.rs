@@ -3,22 +3,21 @@
 //! All bridges have the same name in the group, because only one of them reads the stream. So the
 //! entries that a dead bridge has taken are its successor's own, which reads them first.
 
-use std::collections::VecDeque;
+use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::{FutureExt, StreamExt, stream};
 use redis::{RedisError, RedisResult, Value, cmd};
 use tokio_util::sync::CancellationToken;
 
-use super::server::{Connection, RedisServer, WITHIN};
+use super::group::{CONSUMER, Group};
+use super::server::{Connection, RedisServer, WITHIN, explained};
 use crate::backoff::Backoff;
 use crate::delivery::Deliveries;
 use crate::health::PartHealth;
 use crate::message::{Content, Message};
-
-/// Name of all bridges in a consumer group.
-const CONSUMER: &str = "switchboard-bridge";
 
 /// Entries of one read.
 const READ_MAX: usize = 100;
@@ -29,16 +28,6 @@ const READ_FOR: Duration = Duration::from_secs(2);
 /// Maximum entries that are confirmed at once.
 const CONFIRM_MAX: usize = 500;
 
-/// Stream and consumer group to read.
-#[derive(Debug, Clone)]
-pub(super) struct StreamSource {
-    pub(super) server: RedisServer,
-    pub(super) key: Arc<str>,
-    pub(super) group: Arc<str>,
-    /// Whether a new group begins with the oldest entry instead of the next.
-    pub(super) from_start: bool,
-}
-
 /// Entry of a stream. Its fields are missing if it was deleted after it had been taken.
 #[derive(Debug, PartialEq, Eq)]
 struct Entry {
@@ -46,44 +35,50 @@ struct Entry {
     fields: Option<Vec<(String, Vec<u8>)>>,
 }
 
+/// Entries that the reader has taken and not confirmed.
+struct Taken {
+    deliveries: Deliveries<String>,
+    ids: HashSet<String>,
+    /// Entries with an outcome.
+    settled: Vec<String>,
+    /// Entries that were confirmed since the last read, which the next one may still return.
+    confirmed: Vec<String>,
+}
+
 /// Reading position of the consumer.
-struct Reader {
-    source: StreamSource,
-    /// Last entry that was read.
-    last: String,
-    /// Whether entries after `last` may have been taken already: by a predecessor, or by a read
-    /// whose answer was lost.
-    has_taken: bool,
-    /// Whether the group existed before. If it is lost with the stream, all entries are new.
-    had_group: bool,
+enum Cursor {
+    /// After this id among the entries that the consumer has already: from a predecessor, from
+    /// another consumer, or from a read whose answer was lost.
+    Pending(String),
+    New,
 }
 
 /// Reads a stream until `stop`, and then settles all messages that were read.
 pub(super) async fn run(
-    source: StreamSource,
-    mut deliveries: Deliveries<String>,
+    server: RedisServer,
+    group: Arc<Group>,
+    deliveries: Deliveries<String>,
     health: PartHealth,
     stop: CancellationToken,
 ) {
-    let mut reader = Reader { source, last: String::from("0-0"), has_taken: true, had_group: false };
-    let (mut unconfirmed, mut backoff) = (VecDeque::new(), Backoff::default());
+    let mut taken = Taken { deliveries, ids: HashSet::new(), settled: Vec::new(), confirmed: Vec::new() };
+    let mut backoff = Backoff::default();
     loop {
-        let works = || health.works();
-        match pass_on(&mut reader, &mut deliveries, &mut unconfirmed, works, &stop).await {
-            Ok(()) => return,
-            Err(error) => health.fails(&error.to_string()),
-        }
-        if !reader.has_taken {
+        let works = || {
+            health.works();
             backoff = Backoff::default();
+        };
+        match pass_on(&server, &group, &mut taken, works, &stop).await {
+            Ok(()) => return,
+            Err(error) => health.fails(&explained(&error)),
         }
-        reader.has_taken = true;
         let pause = backoff.pause();
         tokio::pin!(pause);
         // Deliveries go on meanwhile.
         loop {
             tokio::select! {
                 () = &mut pause => break,
-                id = deliveries.settled() => unconfirmed.push_back(id),
+                id = taken.deliveries.settled() => taken.settled.push(id),
             }
         }
     }
@@ -91,38 +86,43 @@ pub(super) async fn run(
 
 /// Passes on entries until `stop`, or until the connection breaks.
 async fn pass_on(
-    reader: &mut Reader,
-    deliveries: &mut Deliveries<String>,
-    unconfirmed: &mut VecDeque<String>,
-    works: impl Fn(),
+    server: &RedisServer,
+    group: &Group,
+    taken: &mut Taken,
+    mut works: impl FnMut(),
     stop: &CancellationToken,
 ) -> RedisResult<()> {
-    let source = reader.source.clone();
-    let confirming = source.server.connect().await?;
-    let reading = source.server.connect_for(READ_FOR + WITHIN).await?;
+    let confirming = server.connect().await?;
+    let reading = server.connect_for(READ_FOR + WITHIN).await?;
+    group.survey(&confirming, true).await?;
     // A read that has begun is never given up, because its entries would wait for a restart.
-    let reads = stream::unfold((reader, reading), |(reader, reading)| async move {
-        let read = reader.read(&reading).await;
-        Some((read, (reader, reading)))
+    let reads = stream::unfold((Cursor::start(), reading), |(mut cursor, reading)| async move {
+        let read = cursor.read(group, &reading).await;
+        Some((read, (cursor, reading)))
     });
     tokio::pin!(reads);
     loop {
-        source.confirm(&confirming, unconfirmed).await?;
-        if stop.is_cancelled() && deliveries.count() == 0 {
+        while !taken.settled.is_empty() {
+            let count = taken.settled.len().min(CONFIRM_MAX);
+            group.confirm(&confirming, &taken.settled[..count]).await?;
+            taken.confirmed.extend(taken.settled.drain(..count));
+        }
+        if stop.is_cancelled() && taken.deliveries.count() == 0 {
             return Ok(());
         }
         tokio::select! {
-            id = deliveries.settled() => {
-                unconfirmed.push_back(id);
-                while unconfirmed.len() < CONFIRM_MAX && let Some(id) = deliveries.settled().now_or_never() {
-                    unconfirmed.push_back(id);
+            id = taken.deliveries.settled() => {
+                taken.settled.push(id);
+                while taken.settled.len() < CONFIRM_MAX && let Some(id) = taken.deliveries.settled().now_or_never() {
+                    taken.settled.push(id);
                 }
             }
-            Some(read) = reads.next(), if deliveries.has_room() && !stop.is_cancelled() => {
-                for Entry { id, fields } in read? {
-                    match fields {
-                        Some(fields) => deliveries.add(source.message(&id, fields), id),
-                        None => unconfirmed.push_back(id),
+            Some(read) = reads.next(), if taken.deliveries.has_room() && !stop.is_cancelled() => {
+                let (are_new, entries) = read?;
+                let known = taken.confirmed.drain(..).filter(|id| taken.ids.remove(id)).collect::<HashSet<_>>();
+                for entry in entries {
+                    if are_new || !(taken.ids.contains(&entry.id) || known.contains(&entry.id)) {
+                        taken.add(group, entry);
                     }
                 }
                 works();
@@ -132,65 +132,52 @@ async fn pass_on(
     }
 }
 
-impl StreamSource {
-    fn message(&self, id: &str, fields: Vec<(String, Vec<u8>)>) -> Message {
-        Message {
-            channel: Arc::clone(&self.key),
-            place: id.to_owned(),
-            identity: format!("redis\n{}\n{}\n{id}", self.group, self.key),
+impl Taken {
+    fn add(&mut self, group: &Group, Entry { id, fields }: Entry) {
+        self.ids.insert(id.clone());
+        let Some(fields) = fields else {
+            group.trimmed(1);
+            return self.settled.push(id);
+        };
+        let message = Message {
+            channel: Arc::clone(&group.stream),
+            place: id.clone(),
+            identity: format!("redis\n{}\n{}\n{id}", group.name, group.stream),
             key: None,
             headers: Vec::new(),
             content: Content::Fields(fields),
-        }
-    }
-
-    /// Confirms all settled entries.
-    async fn confirm(&self, connection: &Connection, unconfirmed: &mut VecDeque<String>) -> RedisResult<()> {
-        while !unconfirmed.is_empty() {
-            let count = unconfirmed.len().min(CONFIRM_MAX);
-            let mut command = cmd("XACK");
-            command.arg(&*self.key).arg(&*self.group).arg(unconfirmed.range(..count).collect::<Vec<_>>());
-            connection.send::<Value>(&command).await?;
-            unconfirmed.drain(..count);
-        }
-        Ok(())
+        };
+        self.deliveries.add(message, id);
     }
 }
 
-impl Reader {
-    /// Next entries in order: first those that were taken already, then new ones. Without new ones
-    /// it returns after [`READ_FOR`].
-    async fn read(&mut self, connection: &Connection) -> RedisResult<Vec<Entry>> {
-        let after = if self.has_taken { self.last.as_str() } else { ">" };
-        let StreamSource { key, group, .. } = &self.source;
+impl Cursor {
+    fn start() -> Self {
+        Self::Pending(String::from("0-0"))
+    }
+
+    /// Next entries in order, and whether they are new: pending ones come first. Without entries it
+    /// returns after [`READ_FOR`].
+    async fn read(&mut self, group: &Group, connection: &Connection) -> RedisResult<(bool, Vec<Entry>)> {
+        if group.has_claimed.swap(false, Ordering::Relaxed) {
+            *self = Self::start();
+        }
+        let after = if let Self::Pending(after) = self { after.as_str() } else { ">" };
         let mut command = cmd("XREADGROUP");
-        command.arg("GROUP").arg(&**group).arg(CONSUMER).arg("COUNT").arg(READ_MAX);
-        command.arg("BLOCK").arg(READ_FOR.as_millis().to_string()).arg("STREAMS").arg(&**key).arg(after);
+        command.arg("GROUP").arg(&group.name).arg(CONSUMER).arg("COUNT").arg(READ_MAX);
+        command.arg("BLOCK").arg(READ_FOR.as_millis().to_string()).arg("STREAMS").arg(&*group.stream).arg(after);
         let entries = match connection.send(&command).await {
             Ok(answer) => entries(answer)?,
             Err(error) if error.code() == Some("NOGROUP") => {
-                self.create_group(connection).await?;
-                return Ok(Vec::new());
+                group.create(connection).await?;
+                Vec::new()
             }
             Err(error) => return Err(error),
         };
-        self.had_group = true;
-        match entries.last() {
-            Some(entry) => self.last.clone_from(&entry.id),
-            None => self.has_taken = false,
-        }
-        Ok(entries)
-    }
-
-    async fn create_group(&mut self, connection: &Connection) -> RedisResult<()> {
-        let StreamSource { key, group, from_start, .. } = &self.source;
-        let begin = if *from_start || self.had_group { "0" } else { "$" };
-        let mut command = cmd("XGROUP");
-        command.arg("CREATE").arg(&**key).arg(&**group).arg(begin).arg("MKSTREAM");
-        match connection.send::<Value>(&command).await {
-            Err(error) if error.code() != Some("BUSYGROUP") => Err(error),
-            _ => Ok(()),
-        }
+        group.exists();
+        let are_new = matches!(self, Self::New);
+        *self = entries.last().filter(|_| !are_new).map_or(Self::New, |entry| Self::Pending(entry.id.clone()));
+        Ok((are_new, entries))
     }
 }
 

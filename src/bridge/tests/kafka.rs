@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use axum::http::HeaderMap;
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -12,10 +12,12 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{DefaultProducerContext, FutureProducer, FutureRecord};
+use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use serde_json::{Value, json};
 use switchboard_bridge::api::{ApiTarget, WatchFilter};
 use switchboard_bridge::changes::ChangesRequest;
+use switchboard_bridge::health::Health;
 use switchboard_bridge::kafka::KafkaSettings;
 use switchboard_bridge::rules::Rules;
 use switchboard_bridge::{Bridge, Broker};
@@ -93,14 +95,20 @@ impl World {
 
     /// Runs a bridge until the returned token is cancelled, or the task is aborted.
     fn bridge(&self, settings: KafkaSettings) -> (CancellationToken, JoinHandle<Result<(), String>>) {
+        let (stop, running, _) = self.observed_bridge(settings);
+        (stop, running)
+    }
+
+    fn observed_bridge(&self, settings: KafkaSettings) -> (CancellationToken, JoinHandle<Result<(), String>>, Health) {
         let part = |text: &str| vec![text.parse().unwrap()];
         let rules = Rules { users: part("header:user"), topics: part("key"), ..Rules::default() };
         let types = Some(String::from("user.online,user.offline"));
         let changes = ChangesRequest { filter: WatchFilter { types, ..WatchFilter::default() }, from: None };
         let target = ApiTarget { url: self.api.clone(), headers: HeaderMap::new() };
         let (bridge, stop) = (Bridge::new(vec![target], rules, changes), CancellationToken::new());
+        let health = bridge.health().clone();
         let running = tokio::spawn(bridge.run(Broker::Kafka(settings), stop.clone()));
-        (stop, running)
+        (stop, running, health)
     }
 
     /// Stores an order of each user for each of these numbers.
@@ -132,7 +140,7 @@ impl World {
             let (mut records, mut ends) = (Vec::new(), 0);
             while ends < PARTITIONS {
                 match consumer.poll(PATIENCE).expect("an event in time") {
-                    Ok(record) => records.push(serde_json::from_slice(record.payload().unwrap()).unwrap()),
+                    Ok(record) => records.push(serde_json::from_slice(record.payload().unwrap_or(b"null")).unwrap()),
                     Err(KafkaError::PartitionEOF(_)) => ends += 1,
                     Err(error) => panic!("{error}"),
                 }
@@ -233,4 +241,76 @@ async fn a_topic_has_every_change_in_order_although_bridges_come_and_go() {
     };
     let complete = async || Some(types().await).filter(|types| types.values().map(Vec::len).sum::<usize>() >= 120);
     assert_eq!(poll(PATIENCE, complete).await.expect("all are stored"), expected);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_without_a_record_lose_nothing_over_a_restart() {
+    let Some(world) = World::start().await else { return };
+    let mut ann = world.connect("ann").await;
+    let settings = KafkaSettings { topics: vec![TOPIC.to_owned()], from_start: false, ..world.settings() };
+    world.produce(&["ann"], 100..105).await;
+    let (stop, running, health) = world.observed_bridge(settings.clone());
+    poll(PATIENCE, async || health.check().ok()).await.expect("the bridge is ready");
+    stop.cancel();
+    running.await.unwrap().unwrap();
+    world.produce(&["ann"], 0..5).await;
+    let (_stop, _running) = world.bridge(settings);
+    expect_orders(&mut ann, 0..5).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_bridge_that_its_group_refuses_is_not_ready() {
+    let Some(world) = World::start().await else { return };
+    let refusals = [RDKafkaRespErr::RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED; 100];
+    world.kafka.request_errors(RDKafkaApiKey::JoinGroup, &refusals);
+    let (_stop, _running, health) =
+        world.observed_bridge(KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() });
+    let refused = async || health.check().err().filter(|why| why.contains("Group authorization failed"));
+    poll(PATIENCE, refused).await.expect("the refusal is the reason");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_record_that_is_too_large_for_a_dead_letter_leaves_its_origin() {
+    let Some(world) = World::start().await else { return };
+    let mut config = ClientConfig::new();
+    config.set("bootstrap.servers", world.kafka.bootstrap_servers()).set("message.max.bytes", "4000000");
+    let (producer, large): (FutureProducer, _) = (config.create().unwrap(), "x".repeat(2 << 20));
+    producer.send(FutureRecord::to(TOPIC).key("room").payload(&large), PATIENCE).await.unwrap();
+    let (_stop, _running) = world.bridge(KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() });
+    let dead = async || Some(world.records("dead").await).filter(|dead| !dead.is_empty());
+    assert_eq!(poll(PATIENCE, dead).await.unwrap(), [Value::Null]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn partitions_that_were_paused_are_read_when_they_come_back() {
+    let Some(world) = World::start().await else { return };
+    let producer: FutureProducer =
+        ClientConfig::new().set("bootstrap.servers", world.kafka.bootstrap_servers()).create().unwrap();
+    // Dead letters that can't be stored fill the bridge, which pauses after a minute.
+    let poison = (0..10_200)
+        .map(|n| producer.send(FutureRecord::<str, str>::to(TOPIC).partition(n % PARTITIONS).payload("1"), PATIENCE));
+    futures_util::future::try_join_all(poison).await.unwrap();
+    world.kafka.topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED).unwrap();
+    let mut settings = KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() };
+    settings.properties.push((String::from("topic.metadata.refresh.interval.ms"), String::from("1000")));
+    let (_stop, _running, first) = world.observed_bridge(settings.clone());
+    poll(PATIENCE, async || first.check().err().filter(|why| why.contains("can't be stored")))
+        .await
+        .expect("a refusal");
+    let began = Instant::now();
+    poll(PATIENCE, async || (began.elapsed() > Duration::from_secs(66)).then_some(())).await.unwrap();
+
+    let (stop, running, second) = world.observed_bridge(KafkaSettings { dead_letters: None, ..settings });
+    poll(PATIENCE, async || second.check().ok()).await.expect("the second bridge has partitions");
+    world.kafka.topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR).unwrap();
+    poll(PATIENCE, async || first.check().ok()).await.expect("the letters are stored");
+    stop.cancel();
+    running.await.unwrap().unwrap();
+    let mut ann = world.connect("ann").await;
+    for partition in 0..PARTITIONS {
+        let headers = OwnedHeaders::new().insert(Header { key: "user", value: Some("ann") });
+        let record = FutureRecord::<str, str>::to(TOPIC).partition(partition).payload(r#"{"n":0}"#).headers(headers);
+        producer.send(record, PATIENCE).await.unwrap();
+        expect_orders(&mut ann, 0..1).await;
+    }
 }

@@ -85,7 +85,7 @@ impl WebSocketUrl {
         }
         let stream = if self.is_encrypted {
             // An IPv6 address has brackets in a URL, and none in a certificate.
-            connect_encrypted(&address, self.host.trim_matches(['[', ']'])).await?
+            connect_encrypted(&address, self.host.trim_matches(['[', ']']), None).await?
         } else {
             net::connect(&address).await?
         };

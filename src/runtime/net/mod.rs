@@ -114,6 +114,9 @@ pub async fn connect(address: &str) -> io::Result<Stream> {
     attempt.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map(Stream::plain)
 }
 
+/// Connection by a Unix socket, which no simulation replaces.
+pub type LocalStream = tokio::net::UnixStream;
+
 /// Whether `address` belongs to this machine only.
 pub async fn is_loopback(address: &str) -> io::Result<bool> {
     Ok(lookup_host(address).await?.all(|a| a.ip().is_loopback()))

@@ -8,6 +8,7 @@
 pub mod arguments;
 mod authority;
 pub mod http;
+mod ledger;
 mod loopback;
 mod poll;
 mod process;
@@ -20,6 +21,7 @@ mod tls;
 mod usage;
 
 pub use authority::{Authority, Certificate};
+pub use ledger::Ledger;
 pub use loopback::Loopback;
 pub use poll::{pause, poll};
 pub use process::{Launch, Process, Signal, StartError};

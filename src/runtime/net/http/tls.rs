@@ -20,6 +20,7 @@ use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::rt::TokioIo;
 use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{CertificateDer, ServerName};
+use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use switchboard_deadline::Deadline;
 use tokio::sync::OnceCell;
@@ -156,15 +157,23 @@ fn configure(Authorities(named): Authorities) -> io::Result<Arc<ClientConfig>> {
 }
 
 /// Opens an encrypted connection to `address` (`host:port`) for another protocol than HTTP. It
-/// trusts the same authorities as the HTTP clients of this process.
+/// trusts the same authorities as the HTTP clients of this process, and presents `own` if the
+/// server asks for a certificate.
 ///
 /// # Errors
 /// When the server is not reached, or its certificate is not valid for `host`.
-pub async fn connect_encrypted(address: &str, host: &str) -> io::Result<net::Stream> {
+pub async fn connect_encrypted(
+    address: &str,
+    host: &str,
+    own: Option<&net::tls::Certificate>,
+) -> io::Result<net::Stream> {
     let name = ServerName::try_from(host.to_owned());
     let name = name.map_err(|_| io::Error::other(format!("{host:?} is no host name")))?;
     let mut config = ClientConfig::clone(&*Tls::of_process().config().await?);
     config.alpn_protocols.clear();
+    if let Some(own) = own {
+        config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
+    }
     let plain = net::connect(address).await?;
     let handshake = TlsConnector::from(Arc::new(config)).connect(name, plain);
     match Deadline::after(HANDSHAKE_TIMEOUT).limit(handshake).await {

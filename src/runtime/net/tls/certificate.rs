@@ -25,7 +25,7 @@ const EARLY_S: u64 = 300;
 #[derive(Clone)]
 pub struct Certificate {
     /// Chain and key for TLS.
-    pub(super) certified: Arc<CertifiedKey>,
+    pub(in crate::net) certified: Arc<CertifiedKey>,
     /// Names and validity.
     pub facts: CertificateFacts,
 }

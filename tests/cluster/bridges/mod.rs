@@ -1,5 +1,9 @@
 //! Bridges between a real Redis and a cluster, while either of them and the bridge itself fail.
 
+mod failures;
+mod mishaps;
+mod servers;
+
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Stdio;
@@ -96,6 +100,23 @@ impl Redis {
         command.query_async(&mut connection).await.unwrap()
     }
 
+    /// Runs a command whose words have no spaces.
+    async fn words(&self, line: &str) -> Reply {
+        let words: Vec<&str> = line.split(' ').collect();
+        self.run(cmd(words[0]).arg(&words[1..])).await
+    }
+
+    async fn signal(&self, signal: &str) {
+        let pid = self.server.as_ref().unwrap().id().unwrap().to_string();
+        assert!(Command::new("sh").args(["-c", "kill $0 $1", signal, &pid]).status().await.unwrap().success());
+    }
+
+    /// Publishes an order. Returns whether anybody has subscribed.
+    async fn publish(&self, channel: &str, user: &str, n: u64) -> bool {
+        let order = json!({ "event": "order", "payload": { "userId": user, "n": n } }).to_string();
+        self.run::<u64>(cmd("PUBLISH").arg(channel).arg(order)).await > 0
+    }
+
     /// Appends an entry for each user with each of these numbers.
     async fn append(&self, stream: &str, users: &[&str], numbers: std::ops::Range<u64>) {
         let mut pipe = redis::pipe();
@@ -124,15 +145,19 @@ impl Redis {
 impl Cluster {
     /// Starts a bridge to this cluster, and waits until it works.
     async fn bridge(&self, redis: &Redis, name: &str, flags: &[&str]) -> Process {
+        let bridge = self.start_bridge(redis, name, flags).await;
+        self.http.wait_ready(&metrics(&bridge)).await;
+        bridge
+    }
+
+    async fn start_bridge(&self, redis: &Redis, name: &str, flags: &[&str]) -> Process {
         let listen = ["bridge", "redis", "--listen-metrics", "127.0.0.1:0"];
         let arguments: Vec<String> = listen.iter().chain(flags).map(ToString::to_string).collect();
         // Gateways first, because tests freeze nodes.
         let apis: Vec<String> = self.apis().into_iter().rev().collect();
         let environment = [("SWITCHBOARD_API", apis.join(",")), ("SWITCHBOARD_REDIS_URL", redis.url.clone())];
         let environment = environment.map(|(name, value)| (name.to_owned(), value));
-        let bridge = Process::start_in(&arguments, &self.file(&format!("{name}.log")), &environment).await;
-        self.http.wait_ready(&metrics(&bridge)).await;
-        bridge
+        Process::start_program(self.program.clone(), &arguments, &self.file(&format!("{name}.log")), &environment).await
     }
 
     /// Number of messages with this outcome.
@@ -254,19 +279,15 @@ async fn two_bridges_share_channels_and_each_message_is_pushed_once() {
         let receivers: i64 = redis.run(cmd("PUBLISH").arg(channel).arg(payload)).await;
         receivers
     };
-    assert_eq!((publish("user:ann", "1").await, publish("room:7", "two words").await), (1, 1));
+    assert_eq!((publish("user:ann", "1").await, publish("room:7", "two words").await), (2, 2));
     let mut arrived = [ann.expect_push().await, ann.expect_push().await];
     arrived.sort_by_key(Value::is_string);
     assert_eq!(arrived, [json!(1), json!("two words")]);
 
     second.kill();
-    eventually("the first one takes over", async || {
-        let subscribed = publish("user:nobody", "x").await + publish("room:7", "probe").await;
-        (subscribed == 2).then_some(())
-    })
-    .await;
-    assert_eq!(publish("user:ann", "\"last\"").await, 1);
-    while ann.expect_push().await != "last" {}
+    publish("user:ann", "3").await;
+    publish("room:7", "3").await;
+    assert_eq!([ann.expect_push().await, ann.expect_push().await], [3, 3]);
 }
 
 /// Changes that a watch shows after a mark, up to the first change of the user `last`.
@@ -338,8 +359,13 @@ async fn a_stream_has_every_change_once_however_often_the_bridge_is_killed() {
     // Another cluster takes the place of this one.
     bridge.kill();
     let other = Cluster::start(1, 0).await;
-    let _bridge = other.bridge(&redis, "bridge", &flags).await;
+    let second = other.bridge(&redis, "bridge", &flags).await;
     assert_eq!(gap("other_cluster").await["type"], "gap");
+
+    drop(second);
+    redis.words("DEL {presence}:position").await;
+    let _bridge = other.bridge(&redis, "bridge", &flags[..4]).await;
+    assert_eq!(gap("position_lost").await["type"], "gap");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,0 +1,96 @@
+//! Partitions that the group gives to this bridge: where they begin, and whether they are read.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use metrics::gauge;
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
+use rdkafka::error::KafkaError;
+use rdkafka::{ClientContext, Offset, Statistics, TopicPartitionList};
+use switchboard_runtime::lock::Lock;
+
+use super::WITHIN;
+use crate::delivery::Outcome;
+
+/// Topic, and number of a partition.
+pub(super) type Partition = (Arc<str>, i32);
+
+/// Callbacks of the consumer.
+#[derive(Debug, Default)]
+pub(super) struct Assignments {
+    /// Offsets at which partitions begin that have no committed one. Others begin with their oldest
+    /// record: they are newer than this bridge.
+    pub(super) starts: Lock<HashMap<Partition, i64>>,
+    /// Whether the group has accepted this bridge.
+    pub(super) is_member: AtomicBool,
+    /// Whether the bridge has no room for records.
+    pub(super) is_paused: AtomicBool,
+}
+
+impl ClientContext for Assignments {
+    fn stats(&self, statistics: Statistics) {
+        for (name, topic) in statistics.topics {
+            let own = topic.partitions.values().filter(|partition| partition.desired);
+            let lag: i64 = own.map(|partition| partition.consumer_lag.max(0)).sum();
+            gauge!("switchboard_bridge_lag", "source" => name).set(u32::try_from(lag).unwrap_or(u32::MAX));
+        }
+    }
+}
+
+impl ConsumerContext for Assignments {
+    fn pre_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
+        if let Rebalance::Assign(partitions) = rebalance
+            && partitions.count() > 0
+            && let Err(error) = self.begin(consumer, partitions)
+        {
+            tracing::warn!(%error, "the start of new partitions is not committed");
+        }
+    }
+
+    fn post_rebalance(&self, consumer: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
+        let Rebalance::Assign(partitions) = rebalance else { return };
+        self.is_member.store(true, Ordering::Relaxed);
+        // A partition keeps its pause while it belongs to another bridge.
+        let set = if self.is_paused.load(Ordering::Relaxed) {
+            consumer.pause(partitions)
+        } else {
+            consumer.resume(partitions)
+        };
+        if let Err(error) = set {
+            tracing::warn!(%error, "partitions may stay paused");
+        }
+    }
+}
+
+impl Assignments {
+    /// Commits the start of partitions without an offset, which would otherwise begin anew after a
+    /// restart, and counts the records that the brokers have deleted unread.
+    fn begin(&self, consumer: &BaseConsumer<Self>, assigned: &TopicPartitionList) -> Result<(), KafkaError> {
+        let mut first = TopicPartitionList::new();
+        for place in consumer.committed_offsets(assigned.clone(), WITHIN)?.elements() {
+            let (topic, partition) = (place.topic(), place.partition());
+            let start = match place.offset() {
+                Offset::Offset(committed) => {
+                    let (oldest, _) = consumer.fetch_watermarks(topic, partition, WITHIN).unwrap_or_default();
+                    trimmed(topic, partition, oldest - committed);
+                    Some(oldest).filter(|oldest| *oldest > committed)
+                }
+                _ => self.starts.lock().get(&(topic.into(), partition)).copied(),
+            };
+            if let (Some(start), Some(mut own)) = (start, assigned.find_partition(topic, partition)) {
+                own.set_offset(Offset::Offset(start))?;
+                first.add_partition_offset(topic, partition, Offset::Offset(start))?;
+            }
+        }
+        if first.count() == 0 { Ok(()) } else { consumer.commit(&first, CommitMode::Sync) }
+    }
+}
+
+/// Counts records that were deleted before the bridge read them, if `count` is positive.
+fn trimmed(topic: &str, partition: i32, count: i64) {
+    if let Ok(count @ 1..) = u64::try_from(count) {
+        Outcome::Trimmed.count(count);
+        tracing::warn!(topic, partition, count, "records were deleted before they were pushed");
+    }
+}
