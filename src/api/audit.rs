@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use axum::extract::{ConnectInfo, FromRequestParts, State};
 use axum::http::request::Parts;
-use axum::http::{StatusCode, Uri};
+use axum::http::{Extensions, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use switchboard_client::wire::http::{AuditEntry, AuditList, ErrorCode, InApp};
 use switchboard_client::wire::later::LaterRequest;
@@ -119,19 +119,15 @@ impl AuditedRequest {
             target.set_app(&caller.tenant);
         }
         parts.extensions.insert(target.clone());
-        let from = parts.extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0.ip().to_canonical().to_string());
-        let request_id = parts.extensions.get::<RequestId>().map(RequestId::text).unwrap_or_default();
-        let record = AuditRecord {
-            at_ms: clock::wall_ms(),
-            key: caller.and_then(Caller::key).map(|key| key_name(&key.name)),
-            from: from.unwrap_or_default().into(),
-            process: Arc::clone(&api.audit.name),
-            action: rule.action.into(),
-            target: Arc::default(),
-            status: 0,
-            request_id: request_id.into(),
-        };
-        Some(Self { record, target })
+        let key = caller.and_then(Caller::key).map(|key| key_name(&key.name));
+        Some(Self { record: AuditRecord { key, ..record_of(api, rule.action, &parts.extensions) }, target })
+    }
+
+    /// Collects the facts about a request that is signed with the secret of an app.
+    pub(super) fn of_app(api: &Api, action: &str, (app, name): (&str, &str), extensions: &Extensions) -> Self {
+        let target =
+            AuditTarget { name: Arc::new(Arc::<str>::from(name).into()), app: Arc::new(app.to_owned().into()) };
+        Self { record: record_of(api, action, extensions), target }
     }
 
     /// Waits for the answer, also if the caller disconnects, and reports the request.
@@ -165,6 +161,21 @@ impl AuditedRequest {
             let why = "the request ended without an answer, because the process stops or has a defect";
             Error::new(ErrorCode::Unavailable, why).into_response()
         })
+    }
+}
+
+/// Record without its key, target and status.
+fn record_of(api: &Api, action: &str, extensions: &Extensions) -> AuditRecord {
+    let from = extensions.get::<ConnectInfo<SocketAddr>>().map(|info| info.0.ip().to_canonical().to_string());
+    AuditRecord {
+        at_ms: clock::wall_ms(),
+        key: None,
+        from: from.unwrap_or_default().into(),
+        process: Arc::clone(&api.audit.name),
+        action: action.into(),
+        target: Arc::default(),
+        status: 0,
+        request_id: extensions.get::<RequestId>().map(RequestId::text).unwrap_or_default().into(),
     }
 }
 

@@ -27,6 +27,7 @@ mod connections;
 mod console;
 mod control;
 mod cors;
+pub mod courier;
 mod drain;
 mod error;
 #[cfg(any(test, feature = "testing"))]
@@ -185,6 +186,7 @@ fn routes() -> Router<Api> {
         .route("/v1/cluster/transfer-leader", post(members::transfer_leader))
         .route("/v1/apps", get(apps::list).post(apps::create))
         .route("/v1/apps/{id}", get(apps::get).patch(apps::update).delete(apps::remove))
+        .route("/v1/apps/{id}/webhooks", get(apps::deliveries::get))
         .route("/v1/apps/{id}/rotate", post(apps::rotate))
         .route("/v1/keys", get(keys::list).post(keys::create))
         .route("/v1/keys/{name}", delete(keys::revoke))

@@ -200,12 +200,12 @@ pub(super) async fn delete(State(api): State<Api>, tenant: Tenant, id: Segment, 
 }
 
 /// Result of a read in this process, or the forwarded answer of a directory node.
-enum LocalOrForwarded<T> {
+pub(super) enum LocalOrForwarded<T> {
     Here((T, Revision, RevisionHeaders)),
     Elsewhere(Response),
 }
 
-async fn look<T>(
+pub(super) async fn look<T>(
     api: &Api,
     query: &Query,
     uri: &Uri,

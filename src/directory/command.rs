@@ -225,9 +225,9 @@ impl Command {
             | Self::RecordAudit(_)
             | Self::ForgetAudit { .. }
             | Self::SealWebhook { .. } => FORM_5,
+            Self::AdoptForm8 | Self::SealUrl { .. } | Self::App(AppCommand::ReportReceiver(_)) => FORM_8,
             Self::App(_) => FORM_6,
             Self::ForgetGateways { .. } => FORM_7,
-            Self::AdoptForm8 | Self::SealUrl { .. } => FORM_8,
             _ => FORM_3,
         }
     }

@@ -52,6 +52,7 @@ mod webhooks;
 
 pub use apps::app::{App, AppChange, AppEvent, AppSettings, AppWebhook, Apps};
 pub use apps::members::Members;
+pub use apps::outbox::{AppOutbox, AppOutboxes, ReceiverProgress, ReceiverReport, add_changes};
 pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
 pub use audit::AuditRecord;
 pub use command::{

@@ -60,6 +60,10 @@ impl Directory {
         }
         self.members = Members::default();
         self.channel_changes.clear();
+        // Their clients are gone, and no departure follows.
+        for (app, _) in self.outboxes.clone() {
+            self.outboxes[&app].changes.clear();
+        }
         Ok(self)
     }
 }

@@ -24,7 +24,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use super::apps::ChannelChange;
 use super::apps::app::{App, AppChange};
+use super::apps::outbox::{AppOutbox, ReceiverProgress};
 use super::audit::AuditRecord;
 use super::bans::BanEntry;
 use super::command::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_8, Reason};
@@ -40,7 +42,7 @@ use super::scope::Membership;
 use super::sessions::{BatchWindow, Incumbent, SessionState, UnreclaimedSession};
 use super::state::Directory;
 use super::users::hash_of;
-use super::webhooks::Registered;
+use super::webhooks::{FeedPlace, Registered};
 
 pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
@@ -104,6 +106,10 @@ enum Record<C> {
     // Since format 6.
     App { app: Arc<App>, posted: Revision },
     Membership { topic: Arc<str>, epoch: Epoch },
+    // Since format 8. The other two belong to the last outbox.
+    Outbox { app: Arc<str>, dropped: u64 },
+    Receiver { key: u64, progress: Arc<ReceiverProgress> },
+    Waiting { place: FeedPlace, at_ms: u64, change: ChannelChange },
 }
 
 impl<C> Record<C> {
@@ -128,7 +134,8 @@ impl<C> Record<C> {
             Self::Involved { .. } => 15,
             Self::Topic { .. } => 16,
             Self::Membership { .. } => 17,
-            Self::End { .. } => 18,
+            Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => 18,
+            Self::End { .. } => 19,
         }
     }
 
@@ -138,6 +145,7 @@ impl<C> Record<C> {
             Self::Revoked { .. } | Self::Patience { .. } => FORM_4,
             Self::FirstKeys(_) | Self::Key(_) | Self::Audit { .. } => FORM_5,
             Self::App { .. } | Self::Membership { .. } => FORM_6,
+            Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => FORM_8,
             _ => FORM_3,
         }
     }
@@ -196,7 +204,21 @@ impl Directory {
         for (topic, epoch) in self.members.pairs() {
             blocks.put(&Record::Membership { topic: Arc::clone(topic), epoch: *epoch })?;
         }
+        self.write_outboxes(&mut blocks)?;
         blocks.end()
+    }
+
+    fn write_outboxes(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
+        for (app, outbox) in &self.outboxes {
+            blocks.put(&Record::Outbox { app: Arc::clone(app), dropped: outbox.dropped })?;
+            for (key, progress) in &outbox.receivers {
+                blocks.put(&Record::Receiver { key: *key, progress: Arc::clone(progress) })?;
+            }
+            for (place, (at_ms, change)) in &outbox.changes {
+                blocks.put(&Record::Waiting { place: *place, at_ms: *at_ms, change: change.clone() })?;
+            }
+        }
+        Ok(())
     }
 
     /// Writes the keys, the audit records and the apps.
@@ -305,17 +327,11 @@ impl SnapshotLoader {
                 ascends(state.revocations.last(), &user)?;
                 state.revocations.insert(user, revoked);
             }
-            Record::Patience { webhook, offline_after_ms } => {
-                ascends(state.patience.get_max().map(|(last, _)| last), &webhook)?;
-                state.patience.insert(webhook, offline_after_ms);
-            }
+            Record::Patience { webhook, offline_after_ms } => self.take_patience(webhook, offline_after_ms)?,
             Record::FirstKeys(hashes) if state.first_keys.is_empty() => state.first_keys = hashes,
             Record::FirstKeys(_) => return Err("the first keys come twice"),
             Record::Key(key) => self.take_key(key)?,
-            Record::Audit { position, record } => {
-                ascends(state.audit.last(), &position)?;
-                state.audit.insert(position, record);
-            }
+            Record::Audit { position, record } => self.take_audit(position, record)?,
             Record::Drain { gateway, mark } => {
                 ascends(state.drains.get_max().map(|(last, _)| last), &gateway)?;
                 state.drains.insert(gateway, mark);
@@ -340,6 +356,9 @@ impl SnapshotLoader {
             Record::Topic { topic, epoch } => self.take_topic(&topic, epoch)?,
             Record::App { app, posted } => self.take_app(app, posted)?,
             Record::Membership { topic, epoch } => self.take_membership(&topic, epoch)?,
+            of_outbox @ (Record::Outbox { .. } | Record::Receiver { .. } | Record::Waiting { .. }) => {
+                self.take_outbox(of_outbox)?;
+            }
             Record::End { records } => return self.take_end(records).map(|()| true),
         }
         self.records += 1;
@@ -351,6 +370,41 @@ impl SnapshotLoader {
         let epoch = sessions.get_max().map(|(epoch, _)| *epoch);
         let alive = epoch.and_then(|epoch| sessions.get_mut(&epoch)).ok_or("a batch has no session")?;
         Arc::make_mut(alive).window.restore(done);
+        Ok(())
+    }
+
+    fn take_patience(&mut self, webhook: Revision, offline_after_ms: u32) -> Result<(), &'static str> {
+        ascends(self.state.patience.get_max().map(|(last, _)| last), &webhook)?;
+        self.state.patience.insert(webhook, offline_after_ms);
+        Ok(())
+    }
+
+    fn take_audit(&mut self, position: (Revision, u32), record: Arc<AuditRecord>) -> Result<(), &'static str> {
+        ascends(self.state.audit.last(), &position)?;
+        self.state.audit.insert(position, record);
+        Ok(())
+    }
+
+    fn take_outbox(&mut self, record: Record<Arc<Connection>>) -> Result<(), &'static str> {
+        let outboxes = &mut self.state.outboxes;
+        let last = outboxes.get_max().map(|(app, _)| Arc::clone(app));
+        if let Record::Outbox { app, dropped } = record {
+            ascends(last.as_ref(), &app)?;
+            outboxes.insert(app, AppOutbox { dropped, ..AppOutbox::default() });
+            return Ok(());
+        }
+        let outbox = last.and_then(|app| outboxes.get_mut(&app)).ok_or("a record has no outbox")?;
+        match record {
+            Record::Receiver { key, progress } if outbox.changes.is_empty() => {
+                ascends(outbox.receivers.get_max().map(|(last, _)| last), &key)?;
+                outbox.receivers.insert(key, progress);
+            }
+            Record::Waiting { place, at_ms, change } => {
+                ascends(outbox.changes.get_max().map(|(last, _)| last), &place)?;
+                outbox.changes.insert(place, (at_ms, change));
+            }
+            _ => return Err("records are out of order"),
+        }
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use imbl::OrdMap;
 use super::apps::app::Apps;
 use super::apps::counts::AppCounts;
 use super::apps::members::Members;
+use super::apps::outbox::AppOutboxes;
 use super::apps::{ChannelChange, Movement};
 use super::audit::AuditRecords;
 use super::bans::BanEntry;
@@ -61,6 +62,7 @@ pub struct Directory {
     pub(super) apps: Apps,
     /// Progress of the webhooks of each app.
     pub(super) posted: OrdMap<Arc<str>, Revision>,
+    pub(super) outboxes: AppOutboxes,
     pub(super) app_counts: AppCounts,
     pub(super) members: Members,
     /// Changes by the entry that is being applied; empty between entries.
@@ -139,6 +141,7 @@ impl Directory {
             applied.outcomes.push(outcome);
         }
         applied.channel_changes = std::mem::take(&mut self.channel_changes);
+        self.store_changes(entry.at_ms, &applied.channel_changes);
         applied
     }
 

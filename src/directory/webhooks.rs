@@ -251,17 +251,8 @@ impl Directory {
     /// the stored one. Returns whether it was stored.
     pub(super) fn report_webhook(&mut self, id: Revision, report: &WebhookReport, letters: &[DeadLetter]) -> bool {
         let Some(known) = self.webhooks.get_mut(&id) else { return false };
-        let before = &known.report;
-        let goes_back = report.next < before.next || report.delivered < before.delivered || report.dead < before.dead;
-        if goes_back || !is_within_limits(report, letters) {
-            return false;
-        }
         let known = Arc::make_mut(known);
-        let new = letters.iter().filter(|letter| letter.number > known.report.dead);
-        known.letters.extend(new.cloned());
-        trim_letters(&mut known.letters);
-        known.report = report.clone();
-        true
+        record_report((&mut known.report, &mut known.letters), report, letters)
     }
 
     /// All webhooks, ordered by number.
@@ -294,8 +285,24 @@ fn is_stored_user(name: &str) -> bool {
     scope::is_valid(name, is_user)
 }
 
+/// Replaces a report and adds the new letters, unless the report goes back or exceeds a limit.
+pub(super) fn record_report(
+    (before, known): (&mut WebhookReport, &mut Vec<DeadLetter>),
+    report: &WebhookReport,
+    letters: &[DeadLetter],
+) -> bool {
+    let goes_back = report.next < before.next || report.delivered < before.delivered || report.dead < before.dead;
+    if goes_back || !is_within_limits(report, letters) {
+        return false;
+    }
+    known.extend(letters.iter().filter(|letter| letter.number > before.dead).cloned());
+    trim_letters(known);
+    *before = report.clone();
+    true
+}
+
 /// Whether a report is within the limits that a leader keeps.
-fn is_within_limits(report: &WebhookReport, letters: &[DeadLetter]) -> bool {
+pub(super) fn is_within_limits(report: &WebhookReport, letters: &[DeadLetter]) -> bool {
     let error = report.failing.as_ref().map_or(0, |failing| failing.error.len());
     report.behind.len() <= WEBHOOK_BEHIND_MAX
         && report.behind.iter().filter_map(|(user, _)| user.as_ref()).all(|user| is_stored_user(user))

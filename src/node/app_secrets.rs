@@ -56,8 +56,8 @@ impl AppSecrets {
     /// App to store in place of this one: encrypted with the cluster secret that is in use.
     pub(crate) async fn sealed(&self, app: &App, adoption: &Adoption) -> Arc<App> {
         let urls = self.state.urls();
-        let seals_urls =
-            app.webhooks.iter().any(|webhook| urls.sealed(&webhook.url).is_some()) && adoption.form_8().await;
+        // The format also keeps the events of the webhooks, from the first one on.
+        let seals_urls = !app.webhooks.is_empty() && adoption.form_8().await;
         let seal = |text: &str| {
             let cluster = self.cluster.as_ref()?;
             if !is_sealed(text) {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use switchboard_api as api;
 use switchboard_api::nodes::NodeClients;
+use switchboard_api::pusher::webhooks::WebhookPoster;
 use switchboard_api::telemetry;
 use switchboard_client as client;
 use switchboard_client::peer::Identity;
@@ -270,8 +271,8 @@ impl Components {
     }
 
     fn app_webhooks(&self, backend: Arc<NodeBackend>) -> AppWebhooks {
-        let (state, leases, proposals) = (Arc::clone(&self.state), self.leases.clone(), self.proposals.clone());
-        AppWebhooks { state, leases, proposals, backend, http: self.to_callers() }
+        let (poster, dead_after) = (WebhookPoster::new(backend, self.to_callers()), self.settings.webhook_dead_after);
+        AppWebhooks { adoption: self.adoption(), leases: self.leases.clone(), poster, dead_after }
     }
 
     fn requests(&self) -> Requests {

@@ -61,6 +61,7 @@ mod topics;
 mod twins;
 mod upstream;
 mod waiting;
+mod webhook_losses;
 mod webhooks;
 mod without_majority;
 mod workers;

@@ -182,6 +182,7 @@ pub(crate) const RULES: &[Rule] = &[
     plain("GET", "/v1/apps", Admin, Reach::All),
     audited("POST", "/v1/apps", Admin, Reach::All, "app.create"),
     plain("GET", "/v1/apps/{id}", Admin, Reach::All),
+    plain("GET", "/v1/apps/{id}/webhooks", Admin, Reach::All),
     audited("PATCH", "/v1/apps/{id}", Admin, Reach::All, "app.update"),
     audited("DELETE", "/v1/apps/{id}", Admin, Reach::All, "app.remove"),
     audited("POST", "/v1/apps/{id}/rotate", Admin, Reach::All, "app.rotate"),

@@ -1,5 +1,6 @@
 //! Routes that manage apps.
 
+pub(super) mod deliveries;
 pub(super) mod fields;
 pub(super) mod fixed;
 

@@ -25,6 +25,7 @@ use switchboard_directory::{App, Apps};
 use switchboard_push::view::FreshnessError;
 
 use crate::{Api, Backend};
+pub use trigger::request_bytes_max;
 
 /// Paths of the health checks that users of Reverb and soketi know.
 pub const HEALTH_PATHS: [&str; 3] = ["/up", "/ready", "/accept-traffic"];

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{MatchedPath, State};
-use axum::http::StatusCode;
+use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
 use switchboard_client::wire::close::CloseCode;
@@ -20,6 +20,7 @@ use super::events::text_of;
 use super::names::{ChannelKind, is_cache};
 use super::request::{Refusal, SignedRequest};
 use super::{cache, counts};
+use crate::audit::AuditedRequest;
 use crate::{Api, control};
 
 type Answer = Result<Json<Value>, Refusal>;
@@ -81,9 +82,6 @@ pub(super) async fn describe(api: &Api, app: &App, channels: &[&str], attributes
 /// `GET /apps/{app}/channels`
 pub(super) async fn channels(State(api): State<Api>, request: SignedRequest) -> Answer {
     let (prefix, attributes) = (request.query.get("filter_by_prefix"), Attributes::read(request.query.get("info"))?);
-    if attributes.user_count && !is_presence(prefix) {
-        return Err("user_count may only be requested for presence channels; add filter_by_prefix=presence-".into());
-    }
     api.backend.view().linearize().await?;
     let topics = api.backend.occupied(&scope::scoped(&request.app.id, prefix));
     let channels: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();
@@ -95,9 +93,7 @@ pub(super) async fn channels(State(api): State<Api>, request: SignedRequest) -> 
 pub(super) async fn channel(State(api): State<Api>, request: SignedRequest) -> Answer {
     let SignedRequest { app, name, query, .. } = request;
     let attributes = Attributes::read(query.get("info"))?;
-    if ChannelKind::of(&name)? != ChannelKind::Presence && attributes.user_count {
-        return Err("user_count may only be requested for presence channels".into());
-    }
+    ChannelKind::of(&name)?;
     api.backend.view().linearize().await?;
     let topic = scope::scoped(&app.id, &name);
     let mut described = describe(&api, &app, &[&name], attributes).await.remove(0);
@@ -144,13 +140,22 @@ pub(super) async fn connections(State(api): State<Api>, request: SignedRequest) 
 }
 
 /// `POST /apps/{app}/users/{name}/terminate_connections`
-pub(super) async fn terminate(State(api): State<Api>, request: SignedRequest) -> Answer {
-    disconnect(&api, &request, CloseCode::Kicked).await
+pub(super) async fn terminate(State(api): State<Api>, extensions: Extensions, request: SignedRequest) -> Response {
+    audited(api, &extensions, request, CloseCode::Kicked).await
 }
 
 /// `POST /apps/{app}/users/{name}/force_reconnect`
-pub(super) async fn force_reconnect(State(api): State<Api>, request: SignedRequest) -> Answer {
-    disconnect(&api, &request, CloseCode::Rebalance).await
+pub(super) async fn force_reconnect(
+    State(api): State<Api>,
+    extensions: Extensions,
+    request: SignedRequest,
+) -> Response {
+    audited(api, &extensions, request, CloseCode::Rebalance).await
+}
+
+async fn audited(api: Api, extensions: &Extensions, request: SignedRequest, code: CloseCode) -> Response {
+    let audited = AuditedRequest::of_app(&api, "user.disconnect", (&request.app.id, &request.name), extensions);
+    audited.report(api.clone(), async move { disconnect(&api, &request, code).await.into_response() }).await
 }
 
 async fn disconnect(api: &Api, request: &SignedRequest, code: CloseCode) -> Answer {

@@ -129,7 +129,11 @@ impl FromRequest<Api> for SignedRequest {
             None => unauthorized(String::from("auth_key is not the key of an app")),
         })?;
         check_secret(&app).map_err(|why| Refusal(StatusCode::SERVICE_UNAVAILABLE, why))?;
-        query.check(&app, parts.method.as_str(), parts.uri.path(), clock::wall_ms() / 1000).map_err(unauthorized)?;
+        let check = |path: &str| query.check(&app, parts.method.as_str(), path, clock::wall_ms() / 1000);
+        // Some libraries sign the prefix that a proxy has removed.
+        let prefix = parts.headers.get("x-forwarded-prefix").and_then(|prefix| prefix.to_str().ok());
+        let prefixed = prefix.map(|prefix| format!("{}{}", prefix.trim_end_matches('/'), parts.uri.path()));
+        check(parts.uri.path()).or_else(|why| prefixed.map_or(Err(why), |path| check(&path))).map_err(unauthorized)?;
         if !app.settings.enabled {
             return Err(Refusal(StatusCode::FORBIDDEN, String::from("The app is disabled")));
         }

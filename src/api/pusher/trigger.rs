@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use switchboard_directory::App;
+use switchboard_directory::{App, AppSettings};
 use switchboard_push::Order;
 
 use super::cache;
@@ -22,6 +22,16 @@ use crate::{Api, app_metrics, body, strict};
 
 /// Maximum channels of one event.
 const CHANNELS_MAX: usize = 100;
+
+/// Bytes of a push besides the data of its event.
+const OVERHEAD_BYTES: usize = 1024;
+
+/// Bytes that one request of a service can put into the outbox of a client: a batch, or an event
+/// for all of its channels. JSON may double the quotes in their data.
+pub fn request_bytes_max(settings: &AppSettings) -> usize {
+    let event = settings.event_bytes_max as usize + OVERHEAD_BYTES;
+    (2 * event * settings.batch_events_max as usize).min(2 * BODY_BYTES_MAX).max(event * CHANNELS_MAX)
+}
 
 /// Event as a service posts it.
 #[derive(Deserialize)]

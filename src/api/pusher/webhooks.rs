@@ -1,183 +1,142 @@
-//! Delivery of events to the webhooks of apps.
-//!
-//! Each receiver has a bounded queue, and a task while the queue has events. The task sends one
-//! request at a time, so events keep their order, and a dead receiver delays no other.
+//! Requests to the webhooks of apps, which directory nodes and gateways sign and count alike.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method, header};
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
-use switchboard_deadline::Deadline;
-use switchboard_directory::{App, AppEvent, Revision};
-use switchboard_runtime::lock::Lock;
+use sha2::{Digest, Sha256};
+use switchboard_directory::{AppEvent, AppWebhook};
+use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
-use switchboard_runtime::net::http::Client;
-use switchboard_runtime::task_set::TaskSet;
-use switchboard_runtime::{chance, clock};
-use tokio::time::sleep;
+use switchboard_runtime::net::http::{Client, without_password};
 
 use super::signature::sign;
-use crate::{Backend, telemetry};
-
-/// Time after which an event that its receiver does not take is dropped.
-const GIVE_UP_AFTER: Duration = Duration::from_secs(300);
+use crate::courier::{CourierNews, PostError, RetryPolicy};
+use crate::{Backend, app_metrics, telemetry};
 
 /// Longest wait for the answer of a receiver.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// First and longest pause after a failed request.
+/// First and longest pause after a failed request. Presence is soon out of date.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
 
-/// Time in which events gather for a receiver that takes batches.
-const GATHER: Duration = Duration::from_millis(50);
+/// Maximum events and bytes of a batch. Express refuses bodies above 100 KB by default.
+const BATCH_MAX: (usize, usize) = (1000, 64 << 10);
 
-/// Size at which a batch is complete. Express refuses bodies above 100 KB by default.
-const BATCH_BYTES: usize = 64 << 10;
-
-/// Maximum size of the events that wait for one receiver. Further events are dropped.
-const QUEUE_BYTES_MAX: usize = 16 << 20;
-
-/// Id of an app, and URL of a receiver.
-type Receiver = (Arc<str>, Arc<str>);
-
-struct QueuedEvent {
-    json: Arc<str>,
-    revision: Option<Revision>,
-    end: Deadline,
+/// Key under which the directory records the progress of a receiver. A new password keeps it.
+pub fn receiver_key(webhook: &AppWebhook) -> u64 {
+    let text =
+        json!([without_password(&webhook.url), webhook.events, webhook.channel_prefix, webhook.batch]).to_string();
+    Sha256::digest(text).iter().take(8).fold(0, |key, byte| key << 8 | u64::from(*byte))
 }
 
-#[derive(Default)]
-struct Queue {
-    events: VecDeque<QueuedEvent>,
-    bytes: usize,
+/// Event as a request has it. `fields` is an object with its other fields.
+pub fn event_json(event: AppEvent, channel: &str, mut fields: Value) -> Bytes {
+    (fields["name"], fields["channel"]) = (json!(event), json!(channel));
+    fields.to_string().into()
 }
 
-/// Sender of webhooks. Dropping it drops the events that wait.
-pub struct WebhookSender {
-    queues: Arc<Queues>,
-    tasks: TaskSet,
-}
-
-struct Queues {
-    by_receiver: Lock<BTreeMap<Receiver, Queue>>,
-    backend: Arc<dyn Backend>,
+/// Services that all receivers of a process share.
+pub struct WebhookPoster {
+    /// Source of the apps.
+    pub backend: Arc<dyn Backend>,
     http: Client,
     process: Arc<str>,
     failures: LogThrottle,
+    losses: LogThrottle,
 }
 
-impl WebhookSender {
-    /// Creates a sender for the apps of `backend`.
-    pub fn new(backend: Arc<dyn Backend>, http: Client) -> Self {
-        let info = backend.info();
+impl WebhookPoster {
+    /// Creates the poster for the apps of `backend`.
+    pub fn new(backend: Arc<dyn Backend>, http: Client) -> Arc<Self> {
+        let (info, http) = (backend.info(), http.title_case_headers());
         let process = telemetry::process_name(&info.role, &info.id);
-        let queues = Queues { by_receiver: Lock::default(), backend, http, process, failures: LogThrottle::default() };
-        Self { queues: Arc::new(queues), tasks: TaskSet::new("webhooks of apps") }
+        Arc::new(Self { backend, http, process, failures: LogThrottle::default(), losses: LogThrottle::default() })
     }
 
-    /// Queues an event for the receivers that want it. `fields` is an object with its other fields;
-    /// `revision` is set for a change of the directory.
-    pub fn post(&self, app: &App, event: AppEvent, channel: &str, mut fields: Value, revision: Option<Revision>) {
-        (fields["name"], fields["channel"]) = (json!(event), json!(channel));
-        let mut text = None;
-        for webhook in app.webhooks.iter().filter(|webhook| webhook.wants(event, channel)) {
-            let json = Arc::clone(text.get_or_insert_with(|| Arc::<str>::from(fields.to_string())));
-            let receiver = (Arc::clone(&app.id), Arc::clone(&webhook.url));
-            let mut by_receiver = self.queues.by_receiver.lock();
-            let queue = by_receiver.entry(receiver).or_insert_with_key(|receiver| {
-                self.tasks.run(Arc::clone(&self.queues).deliver(receiver.clone()));
-                Queue::default()
-            });
-            if queue.bytes >= QUEUE_BYTES_MAX {
-                self.queues.count(&app.id, "dropped", 1);
-                continue;
-            }
-            queue.bytes += json.len();
-            queue.events.push_back(QueuedEvent { json, revision, end: Deadline::after(GIVE_UP_AFTER) });
-        }
-    }
-
-    /// Lowest revision among the events of an app that still wait.
-    pub fn oldest(&self, app: &Arc<str>) -> Option<Revision> {
-        let by_receiver = self.queues.by_receiver.lock();
-        let of_app = by_receiver.range((Arc::clone(app), Arc::default())..).take_while(|((of, _), _)| of == app);
-        of_app.flat_map(|(_, queue)| &queue.events).filter_map(|event| event.revision).min()
-    }
-}
-
-impl Queues {
-    /// Posts the events of a receiver until none is left, or the app no longer has the receiver.
-    async fn deliver(self: Arc<Self>, receiver: Receiver) {
-        let ((id, url), mut pause) = (&receiver, PAUSE.0);
-        sleep(GATHER).await;
-        while let Some(app) = self.backend.apps().get(id).cloned()
-            && let Some(webhook) = app.webhooks.iter().find(|webhook| webhook.url == *url)
-        {
-            let Some(events) = self.next(&receiver, if webhook.batch { BATCH_BYTES } else { 0 }) else { return };
-            match self.send(&app, url, &events).await {
-                Ok(()) => {
-                    self.remove(&receiver, "delivered", |_| events.len());
-                    pause = PAUSE.0;
-                }
-                Err(why) => {
-                    self.count(id, "failed", events.len());
-                    if self.failures.is_due() {
-                        tracing::warn!(app = %id, why, "a webhook of an app failed; it is repeated for 5 minutes");
-                    }
-                    sleep(chance::jittered(pause, 0.2)).await;
-                    pause = PAUSE.1.min(pause * 2);
-                    self.remove(&receiver, "dropped", |events| events.partition_point(|event| event.end.has_passed()));
-                }
+    /// Counts and logs events that a receiver never gets.
+    pub fn lose(&self, app: &Arc<str>, events: u64, why: &str) {
+        if events > 0 {
+            app_metrics::webhook_events(&self.process, app, "dropped", usize::try_from(events).unwrap_or(usize::MAX));
+            if self.losses.is_due() {
+                tracing::warn!(%app, events, why, "events for a webhook of an app are dropped");
             }
         }
-        self.by_receiver.lock().remove(&receiver);
     }
 
-    /// Events for the next request. Without any, the queue is removed and its task has to end.
-    fn next(&self, receiver: &Receiver, bytes_max: usize) -> Option<Vec<Arc<str>>> {
-        let mut by_receiver = self.by_receiver.lock();
-        let (mut events, mut bytes) = (Vec::new(), 0);
-        for event in &by_receiver.get(receiver)?.events {
-            events.push(Arc::clone(&event.json));
-            bytes += event.json.len();
-            if bytes >= bytes_max {
-                break;
-            }
-        }
-        if events.is_empty() {
-            by_receiver.remove(receiver);
-            return None;
-        }
-        Some(events)
-    }
-
-    /// Removes the oldest events of a queue.
-    fn remove(&self, receiver: &Receiver, result: &'static str, number: impl FnOnce(&VecDeque<QueuedEvent>) -> usize) {
-        let mut by_receiver = self.by_receiver.lock();
-        let Some(queue) = by_receiver.get_mut(receiver) else { return };
-        let number = number(&queue.events);
-        queue.bytes -= queue.events.drain(..number).map(|event| event.json.len()).sum::<usize>();
-        self.count(&receiver.0, result, number);
-    }
-
-    async fn send(&self, app: &App, url: &str, events: &[Arc<str>]) -> Result<(), String> {
-        let body = format!(r#"{{"time_ms":{},"events":[{}]}}"#, clock::wall_ms(), events.join(","));
-        let signature = sign(app, body.as_bytes()).ok_or("no cluster secret decrypts the secret of the app")?;
+    /// Signs with the present secret, and uses the present password of the URL.
+    async fn post(&self, app: &str, key: u64, events: &[Bytes]) -> Result<(), PostError> {
+        let removed = || PostError::refused("the app no longer has this webhook");
+        let app = self.backend.apps().get(app).cloned().ok_or_else(removed)?;
+        let webhook = app.webhooks.iter().find(|webhook| receiver_key(webhook) == key).ok_or_else(removed)?;
+        let start = format!(r#"{{"time_ms":{},"events":["#, clock::wall_ms());
+        let body = [start.as_bytes(), &events.join(&b","[..]), b"]}"].concat();
+        let signature =
+            sign(&app, &body).ok_or_else(|| PostError::refused("no cluster secret decrypts the secret of the app"))?;
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         for (name, value) in [("x-pusher-key", &*app.key), ("x-pusher-signature", &signature)] {
-            headers.insert(name, HeaderValue::from_str(value).map_err(|error| error.to_string())?);
+            headers.insert(name, HeaderValue::from_str(value).map_err(|error| PostError::refused(&error.to_string()))?);
         }
-        match self.http.request(Method::POST, url, headers, body.into(), ANSWER_TIMEOUT).await {
-            Ok(answer) if answer.status.is_success() => Ok(()),
-            Ok(answer) => Err(format!("the receiver answered {}", answer.status)),
-            Err(error) => Err(error.to_string()),
+        match PostError::check(
+            self.http.request(Method::POST, &webhook.url, headers, body.into(), ANSWER_TIMEOUT).await,
+        ) {
+            // The Pusher protocol gives 410 no meaning.
+            Err(PostError::Gone(answer)) => Err(PostError::refused(&answer)),
+            result => result,
         }
     }
+}
 
-    fn count(&self, app: &Arc<str>, result: &'static str, events: usize) {
-        crate::app_metrics::webhook_events(&self.process, app, result, events);
+/// Receiver of an app, as a part of a courier's route.
+pub struct AppReceiver {
+    poster: Arc<WebhookPoster>,
+    /// Id of the app.
+    pub app: Arc<str>,
+    /// Definition of the receiver.
+    pub webhook: AppWebhook,
+}
+
+impl AppReceiver {
+    /// Creates the receiver for a webhook of an app.
+    pub fn new(poster: &Arc<WebhookPoster>, app: &Arc<str>, webhook: &AppWebhook) -> Self {
+        Self { poster: Arc::clone(poster), app: Arc::clone(app), webhook: webhook.clone() }
+    }
+
+    /// Policy that gives up an event after `dead_after`.
+    pub fn policy(&self, dead_after: Duration) -> RetryPolicy {
+        let batch_max = if self.webhook.batch { BATCH_MAX } else { (1, 0) };
+        RetryPolicy { first: PAUSE.0, longest: PAUSE.1, dead_after, batch_max }
+    }
+
+    /// Keys of all receivers that the app has now.
+    pub fn keys_of_app(&self) -> Vec<u64> {
+        self.poster.backend.apps().get(&self.app).iter().flat_map(|app| &app.webhooks).map(receiver_key).collect()
+    }
+
+    /// Posts events.
+    pub fn send(&self, events: Vec<Bytes>) -> BoxFuture<'static, Result<(), PostError>> {
+        let (poster, app, key) = (Arc::clone(&self.poster), Arc::clone(&self.app), receiver_key(&self.webhook));
+        async move { poster.post(&app, key, &events).await }.boxed()
+    }
+
+    /// Counts and logs the news of its courier. `if_dead` explains events that were given up.
+    pub fn note(&self, news: CourierNews<'_>, if_dead: &str) {
+        let Self { poster, app, .. } = self;
+        match news {
+            CourierNews::Taken(events) => app_metrics::webhook_events(&poster.process, app, "delivered", events),
+            CourierNews::Refused(events, why) => {
+                app_metrics::webhook_events(&poster.process, app, "failed", events);
+                if poster.failures.is_due() {
+                    tracing::warn!(%app, why, "a webhook of an app failed; it is repeated");
+                }
+            }
+            CourierNews::Dead(events, _) => poster.lose(app, events, if_dead),
+            CourierNews::Waiting(_) | CourierNews::Gone => {}
+        }
     }
 }

@@ -3,6 +3,7 @@
 pub(super) mod app;
 pub(super) mod counts;
 pub(super) mod members;
+pub(super) mod outbox;
 mod remains;
 #[cfg(test)]
 mod tests;
@@ -41,6 +42,8 @@ pub enum AppCommand {
         /// Revision up to which all changes were posted.
         posted: Revision,
     },
+    /// Records the progress of one receiver. Since format 8.
+    ReportReceiver(Box<outbox::ReceiverReport>),
 }
 
 /// Reason why an app was not stored.
@@ -64,7 +67,7 @@ pub enum AppRefused {
 }
 
 /// Change of a channel that a webhook of its app wants.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChannelChange {
     /// Id of the app.
     pub app: Arc<str>,
@@ -77,7 +80,7 @@ pub struct ChannelChange {
 }
 
 /// Direction of a [`ChannelChange`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Movement {
     /// The member or the first subscriber came.
     Arrival,
@@ -134,8 +137,13 @@ impl Directory {
             AppCommand::DropMembers { app, epoch } => self.drop_members(app, *epoch, events),
             AppCommand::ReportWebhooks { app, posted } => {
                 let known = self.posted.get_mut(app).filter(|known| **known < *posted && *posted < self.revision);
-                known.map(|known| *known = *posted).is_some()
+                let is_news = known.map(|known| *known = *posted).is_some();
+                if let Some(outbox) = self.outboxes.get_mut(app).filter(|_| is_news) {
+                    outbox.forget(*posted);
+                }
+                is_news
             }
+            AppCommand::ReportReceiver(report) => self.report_receiver(report),
         })
     }
 
@@ -161,6 +169,7 @@ impl Directory {
         if self.posted.remove(id).is_none() {
             return false;
         }
+        self.outboxes.remove(id);
         self.apps.change(AppChange::Removed(Arc::clone(id)));
         let is_of_app = |name: &Arc<str>| scope::split(name).0 == Some(&**id);
         for key in self.keys.clone().iter().filter(|key| is_of_app(&key.name)) {
@@ -229,6 +238,7 @@ impl Directory {
         if self.app_counts != self.count_apps() {
             return Err(format!("apps have {:?}, counted as {:?}", self.count_apps(), self.app_counts));
         }
+        self.check_outboxes()?;
         self.members.0.check()
     }
 }

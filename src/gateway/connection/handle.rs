@@ -1,7 +1,7 @@
 //! Handle of one client for the whole gateway: identity, outbox and heartbeat.
 
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use switchboard_client::wire::client::PushTail;
 use switchboard_client::wire::close::CloseCode;
@@ -31,11 +31,26 @@ pub(crate) struct ClientInfo {
     pub(crate) connected_at_ms: u64,
 }
 
+/// Function that returns the bytes which one request can send to a user, if the user's app has a
+/// limit of its own.
+pub(crate) type RequestBytesFn = Box<dyn Fn(&str) -> Option<usize> + Send + Sync>;
+
+/// Place for that function, which needs parts that are made later.
+#[derive(Default)]
+struct RequestBytes(OnceLock<RequestBytesFn>);
+
+impl std::fmt::Debug for RequestBytes {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("RequestBytes")
+    }
+}
+
 /// Limits, counters and lease that all clients of a gateway share.
 #[derive(Debug)]
 pub(crate) struct ConnectionContext {
     started: Instant,
     outbox_limits: BufferLimits,
+    request_bytes: Arc<RequestBytes>,
     /// Replay buffers: limits per client, bytes of all together, time to resume, and bytes in use.
     replay_limits: BufferLimits,
     replay_bytes_max: i64,
@@ -67,6 +82,7 @@ impl ConnectionContext {
         Self {
             started: Instant::now(),
             outbox_limits: BufferLimits { messages: clients.outbox_messages_max, bytes: clients.outbox_bytes_max },
+            request_bytes: Arc::default(),
             replay_limits: BufferLimits { messages: clients.resume_messages_max, bytes: clients.resume_bytes_max },
             replay_bytes_max: i64::try_from(clients.resume_bytes_in_all_max).unwrap_or(i64::MAX),
             resume_window_ms: millis(clients.resume_window),
@@ -88,6 +104,18 @@ impl ConnectionContext {
             is_foreign: false,
             meters,
         }
+    }
+
+    /// Lets outboxes hold the largest request that the app of their client accepts.
+    pub(crate) fn set_request_bytes(&self, of_user: RequestBytesFn) {
+        self.request_bytes.0.get_or_init(|| of_user);
+    }
+
+    /// Maximum bytes that wait for a client of this user, of which this many are needed now.
+    pub(crate) fn outbox_bytes_max(&self, user: &str, needed: usize) -> usize {
+        let usual = self.outbox_limits.bytes;
+        let of_app = self.request_bytes.0.get().filter(|_| needed > usual / 2).and_then(|of_user| of_user(user));
+        usual.max(of_app.unwrap_or(0))
     }
 
     /// Milliseconds since the gateway started.
@@ -332,7 +360,7 @@ impl Handle {
     pub(crate) fn queue(&self, epoch: Epoch, queue: impl FnOnce(&mut OutboxWriter<'_>)) {
         let is_news = self.change(|outbox| {
             let fenced = outbox.belongs_to(epoch) && !outbox.is_ending() && !self.has_lease_of(epoch);
-            queue(&mut OutboxWriter::new(outbox, epoch, fenced, &self.context));
+            queue(&mut OutboxWriter::new(outbox, epoch, fenced, &self.context, &self.client.user));
             !outbox.is_stalled()
         });
         if is_news {

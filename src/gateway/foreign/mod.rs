@@ -161,12 +161,21 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
         }
     }
 
-    /// Lists a registered client under an alias in place of its first name, so that it still counts
-    /// once. Its subscriptions stay with the first handle, and lose no message.
+    /// Lists a registered client under an alias in place of its present name, so that it still
+    /// counts once. Its subscriptions stay with the first handle, and lose no message.
     pub(crate) async fn rename(&mut self, alias: Handle) -> Result<(), DisconnectCause> {
         let (context, alias) = (self.context, Arc::new(alias));
-        self.register_alias(&alias).await?;
-        upstream::disconnected(context.upstream.as_ref(), &self.handle, Reason::Closed, || NORMAL_CLOSURE);
+        let former = self.alias.take();
+        let registered = self.register_alias(&alias).await;
+        let listed = former.as_deref().unwrap_or(&self.handle);
+        if registered.is_ok() {
+            upstream::disconnected(context.upstream.as_ref(), listed, Reason::Closed, || NORMAL_CLOSURE);
+        }
+        if let Some(former) = former {
+            context.finish(&former, ResumePolicy::No);
+            drop(context.unregister(former, Reason::Closed).await);
+        }
+        registered?;
         upstream::announced(context.upstream.as_ref(), &alias, None);
         self.is_renamed = true;
         // Without a registrar the gateway is ending.
@@ -174,6 +183,11 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
         // The wait has consumed wake-ups.
         self.handle.wake();
         Ok(())
+    }
+
+    /// Whether the directory lists the client under an alias.
+    pub(crate) fn is_renamed(&self) -> bool {
+        self.is_renamed
     }
 
     /// Registration that stands for the client in the directory.

@@ -70,6 +70,6 @@ fn post(pusher: &Pusher, app: &App, topic: &str, count: u64) {
     let gateways = pusher.context.replica.subscribed(topic).value;
     if gateways.first().is_some_and(|(epoch, _)| pusher.context.lease.epoch() == Some(*epoch)) {
         let fields = json!({ "subscription_count": count });
-        pusher.webhooks.post(app, AppEvent::SubscriptionCount, scope::bare(topic), fields, None);
+        pusher.webhooks.post(app, AppEvent::SubscriptionCount, scope::bare(topic), fields);
     }
 }

@@ -3,10 +3,10 @@
 //! - `upgrade`: the way in; `socket`: the WebSocket and its close codes
 //! - `requests` and `frames`: what clients send and get; `authorization`: their signatures
 //! - `client`: one client from its registration to its end
-//! - `presence`: arrivals and departures of members; `counts`: numbers of subscribers
+//! - `presence`: arrivals and departures of members; `counts`: numbers of subscribers; `webhooks`
 //!
 //! The directory lists a client under a random name of its app, and under its user once it has
-//! signed in. `switchboard_api::pusher` has the side of the services.
+//! signed in or joined a presence channel. `switchboard_api::pusher` has the side of the services.
 
 mod authorization;
 mod client;
@@ -16,17 +16,21 @@ mod presence;
 mod requests;
 mod socket;
 pub(super) mod upgrade;
+mod webhooks;
 
 use std::sync::Arc;
 
-use switchboard_api::pusher::webhooks::WebhookSender;
+use switchboard_api::pusher::request_bytes_max;
+use switchboard_api::pusher::webhooks::WebhookPoster;
 use switchboard_api::{Backend, telemetry};
+use switchboard_directory::scope;
 use switchboard_runtime::net::http::Client;
 
 use crate::foreign::pushes::Translations;
 use crate::socket::context::SocketContext;
 use frames::EventFrame;
 use presence::PresenceChannels;
+use webhooks::WebhookSender;
 
 /// State that all clients of the Pusher protocol share.
 pub(super) struct Pusher {
@@ -42,9 +46,14 @@ pub(super) struct Pusher {
 impl Pusher {
     pub(super) fn new(context: &Arc<SocketContext>, backend: Arc<dyn Backend>) -> Arc<Self> {
         let http = Client::to_callers(Arc::clone(&context.settings.api.destinations));
+        let apps = Arc::downgrade(&backend);
+        context.common.set_request_bytes(Box::new(move |user| {
+            let apps = apps.upgrade()?.apps();
+            Some(request_bytes_max(&apps.get(scope::app_of(user)?)?.settings))
+        }));
         Arc::new(Self {
             context: Arc::clone(context),
-            webhooks: WebhookSender::new(Arc::clone(&backend), http),
+            webhooks: WebhookSender::new(WebhookPoster::new(Arc::clone(&backend), http)),
             backend,
             presence: PresenceChannels::default(),
             translations: Translations::default(),

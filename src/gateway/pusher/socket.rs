@@ -111,6 +111,8 @@ impl ForeignSocket for PusherSocket {
     async fn finish(&mut self, within: Duration) {
         let Some(close) = self.close else { return self.socket.answer_close(within).await };
         let mut frames = Frames::default();
+        // Some libraries act only on the code of an error, and never see that of the close frame.
+        frames.text(&super::frames::error(Some(close as u16).filter(|code| *code >= 4000), close.text()));
         frames.close(close as u16, close.text());
         if self.socket.write(frames, within).await.is_ok() {
             self.socket.linger(within).await;

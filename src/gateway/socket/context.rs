@@ -10,6 +10,7 @@ use switchboard_directory::{DrainPlan, Reason};
 use switchboard_push::QueryLinks;
 use switchboard_runtime::clock;
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::task_set::TaskSet;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
@@ -77,6 +78,8 @@ pub(crate) struct SocketContext {
     /// Upstream service, which receives the messages and notices of clients.
     pub(crate) upstream: Option<Arc<Upstream>>,
     lease_waiters: Semaphore,
+    /// Throttle of the warning about pages of other origins.
+    pub(super) refused_origins: LogThrottle,
     /// Tasks of the sockets, and of what works for them.
     pub(crate) tasks: Arc<TaskSet>,
 }
@@ -124,6 +127,7 @@ impl SocketContext {
             tokens: settings.tokens.clone().map(|tokens| Verifier::new(tokens, &process)),
             admission: Admission::new(&settings.upstream, &settings.id, &meters),
             upstream: Upstream::new(&settings, &meters, &replica, &tasks),
+            refused_origins: LogThrottle::default(),
             lease_waiters: Semaphore::new(clients.lease_waiters_max),
             tasks,
             settings,

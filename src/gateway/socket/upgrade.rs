@@ -168,6 +168,11 @@ pub(crate) fn check_origin(context: &SocketContext, headers: &HeaderMap) -> Resu
         return Ok(());
     }
     context.meters.auth_failed("origin");
+    if context.refused_origins.is_due() {
+        let origin =
+            headers.get("origin").map(|origin| String::from_utf8_lossy(&origin.as_bytes()[..origin.len().min(200)]));
+        tracing::warn!(origin = origin.as_deref(), "a web page is refused, because its origin is not allowed");
+    }
     let why = "web pages of this origin may not connect to this gateway";
     Err(Refusal::new(StatusCode::FORBIDDEN, ErrorCode::Forbidden, why, "origin"))
 }

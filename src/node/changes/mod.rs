@@ -1,6 +1,5 @@
 //! Changes that a node retains, for watches, feeds and histories.
 
-pub(super) mod channel_backlog;
 pub(super) mod closed_connections;
 pub(super) mod event_json;
 pub(super) mod hub;

@@ -14,7 +14,8 @@ use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
     ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, AuditRecord, Batch, Command, ConnectionId,
-    Directory, Entry, KeyHash, Op, Reason, Revocation, Role, Secret, UrlOwner,
+    DeadLetter, Directory, Entry, Failing, FeedPlace, KeyHash, Op, Reason, ReceiverProgress, ReceiverReport,
+    Revocation, Role, Secret, UrlOwner, WebhookReport,
 };
 
 use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
@@ -171,6 +172,39 @@ fn form_8_keeps_its_form_and_is_written_only_where_it_is_needed() {
     ]);
     let read = check_form(8, &entries, &[3, 3, 8, 8], &directory);
     assert_eq!(read.urls().filter(|(_, url)| url.contains("swsealed1")).count(), 2);
+}
+
+#[test]
+fn the_outbox_of_an_app_keeps_its_form() {
+    let topics = vec![scoped("shop", "a"), scoped("shop", "b")];
+    let failing = Some(Failing { since_ms: 5, error: "answered 404".into() });
+    let behind = vec![(Some("a".into()), FeedPlace { revision: 4, n: 0 })];
+    let report = WebhookReport { next: FeedPlace { revision: 5, n: 0 }, behind, delivered: 1, dead: 1, failing };
+    let letters =
+        vec![DeadLetter { number: 1, at_ms: 6, attempts: 2, error: "answered 404".into(), event: "{}".into() }];
+    let report = ReceiverReport {
+        app: "shop".into(),
+        receiver: 7,
+        current: vec![7],
+        progress: ReceiverProgress { report, letters },
+    };
+    let (entries, mut directory) = applied(vec![
+        vec![Command::OpenSession(open("gw-1"))],
+        vec![Command::App(AppCommand::Put(app("shop")))],
+        vec![Command::AdoptForm8],
+        vec![Command::Batch(Batch { epoch: 1, seq: None, ops: vec![Op::Join { topics }] })],
+        vec![Command::App(AppCommand::ReportReceiver(Box::new(report)))],
+    ]);
+    let mut bytes = Vec::new();
+    directory.write_to(&mut bytes).unwrap();
+    fixture::check(&at("outbox-8.hex"), &[encode_entry(&entries[4]), bytes.clone()].concat());
+    let read = Directory::read_from(&mut bytes.as_slice()).unwrap();
+    assert_eq!((read.digest(), read.check_invariants()), (directory.digest(), Ok(())));
+    let outbox = &read.outboxes()["shop"];
+    assert_eq!((outbox.changes.len(), outbox.receivers[&7].letters.len()), (2, 1));
+    let posted = Command::App(AppCommand::ReportWebhooks { app: "shop".into(), posted: 4 });
+    directory.apply(6, &Entry { at_ms: 0, commands: vec![posted] });
+    assert!(directory.outboxes()["shop"].changes.is_empty());
 }
 
 #[test]

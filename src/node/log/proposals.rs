@@ -16,7 +16,9 @@ use futures_util::stream::FuturesUnordered;
 use metrics::Histogram;
 use switchboard_client::wire::peer::Failure;
 use switchboard_directory::limits::USER_BYTES_MAX;
-use switchboard_directory::{AppCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision};
+use switchboard_directory::{
+    AppCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision, WebhookReport,
+};
 use switchboard_raft::{ProposalReply, ProposeError, Raft, Space};
 use switchboard_runtime::clock;
 use tokio::sync::{mpsc, oneshot};
@@ -164,10 +166,8 @@ fn take_entry(waiting: &mut VecDeque<QueuedProposal>) -> (Entry, EntryCallers) {
 Command::App(AppCommand::Put(app)) => (false, app.bytes()),
             Command::Batch(batch) => (false, batch.ops.iter().map(op_bytes).sum()),
             Command::Ban { ban, .. } => (false, ban.reason.as_ref().map_or(0, |reason| reason.len())),
-            Command::ReportWebhook { report, letters, .. } => {
-                let behind = report.behind.len() * USER_BYTES_MAX;
-                (false, behind + letters.iter().map(DeadLetter::bytes).sum::<usize>())
-            }
+            Command::ReportWebhook { report, letters, .. } => (false, report_bytes(report, letters)),
+            Command::App(AppCommand::ReportReceiver(of)) => (false, report_bytes(&of.progress.report, &of.progress.letters)),
             Command::PutKey(key) | Command::FirstKey(key) => (false, key.bytes()),
             Command::RecordAudit(records) => (false, records.iter().map(AuditRecord::bytes).sum()),
             Command::SealUrl { url, .. } => (false, url.len()),
@@ -236,10 +236,14 @@ fn is_essential(command: &Command) -> bool {
         | Command::FirstKey(_)
         | Command::RecordAudit(_)
         | Command::SealWebhook { .. }
-        | Command::App(AppCommand::Put(_) | AppCommand::ReportWebhooks { .. })
+        | Command::App(AppCommand::Put(_) | AppCommand::ReportWebhooks { .. } | AppCommand::ReportReceiver(_))
         // Without a report, the next leader only repeats more deliveries.
         | Command::ReportWebhook { .. } => false,
     }
+}
+
+fn report_bytes(report: &WebhookReport, letters: &[DeadLetter]) -> usize {
+    report.behind.len() * USER_BYTES_MAX + letters.iter().map(DeadLetter::bytes).sum::<usize>()
 }
 
 /// Upper estimate of the bytes of an operation in an entry.

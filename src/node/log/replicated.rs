@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
 use parking_lot::{RwLock, RwLockReadGuard};
-use switchboard_directory::{AppCommand, Command, Directory, Entry, Event, FORM_3, FORM_8, Outcome, Revision};
+use switchboard_directory::{
+    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, Outcome, Revision, add_changes,
+};
 use switchboard_push::view::FormerConnections;
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
@@ -16,7 +18,6 @@ use tokio::time::Instant;
 
 use super::apply_rate::ApplyRate;
 use super::url_cipher::UrlCipher;
-use crate::changes::channel_backlog::ChannelBacklogs;
 use crate::changes::hub::WatchHub;
 use crate::metrics::OpMetrics;
 
@@ -37,7 +38,8 @@ pub(crate) struct ReplicatedDirectory {
     meters: OpMetrics,
     departed: FormerConnections,
     pace: ApplyRate,
-    backlogs: Lock<ChannelBacklogs>,
+    /// Changes of channels from before format 8, which the state does not hold.
+    unstored: Lock<AppOutboxes>,
     session_ended: Notify,
     urls: UrlCipher,
 }
@@ -68,8 +70,8 @@ impl ReplicatedDirectory {
     pub(crate) fn new(hub: Arc<WatchHub>, process: &Arc<str>, urls: UrlCipher) -> Self {
         let (meters, departed) = (OpMetrics::new(process), FormerConnections::default());
         let (directory, awaited, pace) = (RwLock::default(), RevisionWaiters::default(), ApplyRate::default());
-        let (backlogs, session_ended) = (Lock::default(), Notify::new());
-        Self { directory, awaited, hub, meters, departed, pace, backlogs, session_ended, urls }
+        let (unstored, session_ended) = (Lock::default(), Notify::new());
+        Self { directory, awaited, hub, meters, departed, pace, unstored, session_ended, urls }
     }
 
     /// Cipher for the URLs in the state.
@@ -77,9 +79,22 @@ impl ReplicatedDirectory {
         &self.urls
     }
 
-    /// Changes of channels that wait for the webhooks of their apps.
-    pub(crate) fn backlogs(&self) -> &Lock<ChannelBacklogs> {
-        &self.backlogs
+    /// Changes of channels that wait for the webhooks of their apps: the older ones in memory, and
+    /// those in the state.
+    pub(crate) fn outboxes(&self) -> [AppOutboxes; 2] {
+        let stored = self.read().outboxes().clone();
+        [self.unstored.lock().clone(), stored]
+    }
+
+    /// Forgets the changes in memory that were posted.
+    pub(crate) fn forget_unstored(&self) {
+        let (directory, mut unstored) = (self.read(), self.unstored.lock());
+        for (app, mut outbox) in std::mem::take(&mut *unstored) {
+            outbox.forget(directory.posted(&app));
+            if !outbox.changes.is_empty() && directory.apps().get(&app).is_some() {
+                unstored.insert(app, outbox);
+            }
+        }
     }
 
     /// Waits until a session has ended since the last call. For a single task.
@@ -207,11 +222,8 @@ impl StateMachine for ReplicatedDirectory {
         if !applied.ends.is_empty() {
             self.session_ended.notify_one();
         }
-        if !applied.channel_changes.is_empty() {
-            let mut backlogs = self.backlogs.lock();
-            for change in applied.channel_changes {
-                backlogs.entry(Arc::clone(&change.app)).or_default().add(index, entry.at_ms, change);
-            }
+        if !applied.channel_changes.is_empty() && self.read().form() < FORM_8 {
+            add_changes(&mut self.unstored.lock(), index, entry.at_ms, applied.channel_changes.into_iter());
         }
         for (command, outcome) in entry.commands.iter().zip(&applied.outcomes) {
             if let (Command::App(AppCommand::Put(app)), Outcome::App(Ok(true))) = (command, outcome)

@@ -1,6 +1,6 @@
 //! Webhooks: the leader posts changes to registered receivers.
 //!
-//! Each receiver has a task, a [`Courier`], that limits its cost: a buffer, a few requests in
+//! Each receiver has a task, a courier, that limits its cost: a buffer, a few requests in
 //! flight, one report per second. Changes that the receiver does not take stay among the node's
 //! retained changes. So a slow or dead receiver delays neither the log nor other receivers.
 //!
@@ -9,11 +9,11 @@
 //! holds as well: a courier sends the next one only after the receiver has taken the one before. So
 //! changes arrive in order the first time, even while a deposed leader still sends.
 
-mod courier;
+mod channel_source;
 mod metrics;
 pub(super) mod of_apps;
 mod post;
-mod retry_queues;
+mod route;
 mod source;
 #[cfg(test)]
 mod tests;
@@ -23,6 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use switchboard_api::courier::{ANSWER_BYTES_MAX, REPORT_EVERY, RetryPolicy};
 use switchboard_directory::{Command, Outcome, Registered, Revision};
 use switchboard_runtime::net::http::Client;
 use tokio::task::{AbortHandle, JoinSet};
@@ -32,8 +33,7 @@ use crate::leases::Leases;
 use crate::log::proposals::Proposals;
 use crate::log::replicated::ReplicatedDirectory;
 use crate::webhook_secrets::WebhookSecrets;
-use courier::{Courier, CourierContext, ProposeFn, REPORT_EVERY};
-use retry_queues::RetryPolicy;
+use route::{CourierContext, ProposeFn};
 
 /// Interval of the checks for new and removed webhooks, and for leadership.
 const TICK: Duration = Duration::from_millis(100);
@@ -60,7 +60,7 @@ impl Webhooks {
         dead_after: Duration,
     ) -> Self {
         let record: ProposeFn = Arc::new(move |command| record(proposals.clone(), command).boxed());
-        let http = http.answer_bytes_max(post::ANSWER_BYTES_MAX);
+        let http = http.answer_bytes_max(ANSWER_BYTES_MAX);
         let process = Arc::clone(&feeds.process);
         let retry_policy = RetryPolicy::new(dead_after);
         Self {
@@ -99,9 +99,7 @@ impl Webhooks {
                 goes_on
             });
             for (id, (registered, grace)) in registered {
-                couriers
-                    .entry(id)
-                    .or_insert_with(|| tasks.spawn(Courier::new(self.shared.clone(), id, &registered, grace).run()));
+                couriers.entry(id).or_insert_with(|| tasks.spawn(self.shared.courier(id, &registered, grace).run()));
             }
         }
     }

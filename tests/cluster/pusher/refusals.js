@@ -27,6 +27,7 @@ test('close codes tell a client to stay away', async () => {
   const others = ['none', app.key, `${app.key}?protocol=x`, `${app.key}?protocol=3`];
   const sockets = others.map((rest) => new Raw(two, `/app/${rest}`));
   await until(() => sockets.map(({ code }) => code), [4001, 4004, 4006, 4007]);
+  assert.deepEqual(sockets.map(({ frames }) => frames[0].data.code), [4001, 4004, 4006, 4007]);
   await api('PATCH', `/v1/apps/${app.id}`, { enabled: false, connections_max: 0 });
   await until(() => first.code, 4003);
   await assert.rejects(service(app).trigger('a', 'e', 1), { status: 403 });
@@ -73,7 +74,7 @@ test('an invalid request sends nothing', async () => {
   await assert.rejects(from.triggerBatch(Array(11).fill(event)), { status: 400 });
   await assert.rejects(from.triggerBatch(Array(6).fill(event)), { status: 429 });
   await assert.rejects(from.trigger('a', 'pusher:error', 1), { status: 400 });
-  await assert.rejects(query(from, '/channels', { info: 'user_count' }), { status: 400 });
+  assert.deepEqual(await query(from, '/channels', { info: 'user_count' }), { channels: { a: {} } });
   await assert.rejects(query(from, '/channels/a/users'), { status: 400 });
   const path = `/apps/${app.id}/events`;
   for (const body of ['{}', undefined]) {
@@ -82,6 +83,27 @@ test('an invalid request sends nothing', async () => {
   }
   await from.trigger('a', 'e', 'ä'.repeat(5120), { socket_id: '1.1' });
   await until(() => room.events, [['e', 'ä'.repeat(5120)]]);
+});
+
+test('a client that reads gets the largest events and batches that its app allows', async () => {
+  const app = await createApp();
+  const [near, far] = [await join(client(app, one), 'private-a'), await join(client(app, two), 'private-a')];
+  await api('PATCH', `/v1/apps/${app.id}`, { event_bytes_max: 256_000 });
+  const event = { channel: 'private-a', name: 'e', data: 'x'.repeat(250_000) };
+  await service(app).triggerBatch(Array(10).fill(event));
+  await until(() => [near.events.length, far.events.length], [10, 10]);
+  const sender = await Raw.connect(app);
+  await sender.subscribe(app, 'private-a').next();
+  sender.send('client-e', '"'.repeat(250_000), { channel: 'private-a' });
+  await until(() => [near.events.length, far.events.length, sender.code], [11, 11, 0]);
+});
+
+test('a signature may cover the prefix that a proxy has removed', async () => {
+  const app = await createApp();
+  const path = `/apps/${app.id}/channels`;
+  const url = `http://${one}${path}?${service(app).createSignedQueryString({ method: 'GET', path: `/ws${path}` })}`;
+  const status = async (/** @type {string} */ prefix) => (await fetch(url, { headers: { 'x-forwarded-prefix': prefix } })).status;
+  assert.deepEqual([await status('/ws/'), await status('/other')], [200, 401]);
 });
 
 test('no route of one app sees or reaches another', async () => {

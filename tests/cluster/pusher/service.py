@@ -47,6 +47,7 @@ with connect(f"ws://{cluster['gateways'][0]['clients']}/app/{app['key']}", proxy
     assert service.users_info(ROOM) == {"users": [{"id": "7"}]}
 
     service.terminate_user_connections("ann")
+    assert "4009" in expect("pusher:error")
     with suppress(ConnectionClosed):
         expect("no more events")
     assert socket.close_code == 4009

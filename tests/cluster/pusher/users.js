@@ -6,6 +6,8 @@ import { Raw, api, client, cluster, createApp, gateway, join, node, query, servi
 
 const [one, two] = [gateway(1).clients, gateway(2).clients];
 
+const UNAUTHORIZED = { event: 'pusher:error', data: { code: 4009, message: 'The connection is not authorized' } };
+
 /** Signs in, and records the events to the user. */
 async function signIn(/** @type {ReturnType<typeof client>} */ pusher) {
   /** @type {unknown[]} */
@@ -19,7 +21,7 @@ async function signIn(/** @type {ReturnType<typeof client>} */ pusher) {
 test('a user gets events and is terminated at all gateways', async () => {
   const [app, id] = [await createApp(), 'ä b'];
   const [tabs, unsigned] = [[client(app, one, id), client(app, two, id)], client(app, one, id)];
-  const room = await join(unsigned, 'presence-room');
+  const room = await join(unsigned, 'private-room');
   const events = await Promise.all(tabs.map(signIn));
   await service(app).sendToUser(id, 'note', { n: 1 });
   await api('POST', `/v1/users/${id}/push?app=${app.id}`, { event: 'note', data: { n: 2 } });
@@ -86,5 +88,34 @@ test('whereis, history, kick and bans work for a signed-in user', async () => {
   await api('PUT', `/v1/bans/ann?app=${app.id}`, {});
   const banned = await Raw.connect(app);
   banned.send('pusher:signin', service(app).authenticateUser(banned.id, { id: 'ann' }));
-  await until(() => [banned.code, banned.frames], [4009, []]);
+  await until(() => [banned.code, banned.frames], [4009, [UNAUTHORIZED]]);
+});
+
+test('the user of a presence channel is found, terminated and banned without a sign-in', async () => {
+  const app = await createApp({ connections_max: 1 });
+  const connections = async (/** @type {string} */ user) =>
+    (await fetch(`http://${node(1).api}/v1/users/${user}?app=${app.id}`, { method: 'HEAD' })).status;
+  const enter = async () => (await Raw.connect(app, two)).subscribe(app, 'presence-a', { user_id: 7 });
+  const first = await enter();
+  assert.match((await first.next()).event, /subscription_succeeded/);
+  assert.equal(await connections('7'), 200);
+  await service(app).sendToUser('7', 'only after a sign-in', 1);
+  await service(app).trigger('presence-a', 'not for the sender', 1, { socket_id: first.id });
+  await service(app).terminateUserConnections('7');
+  await until(() => [first.code, first.frames], [4009, [UNAUTHORIZED]]);
+  await until(() => query(service(app), '/connections'), { connections: 0 });
+
+  const second = await enter();
+  await second.next();
+  await second.send('pusher:signin', service(app).authenticateUser(second.id, { id: 'ann' })).next();
+  await until(async () => [await connections('7'), await connections('ann')], [404, 200]);
+  await service(app).trigger('presence-a', 'e', 1);
+  await service(app).sendToUser('ann', 'note', 1);
+  assert.deepEqual([(await second.next()).event, (await second.next()).event], ['e', 'note']);
+  second.socket.close();
+  await until(() => query(service(app), '/connections'), { connections: 0 });
+
+  await api('PUT', `/v1/bans/7?app=${app.id}`, {});
+  const banned = await enter();
+  await until(() => [banned.code, banned.frames], [4009, [UNAUTHORIZED]]);
 });

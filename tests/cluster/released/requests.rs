@@ -82,7 +82,7 @@ POST /v1/keys {"name":"service","roles":["read","push"],"users":["acme:*"],"topi
 GET /v1/keys
 DELETE /v1/keys/service
 GET /v1/access
-POST /v1/apps {"id":"shop","key":"key","secret":"secret","client_events":true,"webhooks":[{"url":"$receiver"}]}
+POST /v1/apps {"id":"shop","key":"key","secret":"secret","client_events":true}
 PATCH /v1/apps/shop {"connections_max":7}
 POST /v1/apps/shop/rotate {"grace_ms":60000}
 GET /v1/apps/shop
@@ -95,6 +95,15 @@ POST /goim/push/mids?operation=1000&mids=1 {}
 GET /goim/online/total
 GET /goim/online/top?type=live&limit=1
 GET /goim/nodes/weighted?platform=web
+"#;
+
+/// Requests that give the state format 8, whose snapshots a release can't inspect.
+const APP_WEBHOOK_REQUESTS: &str = r#"
+POST /v1/apps {"id":"hooked","key":"hooked","secret":"secret","webhooks":[{"url":"$receiver"}]}
+PATCH /v1/apps/hooked {"connections_max":7}
+GET /v1/apps/hooked
+GET /v1/apps
+DELETE /v1/apps/hooked
 "#;
 
 /// Commands of all releases. Each leaves the cluster as it was, at the latest with the next one.
@@ -205,9 +214,9 @@ impl Run {
         }
     }
 
-    async fn requests(&mut self) {
+    async fn send_all(&mut self, scripts: [&'static str; 2]) {
         let api = self.cluster.node(1).api();
-        for step in self.steps([REQUESTS, LATER_REQUESTS]) {
+        for step in self.steps(scripts) {
             let line = self.filled(step);
             let mut words = line.splitn(3, ' ');
             let (method, path) = (words.next().unwrap().parse::<Method>().unwrap(), words.next().unwrap());
@@ -217,7 +226,11 @@ impl Run {
             assert!(answer.status != 400 || step.ends_with("push {}"), "{step}: {}", answer.body);
             self.note(step, json!({ "status": answer.status, "body": answer.body }));
         }
-        let gateway = self.cluster.gateway("gw-1").api();
+    }
+
+    async fn requests(&mut self) {
+        self.send_all([REQUESTS, LATER_REQUESTS]).await;
+        let (api, gateway) = (self.cluster.node(1).api(), self.cluster.gateway("gw-1").api());
         for path in ["/v1/users/alice?consistency=linearizable", "/v1/stats", "/v1/info", "/v1/cluster", "/readyz"] {
             let answer = self.cluster.http.get(&gateway, path).await;
             self.note(&format!("gateway {path}"), json!({ "status": answer.status, "body": answer.body }));
@@ -303,6 +316,7 @@ async fn requests_frames_commands_and_metrics_of_each_release_get_their_answers(
             let what = format!("{} by the command line of {}", release.name, program.name);
             lost.extend(losses(&what, &outputs, &new.commands(program).await, &is_alike));
         }
+        tokio::join!(old.send_all(["", APP_WEBHOOK_REQUESTS]), new.send_all(["", APP_WEBHOOK_REQUESTS]));
         tokio::join!(old.goodbye(), new.goodbye());
         lost.extend(losses(release.name, &old.answers.clone().into(), &new.answers.clone().into(), &is_alike));
 

@@ -160,6 +160,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> PusherSocket<S> {
                 SocketEvent::Frame(frame) if frame["event"] == "pusher:ping" => {
                     self.send("pusher:pong", json!({})).await;
                 }
+                // The close frame follows, with the same code.
+                SocketEvent::Frame(frame)
+                    if frame["event"] == "pusher:error"
+                        && frame["data"]["code"].as_u64().is_some_and(|code| code < 4300) => {}
                 SocketEvent::Frame(mut frame) => {
                     if let Some(data) = frame["data"].as_str().and_then(|text| serde_json::from_str(text).ok()) {
                         frame["data"] = data;

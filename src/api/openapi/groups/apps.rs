@@ -2,6 +2,7 @@
 
 use switchboard_client::wire::http::{AppBody, AppDetails, AppList, RotateBody};
 
+use crate::apps::deliveries::AppDeliveries;
 use crate::openapi::failure::{CONFLICT, NOT_FOUND, TIMEOUT};
 use crate::openapi::operation::{Answer, Body, Operation};
 use crate::openapi::parameter::OF_READS;
@@ -25,6 +26,12 @@ pub(super) const OPERATIONS: &[Operation] = &[
         answers: &[Answer::json::<AppDetails>(200, "The app without its secret.")],
         failures: &[NOT_FOUND, TIMEOUT],
         ..Operation::new("GET", "/v1/apps/{id}", "getApp", "Show an app")
+    },
+    Operation {
+        parameters: &[OF_READS],
+        answers: &[Answer::json::<AppDeliveries>(200, "Progress and dead letters of each receiver.")],
+        failures: &[NOT_FOUND, TIMEOUT],
+        ..Operation::new("GET", "/v1/apps/{id}/webhooks", "getAppWebhooks", "Show the deliveries of an app's webhooks")
     },
     Operation {
         description: "Changes the fields in the body, except for the ID and the secret.",

@@ -1,9 +1,11 @@
 //! Bodies of requests that create, change and list apps.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{AppEvent, AppSettings, AppWebhook};
+use switchboard_runtime::net::http::with_headers;
 
 /// Body of `POST /v1/apps` and `PATCH /v1/apps/{id}`. A missing field gets its default in a new
 /// app, and keeps its value in an existing one.
@@ -64,19 +66,58 @@ impl fmt::Display for AppId {
 
 /// Receiver of an app's webhooks in a request.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(try_from = "AppWebhookFields")]
 pub struct AppWebhookBody {
-    /// URL that gets the requests.
+    /// URL that gets the requests. The field `headers` of a request becomes its credentials.
     pub url: String,
     /// Wanted events; empty: all.
-    #[serde(default)]
     pub events: Vec<AppEvent>,
     /// Prefix of the wanted channels; empty: all.
-    #[serde(default)]
     pub channel_prefix: String,
     /// Whether a request may have several events.
-    #[serde(default)]
     pub batch: bool,
+}
+
+/// Receiver of an app's webhooks in a request.
+#[derive(Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+struct AppWebhookFields {
+    /// URL that gets the requests.
+    url: String,
+    /// Headers of the requests. Answers hide them, like a password of the URL.
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
+    /// Wanted events; empty: all.
+    #[serde(default)]
+    events: Vec<AppEvent>,
+    /// Prefix of the wanted channels; empty: all.
+    #[serde(default)]
+    channel_prefix: String,
+    /// Whether a request may have several events.
+    #[serde(default)]
+    batch: bool,
+}
+
+impl TryFrom<AppWebhookFields> for AppWebhookBody {
+    type Error = String;
+
+    fn try_from(
+        AppWebhookFields { url, headers, events, channel_prefix, batch }: AppWebhookFields,
+    ) -> Result<Self, String> {
+        let url = with_headers(&url, &headers).map_err(|why| format!("headers: {why}"))?;
+        Ok(Self { url, events, channel_prefix, batch })
+    }
+}
+
+#[cfg(feature = "schema")]
+impl schemars::JsonSchema for AppWebhookBody {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "AppWebhookBody".into()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        AppWebhookFields::json_schema(generator)
+    }
 }
 
 /// Body of `POST /v1/apps/{id}/rotate`.

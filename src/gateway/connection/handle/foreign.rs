@@ -19,6 +19,7 @@ impl ConnectionContext {
         Self {
             started: self.started,
             outbox_limits: self.outbox_limits,
+            request_bytes: Arc::clone(&self.request_bytes),
             replay_limits: BufferLimits::default(),
             replay_bytes_max: 0,
             resume_window_ms: 0,

@@ -8,7 +8,7 @@ use switchboard_directory::Epoch;
 
 use super::ConnectionContext;
 use crate::connection::close_reason::CloseReason;
-use crate::connection::outbox::{self, EnqueueOutcome, Outbox};
+use crate::connection::outbox::{self, BufferLimits, EnqueueOutcome, Outbox};
 use crate::delivery_results::Ticket;
 
 /// Outbox of a client while messages are added to it.
@@ -20,11 +20,18 @@ pub(crate) struct OutboxWriter<'a> {
     /// Whether the lease that the connection needs is not held.
     fenced: bool,
     context: &'a ConnectionContext,
+    user: &'a str,
 }
 
 impl<'a> OutboxWriter<'a> {
-    pub(super) fn new(outbox: &'a mut Outbox, epoch: Epoch, fenced: bool, context: &'a ConnectionContext) -> Self {
-        Self { outbox, epoch, fenced, context }
+    pub(super) fn new(
+        outbox: &'a mut Outbox,
+        epoch: Epoch,
+        fenced: bool,
+        context: &'a ConnectionContext,
+        user: &'a str,
+    ) -> Self {
+        Self { outbox, epoch, fenced, context, user }
     }
 
     /// Queues a message. Its ticket is settled when the result is known; without a ticket a queued
@@ -34,12 +41,14 @@ impl<'a> OutboxWriter<'a> {
             outbox::settle(ticket, TargetStatus::Fenced);
             return TargetStatus::Fenced;
         }
-        match self.outbox.push(self.epoch, tail, ticket, self.context.outbox_limits) {
+        let bytes = self.context.outbox_bytes_max(self.user, self.outbox.bytes() + tail.bytes());
+        let limits = BufferLimits { bytes, ..self.context.outbox_limits };
+        match self.outbox.push(self.epoch, tail, ticket, limits) {
             EnqueueOutcome::Queued => TargetStatus::Written,
             EnqueueOutcome::Gone => TargetStatus::Gone,
             EnqueueOutcome::Elsewhere => TargetStatus::Queued,
             EnqueueOutcome::Full => {
-                self.outbox.close(CloseReason::slow(self.context.outbox_limits));
+                self.outbox.close(CloseReason::slow(limits));
                 self.context.meters.slow_consumer();
                 TargetStatus::Slow
             }

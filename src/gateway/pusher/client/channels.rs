@@ -117,7 +117,15 @@ impl Client<'_> {
         let entered = match authorization::subscription(&self.app, &self.socket_id, self.user.as_deref(), request) {
             // Events to a user follow the sign-in.
             Ok(_) if name.starts_with(USER_CHANNEL) => return self.send(&frames::subscribed(name, None)).await,
-            Ok(membership) => self.enter(name, membership).map_err(|why| (LIMIT_REACHED, why)),
+            Ok(membership) => {
+                // The application has signed the user, so terminations and bans have to find it.
+                if let Some(member) =
+                    membership.as_deref().and_then(Membership::of).filter(|_| !self.connection.is_renamed())
+                {
+                    self.list_as(member.user).await?;
+                }
+                self.enter(name, membership).map_err(|why| (LIMIT_REACHED, why))
+            }
             Err(why) => Err((AUTH_ERROR, why)),
         };
         let Err((kind, why)) = entered else { return Ok(()) };
@@ -185,7 +193,7 @@ impl Client<'_> {
             }
             None => {
                 out.text(&frames::cache_miss(name));
-                pusher.webhooks.post(&self.app, AppEvent::CacheMiss, name, json!({}), None);
+                pusher.webhooks.post(&self.app, AppEvent::CacheMiss, name, json!({}));
             }
         }
         out.append(waiting);

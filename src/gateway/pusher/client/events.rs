@@ -37,7 +37,7 @@ impl Client<'_> {
         if let Some(user) = sender {
             fields["user_id"] = json!(user);
         }
-        pusher.webhooks.post(&self.app, AppEvent::ClientEvent, channel, fields, None);
+        pusher.webhooks.post(&self.app, AppEvent::ClientEvent, channel, fields);
         Ok(())
     }
 

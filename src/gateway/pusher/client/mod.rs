@@ -39,6 +39,9 @@ const ANONYMOUS: &str = "pusher:";
 /// The protocol has no limit for the connections of a user.
 const POLICY: Policy = Policy::Multi { max: u32::MAX, per: Per::User };
 
+/// Bytes of a client event besides its data.
+const ENVELOPE_BYTES: usize = 4096;
+
 /// Result of a step: the error ends the connection.
 type Step = Result<(), DisconnectCause>;
 
@@ -67,7 +70,7 @@ pub(super) async fn serve(
 ) {
     // The client may disconnect before the upgrade is complete.
     let Ok(stream) = upgraded.await else { return };
-    let mut socket = PusherSocket::new(stream, &pusher.context.settings.clients);
+    let mut socket = PusherSocket::new(stream, &limits_of(&app, &pusher.context.settings.clients));
     let mut client = Client::new(&pusher, &mut socket, app, remote);
     // Short phases are boxed, so that an idle connection keeps no memory for them.
     let mut step = Box::pin(client.begin()).await;
@@ -78,6 +81,12 @@ pub(super) async fn serve(
         }
     };
     Box::pin(client.end(end)).await;
+}
+
+/// Limits whose frames hold the largest client event of an app. JSON escapes a byte as up to six.
+fn limits_of(app: &App, limits: &ClientLimits) -> ClientLimits {
+    let event = if app.settings.client_events { 6 * app.settings.event_bytes_max as usize + ENVELOPE_BYTES } else { 0 };
+    ClientLimits { frame_bytes_max: limits.frame_bytes_max.max(event), ..limits.clone() }
 }
 
 /// Silence after which a client should send a ping, in seconds.

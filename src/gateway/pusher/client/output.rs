@@ -21,7 +21,8 @@ impl Client<'_> {
             let (frames, sent) = self.take(&registration)?;
             self.connection.write_pushes(&registration, frames, sent).await?;
         }
-        let is_full = self.channels.waiting_bytes() > self.pusher.context.settings.clients.outbox_bytes_max;
+        let (waiting, user) = (self.channels.waiting_bytes(), &self.connection.handle.client.user);
+        let is_full = waiting > self.pusher.context.common.outbox_bytes_max(user, waiting);
         if is_full { Err(DisconnectCause::Closed(CloseCode::Overloaded.into())) } else { Ok(()) }
     }
 
@@ -31,7 +32,7 @@ impl Client<'_> {
         if let Some(close_reason) = burst.close_reason {
             return Err(DisconnectCause::Closed(close_reason));
         }
-        if let Some(notice) = burst.grant_notice.filter(|_| of_user == self.user.is_some()) {
+        if let Some(notice) = burst.grant_notice.filter(|_| of_user == self.connection.is_renamed()) {
             self.connection.rebound(notice);
         }
         let mut out = Frames::default();
@@ -55,8 +56,9 @@ impl Client<'_> {
 
     /// Adds a push to the frames. Returns whether the client gets it.
     fn add_push(&mut self, out: &mut Frames, tail: &Arc<PushTail>, of_user: bool) -> bool {
-        // The libraries ignore channels to which a service has subscribed their user.
-        if of_user && tail.is_shared() {
+        // The libraries ignore channels to which a service has subscribed their user, and events to
+        // a user who has not signed in.
+        if of_user && (tail.is_shared() || self.user.is_none()) {
             return false;
         }
         let user = self.user.as_ref().filter(|_| of_user).map(|user| &*user.id);

@@ -14,6 +14,16 @@ use crate::pusher::requests::SignIn;
 use crate::pusher::{authorization, frames};
 
 impl Client<'_> {
+    /// Lists the connection under a user, unless it has that name already. A banned user is closed.
+    pub(super) async fn list_as(&mut self, user: &str) -> Step {
+        let user = scope::scoped(&self.app.id, user);
+        if self.connection.listed().client.user == user {
+            return Ok(());
+        }
+        let who = ClientInfo { user, ..self.connection.handle.client.clone() };
+        self.connection.rename(foreign::alias_of(&self.pusher.context, who, POLICY)).await
+    }
+
     /// Answers when the directory lists the connection under its user. A banned user is closed.
     pub(super) async fn sign_in(&mut self, request: &SignIn) -> Step {
         let (user, watchlist) = match authorization::sign_in(&self.app, &self.socket_id, request) {
@@ -25,9 +35,7 @@ impl Client<'_> {
             Some(known) if known.id == user.id => {}
             Some(_) => return self.send(&frames::error(None, "The connection is signed in as another user")).await,
             None => {
-                let who =
-                    ClientInfo { user: scope::scoped(&self.app.id, &user.id), ..self.connection.handle.client.clone() };
-                self.connection.rename(foreign::alias_of(context, who, POLICY)).await?;
+                self.list_as(&user.id).await?;
                 // Senders that know other connections of the user have to learn of this one.
                 tokio::time::sleep(VIEW_AGE_MAX).await;
             }

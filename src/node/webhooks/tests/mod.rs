@@ -1,6 +1,4 @@
 //! Tests of webhooks: timing by a simulated clock, random receivers and leaders, real sockets.
 
 mod absences;
-mod model;
-mod pauses;
 mod posts;

@@ -9,6 +9,7 @@ use axum::routing::post;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use serde_json::{Value, json};
+use switchboard_api::courier::RetryPolicy;
 use switchboard_api::signature::Signer;
 use switchboard_api::webhook_is_over;
 use switchboard_directory::{
@@ -24,8 +25,7 @@ use tokio_util::sync::CancellationToken;
 use crate::LoneNode;
 use crate::test_timeouts::patience;
 use crate::webhook_secrets::WebhookSecrets;
-use crate::webhooks::courier::{Courier, CourierContext, ProposeFn};
-use crate::webhooks::retry_queues::RetryPolicy;
+use crate::webhooks::route::{CourierContext, ProposeFn};
 
 const SECRET: &str = "a secret";
 
@@ -136,12 +136,12 @@ impl WebhookNode {
             http: Client::new(),
             secrets: WebhookSecrets::default(),
             record,
-            retry_policy: RetryPolicy { first: ms(20), longest: ms(80), dead_after: self.dead_after },
+            retry_policy: RetryPolicy { first: ms(20), longest: ms(80), ..RetryPolicy::new(self.dead_after) },
             report_every: ms(10),
             process: "test".into(),
         };
         for (id, registered) in self.node.lock().unwrap().directory.webhooks() {
-            self.couriers.spawn(Courier::new(shared.clone(), id, registered, Duration::ZERO).run());
+            self.couriers.spawn(shared.courier(id, registered, Duration::ZERO).run());
         }
     }
 

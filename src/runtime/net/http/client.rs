@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::http::header::{AUTHORIZATION, USER_AGENT};
+use axum::http::header::USER_AGENT;
 use axum::http::uri::Scheme;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, Uri};
 use bytes::{Buf, Bytes, BytesMut};
@@ -40,6 +40,7 @@ const LINE_BYTES_MAX: usize = 1 << 20;
 #[derive(Clone)]
 pub struct Client {
     pool: Pool<Connector, Full<Bytes>>,
+    connector: Connector,
     answer_bytes_max: usize,
     attempts: Option<(PeerKind, Arc<AttemptLimit<String>>)>,
     secrets: Option<Arc<ClusterSecrets>>,
@@ -152,6 +153,15 @@ impl Default for Client {
     }
 }
 
+fn pool(connector: &Connector, is_title_case: bool) -> Pool<Connector, Full<Bytes>> {
+    Pool::builder(TokioExecutor::new())
+        .pool_timer(TokioTimer::new())
+        .pool_idle_timeout(POOL_IDLE)
+        .pool_max_idle_per_host(POOL_IDLE_PER_HOST_MAX)
+        .http1_title_case_headers(is_title_case)
+        .build(connector.clone())
+}
+
 impl Client {
     /// Creates a client with its own pool. It trusts the authorities of the process.
     pub fn new() -> Self {
@@ -176,12 +186,16 @@ impl Client {
     }
 
     pub(super) fn encrypting(tls: Arc<Tls>, dialer: Dialer) -> Self {
-        let pool = Pool::builder(TokioExecutor::new())
-            .pool_timer(TokioTimer::new())
-            .pool_idle_timeout(POOL_IDLE)
-            .pool_max_idle_per_host(POOL_IDLE_PER_HOST_MAX)
-            .build(Connector::new(tls, dialer));
-        Self { pool, answer_bytes_max: ANSWER_BYTES_MAX, attempts: None, secrets: None }
+        let connector = Connector::new(tls, dialer);
+        let pool = pool(&connector, false);
+        Self { pool, connector, answer_bytes_max: ANSWER_BYTES_MAX, attempts: None, secrets: None }
+    }
+
+    /// Writes the names of headers as in `X-Pusher-Key`. PHP keeps their case, and some of its
+    /// libraries look them up in that form.
+    #[must_use]
+    pub fn title_case_headers(self) -> Self {
+        Self { pool: pool(&self.connector, true), ..self }
     }
 
     /// Limits the attempts at a peer that keeps failing, for this client and its clones together. A
@@ -272,10 +286,10 @@ impl Client {
         *request.method_mut() = method;
         *request.uri_mut() = uri;
         *request.headers_mut() = headers;
-        request.headers_mut().entry(USER_AGENT).or_insert(SENDER);
-        if let Some(credentials) = credentials {
-            request.headers_mut().entry(AUTHORIZATION).or_insert(credentials);
+        for (name, value) in &credentials {
+            request.headers_mut().entry(name).or_insert_with(|| value.clone());
         }
+        request.headers_mut().entry(USER_AGENT).or_insert(SENDER);
         let exchange = async {
             match deadline.limit(self.pool.request(request)).await {
                 Ok(Ok(answer)) => Ok(answer),

@@ -1,11 +1,13 @@
-//! Credentials in URLs. Requests send them as HTTP Basic; logs and answers hide them, and
-//! the directory stores them encrypted.
+//! Credentials in URLs. Requests send them as HTTP Basic, or as the headers that they list; logs
+//! and answers hide them, and the directory stores them encrypted.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
-use axum::http::{HeaderValue, Uri};
+use axum::http::header::AUTHORIZATION;
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use percent_encoding::percent_decode_str;
 
 use crate::secrets::{ClusterSecrets, is_sealed};
@@ -13,21 +15,74 @@ use crate::secrets::{ClusterSecrets, is_sealed};
 /// Replacement for a secret.
 const MASK: &str = "***";
 
-/// Splits a URL into the URL without credentials and the equivalent `Authorization` header.
-pub(super) fn take(uri: Uri) -> (Uri, Option<HeaderValue>) {
+/// Start of credentials that are headers: lines of `name:value` in base64.
+const HEADERS: &str = "swheaders1:";
+
+/// Maximum bytes of these lines. Their URL stays within the directory's limit when it is encrypted.
+const HEADER_BYTES_MAX: usize = 1500;
+
+/// Headers that describe the connection or the length of the body.
+const RESERVED: [&str; 6] = ["connection", "content-length", "expect", "host", "transfer-encoding", "upgrade"];
+
+/// Splits a URL into the URL without credentials and the equivalent headers.
+pub(super) fn take(uri: Uri) -> (Uri, HeaderMap) {
     let Some((credentials, host)) = uri.authority().and_then(|authority| authority.as_str().rsplit_once('@')) else {
-        return (uri, None);
+        return (uri, HeaderMap::new());
     };
+    let headers = listed(credentials).unwrap_or_else(|| HeaderMap::from_iter([(AUTHORIZATION, basic(credentials))]));
+    let host = host.parse().expect("what follows the credentials of an authority is one");
+    let mut parts = uri.into_parts();
+    parts.authority = Some(host);
+    (Uri::from_parts(parts).expect("only the authority is another one"), headers)
+}
+
+fn basic(credentials: &str) -> HeaderValue {
     let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
     let mut plain: Vec<u8> = percent_decode_str(user).collect();
     plain.push(b':');
     plain.extend(percent_decode_str(password));
     let mut header = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(plain))).expect("base64 is one line");
     header.set_sensitive(true);
-    let host = host.parse().expect("what follows the credentials of an authority is one");
-    let mut parts = uri.into_parts();
-    parts.authority = Some(host);
-    (Uri::from_parts(parts).expect("only the authority is another one"), Some(header))
+    header
+}
+
+fn listed(credentials: &str) -> Option<HeaderMap> {
+    let lines = String::from_utf8(URL_SAFE_NO_PAD.decode(credentials.strip_prefix(HEADERS)?).ok()?).ok()?;
+    lines.lines().map(|line| line.split_once(':').and_then(|(name, value)| header(name, value).ok())).collect()
+}
+
+/// Checks a header. The error does not contain its value.
+fn header(name: &str, value: &str) -> Result<(HeaderName, HeaderValue), String> {
+    let parsed = HeaderName::try_from(name.trim()).map_err(|_| String::from("a name is not that of a header"))?;
+    if RESERVED.contains(&parsed.as_str()) {
+        return Err(format!("{parsed} belongs to the connection"));
+    }
+    let mut value = HeaderValue::try_from(value.trim()).map_err(|_| format!("{parsed} has a control character"))?;
+    value.set_sensitive(true);
+    Ok((parsed, value))
+}
+
+/// URL whose requests have these headers. They become its credentials, so they are hidden and
+/// encrypted like a password.
+///
+/// # Errors
+/// A sentence about an invalid header.
+pub fn with_headers(url: &str, headers: &BTreeMap<String, String>) -> Result<String, String> {
+    let Some((scheme, rest)) = url.split_once("://").filter(|_| !headers.is_empty()) else { return Ok(url.to_owned()) };
+    let (credentials, rest) = split(url).map_or((None, rest), |(_, credentials, rest)| (Some(credentials), rest));
+    if credentials == Some(MASK) {
+        return Err(format!("they replace all credentials, so give the URL without {MASK}@, or with its password"));
+    }
+    let mut all: HeaderMap = headers.iter().map(|(name, value)| header(name, value)).collect::<Result<_, _>>()?;
+    if let Some(credentials) = credentials {
+        all.entry(AUTHORIZATION).or_insert(basic(credentials));
+    }
+    let lines: Vec<u8> =
+        all.iter().flat_map(|(name, value)| [name.as_ref(), &b":"[..], value.as_bytes(), b"\n"].concat()).collect();
+    if lines.len() > HEADER_BYTES_MAX {
+        return Err(format!("they have {} bytes; at most {HEADER_BYTES_MAX}", lines.len()));
+    }
+    Ok(format!("{scheme}://{HEADERS}{}@{rest}", URL_SAFE_NO_PAD.encode(lines)))
 }
 
 /// Scheme, credentials and rest of a URL that has credentials.
@@ -105,6 +160,22 @@ mod tests {
     use super::*;
 
     #[test]
+    fn headers_travel_as_hidden_credentials() {
+        let with =
+            |url: &str, name: &str, value: &str| with_headers(url, &BTreeMap::from([(name.into(), value.into())]));
+        let url = with("https://user:secret@host/a?b=@", " X-Token", "hush: 1\n").unwrap();
+        assert_eq!(without_password(&url), "https://***@host/a?b=@");
+        let (uri, sent) = take(url.parse().unwrap());
+        assert_eq!(uri, "https://host/a?b=@");
+        assert_eq!([&sent["x-token"], &sent["authorization"]], ["hush: 1", "Basic dXNlcjpzZWNyZXQ="]);
+        let long = "hush".repeat(400);
+        for (name, value) in [("Host", "hush"), ("a b", "hush"), ("a", "hush\r\nb: c"), ("a", &long)] {
+            assert!(!with("http://host/", name, value).unwrap_err().contains("hush"));
+        }
+        assert!(with("http://***@host/", "a", "b").is_err());
+    }
+
+    #[test]
     fn credentials_become_a_header_and_leave_the_url() {
         for (url, plain, header) in [
             ("http://user:secret@host/path?a=b", "http://host/path?a=b", Some("Basic dXNlcjpzZWNyZXQ=")),
@@ -113,7 +184,10 @@ mod tests {
             ("http://host/@path", "http://host/@path", None),
         ] {
             let (uri, sent) = take(url.parse().unwrap());
-            assert_eq!((uri.to_string().as_str(), sent.as_ref().map(|it| it.to_str().unwrap())), (plain, header));
+            assert_eq!(
+                (uri.to_string().as_str(), sent.get(AUTHORIZATION).map(|it| it.to_str().unwrap())),
+                (plain, header)
+            );
         }
     }
 

@@ -8,7 +8,7 @@ use fastrand::Rng;
 use switchboard_directory::{DeadLetter, FeedPlace, WebhookReport};
 use tokio::time::Instant;
 
-use crate::webhooks::retry_queues::{EventBatch, QueueKey, Refusal, RetryPolicy, RetryQueues};
+use crate::courier::retry_queues::{EventBatch, QueueKey, Refusal, RetryPolicy, RetryQueues};
 
 const USERS: u64 = 150;
 const CHANGES: u64 = 3000;
@@ -32,7 +32,7 @@ struct World {
 
 fn policy() -> RetryPolicy {
     let second = Duration::from_secs(1);
-    RetryPolicy { first: second, longest: 4 * second, dead_after: 6 * second }
+    RetryPolicy { first: second, longest: 4 * second, ..RetryPolicy::new(6 * second) }
 }
 
 impl World {

@@ -1,52 +1,83 @@
-//! Delivery to one webhook receiver: reads the changes that it lacks, posts them, and reports the
-//! progress to the log.
+//! Delivery to one webhook receiver: reads the events that it lacks, posts them, and reports the
+//! progress. Webhooks of both kinds use it, each with a [`Route`] of its own.
 
-use std::sync::Arc;
+mod answer;
+mod retry_queues;
+#[cfg(test)]
+mod tests;
+
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
-use switchboard_api::webhook_is_over;
-use switchboard_directory::{Command, Failing, Registered, Revision, WebhookReport};
+use switchboard_directory::{DeadLetter, Failing, FeedPlace, Revision, WebhookReport};
 use switchboard_runtime::clock;
-use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::attempts::AttemptPace;
-use switchboard_runtime::net::http::Client;
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::metrics::WebhookMetrics;
-use super::post::{Post, PostError};
-use super::retry_queues::{EventBatch, RetryPolicy, RetryQueues};
-use super::source::{Source, SourceItem};
-use crate::feed::Feeds;
-use crate::webhook_secrets::WebhookSecrets;
+pub use answer::{ANSWER_BYTES_MAX, PostError};
+use retry_queues::{EventBatch, RetryQueues};
+pub use retry_queues::{QueueKey, Refusal, RetryPolicy};
+
+use crate::webhook_is_over;
 
 /// Interval of progress reports. A new leader repeats what was sent since the last one.
-pub(super) const REPORT_EVERY: Duration = Duration::from_secs(1);
-
-/// Revisions without a wanted change after which progress is reported. That is often enough to stay
-/// within the retained changes, and rarely enough that reports, which are revisions themselves,
-/// cause no further reports.
-const PASSED_OVER_MAX: Revision = 1000;
+pub const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 /// Number of due reports after which a new error text is recorded. A receiver may return a
 /// different text each time.
 const ERROR_AFTER_REPORTS: u32 = 10;
 
-/// Function that proposes a command and returns whether it took effect.
-pub(super) type ProposeFn = Arc<dyn Fn(Command) -> BoxFuture<'static, bool> + Send + Sync>;
+/// Source of a receiver's events, its requests, and the record of its progress.
+pub trait Route: Send + 'static {
+    /// Revisions without a wanted event after which progress is reported.
+    const PASSED_OVER_MAX: Revision;
 
-/// Settings and services that all couriers share.
-#[derive(Clone)]
-pub(super) struct CourierContext {
-    pub(super) feeds: Arc<Feeds>,
-    pub(super) http: Client,
-    pub(super) secrets: WebhookSecrets,
-    pub(super) record: ProposeFn,
-    pub(super) retry_policy: RetryPolicy,
-    pub(super) report_every: Duration,
-    pub(super) process: Arc<str>,
+    /// Waits for the next item. Cancel-safe.
+    fn next(&mut self) -> impl Future<Output = SourceItem> + Send;
+
+    /// Place before which every event was returned or is not wanted.
+    fn settled(&self) -> FeedPlace;
+
+    /// Frees what the source holds while nothing is read.
+    fn rest(&mut self) {}
+
+    /// Posts events. Succeeds if the receiver took them.
+    fn send(&self, events: Vec<Bytes>) -> BoxFuture<'static, Result<(), PostError>>;
+
+    /// Records progress and dead letters, and returns whether that took effect.
+    fn record(&self, report: WebhookReport, letters: Vec<DeadLetter>) -> BoxFuture<'static, bool>;
+
+    /// Counts and logs what has happened.
+    fn note(&mut self, news: CourierNews<'_>);
+}
+
+/// Next item of a source.
+#[derive(Debug)]
+pub enum SourceItem {
+    /// Event as a JSON object. Events with equal keys keep their order.
+    Event(QueueKey, FeedPlace, Bytes),
+    /// No wanted event. [`Route::settled`] may have moved on.
+    Nothing,
+    /// Events up to this revision are no longer retained.
+    Compacted(Revision),
+}
+
+/// Fact for metrics and logs.
+#[derive(Debug, Clone, Copy)]
+pub enum CourierNews<'a> {
+    /// Number of events in the queues.
+    Waiting(usize),
+    /// The receiver took a request with this number of events.
+    Taken(usize),
+    /// A request with this number of events failed for this reason.
+    Refused(usize, &'a str),
+    /// This number of events became dead letters, as the report says.
+    Dead(u64, &'a WebhookReport),
+    /// The receiver wants no more events.
+    Gone,
 }
 
 /// Completed request or report.
@@ -56,11 +87,9 @@ enum CourierEvent {
 }
 
 /// Courier that delivers changes to one receiver until it is dropped.
-pub(super) struct Courier {
-    id: Revision,
-    shared: CourierContext,
-    post: Arc<Post>,
-    source: Source,
+pub struct Courier<R> {
+    route: R,
+    report_every: Duration,
     queues: RetryQueues,
     /// Limit for all users together, whose pauses alone would not spare a receiver that is down.
     pace: AttemptPace,
@@ -74,22 +103,20 @@ pub(super) struct Courier {
     reports_due: u32,
     /// Number of completed changes at the last call of [`Self::stands_still`].
     waited: u64,
-    meters: WebhookMetrics,
-    /// Limits the log lines about lost changes. Dead letters and notices report all of them.
-    losses: LogThrottle,
 }
 
-impl Courier {
-    /// Continues where the last report ended. The receiver is told of an offline user only after
-    /// `grace`.
-    pub(super) fn new(shared: CourierContext, id: Revision, registered: &Registered, grace: Duration) -> Self {
-        let recorded = registered.report.clone();
-        let queues = RetryQueues::new(shared.retry_policy, recorded.clone());
-        let feeds = Arc::clone(&shared.feeds);
+impl<R: Route> Courier<R> {
+    /// Continues where a report ended. `route` gets the place of the first event that is missing.
+    pub fn new(
+        policy: RetryPolicy,
+        report_every: Duration,
+        recorded: WebhookReport,
+        route: impl FnOnce(FeedPlace) -> R,
+    ) -> Self {
+        let queues = RetryQueues::new(policy, recorded.clone());
         Self {
-            id,
-            post: Arc::new(Post::new(shared.http.clone(), shared.secrets.clone(), id, &registered.webhook)),
-            source: Source::new(feeds, &registered.webhook, grace, queues.start_place()),
+            route: route(queues.start_place()),
+            report_every,
             queues,
             pace: AttemptPace::default(),
             was_retry: false,
@@ -97,13 +124,11 @@ impl Courier {
             over: None,
             reports_due: 0,
             waited: 0,
-            meters: WebhookMetrics::new(&shared.process),
-            losses: LogThrottle::default(),
-            shared,
         }
     }
 
-    pub(super) async fn run(self) {
+    /// Delivers until it is dropped.
+    pub async fn run(self) {
         self.deliver().await;
         // The queues are freed, but the task goes on until the webhook is removed: a finished one
         // would be started again.
@@ -114,17 +139,17 @@ impl Courier {
     async fn deliver(mut self) {
         let mut under_way = FuturesUnordered::<BoxFuture<'static, CourierEvent>>::new();
         let mut is_reporting = false;
-        let mut report = tokio::time::interval(self.shared.report_every);
+        let mut report = tokio::time::interval(self.report_every);
         report.set_missed_tick_behavior(MissedTickBehavior::Delay);
         while !webhook_is_over(&self.recorded) {
             let (goes_on, now) = (self.over.is_none(), Instant::now());
             if goes_on {
                 self.read_on();
                 while let Some(batch) = self.next_request(now) {
-                    let post = Arc::clone(&self.post);
-                    under_way.push(async move { sent(&post, batch).await }.boxed());
+                    let sent = self.route.send(batch.events.clone());
+                    under_way.push(async move { CourierEvent::Sent(batch, sent.await) }.boxed());
                 }
-                self.meters.wait(self.queues.waiting());
+                self.route.note(CourierNews::Waiting(self.queues.waiting()));
             }
             let due = self.pace.held_until(now).or(self.queues.due()).filter(|_| goes_on);
             tokio::select! {
@@ -135,12 +160,12 @@ impl Courier {
                         self.recorded(*report, recorded);
                     }
                 },
-                read = self.source.next(), if goes_on && self.queues.has_room() => self.take(read),
+                read = self.route.next(), if goes_on && self.queues.has_room() => self.take(read),
                 () = tokio::time::sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
                 _ = report.tick(), if !is_reporting => {
                     self.queues.make_room(Instant::now(), clock::wall_ms());
                     if self.stands_still() {
-                        self.source.rest();
+                        self.route.rest();
                     }
                     if let Some(recording) = self.report() {
                         is_reporting = true;
@@ -167,7 +192,7 @@ impl Courier {
     /// Reads everything that is ready, so that changes that come together leave together.
     fn read_on(&mut self) {
         while self.queues.has_room()
-            && let Some(read) = self.source.next().now_or_never()
+            && let Some(read) = self.route.next().now_or_never()
         {
             self.take(read);
         }
@@ -175,18 +200,9 @@ impl Courier {
 
     fn take(&mut self, read: SourceItem) {
         match read {
-            SourceItem::Line(place, shown) => self.queues.push(shown.user, place, shown.item.json),
+            SourceItem::Event(key, place, json) => self.queues.push(key, place, json),
             SourceItem::Nothing => {}
-            SourceItem::Compacted(oldest) => {
-                if self.losses.is_due() {
-                    tracing::warn!(
-                        webhook = self.post.id(),
-                        oldest,
-                        "a webhook fell behind the retained changes; its receiver gets a notice"
-                    );
-                }
-                self.queues.push_compacted(oldest);
-            }
+            SourceItem::Compacted(oldest) => self.queues.push_compacted(oldest),
         }
     }
 
@@ -194,17 +210,16 @@ impl Courier {
         let now = Instant::now();
         match result {
             Ok(()) => {
-                self.meters.taken(batch.events.len());
+                self.route.note(CourierNews::Taken(batch.events.len()));
                 self.pace.succeed();
                 self.queues.complete(batch, now);
             }
             Err(PostError::Gone(error)) => {
-                self.meters.refused();
+                self.route.note(CourierNews::Refused(batch.events.len(), &error));
                 self.over.get_or_insert(Failing { since_ms: clock::wall_ms(), error });
             }
             Err(PostError::Refused(refused)) => {
-                tracing::debug!(webhook = self.post.id(), error = %refused.error, "a webhook did not take a request");
-                self.meters.refused();
+                self.route.note(CourierNews::Refused(batch.events.len(), &refused.error));
                 self.pace.fail(now);
                 self.queues.refuse(batch, &refused, now, clock::wall_ms());
             }
@@ -219,7 +234,7 @@ impl Courier {
 
     /// Reports the progress of the receiver, if there is news.
     fn report(&mut self) -> Option<BoxFuture<'static, CourierEvent>> {
-        let (mut report, letters) = self.queues.report(self.source.settled());
+        let (mut report, letters) = self.queues.report(self.route.settled());
         if let Some(over) = &self.over {
             report.failing = Some(over.clone());
         }
@@ -227,14 +242,13 @@ impl Courier {
         let WebhookReport { next, delivered, dead, failing, .. } = &self.recorded;
         let is_news = (report.delivered, report.dead) != (*delivered, *dead)
             || report.failing.is_some() != failing.is_some()
-            || report.next.revision >= next.revision + PASSED_OVER_MAX
+            || report.next.revision >= next.revision + R::PASSED_OVER_MAX
             || self.over.is_some()
             || (report.failing != *failing && self.reports_due >= ERROR_AFTER_REPORTS);
         if !is_news {
             return None;
         }
-        let command = Command::ReportWebhook { id: self.id, report: report.clone(), letters };
-        let recording = (self.shared.record)(command);
+        let recording = self.route.record(report.clone(), letters);
         Some(async move { CourierEvent::Recorded(Box::new(report), recording.await) }.boxed())
     }
 
@@ -244,31 +258,13 @@ impl Courier {
         }
         let given_up = report.dead - self.recorded.dead;
         if given_up > 0 {
-            self.meters.dead(given_up);
-        }
-        if given_up > 0 && self.losses.is_due() {
-            let webhook = self.post.id();
-            tracing::warn!(
-                webhook,
-                given_up,
-                total = report.dead,
-                "a webhook refused changes for too long; GET /v1/webhooks/{webhook}/dead shows them"
-            );
+            self.route.note(CourierNews::Dead(given_up, &report));
         }
         if webhook_is_over(&report) {
-            let webhook = self.post.id();
-            tracing::warn!(
-                webhook,
-                "the receiver of a webhook answered 410 Gone: nothing more is sent; remove the webhook, or register it anew"
-            );
+            self.route.note(CourierNews::Gone);
         }
         self.queues.confirm(&report);
         self.recorded = report;
         self.reports_due = 0;
     }
-}
-
-async fn sent(post: &Post, batch: EventBatch) -> CourierEvent {
-    let result = post.send(&batch).await;
-    CourierEvent::Sent(batch, result)
 }

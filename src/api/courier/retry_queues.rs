@@ -1,5 +1,5 @@
 //! Changes that wait for one webhook receiver, in one queue per user, so that a refused change
-//! delays only its own user.
+//! delays only its own user. For the webhooks of an app, a channel takes the place of the user.
 //!
 //! This file has no tasks and no sockets: the caller reports what happened and when, and asks for
 //! the next request. Each user has at most one request in flight, so the changes of a user arrive
@@ -71,22 +71,25 @@ const BLOCKING_TIME_MAX: Duration = Duration::from_secs(3600);
 const JITTER: f64 = 0.25;
 
 /// Key of a queue: a user, or `None` for changes that are about no user.
-pub(super) type QueueKey = Option<Arc<str>>;
+pub type QueueKey = Option<Arc<str>>;
 
 /// Policy for retries.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct RetryPolicy {
+pub struct RetryPolicy {
     /// First pause. Each further one is twice as long.
-    pub(super) first: Duration,
+    pub first: Duration,
     /// Longest pause.
-    pub(super) longest: Duration,
+    pub longest: Duration,
     /// Time after which a refused change is given up.
-    pub(super) dead_after: Duration,
+    pub dead_after: Duration,
+    /// Maximum changes and bytes in one request.
+    pub batch_max: (usize, usize),
 }
 
 impl RetryPolicy {
-    pub(super) fn new(dead_after: Duration) -> Self {
-        Self { first: PAUSE_MIN, longest: PAUSE_MAX, dead_after }
+    /// Policy with the usual pauses and batches.
+    pub fn new(dead_after: Duration) -> Self {
+        Self { first: PAUSE_MIN, longest: PAUSE_MAX, dead_after, batch_max: (BATCH_EVENTS_MAX, BATCH_BYTES_MAX) }
     }
 
     fn pause(&self, attempts: u32, refused_while_up: u32) -> Duration {
@@ -111,10 +114,11 @@ pub(super) struct EventBatch {
 
 /// Refusal or other failure of a request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Refusal {
-    pub(super) error: Arc<str>,
+pub struct Refusal {
+    /// Answer or failure as text.
+    pub error: Arc<str>,
     /// Time for which the receiver wants no requests at all.
-    pub(super) retry_after: Duration,
+    pub retry_after: Duration,
 }
 
 /// Waiting changes of one receiver, and its progress.
@@ -256,7 +260,10 @@ impl RetryQueues {
             // Users share requests only if there are more of them than free slots for requests.
             let users_per_request = self.changes.ready_count().div_ceil(IN_FLIGHT_MAX - self.in_flight);
             for _ in 0..users_per_request {
-                let Some(key) = self.changes.begin_turn_if(|(_, event)| batch.has_room(event)) else { break };
+                let Some(key) = self.changes.begin_turn_if(|(_, event)| batch.has_room(event, self.policy.batch_max))
+                else {
+                    break;
+                };
                 self.fill(&mut batch, key);
             }
         }
@@ -273,7 +280,7 @@ impl RetryQueues {
         let limit = self.retry_states.get(&key).map_or(usize::MAX, |state| state.event_count);
         let before = batch.events.len();
         for (_, event) in self.changes.items(&key).take(limit) {
-            if !batch.has_room(event) {
+            if !batch.has_room(event, self.policy.batch_max) {
                 break;
             }
             batch.bytes += event.len();
@@ -420,7 +427,8 @@ impl RetryQueues {
             behind.extend(unread);
         }
         let mut next = read.max(self.progress.next);
-        for (place, key) in &self.first_places {
+        // A source may hold back changes that come before some of those in the queues.
+        for (place, key) in self.first_places.range(..next) {
             let may_fall_behind = behind.len() < NEWLY_BEHIND_MAX && self.retry_states.contains_key(key);
             if *place >= self.progress.next && !may_fall_behind {
                 next = *place;
@@ -454,8 +462,8 @@ impl RetryState {
 
 impl EventBatch {
     /// Whether the change fits. The first one always does, however large it is.
-    fn has_room(&self, event: &Bytes) -> bool {
+    fn has_room(&self, event: &Bytes, (events_max, bytes_max): (usize, usize)) -> bool {
         let (count, bytes) = (self.events.len(), self.bytes + event.len());
-        count == 0 || (count < BATCH_EVENTS_MAX && bytes <= BATCH_BYTES_MAX)
+        count == 0 || (count < events_max && bytes <= bytes_max)
     }
 }

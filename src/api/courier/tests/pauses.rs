@@ -7,7 +7,7 @@ use bytes::Bytes;
 use switchboard_directory::{FeedPlace, WebhookReport};
 use tokio::time::Instant;
 
-use crate::webhooks::retry_queues::{BLOCKING_REFUSALS_MAX, EventBatch, Refusal, RetryPolicy, RetryQueues};
+use crate::courier::retry_queues::{BLOCKING_REFUSALS_MAX, EventBatch, Refusal, RetryPolicy, RetryQueues};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);

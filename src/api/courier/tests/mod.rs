@@ -1,0 +1,4 @@
+//! Tests of the retry queues.
+
+mod model;
+mod pauses;

@@ -1,0 +1,100 @@
+//! Order in which the changes of an app's channels are posted.
+//!
+//! A departure waits, and an arrival within that time cancels it. Later changes of its channel wait
+//! behind it. The times are those of the log entries, so all leaders cancel the same pairs.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use switchboard_directory::{ChannelChange, FeedPlace, Movement};
+
+/// Time in which a client can come back without causing a webhook, in ms.
+const RETURN_MS: u64 = 3000;
+
+/// Channel, and member if any.
+type Subject = (Arc<str>, Option<Arc<str>>);
+
+/// Changes that were read and not returned yet.
+#[derive(Debug, Default)]
+pub(super) struct ChannelSource {
+    changes: BTreeMap<FeedPlace, ChannelChange>,
+    /// Places that wait, each with its channel and the end of its own wait in ms.
+    held: VecDeque<(FeedPlace, Arc<str>, u64)>,
+    /// Last place of each channel among these.
+    held_channels: BTreeMap<Arc<str>, FeedPlace>,
+    departures: BTreeMap<Subject, FeedPlace>,
+    due: VecDeque<FeedPlace>,
+}
+
+impl ChannelSource {
+    /// Adds the next change of the log.
+    pub(super) fn add(&mut self, place: FeedPlace, at_ms: u64, change: ChannelChange) {
+        self.release(at_ms);
+        let (channel, subject) = (Arc::clone(&change.channel), (Arc::clone(&change.channel), change.user.clone()));
+        let is_departure = change.movement == Movement::Departure;
+        if is_departure {
+            self.departures.insert(subject, place);
+        } else if let Some(departure) = self.departures.remove(&subject) {
+            self.changes.remove(&departure);
+            return;
+        }
+        self.changes.insert(place, change);
+        if is_departure || self.held_channels.contains_key(&channel) {
+            self.held.push_back((place, Arc::clone(&channel), if is_departure { at_ms + RETURN_MS } else { 0 }));
+            self.held_channels.insert(channel, place);
+        } else {
+            self.due.push_back(place);
+        }
+    }
+
+    /// Ends the waits up to a time before which all changes were added.
+    pub(super) fn release(&mut self, now_ms: u64) {
+        while let Some((place, channel, _)) =
+            self.held.pop_front_if(|(place, _, until_ms)| *until_ms <= now_ms || !self.changes.contains_key(place))
+        {
+            if self.held_channels.get(&channel) == Some(&place) {
+                self.held_channels.remove(&channel);
+            }
+            if let Some(change) = self.changes.get(&place) {
+                if change.movement == Movement::Departure {
+                    self.departures.remove(&(channel, change.user.clone()));
+                }
+                self.due.push_back(place);
+            }
+        }
+    }
+
+    /// Takes the next change that is due.
+    pub(super) fn take(&mut self) -> Option<(FeedPlace, ChannelChange)> {
+        self.changes.remove_entry(&self.due.pop_front()?)
+    }
+
+    /// Lowest place that was not taken.
+    pub(super) fn first(&self) -> Option<FeedPlace> {
+        self.changes.keys().next().copied()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_departure_waits_with_its_channel_and_a_return_cancels_it() {
+        use Movement::{Arrival, Departure};
+        let mut source = ChannelSource::default();
+        let changes = [("a", "ann", Departure), ("a", "bob", Arrival), ("b", "ann", Arrival), ("b", "cat", Departure)];
+        for (revision, (channel, user, movement)) in (1..).zip(changes.into_iter().chain([("b", "cat", Arrival)])) {
+            let change =
+                ChannelChange { app: "app".into(), channel: channel.into(), user: Some(user.into()), movement };
+            source.add(FeedPlace { revision, n: 0 }, 100 * revision, change);
+        }
+        let mut taken = |now_ms| {
+            source.release(now_ms);
+            let taken: Vec<u64> = std::iter::from_fn(|| source.take()).map(|(place, _)| place.revision).collect();
+            (taken, source.first().map(|place| place.revision))
+        };
+        assert_eq!([taken(3099), taken(3100)], [(vec![3], Some(1)), (vec![1, 2], None)]);
+        assert!(source.held.is_empty() && source.held_channels.is_empty() && source.departures.is_empty());
+    }
+}

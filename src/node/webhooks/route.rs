@@ -1,0 +1,128 @@
+//! Route of a registered webhook: changes of the directory, signed requests, and reports in the
+//! log.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
+use switchboard_api::courier::{Courier, CourierNews, PostError, RetryPolicy, Route, SourceItem};
+use switchboard_directory::{Command, DeadLetter, FeedPlace, Registered, Revision, WebhookReport};
+use switchboard_runtime::net::LogThrottle;
+use switchboard_runtime::net::http::Client;
+
+use super::metrics::WebhookMetrics;
+use super::post::Post;
+use super::source::{self, Source};
+use crate::feed::Feeds;
+use crate::webhook_secrets::WebhookSecrets;
+
+/// Function that proposes a command and returns whether it took effect.
+pub(super) type ProposeFn = Arc<dyn Fn(Command) -> BoxFuture<'static, bool> + Send + Sync>;
+
+/// Settings and services that all couriers share.
+#[derive(Clone)]
+pub(super) struct CourierContext {
+    pub(super) feeds: Arc<Feeds>,
+    pub(super) http: Client,
+    pub(super) secrets: WebhookSecrets,
+    pub(super) record: ProposeFn,
+    pub(super) retry_policy: RetryPolicy,
+    pub(super) report_every: Duration,
+    pub(super) process: Arc<str>,
+}
+
+/// Route of one webhook.
+pub(super) struct ChangeRoute {
+    id: Revision,
+    post: Arc<Post>,
+    source: Source,
+    record: ProposeFn,
+    meters: WebhookMetrics,
+    /// Limits the log lines about lost changes. Dead letters and notices report all of them.
+    losses: LogThrottle,
+}
+
+impl CourierContext {
+    /// Courier that continues where the last report ended. The receiver is told of an offline user
+    /// only after `grace`.
+    pub(super) fn courier(&self, id: Revision, registered: &Registered, grace: Duration) -> Courier<ChangeRoute> {
+        Courier::new(self.retry_policy, self.report_every, registered.report.clone(), |from| ChangeRoute {
+            id,
+            post: Arc::new(Post::new(self.http.clone(), self.secrets.clone(), id, &registered.webhook)),
+            source: Source::new(Arc::clone(&self.feeds), &registered.webhook, grace, from),
+            record: Arc::clone(&self.record),
+            meters: WebhookMetrics::new(&self.process),
+            losses: LogThrottle::default(),
+        })
+    }
+}
+
+impl Route for ChangeRoute {
+    /// Often enough to stay within the retained changes, and rarely enough that reports, which are
+    /// revisions themselves, cause no further reports.
+    const PASSED_OVER_MAX: Revision = 1000;
+
+    async fn next(&mut self) -> SourceItem {
+        match self.source.next().await {
+            source::SourceItem::Line(place, shown) => SourceItem::Event(shown.user, place, shown.item.json),
+            source::SourceItem::Nothing => SourceItem::Nothing,
+            source::SourceItem::Compacted(oldest) => {
+                if self.losses.is_due() {
+                    let webhook = self.post.id();
+                    tracing::warn!(
+                        webhook,
+                        oldest,
+                        "a webhook fell behind the retained changes; its receiver gets a notice"
+                    );
+                }
+                SourceItem::Compacted(oldest)
+            }
+        }
+    }
+
+    fn settled(&self) -> FeedPlace {
+        self.source.settled()
+    }
+
+    fn rest(&mut self) {
+        self.source.rest();
+    }
+
+    fn send(&self, events: Vec<Bytes>) -> BoxFuture<'static, Result<(), PostError>> {
+        let post = Arc::clone(&self.post);
+        async move { post.send(&events).await }.boxed()
+    }
+
+    fn record(&self, report: WebhookReport, letters: Vec<DeadLetter>) -> BoxFuture<'static, bool> {
+        (self.record)(Command::ReportWebhook { id: self.id, report, letters })
+    }
+
+    fn note(&mut self, news: CourierNews<'_>) {
+        let webhook = self.post.id();
+        match news {
+            CourierNews::Waiting(events) => self.meters.wait(events),
+            CourierNews::Taken(events) => self.meters.taken(events),
+            CourierNews::Refused(_, error) => {
+                tracing::debug!(webhook, %error, "a webhook did not take a request");
+                self.meters.refused();
+            }
+            CourierNews::Dead(given_up, report) => {
+                self.meters.dead(given_up);
+                if self.losses.is_due() {
+                    tracing::warn!(
+                        webhook,
+                        given_up,
+                        total = report.dead,
+                        "a webhook refused changes for too long; GET /v1/webhooks/{webhook}/dead shows them"
+                    );
+                }
+            }
+            CourierNews::Gone => tracing::warn!(
+                webhook,
+                "the receiver of a webhook answered 410 Gone: nothing more is sent; remove the webhook, or register it anew"
+            ),
+        }
+    }
+}
