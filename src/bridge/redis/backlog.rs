@@ -65,6 +65,10 @@ impl Backlog {
         }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.entries.len()
+    }
+
     /// Number of the next message.
     pub(super) fn end(&self) -> u64 {
         self.next

@@ -4,6 +4,7 @@
 -- ARGV: id of the bridge; its lease in ms, 0 to leave; then each source, and 1 if the bridge reads it.
 -- Returns the fair number of sources for one bridge, the number of bridges that report no places in
 -- channels, and the sources that this one owns.
+-- A bridge that leaves gets the number of those that stay.
 local time = redis.call('TIME')
 local now = time[1] * 1000 + math.floor(time[2] / 1000)
 local id, lease = ARGV[1], tonumber(ARGV[2])
@@ -29,7 +30,7 @@ for at = 3, #ARGV, 2 do
   end
 end
 if lease == 0 then
-  return { 0, 0 }
+  return { redis.call('ZCARD', KEYS[3]) }
 end
 local share = math.ceil((#ARGV - 2) / 2 / redis.call('ZCARD', KEYS[3]))
 while #own < share and #free > 0 do

@@ -90,9 +90,9 @@ impl Leases {
         *self.end.0.lock() = Some(share.until);
     }
 
-    /// Ends the lease, so that others take over at once.
-    pub(super) async fn leave(&mut self, sources: &[SourceUse<'_>]) -> RedisResult<()> {
-        self.run(Duration::ZERO, sources).await.map(drop)
+    /// Ends the lease, so that others take over at once. Returns whether there are others.
+    pub(super) async fn leave(&mut self, sources: &[SourceUse<'_>]) -> RedisResult<bool> {
+        Ok(self.run(Duration::ZERO, sources).await?.first() != Some(&Value::Int(0)))
     }
 
     async fn run(&mut self, lease: Duration, sources: &[SourceUse<'_>]) -> RedisResult<Vec<Value>> {

@@ -181,7 +181,7 @@ impl SourceReaders {
         self.sources.values().for_each(|(stop, _)| stop.cancel());
         let ended = async { while self.tasks.join_next().await.is_some() {} };
         if Deadline::after(DRAIN).limit(ended).await.is_err() {
-            tracing::warn!("some messages are not pushed yet; those of a channel are lost unless another bridge runs");
+            tracing::warn!("some messages are not pushed yet, and are left to the next bridge");
         }
         self.tasks.shutdown().await;
     }
@@ -196,7 +196,7 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     let bury = settings.bury();
     let mut running = SourceReaders { tasks: JoinSet::new(), sources: BTreeMap::new() };
     let sources = Arc::new(sources);
-    let Some(_observers) = stop.run_until_cancelled(observe(&settings.server, &sources, &bridge)).await else { return };
+    let Some(observers) = stop.run_until_cancelled(observe(&settings.server, &sources, &bridge)).await else { return };
     let mut had_silent_bridge = false;
     loop {
         running.reap();
@@ -232,7 +232,14 @@ pub(crate) async fn run(settings: RedisSettings, bridge: Bridge, stop: Cancellat
     }
     running.finish().await;
     // Without this answer others wait for the end of the lease.
-    let _ = leases.leave(&uses(&names, &running)).await;
+    let has_successor = leases.leave(&uses(&names, &running)).await.unwrap_or(false);
+    drop(observers);
+    for subscription in subscriptions(&sources).filter(|_| !has_successor) {
+        let count = subscription.backlog.lock().len();
+        if count > 0 {
+            tracing::warn!(channel = subscription.name, count, "messages are lost, because no other bridge runs");
+        }
+    }
 }
 
 fn subscriptions(sources: &BTreeMap<String, Source>) -> impl Iterator<Item = &Arc<Subscription>> {

@@ -111,12 +111,10 @@ async fn no_message_is_lost_while_bridges_are_added_stopped_killed_and_frozen() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_have_an_outcome_after_a_stall_of_redis_and_the_death_of_a_gateway() {
-    let Some(redis) = Redis::start().await else { return };
+async fn messages_have_an_outcome_while_redis_and_gateways_are_frozen_added_and_killed() {
+    let Some(mut redis) = Redis::start().await else { return };
     let mut cluster = Cluster::start(1, 0).await;
-    for id in ["gw-1", "gw-2"] {
-        cluster.start_gateway_with(id, &["--ping", "120s"]).await;
-    }
+    cluster.start_gateway_with("gw-2", &["--ping", "120s"]).await;
     cluster.wait_ready().await;
     let mut clients = [cluster.connect("gw-2", "ann").await, cluster.connect("gw-2", "bob").await];
     let (flags, publisher) = ([&ORDERS[..], &CHANNELS].concat(), Publisher::default());
@@ -132,7 +130,25 @@ async fn messages_have_an_outcome_after_a_stall_of_redis_and_the_death_of_a_gate
         cluster.http.wait_ready(&metrics(&bridge)).await;
     };
     publisher.during(&redis, stalled).await;
-    publisher.judge(0, &mut clients, "stalled").await;
+    let next = publisher.judge(0, &mut clients, "stalled").await;
+
+    let frozen_and_added = async {
+        cluster.gateway("gw-2").freeze();
+        publisher.more(20).await;
+        cluster.gateway("gw-2").thaw();
+        cluster.start_gateway("gw-1").await;
+    };
+    publisher.during(&redis, frozen_and_added).await;
+    let next = publisher.judge(next, &mut clients, "gateways").await;
+
+    eventually("all is confirmed", async || (redis.pending("orders").await == 0).then_some(())).await;
+    redis.kill().await;
+    let breaks = async || cluster.metric(&metrics(&bridge), "switchboard_bridge_interruptions_total").await;
+    eventually("both channels report it", async || (breaks().await >= 2.0).then_some(())).await;
+    redis.restart().await;
+    cluster.http.wait_ready(&metrics(&bridge)).await;
+    publisher.during(&redis, publisher.more(10)).await;
+    publisher.judge(next, &mut clients, "Redis killed").await;
 
     let killed = async {
         publisher.more(10).await;
@@ -166,4 +182,19 @@ async fn a_bridge_repeats_nothing_when_it_takes_over_from_a_released_one() {
     reads(&cluster, &new, 2.0).await;
     publisher.during(&redis, publisher.more(10)).await;
     publisher.judge(next, &mut clients, "upgraded").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_last_bridge_says_how_many_messages_of_a_channel_it_leaves() {
+    let Some(redis) = Redis::start().await else { return };
+    let cluster = Cluster::start(1, 0).await;
+    let mut bridge = cluster.bridge(&redis, "bridge", &[&ORDERS[..], &CHANNELS].concat()).await;
+    cluster.node(1).freeze();
+    for n in 0..3 {
+        assert!(redis.publish("user:bob", "bob", n).await);
+    }
+    bridge.terminate();
+    assert_eq!(bridge.ended().await, 0);
+    let log = bridge.log();
+    assert!(log.lines().any(|line| line.contains("no other bridge runs") && line.contains("count=3")), "{log}");
 }
