@@ -149,9 +149,14 @@ async fn every_field_of_every_route_takes_at_most_eight_times_its_size() {
             if peak.is_none() || bytes > 1 << 20 {
                 peak = Some(Peak::of_restarted(cluster.nodes.get_mut(&1).unwrap(), &cluster.http).await);
             }
-            let answer = send(body.clone()).await.expect("an answer");
-            let is_long = !answer.status.is_success() && answer.body.len() > 2000;
-            faults.extend(is_long.then(|| format!("{path} {body:.60}: a refusal of {} bytes", answer.body.len())));
+            // A route that refuses a request unread closes the connection while the body is sent.
+            let answer = send(body.clone()).await;
+            assert!(cluster.nodes.get_mut(&1).unwrap().still_runs(), "{path} {body:.60}");
+            if answer.is_none() {
+                println!("no answer: {method} {path} {body:.60}");
+            }
+            let long = answer.filter(|answer| !answer.status.is_success() && answer.body.len() > 2000);
+            faults.extend(long.map(|long| format!("{path} {body:.60}: a refusal of {} bytes", long.body.len())));
             if let Some(excess) = peak.as_ref().and_then(|peak| peak.excess(&body)) {
                 faults.push(format!("{path} {excess}"));
                 peak = None;
