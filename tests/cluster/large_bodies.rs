@@ -157,8 +157,11 @@ async fn every_field_of_every_route_takes_at_most_eight_times_its_size() {
             }
             let long = answer.filter(|answer| !answer.status.is_success() && answer.body.len() > 2000);
             faults.extend(long.map(|long| format!("{path} {body:.60}: a refusal of {} bytes", long.body.len())));
-            if let Some(excess) = peak.as_ref().and_then(|peak| peak.excess(&body)) {
-                faults.push(format!("{path} {excess}"));
+            if peak.as_ref().is_some_and(|peak| peak.excess(&body).is_some()) {
+                // Earlier bodies count towards the peak, so this one is measured alone.
+                let alone = Peak::of_restarted(cluster.nodes.get_mut(&1).unwrap(), &cluster.http).await;
+                send(body.clone()).await;
+                faults.extend(alone.excess(&body).map(|excess| format!("{path} {excess}")));
                 peak = None;
             }
         }
