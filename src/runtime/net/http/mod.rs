@@ -20,7 +20,6 @@ mod socket;
 mod tests;
 mod tls;
 mod tunnel;
-mod verifier;
 
 pub use client::{Client, ClientError, PeerKind, Response, ResponseStream, check_url};
 pub use cluster_listeners::ListAddresses;

@@ -18,7 +18,6 @@ use axum::http::uri::Scheme;
 use futures_util::future::BoxFuture;
 use hyper_rustls::{HttpsConnector, MaybeHttpsStream};
 use hyper_util::rt::TokioIo;
-use rustls::client::WebPkiServerVerifier;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, RootCertStore};
@@ -29,9 +28,8 @@ use tokio_rustls::TlsConnector;
 use super::client::address_of;
 use super::destinations::{Destinations, ForbiddenDestination};
 use super::tunnel;
-use super::verifier::ServerVerifier;
 use crate::net;
-use crate::net::tls::{certificates, client_provider};
+use crate::net::tls::{ServerRule, ServerVerifier, certificates, client_provider};
 use crate::threads;
 
 /// Longest wait for the TLS handshake after connecting: two round trips of a slow network and the
@@ -147,8 +145,7 @@ fn configure(Authorities(named): Authorities) -> io::Result<Arc<ClientConfig>> {
              (ca-certificates), or name some with --ca-file"
         )));
     }
-    let chains = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), client_provider()).build();
-    let verifier = Arc::new(ServerVerifier { chains: chains.map_err(io::Error::other)?, trusted });
+    let verifier = ServerVerifier::new(Arc::new(roots), ServerRule::Host(trusted));
     let versions = ClientConfig::builder_with_provider(client_provider()).with_safe_default_protocol_versions();
     let builder = versions.map_err(io::Error::other)?.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = builder.with_no_client_auth();

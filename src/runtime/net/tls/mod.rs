@@ -18,6 +18,7 @@ mod peers;
 #[cfg(test)]
 mod tests;
 mod trust;
+mod verifier;
 
 use std::sync::Arc;
 
@@ -25,13 +26,13 @@ use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::kx_group;
 
 pub use authority::{Authority, AuthorityError, CertificateOrder, IssuedCertificate, Lifetime};
-pub(super) use certificate::name_covers;
 pub use certificate::{Certificate, CertificateError, CertificateFacts, read_facts};
 pub(super) use compact::CompactTls;
 pub(super) use encodings::certificates;
 pub use listener::{ListenerTls, OpeningByte};
 pub use peer_name::{PeerName, PeerRole};
 pub use peers::{PeerCredentials, PeerTls, PeerTlsError};
+pub(super) use verifier::{ServerRule, ServerVerifier};
 
 /// First byte of every TLS connection. No other protocol of these listeners begins with it.
 pub const TLS_RECORD: u8 = 0x16;
