@@ -93,20 +93,24 @@ impl Peak {
 }
 
 /// Method and path of each operation with a body, and the fields of the body.
-fn operations(description: &Value) -> Vec<(Method, String, Vec<String>)> {
+fn operations(description: &Value, session: &str, connection: &str) -> Vec<(Method, String, Vec<String>)> {
     let mut all = Vec::new();
     for (path, methods) in description["paths"].as_object().unwrap() {
         for (method, operation) in methods.as_object().unwrap().iter().filter(|(_, of)| of["requestBody"].is_object()) {
             let schema = &operation["requestBody"]["content"]["application/json"]["schema"];
             let schema = schema["$ref"].as_str().map_or(schema, |name| description.pointer(&name[1..]).unwrap());
             let fields = schema["properties"].as_object().into_iter().flat_map(|fields| fields.keys().cloned());
-            let id = if path.starts_with("/v1/connections") { "c-1-1" } else { "1" };
+            let id = if path.starts_with("/v1/connections") { connection } else { "1" };
             let named = |part| match part {
-                "{session}" => "s-1",
+                "{session}" => session,
                 _ if str::starts_with(part, '{') => id,
                 _ => part,
             };
-            let path = path.split('/').map(named).collect::<Vec<_>>().join("/");
+            let query = match path.strip_prefix("/goim/push/") {
+                Some(_) => "?operation=1&keys=k&mids=1&type=live&room=1",
+                None => "",
+            };
+            let path = path.split('/').map(named).collect::<Vec<_>>().join("/") + query;
             all.push((method.to_uppercase().parse().unwrap(), path, fields.collect()));
         }
     }
@@ -119,7 +123,14 @@ async fn every_field_of_every_route_takes_at_most_eight_times_its_size() {
     let mut cluster = Cluster::start(1, 0).await;
     let (api, app) = (cluster.node(1).api(), PusherApp { id: "1", key: "key", secret: "secret" });
     assert_eq!(cluster.http.post(&api, "/v1/apps", app.definition()).await.status, 201);
-    let mut routes = operations(&cluster.http.get(&api, "/v1/openapi.json").await.body);
+    // Each restart of the node gives the session a whole lease.
+    let opened = cluster.http.post(&api, "/v1/sessions", json!({ "gateway": "g", "lease_ms": 60_000 })).await;
+    let session = opened.body["session"].as_str().unwrap();
+    let ops = json!({ "seq": 1, "ops": [{ "op": "register", "serial": 1, "user": "1" }] });
+    assert_eq!(cluster.http.post(&api, &format!("/v1/sessions/{session}/batch"), ops).await.status, 200);
+    let user = cluster.http.get(&api, "/v1/users/1").await.body;
+    let connection = user["connections"][0]["id"].as_str().unwrap();
+    let mut routes = operations(&cluster.http.get(&api, "/v1/openapi.json").await.body, session, connection);
     assert!(routes.len() > 20 && routes.iter().map(|(.., fields)| fields.len()).sum::<usize>() > 100, "{routes:?}");
     let of_event = ["name", "data", "channel", "channels", "socket_id", "info"].map(str::to_owned).to_vec();
     routes.push((Method::POST, String::from("events"), of_event));
@@ -149,12 +160,9 @@ async fn every_field_of_every_route_takes_at_most_eight_times_its_size() {
             if peak.is_none() || bytes > 1 << 20 {
                 peak = Some(Peak::of_restarted(cluster.nodes.get_mut(&1).unwrap(), &cluster.http).await);
             }
-            // A route that refuses a request unread closes the connection while the body is sent.
             let answer = send(body.clone()).await;
             assert!(cluster.nodes.get_mut(&1).unwrap().still_runs(), "{path} {body:.60}");
-            if answer.is_none() {
-                println!("no answer: {method} {path} {body:.60}");
-            }
+            faults.extend(answer.is_none().then(|| format!("{method} {path} {body:.60}: no answer")));
             let long = answer.filter(|answer| !answer.status.is_success() && answer.body.len() > 2000);
             faults.extend(long.map(|long| format!("{path} {body:.60}: a refusal of {} bytes", long.body.len())));
             if peak.as_ref().is_some_and(|peak| peak.excess(&body).is_some()) {
