@@ -1,6 +1,7 @@
 //! Partitions that the group gives to this bridge: where they begin, and whether they are read.
 
 use std::collections::HashMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -22,6 +23,11 @@ pub(super) struct Assignments {
     /// Offsets at which partitions begin that have no committed one. Others begin with their oldest
     /// record: they are newer than this bridge.
     pub(super) starts: Lock<HashMap<Partition, i64>>,
+    /// Offsets that follow the last records, or at which partitions were assigned.
+    expected: Lock<HashMap<Partition, i64>>,
+    /// Offsets without a record, whose cause is not known yet. Besides deletions, transactions and
+    /// compaction leave such gaps.
+    gaps: Lock<HashMap<Partition, Vec<Range<i64>>>>,
     /// Whether the group has accepted this bridge.
     pub(super) is_member: AtomicBool,
     /// Whether the bridge has no room for records.
@@ -64,21 +70,47 @@ impl ConsumerContext for Assignments {
 }
 
 impl Assignments {
+    /// Notes that a record was read.
+    pub(super) fn note_read(&self, partition: &Partition, offset: i64) {
+        let expected = self.expected.lock().insert(partition.clone(), offset + 1);
+        if let Some(from) = expected.filter(|from| *from < offset) {
+            self.gaps.lock().entry(partition.clone()).or_default().push(from..offset);
+        }
+    }
+
+    /// Counts the offsets in gaps that lie before the oldest record of their partition.
+    pub(super) fn count_gaps(&self, consumer: &impl Consumer<Self>) {
+        let all = std::mem::take(&mut *self.gaps.lock());
+        for (partition, gaps) in all {
+            let (topic, number) = (&partition.0, partition.1);
+            match consumer.fetch_watermarks(topic, number, WITHIN) {
+                Ok((oldest, _)) => {
+                    trimmed(topic, number, gaps.iter().map(|gap| (gap.end.min(oldest) - gap.start).max(0)).sum());
+                }
+                Err(_) => self.gaps.lock().entry(partition).or_default().extend(gaps),
+            }
+        }
+    }
+
     /// Commits the start of partitions without an offset, which would otherwise begin anew after a
     /// restart, and counts the records that the brokers have deleted unread.
     fn begin(&self, consumer: &BaseConsumer<Self>, assigned: &TopicPartitionList) -> Result<(), KafkaError> {
         let mut first = TopicPartitionList::new();
+        // Another bridge may have read these partitions meanwhile.
+        self.expected.lock().retain(|(topic, partition), _| assigned.find_partition(topic, *partition).is_none());
         for place in consumer.committed_offsets(assigned.clone(), WITHIN)?.elements() {
             let (topic, partition) = (place.topic(), place.partition());
             let start = match place.offset() {
                 Offset::Offset(committed) => {
                     let (oldest, _) = consumer.fetch_watermarks(topic, partition, WITHIN).unwrap_or_default();
                     trimmed(topic, partition, oldest - committed);
+                    self.expected.lock().insert((topic.into(), partition), oldest.max(committed));
                     Some(oldest).filter(|oldest| *oldest > committed)
                 }
                 _ => self.starts.lock().get(&(topic.into(), partition)).copied(),
             };
             if let (Some(start), Some(mut own)) = (start, assigned.find_partition(topic, partition)) {
+                self.expected.lock().insert((topic.into(), partition), start);
                 own.set_offset(Offset::Offset(start))?;
                 first.add_partition_offset(topic, partition, Offset::Offset(start))?;
             }

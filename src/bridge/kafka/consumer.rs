@@ -76,6 +76,7 @@ pub(super) async fn run(
     }
     // Leaving the group waits for an answer.
     let _ = threads::apart(move || {
+        consumer.context().count_gaps(&*consumer);
         // Without a new position there is nothing to commit, which is reported as an error.
         let _ = consumer.commit_consumer_state(CommitMode::Sync);
         drop(consumer);
@@ -127,7 +128,7 @@ fn note_ends(consumer: &GroupConsumer, topic: &str) -> Result<(), KafkaError> {
     Ok(())
 }
 
-/// Reports from time to time whether the brokers know all topics.
+/// Reports from time to time whether the brokers know all topics, and counts deleted records.
 async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHealth) {
     loop {
         let mut problems = Vec::new();
@@ -145,6 +146,8 @@ async fn check(consumer: &Arc<GroupConsumer>, topics: &[String], health: &PartHe
         } else {
             health.fails(&problems.join(", "));
         }
+        let asking = Arc::clone(consumer);
+        let _ = threads::apart(move || asking.context().count_gaps(&*asking)).await;
         tokio::time::sleep(CHECK_EVERY).await;
     }
 }
@@ -181,6 +184,7 @@ async fn pass_on(
             record = consumer.recv(), if reads && !is_stuck && !stop.is_cancelled() => match record {
                 Ok(record) => {
                     let partition = (Arc::from(record.topic()), record.partition());
+                    consumer.context().note_read(&partition, record.offset());
                     partitions.entry(partition.clone()).or_default().begin(record.offset());
                     deliveries.add(received(&record, group), (partition, record.offset()));
                     (backoff, error_until) = (Backoff::default(), None);

@@ -15,11 +15,12 @@ use rdkafka::producer::{DefaultProducerContext, FutureProducer, FutureRecord};
 use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use serde_json::{Value, json};
+use switchboard_api::telemetry;
 use switchboard_bridge::api::{ApiTarget, WatchFilter};
 use switchboard_bridge::changes::ChangesRequest;
 use switchboard_bridge::health::Health;
 use switchboard_bridge::kafka::KafkaSettings;
-use switchboard_bridge::rules::Rules;
+use switchboard_bridge::rules::{Format, Rules};
 use switchboard_bridge::{Bridge, Broker};
 use switchboard_test_kit::http::Client;
 use switchboard_test_kit::{Launch, Loopback, Process, Socket, SocketEvent, arguments, poll};
@@ -101,7 +102,15 @@ impl World {
 
     fn observed_bridge(&self, settings: KafkaSettings) -> (CancellationToken, JoinHandle<Result<(), String>>, Health) {
         let part = |text: &str| vec![text.parse().unwrap()];
-        let rules = Rules { users: part("header:user"), topics: part("key"), ..Rules::default() };
+        self.bridge_with(settings, Rules { users: part("header:user"), topics: part("key"), ..Rules::default() })
+    }
+
+    fn bridge_with(
+        &self,
+        settings: KafkaSettings,
+        rules: Rules,
+    ) -> (CancellationToken, JoinHandle<Result<(), String>>, Health) {
+        telemetry::install_metrics();
         let types = Some(String::from("user.online,user.offline"));
         let changes = ChangesRequest { filter: WatchFilter { types, ..WatchFilter::default() }, from: None };
         let target = ApiTarget { url: self.api.clone(), headers: HeaderMap::new() };
@@ -111,10 +120,21 @@ impl World {
         (stop, running, health)
     }
 
+    fn producer(&self) -> FutureProducer {
+        ClientConfig::new().set("bootstrap.servers", self.kafka.bootstrap_servers()).create().unwrap()
+    }
+
+    /// Stores records of 500 KB, of which a mock partition retains 5 MB.
+    async fn overflow(&self, topic: &str, count: usize) {
+        let (producer, large) = (self.producer(), json!("x".repeat(500_000)).to_string());
+        for _ in 0..count {
+            producer.send(FutureRecord::to(topic).partition(0).key("nobody").payload(&large), PATIENCE).await.unwrap();
+        }
+    }
+
     /// Stores an order of each user for each of these numbers.
     async fn produce(&self, users: &[&str], numbers: std::ops::Range<u64>) {
-        let producer: FutureProducer =
-            ClientConfig::new().set("bootstrap.servers", self.kafka.bootstrap_servers()).create().unwrap();
+        let producer = self.producer();
         for n in numbers {
             for user in users {
                 let headers = OwnedHeaders::new().insert(Header { key: "User", value: Some(*user) });
@@ -176,8 +196,7 @@ async fn records_reach_users_once_and_in_order_although_bridges_come_and_go() {
     let settings = KafkaSettings { topics: vec![TOPIC.to_owned()], ..world.settings() };
     world.produce(&["ann", "bob"], 0..100).await;
     let poison = FutureRecord::<str, str>::to(TOPIC).payload("\"poison\"");
-    let producer: FutureProducer =
-        ClientConfig::new().set("bootstrap.servers", world.kafka.bootstrap_servers()).create().unwrap();
+    let producer = world.producer();
     producer.send(poison, PATIENCE).await.unwrap();
     let (_, running) = world.bridge(settings.clone());
     tokio::join!(expect_orders(&mut ann, 0..30), expect_orders(&mut bob, 0..30));
@@ -284,8 +303,7 @@ async fn a_record_that_is_too_large_for_a_dead_letter_leaves_its_origin() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn partitions_that_were_paused_are_read_when_they_come_back() {
     let Some(world) = World::start().await else { return };
-    let producer: FutureProducer =
-        ClientConfig::new().set("bootstrap.servers", world.kafka.bootstrap_servers()).create().unwrap();
+    let producer = world.producer();
     // Dead letters that can't be stored fill the bridge, which pauses after a minute.
     let poison = (0..10_200)
         .map(|n| producer.send(FutureRecord::<str, str>::to(TOPIC).partition(n % PARTITIONS).payload("1"), PATIENCE));
@@ -313,4 +331,108 @@ async fn partitions_that_were_paused_are_read_when_they_come_back() {
         producer.send(record, PATIENCE).await.unwrap();
         expect_orders(&mut ann, 0..1).await;
     }
+}
+
+/// Value of a series. All bridges of this program count together.
+fn metric(series: &str) -> f64 {
+    let all = telemetry::render("bridge");
+    all.lines().find_map(|line| line.strip_prefix(series)?.trim().parse().ok()).unwrap_or_default()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_of_goim_reach_clients() {
+    let Some(world) = World::start().await else { return };
+    let mut ann = world.connect("ann").await;
+    // A broadcast with the operation 7 and the message `hi`.
+    let record = FutureRecord::<str, [u8]>::to(TOPIC).payload(b"\x08\x02\x10\x07\x3a\x02hi");
+    world.producer().send(record, PATIENCE).await.unwrap();
+    let settings = KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() };
+    let _bridge = world.bridge_with(settings, Rules { format: Format::Goim, ..Rules::default() });
+    let SocketEvent::Frame(push) = tokio::time::timeout(PATIENCE, ann.event()).await.unwrap() else { panic!("closed") };
+    assert_eq!((&push["event"], &push["data_b64"]), (&json!("7"), &json!("aGk=")));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_kafka_deletes_unread_are_counted() {
+    const TRIMMED: &str = r#"switchboard_bridge_messages_total{outcome="trimmed"}"#;
+    let Some(world) = World::start().await else { return };
+    let (reader, mut ann): (BaseConsumer, _) = (
+        ClientConfig::new().set("bootstrap.servers", world.kafka.bootstrap_servers()).create().unwrap(),
+        world.connect("ann").await,
+    );
+    let offsets = || reader.fetch_watermarks(TOPIC, 0, PATIENCE).unwrap();
+    let mut read_all = async || {
+        let headers = OwnedHeaders::new().insert(Header { key: "user", value: Some("ann") });
+        let record = FutureRecord::<str, str>::to(TOPIC).partition(0).payload(r#"{"n":0}"#).headers(headers);
+        world.producer().send(record, PATIENCE).await.unwrap();
+        expect_orders(&mut ann, 0..1).await;
+        offsets().1
+    };
+    let settings = KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() };
+    let (stop, running) = world.bridge(settings.clone());
+    let position = read_all().await;
+    stop.cancel();
+    running.await.unwrap().unwrap();
+
+    world.overflow(TOPIC, 15).await;
+    let mut lost = offsets().0 - position;
+    let _bridge = world.bridge(settings);
+    let position = read_all().await;
+    assert!(lost > 0 && metric(TRIMMED) == lost as f64, "{lost} were deleted while no bridge ran");
+
+    let refusals = vec![RDKafkaRespErr::RD_KAFKA_RESP_ERR_REQUEST_TIMED_OUT; 100_000];
+    world.kafka.request_errors(RDKafkaApiKey::Fetch, &refusals);
+    world.overflow(TOPIC, 15).await;
+    lost += offsets().0 - position;
+    world.kafka.clear_request_errors(RDKafkaApiKey::Fetch);
+    read_all().await;
+    let counted = poll(PATIENCE, async || (metric(TRIMMED) == lost as f64).then_some(())).await;
+    assert!(counted.is_some(), "{lost} were deleted in all, and {} counted", metric(TRIMMED));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_without_an_outcome_are_the_lag() {
+    const LAG: &str = r#"switchboard_bridge_lag{source="late"}"#;
+    let Some(world) = World::start().await else { return };
+    world.kafka.create_topic("late", 1, 1).unwrap();
+    world.kafka.topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED).unwrap();
+    let mut settings = KafkaSettings { topics: vec!["late".into()], from_start: false, ..world.settings() };
+    settings.properties.push((String::from("topic.metadata.refresh.interval.ms"), String::from("1000")));
+    let (_stop, _running, health) = world.observed_bridge(settings);
+    poll(PATIENCE, async || health.check().ok()).await.expect("the bridge is ready");
+    for _ in 0..7 {
+        world.producer().send(FutureRecord::<str, str>::to("late").payload("1"), PATIENCE).await.unwrap();
+    }
+    poll(PATIENCE, async || (metric(LAG) == 7.0).then_some(())).await.expect("the dead letters wait");
+    world.kafka.topic_error("dead", RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR).unwrap();
+    poll(PATIENCE, async || (metric(LAG) == 0.0).then_some(())).await.expect("they are stored");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_of_changes_whose_position_is_lost_gets_a_gap() {
+    let Some(world) = World::start().await else { return };
+    world.producer().send(FutureRecord::<str, str>::to("presence").payload("{}"), PATIENCE).await.unwrap();
+    let _bridge = world.bridge(KafkaSettings { changes_to: Some(String::from("presence")), ..world.settings() });
+    let gap = async || world.records("presence").await.into_iter().find(|change| change["type"] == "gap");
+    assert_eq!(poll(PATIENCE, gap).await.expect("a gap is stored")["reason"], "position_lost");
+}
+
+#[cfg(not(feature = "kafka-zstd"))]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_with_zstandard_stop_a_bridge_that_cannot_read_them() {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let Some(world) = World::start().await else { return };
+    // This build has no producer for them, so the test sends `Produce` in version 3 itself.
+    let sized = |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap().to_be_bytes(), bytes].concat();
+    let (magic, zstandard, one) = ([2], [0, 4], 1_u32.to_be_bytes());
+    let batch = sized(&[&[0; 4][..], &magic, &[0; 4], &zstandard, &[0; 20], &[0xff; 14], &one, &[0; 16]].concat());
+    let head = [0, 0, 0, 3, 0, 0, 0, 1, 0xff, 0xff, 0xff, 0xff, 0, 1, 0, 0, 0x10, 0];
+    let topic = [&one[..], &[0, 6], TOPIC.as_bytes(), &one, &[0; 4], &sized(&[&[0; 8][..], &batch].concat())].concat();
+    let mut broker = tokio::net::TcpStream::connect(world.kafka.bootstrap_servers()).await.unwrap();
+    broker.write_all(&sized(&[&head[..], &topic].concat())).await.unwrap();
+    tokio::time::timeout(PATIENCE, broker.read_u32()).await.unwrap().unwrap();
+    let (_stop, _running, health) =
+        world.observed_bridge(KafkaSettings { topics: vec![TOPIC.into()], ..world.settings() });
+    let stopped = async || health.check().err().filter(|why| why.contains("need the feature kafka-zstd"));
+    poll(PATIENCE, stopped).await.expect("the compression is the reason");
 }
