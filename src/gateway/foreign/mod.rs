@@ -73,8 +73,8 @@ pub(crate) struct ForeignClient<'a, S> {
     pub(crate) context: &'a SocketContext,
     /// Registration that decides whether the client is served.
     pub(crate) handle: Arc<Handle>,
-    /// Second registration, under another user id. Its end is the end of the client.
-    alias: Option<Arc<Handle>>,
+    /// Registrations under other user ids. The end of each is the end of the client.
+    aliases: Vec<Arc<Handle>>,
     socket: &'a mut S,
     began: Instant,
     /// Longest time without a sign of life.
@@ -85,7 +85,7 @@ pub(crate) struct ForeignClient<'a, S> {
     leaves_at: Option<Instant>,
     timer: Pin<Box<Sleep>>,
     is_announced: bool,
-    /// Whether the directory lists only the alias.
+    /// Whether the directory lists only the aliases.
     is_renamed: bool,
 }
 
@@ -115,7 +115,7 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
         Self {
             context,
             handle: Arc::new(handle),
-            alias: None,
+            aliases: Vec::new(),
             socket,
             began,
             silence_max,
@@ -151,38 +151,48 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
     }
 
     async fn register_alias(&mut self, alias: &Arc<Handle>) -> Result<(), DisconnectCause> {
-        self.alias = Some(Arc::clone(alias));
+        self.aliases.reserve_exact(1);
+        self.aliases.push(Arc::clone(alias));
         if !self.context.register(alias, Vec::new()) {
             return Err(DisconnectCause::Closed(CloseCode::Overloaded.into()));
         }
         tokio::select! {
             registered = until_granted(self.context, alias) => registered,
-            close_reason = closing_of(Some(&*self.handle)) => Err(DisconnectCause::Closed(close_reason)),
+            close_reason = closing_of(std::slice::from_ref(&self.handle)) => Err(DisconnectCause::Closed(close_reason)),
         }
     }
 
-    /// Lists a registered client under an alias in place of its present name, so that it still
-    /// counts once. Its subscriptions stay with the first handle, and lose no message.
-    pub(crate) async fn rename(&mut self, alias: Handle) -> Result<(), DisconnectCause> {
+    /// Lists a registered client under an alias. The first one replaces its present name, so that
+    /// the client still counts once. Its subscriptions stay with the first handle, and lose no
+    /// message.
+    pub(crate) async fn list_as(&mut self, alias: Handle) -> Result<(), DisconnectCause> {
         let (context, alias) = (self.context, Arc::new(alias));
-        let former = self.alias.take();
-        let registered = self.register_alias(&alias).await;
-        let listed = former.as_deref().unwrap_or(&self.handle);
-        if registered.is_ok() {
-            upstream::disconnected(context.upstream.as_ref(), listed, Reason::Closed, || NORMAL_CLOSURE);
+        if let Err(end) = self.register_alias(&alias).await {
+            self.aliases.pop();
+            context.finish(&alias, ResumePolicy::No);
+            drop(context.unregister(alias, closing::reason(&end)).await);
+            return Err(end);
         }
-        if let Some(former) = former {
-            context.finish(&former, ResumePolicy::No);
-            drop(context.unregister(former, Reason::Closed).await);
+        if !std::mem::replace(&mut self.is_renamed, true) {
+            upstream::disconnected(context.upstream.as_ref(), &self.handle, Reason::Closed, || NORMAL_CLOSURE);
+            let succeed = RegistrarCommand::Succeed { former: Arc::clone(&self.handle), alias: Arc::clone(&alias) };
+            // Without a registrar the gateway is ending.
+            let _ = context.commands.send(succeed).await;
         }
-        registered?;
         upstream::announced(context.upstream.as_ref(), &alias, None);
-        self.is_renamed = true;
-        // Without a registrar the gateway is ending.
-        let _ = context.commands.send(RegistrarCommand::Succeed { former: Arc::clone(&self.handle), alias }).await;
         // The wait has consumed wake-ups.
         self.handle.wake();
         Ok(())
+    }
+
+    /// Unregisters the aliases after the first whose users are not `needed`.
+    pub(crate) async fn keep_aliases(&mut self, needed: impl Fn(&str) -> bool) {
+        let (context, from) = (self.context, self.aliases.len().min(1));
+        for alias in self.aliases.extract_if(from.., |alias| !needed(&alias.client.user)).collect::<Vec<_>>() {
+            upstream::disconnected(context.upstream.as_ref(), &alias, Reason::Closed, || NORMAL_CLOSURE);
+            context.finish(&alias, ResumePolicy::No);
+            drop(context.unregister(alias, Reason::Closed).await);
+        }
     }
 
     /// Whether the directory lists the client under an alias.
@@ -190,9 +200,9 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
         self.is_renamed
     }
 
-    /// Registration that stands for the client in the directory.
-    pub(crate) fn listed(&self) -> &Handle {
-        self.alias.as_ref().filter(|_| self.is_renamed).unwrap_or(&self.handle)
+    /// Registrations that stand for the client in the directory.
+    pub(crate) fn listed(&self) -> &[Arc<Handle>] {
+        if self.is_renamed { &self.aliases } else { std::slice::from_ref(&self.handle) }
     }
 
     pub(crate) fn socket(&mut self) -> &mut S {
@@ -219,7 +229,7 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
 
     /// The registrations of the client.
     pub(crate) fn registrations(&self) -> Vec<Arc<Handle>> {
-        [&self.handle].into_iter().chain(&self.alias).cloned().collect()
+        [&self.handle].into_iter().chain(&self.aliases).cloned().collect()
     }
 
     /// Waits for input, or until there may be something to write.
@@ -230,7 +240,7 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
                 tokio::select! {
                     received = served(&self.handle, receiving) => Some(Turn::Received(received)),
                     () = self.handle.woken() => Some(Turn::Woken),
-                    () = woken(self.alias.as_deref()) => Some(Turn::Woken),
+                    () = woken(&self.aliases) => Some(Turn::Woken),
                     () = &mut self.timer => None,
                 }
             };
@@ -254,10 +264,14 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
     }
 
     /// Notes that a later session has granted the connection, which has a new id now.
-    pub(crate) fn rebound(&self, notice: GrantNotice) {
+    pub(crate) fn rebound(&self, of: &Arc<Handle>, notice: GrantNotice) {
         if !notice.is_welcome() {
             self.context.table.subscriptions().renamed(self.handle.serial());
-            upstream::announced(self.context.upstream.as_ref(), self.listed(), notice.former);
+            upstream::announced(
+                self.context.upstream.as_ref(),
+                if self.is_renamed { of } else { &self.handle },
+                notice.former,
+            );
         }
     }
 
@@ -297,7 +311,7 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
 
     /// Writes frames, in nearly all cases without waiting.
     pub(crate) async fn write(&mut self, mut frames: Frames) -> Result<(), DisconnectCause> {
-        let Self { context, handle, alias, socket, .. } = self;
+        let Self { context, handle, aliases, socket, .. } = self;
         let at_once = poll_fn(|cx| {
             Poll::Ready(match handle.may_serve() {
                 true => socket.poll_write(&mut frames, cx),
@@ -307,14 +321,13 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
         if let Poll::Ready(written) = at_once.await {
             return written.map_err(|_| DisconnectCause::Gone(None));
         }
-        let alias = alias.as_deref();
         let rest = Box::pin(write_rest(context, handle, *socket, frames));
         let written = tokio::select! {
             written = rest => written,
-            close_reason = closing_of(alias) => Err(DisconnectCause::Cut(close_reason.code)),
+            close_reason = closing_of(aliases) => Err(DisconnectCause::Cut(close_reason.code)),
         };
         // The wait has consumed wake-ups.
-        alias.into_iter().for_each(Handle::wake);
+        aliases.iter().for_each(|alias| alias.wake());
         written
     }
 
@@ -347,7 +360,9 @@ impl<'a, S: ForeignSocket> ForeignClient<'a, S> {
             context.finish(registration, ResumePolicy::No);
         }
         if self.is_announced {
-            upstream::disconnected(context.upstream.as_ref(), self.listed(), reason, || code);
+            for listed in self.listed() {
+                upstream::disconnected(context.upstream.as_ref(), listed, reason, || code);
+            }
         }
         let mut forgotten = Vec::new();
         for registration in registrations {
@@ -383,21 +398,21 @@ async fn until_granted(context: &SocketContext, handle: &Handle) -> Result<(), D
     }
 }
 
-/// Waits until a registration has something to write; for ever without one.
-async fn woken(handle: Option<&Handle>) {
-    match handle {
-        Some(handle) => handle.woken().await,
-        None => pending().await,
+/// Waits until one of some registrations has something to write.
+async fn woken(handles: &[Arc<Handle>]) {
+    match handles {
+        [] => pending().await,
+        [only] => only.woken().await,
+        _ => drop(futures_util::future::select_all(handles.iter().map(|handle| Box::pin(handle.woken()))).await),
     }
 }
 
-/// Waits until a registration is closing; for ever without one.
-async fn closing_of(handle: Option<&Handle>) -> CloseReason {
-    match handle {
-        Some(handle) => {
-            handle.until_ending().await;
-            handle.close_reason().unwrap_or_else(|| CloseCode::Drain.into())
+/// Waits until one of some registrations is closing.
+async fn closing_of(handles: &[Arc<Handle>]) -> CloseReason {
+    loop {
+        if let Some(ending) = handles.iter().find(|handle| handle.is_ending()) {
+            return ending.close_reason().unwrap_or_else(|| CloseCode::Drain.into());
         }
-        None => pending().await,
+        woken(handles).await;
     }
 }

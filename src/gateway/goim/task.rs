@@ -165,7 +165,7 @@ impl<S: GoimSocket> Session<'_, S> {
             if let Some(close_reason) = burst.close_reason {
                 return Err(DisconnectCause::Closed(close_reason));
             }
-            burst.grant_notice.into_iter().for_each(|notice| self.client.rebound(notice));
+            burst.grant_notice.into_iter().for_each(|notice| self.client.rebound(&registration, notice));
             let mut frames = Frames::default();
             if let Err(refused) = burst.replies.into_iter().try_for_each(|reply| add_reply::<S>(&mut frames, reply)) {
                 registration.unsent(burst.sent);

@@ -108,7 +108,7 @@ test('the user of a presence channel is found, terminated and banned without a s
   const second = await enter();
   await second.next();
   await second.send('pusher:signin', service(app).authenticateUser(second.id, { id: 'ann' })).next();
-  await until(async () => [await connections('7'), await connections('ann')], [404, 200]);
+  await until(async () => [await connections('7'), await connections('ann')], [200, 200]);
   await service(app).trigger('presence-a', 'e', 1);
   await service(app).sendToUser('ann', 'note', 1);
   assert.deepEqual([(await second.next()).event, (await second.next()).event], ['e', 'note']);
@@ -118,4 +118,18 @@ test('the user of a presence channel is found, terminated and banned without a s
   await api('PUT', `/v1/bans/7?app=${app.id}`, {});
   const banned = await enter();
   await until(() => [banned.code, banned.frames], [4009, [UNAUTHORIZED]]);
+});
+
+test('a socket is known by the user of each of its presence channels', async () => {
+  const app = await createApp();
+  const socket = await Raw.connect(app, two);
+  await socket.subscribe(app, 'presence-a', { user_id: 'first' }).next();
+  for (let n = 0; n < 20; n += 1) {
+    socket.send('pusher:unsubscribe', { channel: 'presence-b' });
+    assert.match((await socket.subscribe(app, 'presence-b', { user_id: n }).next()).event, /subscription_succeeded/);
+  }
+  await until(() => query(service(app), '/connections'), { connections: 2 });
+  await service(app).terminateUserConnections('19');
+  await until(() => [socket.code, socket.frames], [4009, [UNAUTHORIZED]]);
+  await until(() => query(service(app), '/connections'), { connections: 0 });
 });

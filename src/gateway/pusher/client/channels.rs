@@ -88,6 +88,14 @@ impl Channels {
         Some(result)
     }
 
+    /// Whether the client is a member of a channel as this user.
+    pub(super) fn has_member(&self, user: &str) -> bool {
+        self.sorted
+            .iter()
+            .filter_map(|channel| Membership::of(channel.membership.as_deref()?))
+            .any(|of| of.user == user)
+    }
+
     pub(super) fn waiting_bytes(&self) -> usize {
         self.waiting_bytes
     }
@@ -119,9 +127,7 @@ impl Client<'_> {
             Ok(_) if name.starts_with(USER_CHANNEL) => return self.send(&frames::subscribed(name, None)).await,
             Ok(membership) => {
                 // The application has signed the user, so terminations and bans have to find it.
-                if let Some(member) =
-                    membership.as_deref().and_then(Membership::of).filter(|_| !self.connection.is_renamed())
-                {
+                if let Some(member) = membership.as_deref().and_then(Membership::of) {
                     self.list_as(member.user).await?;
                 }
                 self.enter(name, membership).map_err(|why| (LIMIT_REACHED, why))

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use switchboard_client::wire::client::PushTail;
 use switchboard_client::wire::close::CloseCode;
+use switchboard_directory::scope;
 
 use super::channels::{Channel, Channels, Phase};
 use super::{Client, Step};
@@ -26,14 +27,17 @@ impl Client<'_> {
         if is_full { Err(DisconnectCause::Closed(CloseCode::Overloaded.into())) } else { Ok(()) }
     }
 
-    fn take(&mut self, registration: &Handle) -> Result<(Frames, InFlightPushes), DisconnectCause> {
+    fn take(&mut self, registration: &Arc<Handle>) -> Result<(Frames, InFlightPushes), DisconnectCause> {
         let of_user = registration.is_alias();
-        let mut burst = registration.take_as(|out, _, _, tail| self.add_push(out, tail, of_user));
+        let is_signed_in = self.user.as_ref().is_some_and(|user| *user.id == *scope::bare(&registration.client.user));
+        // The libraries ignore events to a user who has not signed in.
+        let mut burst =
+            registration.take_as(|out, _, _, tail| (is_signed_in || !of_user) && self.add_push(out, tail, of_user));
         if let Some(close_reason) = burst.close_reason {
             return Err(DisconnectCause::Closed(close_reason));
         }
         if let Some(notice) = burst.grant_notice.filter(|_| of_user == self.connection.is_renamed()) {
-            self.connection.rebound(notice);
+            self.connection.rebound(registration, notice);
         }
         let mut out = Frames::default();
         for reply in &burst.replies {
@@ -56,9 +60,8 @@ impl Client<'_> {
 
     /// Adds a push to the frames. Returns whether the client gets it.
     fn add_push(&mut self, out: &mut Frames, tail: &Arc<PushTail>, of_user: bool) -> bool {
-        // The libraries ignore channels to which a service has subscribed their user, and events to
-        // a user who has not signed in.
-        if of_user && (tail.is_shared() || self.user.is_none()) {
+        // The libraries ignore channels to which a service has subscribed their user.
+        if of_user && tail.is_shared() {
             return false;
         }
         let user = self.user.as_ref().filter(|_| of_user).map(|user| &*user.id);

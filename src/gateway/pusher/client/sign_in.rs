@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use switchboard_api::pusher::events::VIEW_AGE_MAX;
-use switchboard_directory::scope;
+use switchboard_directory::{Serial, scope};
 
 use super::{Client, POLICY, Step};
 use crate::connection::handle::ClientInfo;
@@ -12,16 +12,22 @@ use crate::presence::users::USERS_OF_CLIENT_MAX;
 use crate::pusher::frames::WATCHLIST_CUT;
 use crate::pusher::requests::SignIn;
 use crate::pusher::{authorization, frames};
+use crate::socket::task::DisconnectCause;
 
 impl Client<'_> {
-    /// Lists the connection under a user, unless it has that name already. A banned user is closed.
-    pub(super) async fn list_as(&mut self, user: &str) -> Step {
-        let user = scope::scoped(&self.app.id, user);
-        if self.connection.listed().client.user == user {
-            return Ok(());
+    /// Lists the connection under a user, unless it has that name already, and returns the serial
+    /// of that registration. A banned user is closed.
+    pub(super) async fn list_as(&mut self, id: &str) -> Result<Serial, DisconnectCause> {
+        let user = scope::scoped(&self.app.id, id);
+        if let Some(known) = self.connection.listed().iter().find(|listed| listed.client.user == user) {
+            return Ok(known.serial());
         }
+        let (channels, signed_in) = (&self.channels, self.user.as_ref().map(|user| &*user.id));
+        let is_needed = |user: &str| signed_in == Some(scope::bare(user)) || channels.has_member(scope::bare(user));
+        self.connection.keep_aliases(is_needed).await;
         let who = ClientInfo { user, ..self.connection.handle.client.clone() };
-        self.connection.rename(foreign::alias_of(&self.pusher.context, who, POLICY)).await
+        self.connection.list_as(foreign::alias_of(&self.pusher.context, who, POLICY)).await?;
+        Ok(self.connection.listed().last().map_or(0, |alias| alias.serial()))
     }
 
     /// Answers when the directory lists the connection under its user. A banned user is closed.
@@ -31,14 +37,13 @@ impl Client<'_> {
             Err(why) => return self.send(&frames::error(None, &why)).await,
         };
         let context = &self.pusher.context;
-        match &self.user {
-            Some(known) if known.id == user.id => {}
-            Some(_) => return self.send(&frames::error(None, "The connection is signed in as another user")).await,
-            None => {
-                self.list_as(&user.id).await?;
-                // Senders that know other connections of the user have to learn of this one.
-                tokio::time::sleep(VIEW_AGE_MAX).await;
-            }
+        if self.user.as_ref().is_some_and(|known| known.id != user.id) {
+            return self.send(&frames::error(None, "The connection is signed in as another user")).await;
+        }
+        let serial = self.list_as(&user.id).await?;
+        if self.user.is_none() {
+            // Senders that know other connections of the user have to learn of this one.
+            tokio::time::sleep(VIEW_AGE_MAX).await;
         }
         self.user = Some(Box::new(user));
         self.send(&frames::signed_in(&request.user_data)).await?;
@@ -47,7 +52,7 @@ impl Client<'_> {
         }
         let users: Vec<Arc<str>> =
             watchlist.iter().take(USERS_OF_CLIENT_MAX).map(|id| scope::scoped(&self.app.id, id)).collect();
-        let why = match context.following.follow(self.connection.listed().serial(), &users) {
+        let why = match context.following.follow(serial, &users) {
             Ok(()) if users.len() == watchlist.len() => return Ok(()),
             Ok(()) => format!("The watchlist has {} users; the first {USERS_OF_CLIENT_MAX} count", watchlist.len()),
             Err(error) => error.to_string(),
