@@ -1,5 +1,6 @@
 //! Routes for webhooks.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
@@ -7,6 +8,8 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use schemars::JsonSchema;
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use switchboard_client::wire::http::{
     Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing,
@@ -21,7 +24,7 @@ use switchboard_directory::{
     DeadLetter, Directory, FeedPlace, Registered, Revision, Secret, Webhook, WebhookRefused, WebhookReport, scope,
 };
 use switchboard_push::view::{AtRevision, View};
-use switchboard_runtime::net::http::{without_password, without_secrets};
+use switchboard_runtime::net::http::{with_headers, without_password, without_secrets};
 use switchboard_runtime::secrets::is_sealed;
 use switchboard_runtime::{chance, clock};
 
@@ -42,6 +45,30 @@ pub fn is_over(report: &WebhookReport) -> bool {
     report.failing.as_ref().is_some_and(|failing| failing.error.starts_with(GONE))
 }
 
+/// Body of `POST /v1/webhooks`.
+// The released `WebhookBody` can't get a field without breaking programs that construct it.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(rename = "WebhookBody")]
+pub(crate) struct NewWebhook {
+    /// URL that gets the changes.
+    url: String,
+    /// Headers of the requests. Answers hide them, like a password of the URL.
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
+    /// Only these types of events; empty: all.
+    #[serde(default)]
+    types: Vec<String>,
+    /// Only events of this user.
+    user: Option<String>,
+    /// Only events of users whose id starts with this prefix.
+    prefix: Option<String>,
+    /// Time that a user has to stay offline before the webhook gets `user.offline`, in ms.
+    #[serde(default)]
+    offline_after_ms: u32,
+    /// Secret that signs the requests; a missing one is generated.
+    secret: Option<String>,
+}
+
 /// `POST /v1/webhooks`
 pub(super) async fn create(
     State(api): State<Api>,
@@ -49,9 +76,11 @@ pub(super) async fn create(
     target: AuditTarget,
     request: Request,
 ) -> Result<Response, Error> {
-    let mut body: WebhookBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
-    target.set(without_secrets(&body.url));
-    let given = body.secret.take();
+    let NewWebhook { url, headers, types, user, prefix, offline_after_ms, secret: given } =
+        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    target.set(without_secrets(&url));
+    let url = with_headers(&url, &headers).map_err(|why| Error::bad_request(format!("headers: {why}")))?;
+    let body = WebhookBody { url, types, user, prefix, offline_after_ms, secret: None };
     let drawn = given.is_none().then(|| format!("whsec_{}", STANDARD.encode(chance::secret())));
     let secret = given.or_else(|| drawn.clone()).unwrap_or_default();
     let webhook = webhook(&tenant, &body, &secret)?;

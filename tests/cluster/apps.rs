@@ -186,6 +186,8 @@ async fn an_invalid_apps_file_is_explained_without_its_secrets() {
         (entry("a") + &entry("b").replace("key-b", "key-a"), "the app a has the same key"),
         (entry("a") + "client_event = true", "client_events"),
         (String::from(r#"{"apps":[{"secret":"hush",}]}"#), "not JSON"),
+        (String::from(r#"{"appManager.array.apps":[{"id":"a","key":"k","secret":"hush"}]}"#), "a file of soketi"),
+        (String::from(r#"{"debug":true,"appManager":{"array":{"apps":[{"secret":"hush"}]}}}"#), "a file of soketi"),
     ] {
         let arguments = [cluster.node_arguments(1), vec![apps_file(&cluster, "apps", text)]].concat();
         let done = cluster.verb(&arguments.iter().map(String::as_str).collect::<Vec<_>>()).await;

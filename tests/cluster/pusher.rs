@@ -2,13 +2,16 @@
 //! process ids to a program in `pusher/`.
 
 use std::path::Path;
+use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Command;
 
 use crate::harness::packages::{Packages, chromium, project_file, python};
-use crate::harness::{Cluster, scaled};
+use crate::harness::{Cluster, in_time, scaled};
+use crate::released::rolling::replace;
 
 /// pusher-js, laravel-echo and the library for services in Node.
 static NODE: Packages = Packages::of("tests/cluster/pusher");
@@ -87,4 +90,21 @@ async fn laravel_echo_works_in_a_browser() {
 async fn the_library_for_python_reaches_clients() {
     let Some(mut python) = python().await else { return };
     against(1, 1, &project_file("tests/cluster/pusher"), python.arg("service.py")).await;
+}
+
+#[tokio::test]
+async fn pysher_returns_after_a_restart() {
+    let Some(mut python) = python().await else { return };
+    let mut cluster = Cluster::start(1, 0).await;
+    assert_eq!(cluster.http.post(&cluster.node(1).api(), "/v1/apps", json!({ "key": "k" })).await.status, 201);
+    cluster.start_gateway("gw-1").await;
+    cluster.wait_ready().await;
+    python
+        .arg(project_file("tests/cluster/pusher/listener.py"))
+        .args([cluster.gateway("gw-1").address("clients"), "k"]);
+    let mut client = python.stdout(Stdio::piped()).kill_on_drop(true).spawn().unwrap();
+    let mut lines = BufReader::new(client.stdout.take().unwrap()).lines();
+    assert_eq!(in_time("a connection", lines.next_line()).await.unwrap().as_deref(), Some("connected"));
+    replace(cluster.gateways.get_mut("gw-1").unwrap(), |_| {}).await;
+    assert_eq!(in_time("its return", lines.next_line()).await.unwrap().as_deref(), Some("connected"));
 }

@@ -4,14 +4,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use axum::Router;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use axum::routing::post;
 use bytes::Bytes;
 use serde_json::{Value, json};
-use switchboard_test_kit::{Ledger, PusherApp, PusherSocket};
+use switchboard_test_kit::{Ledger, PusherApp, PusherSocket, released_program};
 use tokio::task::JoinSet;
 
-use crate::harness::{Cluster, eventually};
+use crate::harness::{Cluster, PROGRAM, eventually};
+use crate::released::rolling::replace;
 
 const APP: PusherApp = PusherApp { id: "1", key: "key-1", secret: "secret-1" };
 
@@ -27,16 +28,24 @@ struct Receiver {
 }
 
 impl Receiver {
+    /// Starts a receiver that needs the header `X-Token`.
     async fn start() -> Self {
+        Self::listen(false).await
+    }
+
+    async fn listen(is_open: bool) -> Self {
         let (ledger, is_down) = (Arc::<Mutex<Ledger>>::default(), Arc::<AtomicBool>::default());
         let (noted, down) = (Arc::clone(&ledger), Arc::clone(&is_down));
-        let take = async move |body: Bytes| {
+        let take = async move |headers: HeaderMap, body: Bytes| {
             let body: Value = serde_json::from_slice(&body).unwrap();
             let entry = |event: &Value| {
                 let user = event["user_id"].as_str().or(event["user"].as_str())?;
                 Some((event["channel"].as_str().unwrap_or(user).to_owned(), user.parse::<u64>().ok()?))
             };
             let entries: Vec<_> = body["events"].as_array().unwrap().iter().filter_map(entry).collect();
+            if headers.get("x-token").is_none_or(|token| token != "hush") && !is_open {
+                return StatusCode::UNAUTHORIZED;
+            }
             if down.load(Ordering::Relaxed) {
                 return StatusCode::SERVICE_UNAVAILABLE;
             }
@@ -65,7 +74,7 @@ impl Receiver {
 impl Cluster {
     async fn create_app_for(&self, receiver: &Receiver, event: &str) {
         let mut app = APP.definition();
-        app["webhooks"] = json!([{ "url": receiver.url, "events": [event] }]);
+        app["webhooks"] = json!([{ "url": receiver.url, "events": [event], "headers": { "X-Token": "hush" } }]);
         app["client_events"] = json!(true);
         assert_eq!(self.http.post(&self.apis()[0], "/v1/apps", app).await.status, 201);
     }
@@ -113,7 +122,7 @@ async fn a_refused_event_delays_no_other_and_becomes_a_dead_letter() {
         (Cluster::start_with(1, 1, &["--webhook-dead-after", "4s"]).await, Receiver::start().await);
     let api = cluster.apis().remove(0);
     cluster.create_app_for(&receiver, "member_added").await;
-    let webhook = json!({ "url": receiver.url, "types": ["user.online"] });
+    let webhook = json!({ "url": receiver.url, "types": ["user.online"], "headers": { "X-Token": "hush" } });
     let id = cluster.http.post(&api, "/v1/webhooks?app=1", webhook).await.body["id"].as_str().unwrap().to_owned();
     let mut members = Vec::new();
     for (channel, number) in
@@ -166,4 +175,30 @@ async fn a_gateway_repeats_client_events_in_order_and_says_what_it_loses_at_its_
     gateway.terminate();
     assert_eq!(gateway.ended().await, 0);
     assert!(gateway.log().contains("events for a webhook of an app are dropped"), "{}", gateway.log());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn events_of_an_app_arrive_during_a_rolling_upgrade() {
+    let Some(released) = released_program("15d2877") else { return };
+    let (mut cluster, receiver) = (Cluster::found(3), Receiver::listen(true).await);
+    cluster.program = released;
+    cluster.start_all(&[], 1).await;
+    let mut app = APP.definition();
+    app["webhooks"] = json!([{ "url": receiver.url, "events": ["member_added"] }]);
+    assert_eq!(cluster.http.post(&cluster.gateway("gw-1").api(), "/v1/apps", app).await.status, 201);
+    let (mut members, mut numbers) = (Vec::new(), 0..);
+    // Each program leads the other, with events that the leader before could not deliver.
+    for (id, leaders) in [(1, &[1, 2][..]), (2, &[3, 1]), (3, &[3])] {
+        replace(cluster.nodes.get_mut(&id).unwrap(), |launch| launch.program = PROGRAM.into()).await;
+        cluster.wait_ready().await;
+        for leader in leaders {
+            receiver.is_down.store(true, Ordering::Relaxed);
+            for number in numbers.by_ref().take(3) {
+                members.push(cluster.member(&receiver, "presence-a", number).await);
+            }
+            cluster.transfer_leader(*leader).await;
+            receiver.is_down.store(false, Ordering::Relaxed);
+            receiver.judge(0).await;
+        }
+    }
 }

@@ -1,6 +1,6 @@
 //! Watches and webhooks.
 
-use switchboard_client::wire::http::{DeadLetters, WebhookAnswer, WebhookBody, WebhookList, WebhookStatus};
+use switchboard_client::wire::http::{DeadLetters, WebhookAnswer, WebhookList, WebhookStatus};
 
 use crate::openapi::failure::{COMPACTED, CONFLICT, NOT_FOUND, TIMEOUT};
 use crate::openapi::operation::{Answer, Body, Operation};
@@ -23,7 +23,9 @@ pub(super) const OPERATIONS: &[Operation] = &[
     },
     Operation {
         description: "The response has the generated secret, which no other response shows.",
-        body: Some(Body::of::<WebhookBody>(r#"{"url":"https://example.com/changes","types":["user.online"]}"#)),
+        body: Some(Body::of::<crate::webhooks::NewWebhook>(
+            r#"{"url":"https://example.com/changes","types":["user.online"]}"#,
+        )),
         answers: &[Answer::json::<WebhookAnswer>(201, "Events after `revision` are posted.")],
         failures: &[CONFLICT, TIMEOUT],
         ..Operation::new("POST", "/v1/webhooks", "createWebhook", "Register a webhook")
