@@ -37,7 +37,8 @@ const PARTITIONS: i32 = 3;
 
 /// Directory node and gateway, with mock brokers.
 struct World {
-    kafka: MockCluster<'static, DefaultProducerContext>,
+    /// Outlives the test, because a consumer that is dropped waits for its brokers.
+    kafka: &'static MockCluster<'static, DefaultProducerContext>,
     api: String,
     clients: String,
     _processes: [Process; 2],
@@ -68,7 +69,7 @@ impl World {
         let (gateway, ready) = start(gateway, "gateway.log").await;
         let api = format!("http://{}", ready["api"].as_str().unwrap());
         Client::default().wait_ready(&api, PATIENCE).await.unwrap();
-        let kafka = MockCluster::new(1).unwrap();
+        let kafka = &*Box::leak(Box::new(MockCluster::new(1).unwrap()));
         [TOPIC, "dead", "presence"].into_iter().for_each(|topic| kafka.create_topic(topic, PARTITIONS, 1).unwrap());
         let clients = ready["clients"].as_str().unwrap().to_owned();
         Some(Self { kafka, api, clients, _processes: [node, gateway], _folder: folder, _network: network })
