@@ -19,12 +19,12 @@ use super::{Backend, no_method};
 /// Embedded files with their names below `console/`.
 macro_rules! files {
     ($($name:literal),* $(,)?) => {
-        [$(($name, include_str!(concat!("../../console/", $name)))),*]
+        [$(($name, include_str!(concat!("../web/console/", $name)))),*]
     };
 }
 
 /// Page at `/`.
-const PAGE: &str = include_str!("../../console/index.html");
+const PAGE: &str = include_str!("../web/console/index.html");
 
 /// Client for browsers, which the page uses as a test client.
 const CLIENT: (&str, &str) = ("switchboard.js", include_str!("../../clients/js/dist/switchboard.js"));

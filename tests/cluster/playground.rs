@@ -16,7 +16,7 @@ use crate::harness::{Http, LEASE, Process, Socket, eventually, in_time, scaled};
 const EFFECT: Duration = Duration::from_secs(15);
 
 /// The page with the packages that drive a browser.
-static PAGE: Packages = Packages::of("playground");
+static PAGE: Packages = Packages::of("src/web/playground");
 
 async fn start(log: &Path, flags: &[&str]) -> Process {
     let lease = format!("{}ms", scaled(LEASE).as_millis());

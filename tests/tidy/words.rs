@@ -88,7 +88,7 @@ pub(crate) const WORDS: [Word; 12] = [
     Word {
         words: &["timeout(", "timeout_at("],
         code: Where::Shipped,
-        homes: &["deadline/", "raft/src/runtime.rs", JEPSEN],
+        homes: &["src/deadline/", "raft/src/runtime.rs", JEPSEN],
         why: "a wait ends by a Deadline, which does not begin anew when a loop or a select! comes round",
     },
     Word {

@@ -9,18 +9,18 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, media type and text of each file.
 const FILES: [(&str, &str, &str); 12] = [
-    ("/", "text/html; charset=utf-8", include_str!("../../../playground/index.html")),
-    ("/style.css", "text/css; charset=utf-8", include_str!("../../../playground/style.css")),
-    ("/icon.svg", "image/svg+xml", include_str!("../../../playground/icon.svg")),
+    ("/", "text/html; charset=utf-8", include_str!("../../web/playground/index.html")),
+    ("/style.css", "text/css; charset=utf-8", include_str!("../../web/playground/style.css")),
+    ("/icon.svg", "image/svg+xml", include_str!("../../web/playground/icon.svg")),
     ("/switchboard.js", SCRIPT, include_str!("../../../clients/js/dist/switchboard.js")),
-    ("/main.js", SCRIPT, include_str!("../../../playground/main.js")),
-    ("/live.js", SCRIPT, include_str!("../../../playground/live.js")),
-    ("/element.js", SCRIPT, include_str!("../../../playground/element.js")),
-    ("/chat.js", SCRIPT, include_str!("../../../playground/chat.js")),
-    ("/gateways.js", SCRIPT, include_str!("../../../playground/gateways.js")),
-    ("/directory.js", SCRIPT, include_str!("../../../playground/directory.js")),
-    ("/story.js", SCRIPT, include_str!("../../../playground/story.js")),
-    ("/traffic.js", SCRIPT, include_str!("../../../playground/traffic.js")),
+    ("/main.js", SCRIPT, include_str!("../../web/playground/main.js")),
+    ("/live.js", SCRIPT, include_str!("../../web/playground/live.js")),
+    ("/element.js", SCRIPT, include_str!("../../web/playground/element.js")),
+    ("/chat.js", SCRIPT, include_str!("../../web/playground/chat.js")),
+    ("/gateways.js", SCRIPT, include_str!("../../web/playground/gateways.js")),
+    ("/directory.js", SCRIPT, include_str!("../../web/playground/directory.js")),
+    ("/story.js", SCRIPT, include_str!("../../web/playground/story.js")),
+    ("/traffic.js", SCRIPT, include_str!("../../web/playground/traffic.js")),
 ];
 
 /// Policy for the page: everything comes from this listener, and sockets go to the gateways.

@@ -9,8 +9,8 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use crate::harness::packages::{Packages, chromium};
 use crate::harness::{in_time, patience};
 
-/// Copy of `console/` with its packages.
-static CONSOLE: Packages = Packages::of("console");
+/// Copy of `src/web/console/` with its packages.
+static CONSOLE: Packages = Packages::of("src/web/console");
 
 /// Browser with one open page.
 pub struct Browser {
@@ -33,7 +33,7 @@ impl Browser {
         Some(Self { _child: child, commands, answers })
     }
 
-    /// Runs a command of `console/tests/browser.js`, and returns its value.
+    /// Runs a command of `src/web/console/tests/browser.js`, and returns its value.
     pub async fn run(&mut self, command: Value) -> Value {
         self.commands.write_all(format!("{command}\n").as_bytes()).await.unwrap();
         let line = in_time(&format!("the browser has done {command}"), self.answers.next_line()).await.unwrap();
