@@ -15,8 +15,6 @@ pub mod fuzz;
 pub mod process_list;
 pub mod roles;
 pub mod shutdown;
-#[cfg(test)]
-mod test_timeouts;
 
 pub use switchboard_client::{self as client, wire};
 pub use switchboard_directory as directory;

@@ -22,7 +22,6 @@ mod gateways;
 mod growth;
 mod handover;
 mod idle;
-mod processes;
 mod push;
 mod pusher;
 mod redis;
@@ -36,6 +35,7 @@ mod transfer;
 
 use std::process::ExitCode;
 
+use switchboard_bench_kit as processes;
 use table::Table;
 
 #[tokio::main]

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 /// Client of a server. Dropping it closes the socket.
 #[derive(Debug)]

@@ -12,9 +12,6 @@
 mod clients;
 mod fleet;
 mod logins;
-#[path = "../cluster/processes.rs"]
-#[allow(dead_code, reason = "benches/cluster uses the rest")]
-mod processes;
 mod redis_fleet;
 mod redis_registry;
 mod redis_server;
@@ -26,13 +23,12 @@ mod session;
 mod silence;
 mod switchboard_fleet;
 mod table;
-#[path = "../../src/test_timeouts.rs"]
-mod test_timeouts;
 mod upkeep;
 
 use std::process::ExitCode;
 
 use rustix::process::{Signal, set_parent_process_death_signal};
+use switchboard_bench_kit as processes;
 
 use fleet::System;
 use scale::Scale;

@@ -8,9 +8,9 @@ use tempfile::TempDir;
 use super::redis_registry::{ALL_SERVERS, Message, channel, connect, handled_key, publish, user_key};
 use super::redis_server::RedisServer;
 use super::scale::Scale;
-use super::test_timeouts::patience;
 use super::upkeep::Cpu;
 use super::{role, server};
+use switchboard_test_support::patience;
 
 /// Servers and their Redis.
 pub(crate) struct RedisFleet {

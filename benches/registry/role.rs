@@ -6,7 +6,7 @@ use serde::Serialize;
 use serde_json::Value;
 use switchboard_test_kit::{Launch, Process};
 
-use super::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 /// Starts the role with its settings, and returns the JSON line that it prints when it is ready.
 pub(crate) async fn start(role: &str, settings: &impl Serialize, log: PathBuf) -> (Process, Value) {

@@ -10,7 +10,7 @@ use super::clients::Client;
 use super::fleet::{Fleet, System};
 use super::scale::Scale;
 use super::table::{Table, spread};
-use super::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 /// Clients of each server.
 const CLIENTS: usize = 20;

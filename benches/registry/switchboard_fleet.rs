@@ -9,7 +9,7 @@ use switchboard_test_kit::http::Method;
 use switchboard_test_kit::{Signal, poll};
 
 use super::processes::{Cluster, Process, get};
-use super::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 /// Default lease of a gateway.
 const LEASE: &str = "3s";

@@ -2,9 +2,6 @@
 
 #![expect(clippy::unwrap_used, reason = "in a test, a panic is the verdict")]
 
-#[path = "../../src/test_timeouts.rs"]
-mod test_timeouts;
-
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -12,7 +9,7 @@ use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
-use test_timeouts::patience;
+use switchboard_test_support::patience;
 use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::time::{Instant, interval};

@@ -1,13 +1,9 @@
 //! Tests of the simulation: some seeds are valid, a seed is reproducible, and planted bugs are
 //! found.
 
-#[path = "../../src/test_timeouts.rs"]
-#[expect(dead_code, reason = "simulated time needs no timeouts")]
-mod test_timeouts;
-
 use std::process::{Command, Output};
 
-use test_timeouts::effort;
+use switchboard_test_support::effort;
 
 /// Runs `jepsen simulate` with these arguments. Returns whether the run found nothing, and its
 /// output.

@@ -25,8 +25,7 @@ use crate::net::frame::{
 use crate::settings::{Addresses, Formats, LogEngine};
 use crate::snapshot::{BlockReader, BlockWriter, Head};
 
-#[path = "../../tests/golden/fixture.rs"]
-pub(crate) mod fixture;
+use switchboard_test_support::golden as fixture;
 
 fn at(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/golden").join(name)

@@ -31,10 +31,7 @@ use crate::{
     Addresses, ChangeError, Connect, FrozenState, NodeId, PREAMBLE, ProposeError, Raft, Settings, StateMachine, Stream,
 };
 
-#[path = "../../src/test_timeouts.rs"]
-pub(crate) mod test_timeouts;
-
-use test_timeouts::{patience, scaled};
+use switchboard_test_support::{patience, scaled};
 
 #[derive(Default)]
 struct LastValue(Mutex<Vec<u8>>);

@@ -13,10 +13,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use switchboard_node::LoneNode;
 
-use crate::test_timeouts::effort;
 use feeds::FeedRun;
 use log::RandomLog;
 use replicas::ReplicaRun;
+use switchboard_test_support::effort;
 
 const STEPS: usize = 700;
 

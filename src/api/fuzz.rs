@@ -16,10 +16,10 @@ use switchboard_runtime::clock;
 use tokio::runtime::{Builder, Runtime};
 use tower_service::Service;
 
-use super::alone::TestBackend;
 use super::connections::Cursor;
 use super::read::Freshness;
 use super::request::{self, Query};
+use super::testing::TestBackend;
 use super::{ApiLimits, Error, answer, bans, goim, marks, router};
 
 /// Above the length of any answer.

@@ -9,11 +9,6 @@
 //! with logs and metrics, [`pattern`] for names, [`token_bucket`] for rates.
 
 pub mod access;
-#[cfg(any(test, feature = "testing"))]
-#[path = "tests/backend.rs"]
-#[cfg_attr(not(test), expect(dead_code, reason = "tests use all of it, fuzzing does not"))]
-#[expect(clippy::unwrap_used, reason = "it is for tests, which end where what they believe is wrong")]
-mod alone;
 mod answer;
 pub mod app_metrics;
 mod apps;
@@ -61,9 +56,10 @@ mod state;
 mod strict;
 mod sync;
 pub mod telemetry;
-#[cfg(test)]
-#[path = "../test_timeouts.rs"]
-mod test_timeouts;
+#[cfg(any(test, feature = "testing"))]
+#[cfg_attr(not(test), expect(dead_code, reason = "tests use all of it, fuzzing does not"))]
+#[expect(clippy::unwrap_used, reason = "it is for tests, which end where what they believe is wrong")]
+mod testing;
 #[cfg(test)]
 mod tests;
 pub mod token_bucket;

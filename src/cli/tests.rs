@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::http::ApiClient;
 use super::profiles::Profile;
 use super::{ApiOptions, ClientVerb, CommandError, Exit, print};
-use crate::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 #[derive(Debug, Parser)]
 struct Line {

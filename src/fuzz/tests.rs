@@ -3,12 +3,9 @@
 use std::path::Path;
 
 use super::{TARGETS, populated};
-#[path = "../../tests/golden/fixture.rs"]
-#[expect(dead_code, reason = "the golden tests use all of it")]
-mod fixture;
+use switchboard_test_support::golden as fixture;
 
-#[path = "../../jepsen/fuzz/tests/smoke.rs"]
-mod smoke;
+use switchboard_test_support::fuzz;
 
 /// Types of messages, in the order of `peer_messages`.
 const MESSAGES: [&str; 12] = [
@@ -230,7 +227,7 @@ fn entries() -> Vec<Vec<u8>> {
 
 #[test]
 fn no_target_fails_near_its_seeds() {
-    smoke::run(&TARGETS, seeds);
+    fuzz::run(&TARGETS, seeds);
 }
 
 #[test]

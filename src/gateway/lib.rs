@@ -67,9 +67,6 @@ mod settings;
 mod socket;
 mod table;
 #[cfg(test)]
-#[path = "../test_timeouts.rs"]
-mod test_timeouts;
-#[cfg(test)]
 mod testing;
 pub mod tokens;
 mod upstream;

@@ -28,8 +28,7 @@ use crate::log::replicated::{decode_entry, encode_entry};
 
 mod later;
 
-#[path = "../../tests/golden/fixture.rs"]
-pub(crate) mod fixture;
+use switchboard_test_support::golden as fixture;
 
 fn at(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden").join(name)

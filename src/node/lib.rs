@@ -43,9 +43,6 @@ mod readiness;
 mod requests;
 mod settings;
 mod streams;
-#[cfg(test)]
-#[path = "../test_timeouts.rs"]
-mod test_timeouts;
 #[cfg(any(test, feature = "testing"))]
 #[allow(missing_docs, reason = "tests of this project use it")]
 mod testing;

@@ -16,7 +16,7 @@ use switchboard_runtime::net::http::Client;
 use tokio::time::Instant;
 
 use super::*;
-use crate::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 mod keys;
 mod ownership;

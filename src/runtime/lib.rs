@@ -21,8 +21,5 @@ pub mod secrets;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod task_set;
-#[cfg(test)]
-#[path = "../test_timeouts.rs"]
-mod test_timeouts;
 mod text_file;
 pub mod threads;

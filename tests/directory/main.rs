@@ -10,6 +10,3 @@ mod places;
 mod random;
 mod replica;
 mod stories;
-#[path = "../../src/test_timeouts.rs"]
-#[expect(dead_code, reason = "these tests never wait")]
-mod test_timeouts;

@@ -15,7 +15,7 @@ use super::generate::{Generator, USERS};
 use super::model::{Expected, Model};
 use super::places::State;
 use super::replica::Replica;
-use super::test_timeouts::effort;
+use switchboard_test_support::effort;
 
 const ENTRIES: u64 = 2500;
 

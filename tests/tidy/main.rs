@@ -25,14 +25,10 @@ const FUNCTION_LINES: usize = 70;
 /// Names that say nothing about what is inside.
 const EMPTY_NAMES: [&str; 8] = ["utils", "util", "helpers", "helper", "common", "types", "misc", "shared"];
 
-/// A part that the tests of all others may import.
-const FOR_ALL_TESTS: &str = "test_timeouts";
-
 /// Parts of the program that each part may import. A part stands below all parts that import it.
 /// The folders of `src/` with a Cargo.toml are packages; their manifests say what they may import.
-const ARROWS: [(&str, &[&str]); 10] = [
+const ARROWS: [(&str, &[&str]); 9] = [
     ("shutdown", &[]),
-    (FOR_ALL_TESTS, &[]),
     // Compares what nodes and gateways show, in tests.
     ("agreement", &[]),
     // Verbs that work on the files of a node that does not run.
@@ -426,7 +422,7 @@ fn upward_imports(layers: &Layers) -> Vec<String> {
             continue;
         };
         for (line, name) in imports(&source.code).into_iter().filter(|(line, _)| is_checked(*line)) {
-            if name != part && name != FOR_ALL_TESTS && !below.contains(&name) {
+            if name != part && !below.contains(&name) {
                 findings.push(format!("{}:{line}: {part} must not import {name}", source.path));
             }
         }

@@ -3,10 +3,9 @@
 use std::path::Path;
 
 use super::{TARGETS, is_message};
-use crate::golden::fixture;
+use switchboard_test_support::golden as fixture;
 
-#[path = "../../../jepsen/fuzz/tests/smoke.rs"]
-mod smoke;
+use switchboard_test_support::fuzz;
 
 /// Kinds of frames, in the order of `raft_frames`.
 const FRAMES: [&str; 12] = [
@@ -97,5 +96,5 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
 
 #[test]
 fn no_target_fails_near_its_seeds() {
-    smoke::run(&TARGETS, seeds);
+    fuzz::run(&TARGETS, seeds);
 }

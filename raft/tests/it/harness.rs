@@ -19,10 +19,7 @@ use tokio::task::JoinHandle;
 
 use crate::register::{Registers, set};
 
-#[path = "../../../src/test_timeouts.rs"]
-mod test_timeouts;
-
-pub(crate) use test_timeouts::{patience, scaled};
+pub(crate) use switchboard_test_support::{patience, scaled};
 
 /// Waits until `holds` returns a value. Fails with the text `what` if that takes too long.
 pub(crate) async fn until<T>(what: &str, mut holds: impl FnMut() -> Option<T>) -> T {

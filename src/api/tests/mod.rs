@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::alone as backend;
 use super::{ApiLimits, router};
-use crate::test_timeouts::{patience, scaled};
+use switchboard_test_support::{patience, scaled};
 
 struct Api {
     backend: Arc<TestBackend>,

@@ -9,7 +9,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::Policy;
 
 use super::*;
-use crate::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 fn settings() -> Settings {
     let any = || String::from("127.0.0.1:0");

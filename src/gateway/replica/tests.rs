@@ -14,7 +14,7 @@ use switchboard_push::view::{FreshnessError, View};
 use super::Replica;
 use super::follow::{WatchEnd, WatchFollower};
 use crate::settings::ReplicaMode;
-use crate::test_timeouts::effort;
+use switchboard_test_support::effort;
 
 const GATEWAYS: u64 = 3;
 const USERS: u64 = 12;

@@ -44,9 +44,9 @@ use crate::session::directory_events::DirectoryEventHandler;
 use crate::session::registrar::{Registrar, RegistrarChannels};
 use crate::settings::{ReplicaMode, Settings};
 use crate::table::ConnectionTable;
-use crate::test_timeouts::patience;
 use crate::testing::TestDirectory;
 use raw::{BINARY, CLOSE, PING, PONG, RawClient, TEXT, frame};
+use switchboard_test_support::patience;
 
 /// Test bench: one gateway without a cluster.
 struct Bench {

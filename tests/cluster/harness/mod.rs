@@ -13,8 +13,6 @@ mod load;
 pub mod packages;
 mod process;
 mod socket;
-#[path = "../../../src/test_timeouts.rs"]
-mod test_timeouts;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -36,7 +34,7 @@ pub use load::Load;
 pub use process::{CommandOutput, PROGRAM, Process, verb};
 pub use socket::{Socket, connect_from, while_they_stay};
 pub use switchboard_test_kit::pause;
-pub(crate) use test_timeouts::{effort, patience, scaled};
+pub(crate) use switchboard_test_support::{effort, patience, scaled};
 
 /// Default lease of a gateway. Test clusters use it [`scaled`].
 pub const LEASE: Duration = Duration::from_secs(3);

@@ -12,7 +12,7 @@ use super::{append, entry, files_below, id, limits, opened, opened_for, scratch,
 use crate::LogEngine;
 use crate::entry::{Entry, LogId, Vote};
 use crate::log::{Owner, RecoveryError, dir_in};
-use crate::tests::test_timeouts::effort;
+use switchboard_test_support::effort;
 
 for_each_engine!(
     a_flipped_bit_never_changes_what_is_read,

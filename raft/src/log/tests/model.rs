@@ -10,7 +10,7 @@ use super::{append, entry, id, opened, run, scratch, vote};
 use crate::LogEngine;
 use crate::entry::{Entry, LogId, Vote};
 use crate::log::LogStore;
-use crate::tests::test_timeouts::effort;
+use switchboard_test_support::effort;
 
 /// Expected contents of the log.
 #[derive(Default)]

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpSocket, TcpStream};
 
-use crate::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 pub(super) const TEXT: u8 = 1;
 pub(super) const BINARY: u8 = 2;

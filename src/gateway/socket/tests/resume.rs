@@ -18,7 +18,7 @@ use super::*;
 use crate::connection::outbox::ResumePosition;
 use crate::delivery::fanout::{self, Audience};
 use crate::peers::queries;
-use crate::test_timeouts::effort;
+use switchboard_test_support::effort;
 
 /// Connected client with its serial and its resume token.
 pub(super) struct ConnectedClient {

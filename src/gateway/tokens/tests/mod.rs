@@ -22,8 +22,8 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::test_timeouts::{effort, patience};
 use keys::{SECRET, claims, ed25519, jwks, p256, p384, rsa, settings, token};
+use switchboard_test_support::{effort, patience};
 
 /// Fixed time, in ms since 1970.
 const NOW_MS: u64 = 1_900_000_000_000;

@@ -23,9 +23,9 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
 use crate::LoneNode;
-use crate::test_timeouts::patience;
 use crate::webhook_secrets::WebhookSecrets;
 use crate::webhooks::route::{CourierContext, ProposeFn};
+use switchboard_test_support::patience;
 
 const SECRET: &str = "a secret";
 

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{Client, ClientError, Proxies, ServeLimits, serve};
 use crate::net::{self, Listener, Stream};
-use crate::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 const NOW: Duration = Duration::from_millis(50);
 

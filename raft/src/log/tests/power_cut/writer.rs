@@ -17,7 +17,7 @@ use super::{Subject, WITHOUT_SYNC, limits, pass};
 use crate::entry::TypeConfig;
 use crate::log::LogStore;
 use crate::log::tests::{opened_with, run};
-use crate::tests::test_timeouts::patience;
+use switchboard_test_support::patience;
 
 const DIR: &str = "RAFT_POWER_CUT_DIR";
 const ENGINE: &str = "RAFT_POWER_CUT_ENGINE";

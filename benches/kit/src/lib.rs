@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use switchboard::client::{Directory, Settings};
-use switchboard::net::tls::{PeerCredentials, PeerName, PeerTls};
-use switchboard::secrets::ClusterSecrets;
-use switchboard::wire::http::Cluster as Group;
+use switchboard_client::wire::http::Cluster as Group;
+use switchboard_client::{Directory, Settings};
+use switchboard_runtime::net::tls::{PeerCredentials, PeerName, PeerTls};
+use switchboard_runtime::secrets::ClusterSecrets;
 use switchboard_test_kit::http::Client;
 use switchboard_test_kit::{
     Launch, Loopback, Process as Program, Signal, arguments, cpu_seconds, poll, resident_bytes,
@@ -17,7 +17,7 @@ use switchboard_test_kit::{
 use tempfile::TempDir;
 
 /// Variable with the file of the cluster secret.
-pub(crate) const SECRET_VARIABLE: &str = "SWITCHBOARD_CLUSTER_SECRET_FILE";
+pub const SECRET_VARIABLE: &str = "SWITCHBOARD_CLUSTER_SECRET_FILE";
 
 /// Maximum wait until a process or the group is ready.
 const READY: Duration = Duration::from_secs(20);
@@ -26,19 +26,26 @@ const READY: Duration = Duration::from_secs(20);
 const ANSWER: Duration = Duration::from_secs(3);
 
 /// Name of the cluster.
-pub(crate) const CLUSTER: &str = "bench";
+pub const CLUSTER: &str = "bench";
 
 /// Process of this benchmark. Killed when dropped.
 #[derive(Debug)]
-pub(crate) struct Process {
+pub struct Process {
     program: Program,
-    pub(crate) api: String,
-    pub(crate) clients: String,
+    /// Address of the listener for services.
+    pub api: String,
+    /// Address of the listener for clients; empty for a node.
+    pub clients: String,
 }
 
 /// Program to measure: the one of this build, or `SWITCHBOARD_PROGRAM`.
-pub(crate) fn program() -> PathBuf {
-    std::env::var_os("SWITCHBOARD_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_switchboard").into()).into()
+pub fn program() -> PathBuf {
+    std::env::var_os("SWITCHBOARD_PROGRAM").map_or_else(|| build_folder().join("switchboard"), PathBuf::from)
+}
+
+/// Folder of the programs of this build. Benchmarks are one level below.
+fn build_folder() -> PathBuf {
+    std::env::current_exe().expect("a program has a path").ancestors().nth(2).expect("it is in `deps`").to_owned()
 }
 
 impl Process {
@@ -57,31 +64,32 @@ impl Process {
     }
 
     /// Sends a signal to this process alone.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub fn signal(&self, signal: Signal) {
         self.program.signal(signal).expect("the process is there");
     }
 
     /// Kills the process like `kill -9`, and waits until it is gone.
-    pub(crate) fn kill(&mut self) {
+    pub fn kill(&mut self) {
         self.program.kill_blocking().expect("the process belongs to this benchmark");
     }
 
     /// CPU time since the start of the process, in seconds.
-    pub(crate) fn cpu(&self) -> f64 {
+    pub fn cpu(&self) -> f64 {
         cpu_seconds(self.pid())
     }
 
-    pub(crate) fn pid(&self) -> u32 {
+    /// Process id.
+    pub fn pid(&self) -> u32 {
         self.program.pid().expect("the process runs")
     }
 
     /// Resident memory of the process.
-    pub(crate) fn resident_bytes(&self) -> u64 {
+    pub fn resident_bytes(&self) -> u64 {
         resident_bytes(self.pid())
     }
 
     /// Sum of all samples of a metric.
-    pub(crate) async fn metric(&self, http: &Client, name: &str) -> f64 {
+    pub async fn metric(&self, http: &Client, name: &str) -> f64 {
         http.metric(&format!("http://{}", self.api), name, ANSWER).await.expect("there are metrics")
     }
 
@@ -100,9 +108,11 @@ impl Drop for Process {
 
 /// Three directory nodes and any number of gateways, on loopback addresses that no other run uses.
 #[derive(Debug)]
-pub(crate) struct Cluster {
-    pub(crate) nodes: Vec<Process>,
-    pub(crate) http: Client,
+pub struct Cluster {
+    /// Directory nodes, in the order of their ids.
+    pub nodes: Vec<Process>,
+    /// Client for the API.
+    pub http: Client,
     network: Loopback,
     dir: TempDir,
     /// Environment variables of all processes.
@@ -110,15 +120,16 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) async fn start() -> Self {
+    /// Starts the directory nodes.
+    pub async fn start() -> Self {
         Self::start_with(|_| Vec::new()).await
     }
 
     /// Like [`Self::start`], with environment variables for all processes. `environment` may write
     /// files into the folder of the cluster.
-    pub(crate) async fn start_with(environment: impl FnOnce(&Path) -> Vec<(String, String)>) -> Self {
+    pub async fn start_with(environment: impl FnOnce(&Path) -> Vec<(String, String)>) -> Self {
         // Uses the disk of the build, because the usual temporary directory may be in memory.
-        let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory for the data");
+        let dir = TempDir::new_in(build_folder()).expect("a directory for the data");
         let (network, http) = (Loopback::reserve().expect("a free network"), Client::default());
         let environment = environment(dir.path());
         let mut cluster = Self { nodes: Vec::new(), http, network, dir, environment };
@@ -133,12 +144,13 @@ impl Cluster {
         cluster
     }
 
-    pub(crate) fn dir(&self) -> &Path {
+    /// Folder for files of the benchmark.
+    pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
     /// Loopback address of a process of this cluster. The nodes have the numbers 1 to 3.
-    pub(crate) fn host(&self, n: usize) -> String {
+    pub fn host(&self, n: usize) -> String {
         self.network.ip(n as u64)
     }
 
@@ -150,7 +162,7 @@ impl Cluster {
     }
 
     /// Restarts a node with the data on its disk, and waits until it has caught up with the leader.
-    pub(crate) async fn restart(&mut self, position: usize) {
+    pub async fn restart(&mut self, position: usize) {
         self.nodes[position] = self.start_node(position + 1).await;
         let leader = self.leader().await;
         let committed = self.group(leader).await.map_or(0, |group| group.committed);
@@ -160,17 +172,17 @@ impl Cluster {
     }
 
     /// Starts a gateway, and waits until it accepts clients.
-    pub(crate) async fn gateway(&self, n: usize, lease: &str) -> Process {
+    pub async fn gateway(&self, n: usize, lease: &str) -> Process {
         self.gateway_with(n, lease, &[]).await
     }
 
     /// Like [`Self::gateway`], with further flags.
-    pub(crate) async fn gateway_with(&self, n: usize, lease: &str, more: &[&str]) -> Process {
+    pub async fn gateway_with(&self, n: usize, lease: &str, more: &[&str]) -> Process {
         self.gateway_of(program(), n, lease, more).await
     }
 
     /// Like [`Self::gateway_with`], of another build.
-    pub(crate) async fn gateway_of(&self, program: PathBuf, n: usize, lease: &str, more: &[&str]) -> Process {
+    pub async fn gateway_of(&self, program: PathBuf, n: usize, lease: &str, more: &[&str]) -> Process {
         let id = format!("gw-{n}");
         let mut arguments = arguments::gateway(&id, &self.host(10 + n), &self.peers());
         arguments.extend(["--lease", lease].iter().chain(more).map(|flag| (*flag).to_owned()));
@@ -181,12 +193,12 @@ impl Cluster {
     }
 
     /// Peer addresses of the nodes.
-    pub(crate) fn peers(&self) -> Vec<String> {
+    pub fn peers(&self) -> Vec<String> {
         (1..=3).map(|id| format!("{}:{}", self.host(id), arguments::PEER_PORT)).collect()
     }
 
     /// SDK client of this cluster, with its own streams.
-    pub(crate) fn directory(&self, name: &str) -> Directory {
+    pub fn directory(&self, name: &str) -> Directory {
         let settings = Settings { cluster: CLUSTER.to_owned(), name: name.to_owned(), nodes: self.peers() };
         Directory::with_tls(settings, self.credentials(name))
     }
@@ -207,7 +219,7 @@ impl Cluster {
     }
 
     /// Position of the node that reports itself as the leader.
-    pub(crate) async fn leader(&self) -> usize {
+    pub async fn leader(&self) -> usize {
         let leading = poll(READY, async || {
             for position in 0..self.nodes.len() {
                 let group = self.group(position).await;
@@ -221,30 +233,30 @@ impl Cluster {
     }
 
     /// CPU time of all nodes, in seconds.
-    pub(crate) fn cpu(&self) -> f64 {
+    pub fn cpu(&self) -> f64 {
         self.nodes.iter().map(Process::cpu).sum()
     }
 }
 
 /// Sends a GET request. Returns whether the status is a success, and the body.
-pub(crate) async fn get(http: &Client, url: &str) -> Option<(bool, Bytes)> {
+pub async fn get(http: &Client, url: &str) -> Option<(bool, Bytes)> {
     let answer = http.get(url, ANSWER).await.ok()?;
     Some((answer.status.is_success(), answer.body))
 }
 
 /// CPU time of this process, in seconds.
-pub(crate) fn own_cpu() -> f64 {
+pub fn own_cpu() -> f64 {
     cpu_seconds(std::process::id())
 }
 
 /// Load averages.
-pub(crate) fn load() -> String {
+pub fn load() -> String {
     let text = std::fs::read_to_string("/proc/loadavg").unwrap_or_default();
     text.split(' ').take(3).collect::<Vec<_>>().join(" ")
 }
 
 /// Cores, CPU model and load of this machine.
-pub(crate) fn machine() -> String {
+pub fn machine() -> String {
     let cpuinfo = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")).map_or("unknown", |rest| rest);
     let cores = std::thread::available_parallelism().map_or(0, usize::from);

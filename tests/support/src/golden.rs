@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 /// Compares bytes with a fixture, which consists of lines of hexadecimal digits.
-pub(crate) fn check(fixture: &Path, bytes: &[u8]) {
+pub fn check(fixture: &Path, bytes: &[u8]) {
     let mut text = String::new();
     for line in bytes.chunks(32) {
         for byte in line {
@@ -35,7 +35,7 @@ pub(crate) fn check(fixture: &Path, bytes: &[u8]) {
 
 /// Compares encoded messages of one type with a fixture. Each message must survive decoding
 /// unchanged.
-pub(crate) fn check_messages<T: Serialize + DeserializeOwned>(fixture: &Path, messages: &[T]) {
+pub fn check_messages<T: Serialize + DeserializeOwned>(fixture: &Path, messages: &[T]) {
     let mut all = Vec::new();
     for message in messages {
         let bytes = postcard::to_allocvec(message).unwrap();
@@ -47,8 +47,7 @@ pub(crate) fn check_messages<T: Serialize + DeserializeOwned>(fixture: &Path, me
 }
 
 /// Reads the bytes of a fixture.
-#[allow(dead_code, reason = "not every form has an older one")]
-pub(crate) fn read(fixture: &Path) -> Vec<u8> {
+pub fn read(fixture: &Path) -> Vec<u8> {
     let digits: Vec<u8> = std::fs::read(fixture).unwrap().into_iter().filter(u8::is_ascii_hexdigit).collect();
     let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap();
     digits.chunks(2).map(byte).collect()

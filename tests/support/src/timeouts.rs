@@ -11,18 +11,17 @@ static SLOWNESS: LazyLock<f64> = LazyLock::new(|| {
 });
 
 /// Timeout on this machine.
-pub(crate) fn scaled(timeout: Duration) -> Duration {
+pub fn scaled(timeout: Duration) -> Duration {
     timeout.mul_f64(*SLOWNESS)
 }
 
 /// Timeout for events that should happen soon. It is generous, because only failing tests wait for
 /// all of it.
-pub(crate) fn patience() -> Duration {
+pub fn patience() -> Duration {
     scaled(Duration::from_secs(30))
 }
 
 /// Size of a test: `long` with `SWITCHBOARD_TEST_LONG`, and otherwise `short`.
-#[allow(dead_code, reason = "some of the packages that include this file have no long test")]
-pub(crate) fn effort<T>(short: T, long: T) -> T {
+pub fn effort<T>(short: T, long: T) -> T {
     if std::env::var_os("SWITCHBOARD_TEST_LONG").is_some_and(|value| !value.is_empty()) { long } else { short }
 }

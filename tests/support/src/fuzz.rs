@@ -16,7 +16,7 @@ const BYTES_MAX: usize = 4096;
 type Target = (&'static str, fn(&[u8]));
 
 /// Runs every target on its seeds, and on random changes of them.
-pub(crate) fn run(targets: &[Target], seeds_of: impl Fn(&str) -> Vec<Vec<u8>>) {
+pub fn run(targets: &[Target], seeds_of: impl Fn(&str) -> Vec<Vec<u8>>) {
     let seed = std::env::var("SWITCHBOARD_SEED").map_or(1, |seed| seed.parse().unwrap());
     for (name, target) in targets {
         let fuzzed = std::fs::read_to_string(package().join(format!("targets/{name}.rs"))).unwrap_or_default();
@@ -52,8 +52,7 @@ fn check_seeds(target: &str, seeds: &[Vec<u8>]) {
 }
 
 fn package() -> PathBuf {
-    let found = ["jepsen/fuzz", "../jepsen/fuzz"].map(|path| Path::new(env!("CARGO_MANIFEST_DIR")).join(path));
-    found.into_iter().find(|path| path.is_dir()).expect("it is a folder of the project")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../../jepsen/fuzz")
 }
 
 fn folder(target: &str) -> PathBuf {
