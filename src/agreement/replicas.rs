@@ -2,10 +2,10 @@
 
 use std::collections::VecDeque;
 
-use switchboard_client::wire::peer::{FoundUsers, WatchFrame, WatchFrom, Who};
 use switchboard_directory::Revision;
 use switchboard_gateway::LoneReplica;
 use switchboard_node::LoneNode;
+use switchboard_wire::peer::{FoundUsers, WatchFrame, WatchFrom, Who};
 
 use super::log::{RandomLog, USERS};
 use super::{Coverage, LaggingNode};

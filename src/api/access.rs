@@ -17,8 +17,8 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use switchboard_client::wire::http::ErrorCode;
 use switchboard_directory::scope;
+use switchboard_wire::http::ErrorCode;
 
 pub(super) use caller::Caller;
 pub(super) use connections::check_connection;

@@ -8,15 +8,15 @@ use axum::extract::{ConnectInfo, FromRequestParts, State};
 use axum::http::request::Parts;
 use axum::http::{Extensions, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use switchboard_client::wire::http::{AuditEntry, AuditList, ErrorCode, InApp};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::Answer;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AuditRecord, Directory, Revision, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::http::{AuditEntry, AuditList, ErrorCode, InApp};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::Answer;
 use tokio::sync::oneshot;
 
 use super::access::rules::Rule;

@@ -9,12 +9,12 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::{BoxFuture, ready};
-use switchboard_client::wire::http::{Info, SnapshotTaken, StateHash};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Order, PushRefused, PushReport};
+use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
 
 /// Operations that the HTTP API needs. Directory nodes and gateways implement them.
 pub trait Backend: Send + Sync + 'static {

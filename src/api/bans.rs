@@ -7,12 +7,12 @@ use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use switchboard_client::wire::http::{Applied, BanAnswer, BanBody, BanList, BannedBody, ErrorCode};
-use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_directory::limits::{TEXT_BYTES_MAX, is_user};
 use switchboard_directory::{Ban, Directory, Revision, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
+use switchboard_wire::http::{Applied, BanAnswer, BanBody, BanList, BannedBody, ErrorCode};
+use switchboard_wire::peer::{Answer, RequestBody};
 
 use super::access::Tenant;
 use super::answer::RevisionHeaders;

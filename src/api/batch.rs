@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use switchboard_client::wire::http::{BatchAnswer, OpAnswer, OpBody};
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{
     BatchDone, ConnectionId, Epoch, Handover, Op, OpOutcome, Per, Policy, Reason, Register, Serial,
 };
 use switchboard_runtime::clock;
+use switchboard_wire::http::{BatchAnswer, OpAnswer, OpBody};
 
 use super::Error;
 use super::spelling::start_of;

@@ -11,8 +11,8 @@ use bytes::{Bytes, BytesMut};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
-use switchboard_client::wire::http::{ErrorCode, InApp};
 use switchboard_deadline::Deadline;
+use switchboard_wire::http::{ErrorCode, InApp};
 
 use super::body_budget::BodyShare;
 use super::unknown_names::UnknownNames;

@@ -6,8 +6,8 @@ use std::sync::{Arc, OnceLock};
 use axum::body::HttpBody;
 use axum::extract::Request;
 use axum::http::request::Parts;
-use switchboard_client::wire::http::{Applied, ErrorCode};
 use switchboard_deadline::Deadline;
+use switchboard_wire::http::{Applied, ErrorCode};
 
 use super::Error;
 use super::access::{Caller, Tenant};

@@ -8,10 +8,10 @@ use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use serde_json::value::RawValue;
-use switchboard_client::wire::http::{ConnectionBody, ConnectionList, ErrorCode};
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
+use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode};
 
 use super::access::{Caller, Tenant};
 use super::read::Freshness;

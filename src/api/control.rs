@@ -11,14 +11,14 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use serde_json::value::RawValue;
-use switchboard_client::wire::http::{Applied, DisconnectAnswer, DisconnectBody, ErrorCode, MetaAnswer};
-use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{CODE_BANNED, TEXT_BYTES_MAX, is_optional_name};
 use switchboard_directory::{
     Batch, BatchDone, ConnectionId, Disconnect, Op, OpOutcome, OpRefused, Release, Revision, Whom,
 };
 use switchboard_push::view::View;
+use switchboard_wire::http::{Applied, DisconnectAnswer, DisconnectBody, ErrorCode, MetaAnswer};
+use switchboard_wire::peer::{Answer, RequestBody};
 
 use super::access::Tenant;
 use super::answer::RevisionHeaders;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use switchboard_client::wire::http::{Applied, DrainAnswer, DrainBody, ErrorCode};
-use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_directory::limits::{DRAIN_TARGETS_MAX, is_name};
 use switchboard_directory::{Drain, DrainPlan, DrainRefused, Revision};
+use switchboard_wire::http::{Applied, DrainAnswer, DrainBody, ErrorCode};
+use switchboard_wire::peer::{Answer, RequestBody};
 
 use super::answer::RevisionHeaders;
 use super::request::{self, Segment};

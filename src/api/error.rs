@@ -3,11 +3,11 @@
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value};
-use switchboard_client::wire::http::{Applied, ErrorBody, ErrorCode, ErrorDetail, OwnerBody};
-use switchboard_client::wire::peer::Failure;
 use switchboard_directory::{OpRefused, Owner, Revision};
 use switchboard_push::PushRefused;
 use switchboard_push::view::FreshnessError;
+use switchboard_wire::http::{Applied, ErrorBody, ErrorCode, ErrorDetail, OwnerBody};
+use switchboard_wire::peer::Failure;
 
 use super::answer::{JSON, X_REVISION};
 

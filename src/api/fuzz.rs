@@ -10,9 +10,9 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header}
 use axum::response::Response;
 use bytes::Bytes;
 use serde::de::IgnoredAny;
-use switchboard_client::wire::http::ErrorBody;
 use switchboard_directory::{ConnectionId, Directory, Epoch};
 use switchboard_runtime::clock;
+use switchboard_wire::http::ErrorBody;
 use tokio::runtime::{Builder, Runtime};
 use tower_service::Service;
 

@@ -7,11 +7,11 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use switchboard_client::wire::http::{ErrorCode, Gateway, GatewayList, Gateways, ReconnectBackoff, Stats};
-use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, Epoch, Session};
 use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, View};
+use switchboard_wire::http::{ErrorCode, Gateway, GatewayList, Gateways, ReconnectBackoff, Stats};
+use switchboard_wire::peer::{Answer, RequestBody};
 
 use super::access::Caller;
 use super::answer::RevisionHeaders;

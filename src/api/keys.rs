@@ -8,13 +8,13 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use switchboard_client::wire::http::{Applied, ErrorCode, InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::{Answer, ChangeRefusal, ChangeRefused};
 use switchboard_directory::limits::{KEY_PATTERNS_MAX, USER_BYTES_MAX, is_user};
 use switchboard_directory::{ApiKey, KeyHash, Revision, Role, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::{chance, clock};
+use switchboard_wire::http::{Applied, ErrorCode, InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused};
 
 use super::access::Tenant;
 use super::answer::RevisionHeaders;

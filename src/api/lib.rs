@@ -1,7 +1,7 @@
 //! HTTP API of directory nodes and gateways: thin handlers over one trait, [`Backend`].
 //!
 //! A handler parses the request, makes one call, and maps the result. The logic is behind the
-//! trait. Every error has the format of [`switchboard_client::wire::http::ErrorBody`].
+//! trait. Every error has the format of [`switchboard_wire::http::ErrorBody`].
 //!
 //! [`access`] decides who may call which route.
 //!
@@ -78,12 +78,12 @@ use axum::middleware::{from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post, put};
 use bytes::Bytes;
-use switchboard_client::wire::http::{Applied, ErrorCode};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::{Answer, Failure, RequestBody};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, KeyHash};
 use switchboard_runtime::net::LogThrottle;
+use switchboard_wire::http::{Applied, ErrorCode};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::{Answer, Failure, RequestBody};
 use tokio::sync::Semaphore;
 
 pub use access::{AccessPolicy, KeyPolicy, TrustedProcess};

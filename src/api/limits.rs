@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::wire::peer::FRAME_BYTES_MAX;
 use switchboard_directory::limits::BATCH_OPS_MAX;
 use switchboard_runtime::net::http::{Destinations, LongTargets, ServeLimits};
+use switchboard_wire::peer::FRAME_BYTES_MAX;
 
 use super::{AccessPolicy, GoimNodes, Origin};
 

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use switchboard_client::wire::http::{Applied, LogoutAnswer, LogoutBody};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::Answer;
 use switchboard_directory::{Revocation, scope};
 use switchboard_runtime::clock;
+use switchboard_wire::http::{Applied, LogoutAnswer, LogoutBody};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::Answer;
 
 use super::access::Tenant;
 use super::answer::RevisionHeaders;

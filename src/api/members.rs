@@ -3,12 +3,12 @@
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use switchboard_client::wire::http::{
-    AddMemberBody, Applied, ErrorCode, LeaderAnswer, MemberAnswer, MemberRole, TransferLeaderBody,
-};
-use switchboard_client::wire::peer::{Answer, ChangeRefusal, ChangeRefused, GroupChange, RequestBody};
 use switchboard_directory::Revision;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
+use switchboard_wire::http::{
+    AddMemberBody, Applied, ErrorCode, LeaderAnswer, MemberAnswer, MemberRole, TransferLeaderBody,
+};
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, GroupChange, RequestBody};
 
 use super::answer::RevisionHeaders;
 use super::audit::AuditTarget;

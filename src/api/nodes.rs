@@ -8,11 +8,11 @@ use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, Uri, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
-use switchboard_client::peer::Routes;
-use switchboard_client::wire::http::{ErrorCode, Member};
 use switchboard_deadline::Deadline;
+use switchboard_peer::streams::Routes;
 use switchboard_runtime::net::CONNECT_TIMEOUT;
 use switchboard_runtime::net::http::{Client, ClientError, PeerKind, ResponseStream};
+use switchboard_wire::http::{ErrorCode, Member};
 
 use crate::request::Query;
 use crate::{Api, Error, KeyPolicy, answer, process};

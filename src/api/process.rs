@@ -6,9 +6,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Serialize;
-use switchboard_client::wire::http::{Applied, Cluster, ErrorCode};
-use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_deadline::Deadline;
+use switchboard_wire::http::{Applied, Cluster, ErrorCode};
+use switchboard_wire::peer::{Answer, RequestBody};
 
 use super::answer::{self, RevisionHeaders};
 use super::request::Query;

@@ -16,16 +16,16 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
-use switchboard_client::wire::client::RawValueEq;
-use switchboard_client::wire::http::{
-    PushAnswer, PushBatch, PushBatchAnswer, PushBody, PushItem, PushOutcome, PushResult, PushTarget,
-};
-use switchboard_client::wire::peer::{Ack, KEYED_PREFIX, Message, Payload, TargetStatus};
 use switchboard_deadline::Deadline;
 use switchboard_directory::scope;
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, Replies, Target};
 use switchboard_runtime::chance;
+use switchboard_wire::client::RawValueEq;
+use switchboard_wire::http::{
+    PushAnswer, PushBatch, PushBatchAnswer, PushBody, PushItem, PushOutcome, PushResult, PushTarget,
+};
+use switchboard_wire::peer::{Ack, KEYED_PREFIX, Message, Payload, TargetStatus};
 use tokio::time::Instant;
 
 use super::access::{self, Caller, Tenant};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use switchboard_client::wire::http::ErrorCode;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Revision;
 use switchboard_push::view::{AtRevision, FreshnessError, View};
+use switchboard_wire::http::ErrorCode;
 
 use super::answer::RevisionHeaders;
 use super::request::{Query, not_within};

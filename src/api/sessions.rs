@@ -8,19 +8,19 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, post, put};
-use switchboard_client::lease;
-use switchboard_client::wire::http::{
-    Applied, BatchAnswer, BatchBody, EndSessionBody, ErrorCode, OpBody, OpenSessionBody, ReleaseRequest, RenewAnswer,
-    RenewBody, SessionBody,
-};
-use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_directory::{Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision, Serial};
+use switchboard_peer::lease;
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::check_reachable_url;
 use switchboard_runtime::net::http::check_url;
+use switchboard_wire::http::{
+    Applied, BatchAnswer, BatchBody, EndSessionBody, ErrorCode, OpBody, OpenSessionBody, ReleaseRequest, RenewAnswer,
+    RenewBody, SessionBody,
+};
+use switchboard_wire::peer::{Answer, RequestBody};
 
 use super::answer::{self, RevisionHeaders};
 use super::batch;

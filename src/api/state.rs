@@ -5,8 +5,8 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
-use switchboard_client::wire::http::ErrorCode;
 use switchboard_runtime::net::http::ShutdownToken;
+use switchboard_wire::http::ErrorCode;
 use tokio_util::sync::CancellationToken;
 
 use super::answer::RevisionHeaders;

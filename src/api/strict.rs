@@ -360,7 +360,7 @@ mod tests {
     use serde_json::value::RawValue;
 
     use super::*;
-    use switchboard_client::wire::http::{BanBody, BatchBody, PushBatch, PushBody, SubscribeBody};
+    use switchboard_wire::http::{BanBody, BatchBody, PushBatch, PushBody, SubscribeBody};
 
     fn why<T: DeserializeOwned>(body: &str) -> String {
         parse::<T>(body).err().expect("it is refused")

@@ -10,12 +10,10 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::future::join_all;
-use switchboard_client::wire::http::{
-    Applied, BatchAnswer, ErrorCode, OpenSessionBody, RenewAnswer, SyncAnswer, SyncBody,
-};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
 use switchboard_push::view::View;
+use switchboard_wire::http::{Applied, BatchAnswer, ErrorCode, OpenSessionBody, RenewAnswer, SyncAnswer, SyncBody};
 
 use super::answer::RevisionHeaders;
 use super::request;

@@ -9,11 +9,6 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::{self, StreamExt};
-use switchboard_client::wire::http::{Cluster, Info, Member};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::{
-    Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange, RequestBody, TargetStatus,
-};
 use switchboard_directory::{
     ApiKey, AppCommand, Apps, AuditRecord, Command, ConnectionId, Directory, Entry, Epoch, KeyHash, KeyRefused,
     LiveConnection, OpenRefused, Outcome, Revision, Session, Topic,
@@ -22,6 +17,11 @@ use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Outage, View,
 };
 use switchboard_push::{BroadcastTotals, Order, PushRefused, PushReport, Target, TargetResult};
+use switchboard_wire::http::{Cluster, Info, Member};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::{
+    Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange, RequestBody, TargetStatus,
+};
 use tokio::sync::watch;
 
 use crate::{Backend, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError, TopicsRequest};

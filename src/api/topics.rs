@@ -12,14 +12,14 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use futures_util::future::join_all;
-use switchboard_client::wire::http::{
-    Applied, ErrorCode, SubscribeAnswer, SubscribeBody, SubscribeRefused, TopicBody, TopicCount, TopicList,
-    TopicMember, TopicMembers,
-};
-use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk, Member, Subscribed};
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{ConnectionId, Epoch, Session, Topic, scope};
 use switchboard_push::view::{AtRevision, LocatedConnection};
+use switchboard_wire::http::{
+    Applied, ErrorCode, SubscribeAnswer, SubscribeBody, SubscribeRefused, TopicBody, TopicCount, TopicList,
+    TopicMember, TopicMembers,
+};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member, Subscribed};
 
 use super::access::{Caller, Tenant};
 use super::answer::RevisionHeaders;

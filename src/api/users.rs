@@ -6,11 +6,11 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use switchboard_client::wire::http::{ErrorCode, HistoryBody, UserBody, UsersBody, UsersQuery};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Revision, scope};
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
+use switchboard_wire::http::{ErrorCode, HistoryBody, UserBody, UsersBody, UsersQuery};
 
 use super::access::{Caller, Tenant};
 use super::connections;

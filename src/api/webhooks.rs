@@ -11,12 +11,6 @@ use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use switchboard_client::wire::http::{
-    Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing,
-    WebhookList, WebhookStatus,
-};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_directory::limits::{
     OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX, is_user,
 };
@@ -27,6 +21,12 @@ use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::net::http::{with_headers, without_password, without_secrets};
 use switchboard_runtime::secrets::is_sealed;
 use switchboard_runtime::{chance, clock};
+use switchboard_wire::http::{
+    Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing,
+    WebhookList, WebhookStatus,
+};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::{Answer, RequestBody};
 
 use super::access::Tenant;
 use super::answer::RevisionHeaders;

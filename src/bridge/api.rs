@@ -8,9 +8,9 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
-use switchboard_client::wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
-use switchboard_client::wire::peer::TargetStatus;
 use switchboard_runtime::net::http::{Client, PeerKind, Response, ResponseStream, without_secrets};
+use switchboard_wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
+use switchboard_wire::peer::TargetStatus;
 
 use crate::delivery::{Attempt, Outcome};
 use crate::health::PartHealth;

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use switchboard_api::pusher::names::connection_of;
-use switchboard_client::wire::http::{PushBody, hex};
-use switchboard_client::wire::peer::Ack;
 use switchboard_directory::ConnectionId;
+use switchboard_wire::http::{PushBody, hex};
+use switchboard_wire::peer::Ack;
 
 use crate::api::encoded;
 use crate::formats;

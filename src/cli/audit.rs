@@ -1,7 +1,7 @@
 //! `switchboard audit`: control and admin requests with their callers.
 
 use clap::Args;
-use switchboard_client::wire::http::{AuditEntry, AuditList, InApp};
+use switchboard_wire::http::{AuditEntry, AuditList, InApp};
 
 use super::completion::Name;
 use super::http::{ApiClient, query};

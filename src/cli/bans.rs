@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::http::Method;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use switchboard_client::wire::http::{BanAnswer, BanBody, BanList};
+use switchboard_wire::http::{BanAnswer, BanBody, BanList};
 
 use super::http::{ApiClient, WITHIN, encoded, query};
 use super::print::{self, or_none};

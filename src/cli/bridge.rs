@@ -14,8 +14,8 @@ use switchboard_bridge::message::Selector;
 use switchboard_bridge::redis::{RedisServer, RedisSettings};
 use switchboard_bridge::rules::{Format, Rules};
 use switchboard_bridge::{Bridge, Broker};
-use switchboard_client::wire::peer::Ack;
 use switchboard_runtime::clock;
+use switchboard_wire::peer::Ack;
 use tokio::task::JoinSet;
 
 use super::http::ApiClient;

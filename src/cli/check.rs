@@ -6,8 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
-use switchboard_client::wire::http::{Cluster, ErrorBody, ErrorCode, INVARIANTS_HOLD, Member, StateHash, Stats};
 use switchboard_node::offline::{self, DirectoryFacts};
+use switchboard_wire::http::{Cluster, ErrorBody, ErrorCode, INVARIANTS_HOLD, Member, StateHash, Stats};
 
 use super::http::ApiClient;
 use super::print::{self, or_none};

@@ -1,7 +1,7 @@
 //! `switchboard connections`: list of connections.
 
 use clap::{Args, Subcommand};
-use switchboard_client::wire::http::{ConnectionBody, ConnectionList};
+use switchboard_wire::http::{ConnectionBody, ConnectionList};
 
 use super::completion::Name;
 use super::http::{ApiClient, query};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::Method;
 use bytes::Bytes;
 use clap::Args;
-use switchboard_client::wire::http::{DrainAnswer, DrainBody, Gateways};
+use switchboard_wire::http::{DrainAnswer, DrainBody, Gateways};
 use tokio::time::{Instant, sleep};
 
 use super::completion::Name;

@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use switchboard_client::wire::http::{ErrorBody, ErrorCode};
+use switchboard_wire::http::{ErrorBody, ErrorCode};
 
 use super::http::Answer;
 use super::print;

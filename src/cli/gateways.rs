@@ -1,7 +1,7 @@
 //! `switchboard gateways`: list and maintenance of gateways.
 
 use clap::{Args, Subcommand};
-use switchboard_client::wire::http::GatewayList;
+use switchboard_wire::http::GatewayList;
 
 use super::completion::Name;
 use super::drain::{self, DrainArgs};

@@ -2,7 +2,7 @@
 
 use clap::Args;
 use serde::Deserialize;
-use switchboard_client::wire::http::HistoryBody;
+use switchboard_wire::http::HistoryBody;
 
 use super::http::{ApiClient, encoded};
 use super::print::{self, or_none};

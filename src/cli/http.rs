@@ -9,12 +9,12 @@ use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use switchboard_api::nodes::X_NODE;
 use switchboard_bridge::api::ApiTarget;
-use switchboard_client::wire::http::{APP_HEADER, Member};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net;
 use switchboard_runtime::net::http::{
     Client, ClientError, Response, ResponseStream, without_password, without_secrets,
 };
+use switchboard_wire::http::{APP_HEADER, Member};
 
 use super::options::Endpoint;
 use super::{ApiOptions, CommandError, Exit};

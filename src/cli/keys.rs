@@ -6,8 +6,8 @@ use std::time::Duration;
 use axum::http::Method;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use switchboard_client::wire::http::{InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 use switchboard_runtime::clock;
+use switchboard_wire::http::{InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 
 use super::completion::Name;
 use super::http::{ApiClient, WITHIN, encoded};

@@ -3,7 +3,7 @@
 use axum::http::Method;
 use bytes::Bytes;
 use clap::Args;
-use switchboard_client::wire::http::{DisconnectAnswer, DisconnectBody};
+use switchboard_wire::http::{DisconnectAnswer, DisconnectBody};
 
 use super::http::{ApiClient, WITHIN, encoded, query};
 use super::{ApiOptions, CommandError, Exit, print};

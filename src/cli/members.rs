@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
-use switchboard_client::wire::http::{
+use switchboard_wire::http::{
     AddMemberBody, Cluster, LeaderAnswer, Member, MemberAnswer, MemberRole, TransferLeaderBody,
 };
 use tokio::time::{Instant, sleep};

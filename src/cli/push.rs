@@ -7,10 +7,10 @@ use std::time::Duration;
 use axum::http::{HeaderName, HeaderValue};
 use clap::{Args, Subcommand, ValueEnum};
 use serde_json::value::RawValue;
-use switchboard_client::wire::http::{PushAnswer, PushBody, PushOutcome};
-use switchboard_client::wire::peer::Ack;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::decode_text;
+use switchboard_wire::http::{PushAnswer, PushBody, PushOutcome};
+use switchboard_wire::peer::Ack;
 
 use super::http::{ApiClient, WITHIN, encoded};
 use super::print::{self, or_none};

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use axum::http::StatusCode;
 use clap::ValueEnum;
-use switchboard_client::wire::http::{ErrorBody, Gateways};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::http::{ClientError, Response};
+use switchboard_wire::http::{ErrorBody, Gateways};
 use tokio::time::sleep;
 
 use super::http::{Answer, ApiClient, explain};

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use switchboard_client::wire::http::Cluster;
 use switchboard_node::offline::{self, BackupFacts, FilesError, NewCluster};
 use switchboard_runtime::net::http::ResponseStream;
+use switchboard_wire::http::Cluster;
 
 use super::http::{Answer, ApiClient, explain};
 use super::print::{self, or_none};

@@ -7,8 +7,8 @@ use clap::Args;
 use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_api::nodes::X_NODE;
-use switchboard_client::wire::http::{Cluster, ErrorBody, ErrorCode, Stats};
 use switchboard_runtime::net::http::ClientError;
+use switchboard_wire::http::{Cluster, ErrorBody, ErrorCode, Stats};
 
 use super::http::{Answer, ApiClient, explain};
 use super::print::{self, or_none};

@@ -7,12 +7,12 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use humantime::format_duration;
 use serde_json::{Map, Value, json};
-use switchboard_client::wire::http::InApp;
 use switchboard_gateway::tokens::{
     ANY_AUDIENCE, Grant, JwksLocation, KeySet, Minter, Secret, Settings, TOKEN_BYTES_MAX, TokenError, Verifier,
 };
 use switchboard_runtime::clock;
 use switchboard_runtime::net::read_text;
+use switchboard_wire::http::InApp;
 
 use super::print::{self, or_none};
 use super::{CommandError, Exit, OutputOptions};

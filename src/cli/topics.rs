@@ -1,7 +1,7 @@
 //! `switchboard topics`: topics with their subscribers.
 
 use clap::Args;
-use switchboard_client::wire::http::TopicList;
+use switchboard_wire::http::TopicList;
 
 use super::http::{ApiClient, query};
 use super::{ApiOptions, CommandError, print};

@@ -5,9 +5,9 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use clap::Args;
 use serde::Deserialize;
-use switchboard_client::wire::http::Stats;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::http::{ClientError, Response, ResponseStream, without_secrets};
+use switchboard_wire::http::Stats;
 use tokio::time::sleep;
 
 use super::http::{Answer, ApiClient, explain, query};

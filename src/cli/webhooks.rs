@@ -7,8 +7,8 @@ use axum::http::Method;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Deserialize;
-use switchboard_client::wire::http::{DeadLetters, WebhookAnswer, WebhookBody, WebhookList};
 use switchboard_runtime::secret_file::read_secret;
+use switchboard_wire::http::{DeadLetters, WebhookAnswer, WebhookBody, WebhookList};
 
 use super::completion::Name;
 use super::http::{ApiClient, WITHIN, encoded};

@@ -1,7 +1,7 @@
 //! `switchboard whereis`: connections of a user.
 
 use clap::Args;
-use switchboard_client::wire::http::UserBody;
+use switchboard_wire::http::UserBody;
 
 use super::http::{ApiClient, encoded};
 use super::{ApiOptions, CommandError, Exit, connections, print};

@@ -20,15 +20,15 @@ use futures_util::FutureExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use switchboard_api as api;
-use switchboard_client::wire::later::{KeyChanges, LaterRequest};
-use switchboard_client::wire::peer::{
-    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, Request, Response, Stamp, WatchFrame,
-};
 use switchboard_directory::Directory;
 use switchboard_gateway as gateway;
 use switchboard_gateway::tokens;
 use switchboard_node as node;
 use switchboard_runtime::net::http::Proxies;
+use switchboard_wire::later::{KeyChanges, LaterRequest};
+use switchboard_wire::peer::{
+    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, Request, Response, Stamp, WatchFrame,
+};
 
 use crate::command_line::CommandLine;
 use crate::config;

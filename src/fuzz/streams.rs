@@ -4,8 +4,8 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use switchboard_client::wire::later::NumberedRequest;
 use switchboard_runtime::net::framed::FrameReader;
+use switchboard_wire::later::NumberedRequest;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::runtime::{Builder, Runtime};
 

@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use switchboard_api::nodes::NodeClients;
 use switchboard_api::{Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History};
-use switchboard_client::Directory;
-use switchboard_client::wire::http::{Info, cluster_id};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
 use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Session};
+use switchboard_peer::Directory;
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, Router};
+use switchboard_wire::http::{Info, cluster_id};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
 use tokio::time::Instant;
 
 use crate::delivery::Deliveries;

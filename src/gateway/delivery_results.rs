@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use switchboard_client::wire::peer::{Ack, TargetStatus};
 use switchboard_deadline::Deadline;
+use switchboard_wire::peer::{Ack, TargetStatus};
 use tokio::sync::Notify;
 
 /// Repetitions that wait for one message at one connection. Further ones time out at once.

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::Directory;
-use switchboard_client::wire::peer::{Answer, RequestBody};
+use switchboard_peer::Directory;
 use switchboard_push::listeners;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::http::{Destinations, ListAddresses};
+use switchboard_wire::peer::{Answer, RequestBody};
 
 use crate::replica::Replica;
 

@@ -20,11 +20,11 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use switchboard_client::Directory;
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Drain, DrainMark, DrainPlan};
+use switchboard_peer::Directory;
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::{Answer, RequestBody};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;

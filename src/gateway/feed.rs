@@ -10,12 +10,12 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use switchboard_api::nodes::{NodeApi, NodeClients};
 use switchboard_api::{Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, marks};
-use switchboard_client::Directory;
-use switchboard_client::wire::http::HistoryBody;
-use switchboard_client::wire::peer::{Answer, RequestBody};
 use switchboard_directory::{Revision, scope};
+use switchboard_peer::Directory;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::http::{Response, ResponseStream};
+use switchboard_wire::http::HistoryBody;
+use switchboard_wire::peer::{Answer, RequestBody};
 
 /// Longest wait for the start of a feed. The node may first have to confirm its state.
 const BEGIN: Duration = Duration::from_secs(3);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use switchboard_api::telemetry;
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::peer::TargetStatus;
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::TargetStatus;
 
 /// Handles to all metrics of a gateway. Cheap to clone.
 #[derive(Clone)]

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use switchboard_client::Directory;
-use switchboard_client::wire::peer::Failure;
+use switchboard_peer::Directory;
 use switchboard_push::view::View;
+use switchboard_wire::peer::Failure;
 
 use crate::lease::Lease;
 use crate::replica::Replica;
@@ -152,7 +152,7 @@ mod tests {
 
     use super::*;
     use crate::settings::ReplicaMode;
-    use switchboard_client::Cause;
+    use switchboard_peer::Cause;
     use switchboard_runtime::clock;
 
     fn readiness() -> Readiness {

@@ -11,12 +11,12 @@ use std::time::Duration;
 
 use switchboard_api::ApiLimits;
 use switchboard_api::pattern::Pattern;
-use switchboard_client::lease::LEASES;
-use switchboard_client::wire::peer::DEFAULT_CLUSTER;
 use switchboard_directory::limits::is_name;
 use switchboard_directory::{DrainPlan, Policy};
+use switchboard_peer::lease::LEASES;
 use switchboard_runtime::net::http::Proxies;
 use switchboard_runtime::net::tls::PeerTls;
+use switchboard_wire::peer::DEFAULT_CLUSTER;
 
 use crate::tokens;
 pub use goim::GoimSettings;

@@ -4,11 +4,11 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use switchboard_client::wire::peer::{Answer, Failure, RequestBody};
 use switchboard_directory::{
     Batch, BatchRefused, Command, Directory, Entry, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Outcome,
     Policy, Reason, Register, Serial,
 };
+use switchboard_wire::peer::{Answer, Failure, RequestBody};
 
 use crate::session::asking::DirectoryClient;
 use crate::session::directory_events::DirectoryEventHandler;

@@ -10,12 +10,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::wire::later::{APPS, KEYS, REVOKES};
-use switchboard_client::wire::peer::Failure;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Command, Directory, Epoch, FORM_6, OpenSession};
 use switchboard_raft::Raft;
 use switchboard_runtime::lock::Lock;
+use switchboard_wire::later::{APPS, KEYS, REVOKES};
+use switchboard_wire::peer::Failure;
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::log::proposals::{ProposalResult, Proposals};

@@ -7,15 +7,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::frames::{EarlierWatchMessage, Reply, WatchMessage};
-use switchboard_client::wire::http;
-use switchboard_client::wire::peer::{
-    Ack, Answer, ChangeRefusal, ChangeRefused, ClusterMark, Deliver, Delivered, Delivery, Failure, FoundUser,
-    FoundUsers, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, GroupChange, Hello, HelloAnswer, Leader,
-    Member, Message, Missed, Onward, Payload, Pick, Purpose, Reached, Request, RequestBody, Response, Stamp,
-    Subscribed, TargetStatus, Targets, Term, WatchFrame, WatchFrom, Whereabouts, Who,
-};
 use switchboard_directory::{
     Applied, Ban, Batch, BatchDone, BatchRefused, Command, Connection, ConnectionId, DeadLetter, Directory, Disconnect,
     Drain, DrainMark, DrainPlan, DrainRefused, Entry, Event, Failing, FeedPlace, GatewayAddresses, Handover, Op,
@@ -23,6 +14,15 @@ use switchboard_directory::{
     WebhookRefused, WebhookReport, Whom,
 };
 use switchboard_runtime::net::framed::{self, Frame};
+use switchboard_wire::client::PushTail;
+use switchboard_wire::frames::{EarlierWatchMessage, Reply, WatchMessage};
+use switchboard_wire::http;
+use switchboard_wire::peer::{
+    Ack, Answer, ChangeRefusal, ChangeRefused, ClusterMark, Deliver, Delivered, Delivery, Failure, FoundUser,
+    FoundUsers, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, GroupChange, Hello, HelloAnswer, Leader,
+    Member, Message, Missed, Onward, Payload, Pick, Purpose, Reached, Request, RequestBody, Response, Stamp,
+    Subscribed, TargetStatus, Targets, Term, WatchFrame, WatchFrom, Whereabouts, Who,
+};
 
 use crate::log::replicated::{decode_entry, encode_entry};
 

@@ -9,10 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use serde::Serialize;
-use switchboard_client::wire::http::{INVARIANTS_HOLD, cluster_id, hex};
 use switchboard_directory::{Directory, NoRevisionsLeft, Revision};
 use switchboard_raft::{self as raft, About, Backup, MemberRole, Survey, UpTo};
 use switchboard_runtime::{chance, clock};
+use switchboard_wire::http::{INVARIANTS_HOLD, cluster_id, hex};
 
 use crate::changes::hub::{Retention, WatchHub};
 use crate::log::replicated::{FrozenDirectory, ReplicatedDirectory};

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use switchboard_client::Cause;
+use switchboard_peer::Cause;
 use switchboard_push::view::View;
 use switchboard_raft::{Absentee, MemberRole, Raft, Standing, Status};
 use switchboard_runtime::chance;

@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api::ApiLimits;
-use switchboard_client::wire::peer::DEFAULT_CLUSTER;
 use switchboard_directory::ApiKey;
 use switchboard_raft as raft;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::tls::PeerTls;
 use switchboard_runtime::secrets::ClusterSecrets;
+use switchboard_wire::peer::DEFAULT_CLUSTER;
 
 use crate::app_upkeep::ConfiguredApps;
 use crate::changes::hub::Retention;

@@ -13,8 +13,8 @@ use crate::feed::{Feeds, history};
 use crate::requests::find::find;
 use crate::streams::watch;
 use switchboard_api::{Feed, FeedError, FeedRequest, History};
-use switchboard_client::wire::peer::{FoundUsers, WatchFrame, Who};
 use switchboard_directory::{Applied, Directory, Entry, Revision};
+use switchboard_wire::peer::{FoundUsers, WatchFrame, Who};
 
 /// Longest time that the node serves feeds without a confirmed read.
 pub(crate) const CONFIRM_WITHIN: Duration = Duration::from_secs(2);

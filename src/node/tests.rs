@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
-use switchboard_client::wire::peer::{Answer, Failure, GroupChange, RequestBody, Stamp, WatchFrame, WatchFrom, Who};
-use switchboard_client::{Directory, Settings as ClientSettings};
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::{
     Ban, Batch, ConnectionId, Event, GatewayAddresses, Op, OpOutcome, OpenSession, Policy, Reason, Register,
 };
+use switchboard_peer::{Directory, Settings as ClientSettings};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::http::Client;
+use switchboard_wire::peer::{Answer, Failure, GroupChange, RequestBody, Stamp, WatchFrame, WatchFrom, Who};
 use tokio::time::Instant;
 
 use super::*;
@@ -186,12 +186,12 @@ async fn only_the_leader_decides_and_the_others_point_to_it() {
     assert!(matches!(lone.ask(RequestBody::Leases, patience()).await, Ok(Answer::Leases(leases)) if leases.len() == 1));
 }
 
-async fn frame(watch: &mut switchboard_client::WatchStream) -> WatchFrame {
+async fn frame(watch: &mut switchboard_peer::WatchStream) -> WatchFrame {
     tokio::time::timeout(patience(), watch.next()).await.expect("a watch says something").unwrap()
 }
 
 /// Returns the reason that a watch gives for its end.
-async fn end(watch: &mut switchboard_client::WatchStream) -> String {
+async fn end(watch: &mut switchboard_peer::WatchStream) -> String {
     loop {
         if let WatchFrame::Ended { why } = frame(watch).await {
             return why;

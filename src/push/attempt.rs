@@ -1,6 +1,6 @@
 //! Outcomes of the attempts to deliver a message to its targets.
 
-use switchboard_client::wire::peer::TargetStatus;
+use switchboard_wire::peer::TargetStatus;
 
 use crate::view::LocatedConnection;
 

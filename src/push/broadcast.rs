@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::{join_all, join3};
-use switchboard_client::wire::http::DeliverManyAnswer;
-use switchboard_client::wire::peer::{Deliver, Delivery, Pick, RESULTS_MAX, Reached, Targets};
 use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
+use switchboard_wire::http::DeliverManyAnswer;
+use switchboard_wire::peer::{Deliver, Delivery, Pick, RESULTS_MAX, Reached, Targets};
 
 use crate::deliver_url::{self, NoAnswer};
 use crate::key;

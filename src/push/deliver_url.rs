@@ -7,9 +7,9 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
-use switchboard_client::wire::http::{DeliverAnswer, DeliverBody, DeliverManyAnswer};
-use switchboard_client::wire::peer::{Deliver, Message, Payload, Pick, TargetStatus};
 use switchboard_runtime::net::http::{Client, without_secrets};
+use switchboard_wire::http::{DeliverAnswer, DeliverBody, DeliverManyAnswer};
+use switchboard_wire::peer::{Deliver, Message, Payload, Pick, TargetStatus};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
 use crate::order::Replies;

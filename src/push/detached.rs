@@ -8,8 +8,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use switchboard_client::wire::peer::{Deliver, Delivery, TargetStatus, Targets, Whereabouts};
 use switchboard_directory::{ConnectionId, GatewayAddresses};
+use switchboard_wire::peer::{Deliver, Delivery, TargetStatus, Targets, Whereabouts};
 
 use crate::attempt::Outcome;
 use crate::key;

@@ -4,7 +4,7 @@
 //! which no other answer uses. A process that does not know this meaning takes the list for a
 //! missing answer, and so the outcome for unknown.
 
-use switchboard_client::wire::peer::Delivery;
+use switchboard_wire::peer::Delivery;
 
 /// Creates the refusal of a message whose `Idempotency-Key` was used with another body.
 pub fn refusal() -> Delivery {

@@ -5,11 +5,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use switchboard_client::peer::{BrokenStream, PendingRequest, PersistentStream, RequestStream, Routes, TaggedAnswer};
-use switchboard_client::wire::peer::{
+use switchboard_deadline::Deadline;
+use switchboard_peer::streams::{BrokenStream, PendingRequest, PersistentStream, RequestStream, Routes, TaggedAnswer};
+use switchboard_wire::peer::{
     Deliver, Delivered, Delivery, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Hello, Purpose,
 };
-use switchboard_deadline::Deadline;
 use tokio::time::Instant;
 
 /// Longest time to connect to a gateway and get its answer to the hello. A frozen gateway accepts

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use switchboard_client::wire::peer::{Message, TargetStatus};
 use switchboard_directory::{ConnectionId, Epoch, Revision};
+use switchboard_wire::peer::{Message, TargetStatus};
 
 use crate::view::LocatedConnection;
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::peer::FRAME_BYTES_MAX;
 use switchboard_directory::Revision;
+use switchboard_wire::peer::FRAME_BYTES_MAX;
 
 use crate::order::Order;
 use crate::view::LocatedConnection;

@@ -19,10 +19,10 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
-use switchboard_client::wire::peer::{Deliver, Delivery, TargetStatus, Targets};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, GatewayAddresses, Revision};
 use switchboard_runtime::net::http::Client;
+use switchboard_wire::peer::{Deliver, Delivery, TargetStatus, Targets};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
 use crate::links::{Links, SentMessage};

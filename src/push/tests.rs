@@ -10,15 +10,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, ready};
-use switchboard_client::peer::Routes;
-use switchboard_client::wire::peer::{
-    Ack, Deliver, Delivery, Message, Payload, Reached, TargetStatus, Targets, Whereabouts,
-};
 use switchboard_directory::{
     Batch, Command, ConnectionId, Directory, Entry, Epoch, GatewayAddresses, Op, OpenSession, Policy, Reason, Register,
     Revision, Session,
 };
+use switchboard_peer::streams::Routes;
 use switchboard_runtime::net::http::Client;
+use switchboard_wire::peer::{Ack, Deliver, Delivery, Message, Payload, Reached, TargetStatus, Targets, Whereabouts};
 
 use super::*;
 use crate::view::{AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, View};

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use switchboard_client::wire::http::Cluster as Group;
-use switchboard_client::{Directory, Settings};
+use switchboard_peer::{Directory, Settings};
 use switchboard_runtime::net::tls::{PeerCredentials, PeerName, PeerTls};
 use switchboard_runtime::secrets::ClusterSecrets;
 use switchboard_test_kit::http::Client;
 use switchboard_test_kit::{
     Launch, Loopback, Process as Program, Signal, arguments, cpu_seconds, poll, resident_bytes,
 };
+use switchboard_wire::http::Cluster as Group;
 use tempfile::TempDir;
 
 /// Variable with the file of the cluster secret.

@@ -7,8 +7,8 @@ use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Method};
-use switchboard_client::wire::http::ErrorCode;
 use switchboard_runtime::net::http::ListenerAddress;
+use switchboard_wire::http::ErrorCode;
 
 use super::KeyPolicy;
 use crate::{ApiLimits, Error, Origin};

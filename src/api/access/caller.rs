@@ -5,8 +5,8 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
-use switchboard_client::wire::http::ErrorCode;
 use switchboard_directory::{ApiKey, ConnectionId, Role, scope};
+use switchboard_wire::http::ErrorCode;
 
 use super::Tenant;
 use crate::Error;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::http::{Applied, ErrorCode};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Role};
 use switchboard_push::view::{FreshnessError, LINEARIZE_MAX, LocatedConnection, View};
+use switchboard_wire::http::{Applied, ErrorCode};
 
 use super::Caller;
 use super::rules::Access;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
-use switchboard_client::wire::http::ErrorCode;
 use switchboard_directory::{ApiKey, KeyHash, scope};
 use switchboard_runtime::clock;
+use switchboard_wire::http::ErrorCode;
 use tokio::time::sleep;
 
 use super::Caller;

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use schemars::JsonSchema;
 use serde::Serialize;
-use switchboard_client::wire::http::{InApp, KeyDetails};
+use switchboard_wire::http::{InApp, KeyDetails};
 
 use super::{KeyPolicy, credentials};
 use crate::{Api, Error, answer, keys};

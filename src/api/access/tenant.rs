@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
 use axum::http::request::Parts;
-use switchboard_client::wire::http::{APP_HEADER, ErrorCode};
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{DEFAULT_APP, is_app_key};
 use switchboard_directory::{App, Role, scope};
 use switchboard_push::Target;
 use switchboard_push::view::FreshnessError;
+use switchboard_wire::http::{APP_HEADER, ErrorCode};
 
 use super::Caller;
 use super::rules::{Access, Rule, Tenancy};

@@ -5,10 +5,10 @@ use axum::http::{StatusCode, Uri};
 use axum::response::Response;
 use schemars::JsonSchema;
 use serde::Serialize;
-use switchboard_client::wire::http::WebhookFailing;
 use switchboard_directory::{AppWebhook, DeadLetter, Directory};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::http::without_password;
+use switchboard_wire::http::WebhookFailing;
 
 use crate::pusher::webhooks::receiver_key;
 use crate::request::{Query, Segment};

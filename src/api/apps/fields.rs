@@ -3,7 +3,6 @@
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use switchboard_client::wire::http::{AppBody, AppDetails, AppWebhookBody, RotateBody};
 use switchboard_directory::limits::{
     APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, DEFAULT_APP, NAME_BYTES_MAX, PRESENCE_GRACE_MS_MAX,
     is_app_id, is_app_key,
@@ -12,6 +11,7 @@ use switchboard_directory::{App, AppSettings, AppWebhook, Secret};
 use switchboard_runtime::net::http::without_password;
 use switchboard_runtime::secrets::is_sealed;
 use switchboard_runtime::{chance, clock};
+use switchboard_wire::http::{AppBody, AppDetails, AppWebhookBody, RotateBody};
 
 use crate::request::{self, not_within};
 use crate::{Error, webhooks};

@@ -1,8 +1,8 @@
 //! Entry of a file with fixed apps, checked like the body of a request.
 
 use serde_json::{Map, Value};
-use switchboard_client::wire::http::AppBody;
 use switchboard_directory::App;
+use switchboard_wire::http::AppBody;
 
 use super::fields;
 use crate::{Error, strict};

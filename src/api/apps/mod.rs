@@ -9,12 +9,12 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use switchboard_client::wire::http::{AppBody, AppDetails, AppList, Applied, ErrorCode, RotateBody};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::Answer;
 use switchboard_directory::{App, Apps, Revision};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
+use switchboard_wire::http::{AppBody, AppDetails, AppList, Applied, ErrorCode, RotateBody};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::Answer;
 
 use super::answer::RevisionHeaders;
 use super::audit::AuditTarget;

@@ -2,7 +2,7 @@
 //! offers the interface below `/goim`.
 //!
 //! Statuses, envelopes and error messages are those of goim 2.0, which come from its libraries: gin
-//! reads the query, and `validator` checks it. [`switchboard_client::wire::goim`] maps mids, keys,
+//! reads the query, and `validator` checks it. [`switchboard_wire::goim`] maps mids, keys,
 //! rooms and operations to users, topics and events.
 
 mod arguments;

@@ -9,11 +9,11 @@ use axum::response::{IntoResponse, Response};
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
-use switchboard_client::wire::goim;
-use switchboard_client::wire::http::TopicCount;
-use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk};
 use switchboard_directory::{Epoch, Session, Topic};
 use switchboard_push::view::FreshnessError;
+use switchboard_wire::goim;
+use switchboard_wire::http::TopicCount;
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use super::arguments::{integer, require, text};
 use super::envelope::{Refusal, done, unanswered};

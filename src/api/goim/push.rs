@@ -14,10 +14,10 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
-use switchboard_client::wire::goim;
-use switchboard_client::wire::http::PushBody;
-use switchboard_client::wire::peer::Ack;
 use switchboard_push::{Order, PushRefused, PushReport, Target};
+use switchboard_wire::goim;
+use switchboard_wire::http::PushBody;
+use switchboard_wire::peer::Ack;
 
 use super::arguments::{integer, integers, require, text};
 use super::envelope::{Code, Refusal, done, failed};

@@ -1,7 +1,7 @@
 //! Responses without success, by status and code.
 
 use serde_json::{Value, json};
-use switchboard_client::wire::http::{ErrorBody, ErrorCode};
+use switchboard_wire::http::{ErrorBody, ErrorCode};
 
 use super::Components;
 use crate::goim::envelope::EnvelopedError;

@@ -3,13 +3,13 @@
 use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
-use switchboard_client::lease;
 use switchboard_directory::Role;
 use switchboard_directory::limits::{
     APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, CHANNEL_BYTES_MAX, DRAIN_TARGETS_MAX,
     KEY_PATTERNS_MAX, NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX,
     WEBHOOK_SECRET_BYTES_MAX,
 };
+use switchboard_peer::lease;
 
 use crate::apps::fields;
 use crate::{ApiLimits, watch};

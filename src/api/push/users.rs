@@ -8,9 +8,9 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use switchboard_client::wire::http::{PushBody, UserPushed, UsersPushAnswer, UsersPushBody};
 use switchboard_directory::scope;
 use switchboard_push::{Order, PushRefused, PushReport, Target};
+use switchboard_wire::http::{PushBody, UserPushed, UsersPushAnswer, UsersPushBody};
 
 use super::{Outcome, RESOLVE, check_data, message_id, order, outcome_label, within_or_timeout};
 use crate::access::{Caller, Tenant};

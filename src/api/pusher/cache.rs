@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use sha2::{Digest, Sha256};
-use switchboard_client::wire::peer::{CachedEvent, GatewayAnswer, GatewayAsk};
 use switchboard_directory::scope;
 use switchboard_push::{Order, Target};
 use switchboard_runtime::clock;
+use switchboard_wire::peer::{CachedEvent, GatewayAnswer, GatewayAsk};
 
 use super::names::is_cache;
 use crate::Backend;

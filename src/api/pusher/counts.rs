@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use crate::Backend;
 

@@ -11,11 +11,11 @@ use std::time::Duration;
 
 use futures_util::future::join;
 use serde::de::IgnoredAny;
-use switchboard_client::wire::peer::{Ack, Message, Payload};
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::view::FreshnessError;
 use switchboard_push::{Order, PushRefused, Replies, Target};
 use switchboard_runtime::chance;
+use switchboard_wire::peer::{Ack, Message, Payload};
 
 use super::names::USER_CHANNEL;
 use crate::Backend;

@@ -8,13 +8,13 @@ use axum::extract::{MatchedPath, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::peer::{CachedEvent, Payload, RequestBody};
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::is_user;
 use switchboard_directory::{App, Disconnect, Invalid, Release, Whom, scope};
 use switchboard_push::view::FreshnessError;
 use switchboard_runtime::clock;
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::{CachedEvent, Payload, RequestBody};
 
 use super::events::text_of;
 use super::names::{ChannelKind, is_cache};

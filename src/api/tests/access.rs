@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use axum::body::Body;
 use axum::extract::Request;
 use futures_util::StreamExt;
-use switchboard_client::wire::later::LaterRequest;
 use switchboard_directory::{ApiKey, KeyHash, Role};
+use switchboard_wire::later::LaterRequest;
 use tower_service::Service;
 
 use super::*;

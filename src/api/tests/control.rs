@@ -1,7 +1,7 @@
 //! Tests of disconnects, metadata, bans and topics.
 
-use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk, Member, Subscribed};
 use switchboard_runtime::clock;
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member, Subscribed};
 
 use super::*;
 
@@ -65,7 +65,7 @@ async fn a_disconnect_that_makes_no_sense_is_refused() {
         assert_eq!(got.error().0, 400, "{query}");
     }
     assert_eq!(api.backend.revision(), 0, "nothing was proposed");
-    let failure = switchboard_client::wire::peer::Failure::Unknown;
+    let failure = switchboard_wire::peer::Failure::Unknown;
     api.backend.tell(|told| told.failure = Some(failure));
     let got = api.post("/v1/users/a/disconnect", json!({})).await;
     assert_eq!((got.error(), &got.json()["error"]["applied"]), ((503, "unavailable".into()), &json!("unknown")));

@@ -2,11 +2,11 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::{Ack, GatewayAnswer, GatewayAsk, Member, Payload};
 use switchboard_directory::{ApiKey, Command, ConnectionId, GatewayAddresses, KeyHash, OpenSession, Outcome, Role};
 use switchboard_push::view::FreshnessError;
 use switchboard_push::{PushRefused, Target};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::{Ack, GatewayAnswer, GatewayAsk, Member, Payload};
 
 use super::*;
 use crate::{AccessPolicy, Backend, KeyPolicy};

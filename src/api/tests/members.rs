@@ -1,7 +1,7 @@
 //! Tests of changes of the group and their refusals.
 
 use serde_json::json;
-use switchboard_client::wire::peer::{ChangeRefusal, ChangeRefused, Failure, GroupChange};
+use switchboard_wire::peer::{ChangeRefusal, ChangeRefused, Failure, GroupChange};
 
 use super::*;
 

@@ -165,7 +165,7 @@ async fn gateways_share_new_clients_by_what_they_hold() {
     let stats = api.get("/v1/stats").await.json();
     assert_eq!((&stats["connections"], &stats["users"], &stats["topics"]), (&json!(2), &json!(2), &json!(0)));
     assert_eq!((stats["gateways"].as_array().unwrap().len(), &stats["revision"]), (2, &body["revision"]));
-    api.backend.tell(|told| told.failure = Some(switchboard_client::wire::peer::Failure::NoQuorum));
+    api.backend.tell(|told| told.failure = Some(switchboard_wire::peer::Failure::NoQuorum));
     let body = api.get("/v1/gateways").await.json();
     assert_eq!(body["gateways"][0]["lease_remaining_ms"], Value::Null);
 }

@@ -1,6 +1,6 @@
 //! Tests of the one request that keeps a custom gateway in the directory.
 
-use switchboard_client::wire::peer::Failure;
+use switchboard_wire::peer::Failure;
 
 use super::*;
 

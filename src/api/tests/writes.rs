@@ -1,9 +1,9 @@
 //! Tests of sessions of custom gateways, and of pushes.
 
-use switchboard_client::wire::peer::{Ack, Failure, Payload, TargetStatus};
 use switchboard_push::view::FreshnessError;
 use switchboard_push::{PushRefused, Target};
 use switchboard_runtime::net::http::Destinations;
+use switchboard_wire::peer::{Ack, Failure, Payload, TargetStatus};
 
 use super::*;
 

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use redis::{RedisResult, Value, cmd};
 use sha2::{Digest, Sha256};
-use switchboard_client::wire::http::hex;
 use switchboard_runtime::chance;
 use switchboard_runtime::lock::Lock;
+use switchboard_wire::http::hex;
 use tokio::time::Instant;
 
 use super::server::{Connection, RedisServer};

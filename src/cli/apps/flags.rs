@@ -4,9 +4,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use switchboard_client::wire::http::{AppBody, AppWebhookBody};
 use switchboard_directory::AppEvent;
 use switchboard_runtime::secret_file::read_secret;
+use switchboard_wire::http::{AppBody, AppWebhookBody};
 
 use crate::cli::{CommandError, Exit, times};
 

@@ -8,8 +8,8 @@ use axum::http::Method;
 use bytes::Bytes;
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use switchboard_client::wire::http::{AppBody, AppDetails, AppId, AppList, RotateBody};
 use switchboard_runtime::clock;
+use switchboard_wire::http::{AppBody, AppDetails, AppId, AppList, RotateBody};
 
 use self::flags::{AppFlags, SecretFlags};
 use super::completion::Name;

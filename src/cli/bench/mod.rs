@@ -12,9 +12,9 @@ mod report;
 use std::time::Duration;
 
 use clap::Args;
-use switchboard_client::wire::http::Gateways;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::{chance, net};
+use switchboard_wire::http::Gateways;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

@@ -11,8 +11,8 @@ use std::time::Duration;
 use clap::builder::ArgExt;
 use clap::{Args, Command, FromArgMatches, ValueEnum};
 use clap_complete::engine::{ArgValueCandidates, CompletionCandidate, complete};
-use switchboard_client::wire::http::{AppList, Cluster, Gateways, KeyList, WebhookList};
 use switchboard_runtime::net::http::Authorities;
+use switchboard_wire::http::{AppList, Cluster, Gateways, KeyList, WebhookList};
 
 use super::http::ApiClient;
 use super::{ApiOptions, CommandError, Exit, print, profiles};

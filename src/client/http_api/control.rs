@@ -4,7 +4,7 @@ use hyper::{HeaderMap, Method};
 use serde::Serialize;
 
 use super::{Call, Client, Error, encoded, header, json, query};
-use crate::wire::http::{DisconnectAnswer, DisconnectBody, ErrorCode, MetaAnswer};
+use switchboard_wire::http::{DisconnectAnswer, DisconnectBody, ErrorCode, MetaAnswer};
 
 impl Client {
     /// Closes the connections of a user, and waits until they are gone.

@@ -8,7 +8,7 @@ use hyper::header::{AUTHORIZATION, HeaderName, HeaderValue};
 use hyper::{HeaderMap, Uri};
 use percent_encoding::percent_decode_str;
 
-use crate::wire::http::APP_HEADER;
+use switchboard_wire::http::APP_HEADER;
 
 /// Address of an API without credentials.
 pub(crate) struct Endpoint {

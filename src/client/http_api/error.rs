@@ -7,7 +7,7 @@ use hyper::header::RETRY_AFTER;
 use serde_json::{Map, Value};
 
 use super::requests::Response;
-use crate::wire::http::{Applied, ErrorBody, ErrorCode, ErrorDetail};
+use switchboard_wire::http::{Applied, ErrorBody, ErrorCode, ErrorDetail};
 
 /// Maximum length of a foreign answer in an error message, in characters.
 const EXCERPT_CHARS_MAX: usize = 200;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{Call, Client, Error, encoded, json};
-use crate::wire::http::{ConnectionBody, ConnectionList, ErrorCode, UserBody, UsersBody, UsersQuery};
+use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode, UserBody, UsersBody, UsersQuery};
 
 /// Connections in one page.
 const PAGE: &str = "1000";

@@ -9,7 +9,7 @@ use serde::Serialize;
 use serde_json::value::to_raw_value;
 
 use super::{Call, Client, Error, encoded, header, json, query};
-use crate::wire::http::{Ack, PushAnswer, PushBody, UsersPushAnswer, UsersPushBody};
+use switchboard_wire::http::{Ack, PushAnswer, PushBody, UsersPushAnswer, UsersPushBody};
 
 /// Receivers of a push.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::change::{Change, ChangeKind};
 use super::requests::Lines;
 use super::{Call, Client, Error, query};
 use crate::chance;
-use crate::wire::http::ErrorCode;
+use switchboard_wire::http::ErrorCode;
 
 /// First and longest pause before a broken watch is opened again.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));

@@ -16,7 +16,7 @@ use super::session::{self, Opener, Session};
 use super::{Worker, deliveries};
 use crate::chance::{jittered, token};
 use crate::http_api::{Client, Error};
-use crate::wire::http::{ErrorCode, OpenSessionBody};
+use switchboard_wire::http::{ErrorCode, OpenSessionBody};
 
 /// Default lease. The cluster grants no shorter one.
 const LEASE: Duration = Duration::from_secs(3);

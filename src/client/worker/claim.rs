@@ -4,7 +4,7 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::http_api::Error;
-use crate::wire::http::{ErrorCode, ErrorDetail, OwnerBody};
+use switchboard_wire::http::{ErrorCode, ErrorDetail, OwnerBody};
 
 /// Rule for a name that somebody owns already.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

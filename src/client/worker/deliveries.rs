@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use super::message::Outcome;
 use super::names::Names;
 use super::owned_name::Loss;
-use crate::wire::http::{DeliverBody, ReleaseBody, TargetStatus};
+use switchboard_wire::http::{DeliverBody, ReleaseBody, TargetStatus};
 
 /// Maximum open connections. Each message that waits for a reply has one.
 const CONNECTIONS_MAX: usize = 1024;

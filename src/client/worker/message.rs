@@ -11,7 +11,7 @@ use tokio::sync::watch;
 
 use super::names::Names;
 use crate::http_api::Error;
-use crate::wire::http::{DeliverBody, TargetStatus};
+use switchboard_wire::http::{DeliverBody, TargetStatus};
 
 /// Result of a message, for its sender.
 #[derive(Debug, Clone, Serialize)]

@@ -16,7 +16,7 @@ use super::operation::{Operation, Registration};
 use super::owned_name::{Loss, OwnedName};
 use super::repeated::RepeatedMessages;
 use crate::http_api::Error;
-use crate::wire::http::{DeliverBody, DeliverManyAnswer, TargetStatus};
+use switchboard_wire::http::{DeliverBody, DeliverManyAnswer, TargetStatus};
 
 /// Maximum messages that wait for the program, for each name. Further ones are refused.
 const INBOX_MAX: usize = 256;

@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use super::claim::{Claim, Policy};
 use super::owned_name::OwnedName;
-use crate::wire::http::{ErrorDetail, OpAnswer};
+use switchboard_wire::http::{ErrorDetail, OpAnswer};
 
 /// Change of one name.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use super::message::{Delivery, Message};
 use super::names::Names;
 use super::operation::Operation;
 use crate::http_api::Error;
-use crate::wire::http::ErrorBody;
+use switchboard_wire::http::ErrorBody;
 
 /// Reason why a name is lost.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -63,7 +63,7 @@ impl RepeatedMessages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::http::TargetStatus;
+    use switchboard_wire::http::TargetStatus;
 
     #[test]
     fn a_keyed_message_is_known_for_a_while_and_no_other() {

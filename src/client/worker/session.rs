@@ -13,7 +13,7 @@ use super::operation::{Batch, Operation};
 use super::owned_name::Loss;
 use crate::chance::jittered;
 use crate::http_api::{Call, Client, Error, json};
-use crate::wire::http::{
+use switchboard_wire::http::{
     BatchAnswer, EndSessionBody, ErrorBody, ErrorCode, OpAnswer, OpenSessionBody, RenewAnswer, RenewBody, SessionBody,
 };
 

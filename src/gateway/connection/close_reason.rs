@@ -4,8 +4,8 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::wire::close::{ASKED_CODES, CloseCode};
 use switchboard_directory::{ConnectionId, Release};
+use switchboard_wire::close::{ASKED_CODES, CloseCode};
 
 use super::outbox::BufferLimits;
 use crate::settings::ClientLimits;

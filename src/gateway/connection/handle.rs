@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::close::CloseCode;
 use switchboard_directory::limits::CODE_SUPERSEDED;
 use switchboard_directory::{Epoch, Policy, Reason, Register, Release, Revision, Serial};
+use switchboard_wire::client::PushTail;
+use switchboard_wire::close::CloseCode;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 

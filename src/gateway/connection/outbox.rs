@@ -25,10 +25,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::peer::{Ack, TargetStatus};
 use switchboard_directory::{Epoch, Revision};
+use switchboard_wire::client::PushTail;
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::{Ack, TargetStatus};
 use tokio::sync::oneshot;
 
 use super::close_reason::CloseReason;

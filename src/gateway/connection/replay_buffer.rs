@@ -12,8 +12,8 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::peer::Missed;
+use switchboard_wire::client::PushTail;
+use switchboard_wire::peer::Missed;
 
 use super::outbox::BufferLimits;
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use switchboard_client::wire::client::{RawValueEq, ServerFrame};
 use switchboard_directory::Revision;
+use switchboard_wire::client::{RawValueEq, ServerFrame};
 
 use super::handle::Handle;
 

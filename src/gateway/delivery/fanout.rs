@@ -15,9 +15,9 @@ use std::task::Poll;
 use std::time::Duration;
 
 use switchboard_api::shares::{SharePermit, Shares};
-use switchboard_client::wire::peer::{Delivery, KEYED_PREFIX, Message, Pick, RESULTS_MAX, Reached, TargetStatus};
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
 use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::peer::{Delivery, KEYED_PREFIX, Message, Pick, RESULTS_MAX, Reached, TargetStatus};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{OutgoingMessage, Sockets, tail_of};

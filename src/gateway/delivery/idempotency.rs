@@ -10,10 +10,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
-use switchboard_client::wire::peer::{Message, Payload};
 use switchboard_directory::limits::SHARES;
 use switchboard_directory::{Serial, scope};
 use switchboard_runtime::expiring_map::ExpiringMap;
+use switchboard_wire::peer::{Message, Payload};
 use tokio::time::Instant;
 
 use crate::delivery_results::Progress;
@@ -208,7 +208,7 @@ impl<'de> Visitor<'de> for Value {
 mod tests {
     use super::*;
     use crate::delivery_results::DeliveryResults;
-    use switchboard_client::wire::peer::{Ack, TargetStatus};
+    use switchboard_wire::peer::{Ack, TargetStatus};
 
     fn message(data: &'static str) -> Message {
         let data = Payload::Json(data.into());

@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::later::REPLIES;
-use switchboard_client::wire::peer::{
-    Ack, Deliver, Delivery, KEYED_PREFIX, Message, Payload, Pick, Reached, TargetStatus, Targets, Whereabouts,
-};
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
+use switchboard_wire::client::PushTail;
+use switchboard_wire::later::REPLIES;
+use switchboard_wire::peer::{
+    Ack, Deliver, Delivery, KEYED_PREFIX, Message, Payload, Pick, Reached, TargetStatus, Targets, Whereabouts,
+};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 

@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use switchboard_client::wire::close::CloseCode;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Policy, Reason};
 use switchboard_push::view::View;
+use switchboard_wire::close::CloseCode;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::connection::close_reason::CloseReason;

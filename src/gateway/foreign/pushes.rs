@@ -6,8 +6,8 @@ use std::sync::{Arc, Weak};
 
 use serde::Deserialize;
 use serde_json::value::RawValue;
-use switchboard_client::wire::client::{PushTail, push_frame};
 use switchboard_runtime::lock::Lock;
+use switchboard_wire::client::{PushTail, push_frame};
 
 /// Broadcasts that are remembered in their translated form. Clients write them at nearly the same
 /// time, so a few are enough.

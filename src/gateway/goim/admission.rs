@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Map, Value};
-use switchboard_client::wire::goim::{CLIENTS_TOPIC, user_of_key, user_of_mid};
 use switchboard_directory::limits::{is_name, is_optional_name};
 use switchboard_directory::{Handover, Per, Policy};
 use switchboard_runtime::{chance, clock};
+use switchboard_wire::goim::{CLIENTS_TOPIC, user_of_key, user_of_mid};
 
 use super::accepts::Accepts;
 use super::identity::Identity;

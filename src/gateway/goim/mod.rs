@@ -8,7 +8,7 @@
 //! - `pushes`: messages as frames; `rooms`: numbers of clients, for heartbeats
 //!
 //! A mid is a user, a key is a user of its own with one connection, and a room is a topic; see
-//! `switchboard_client::wire::goim`. So the directory decides who has a key and finds it without a
+//! `switchboard_wire::goim`. So the directory decides who has a key and finds it without a
 //! scan, and pushes by any API reach these clients.
 
 mod accepts;

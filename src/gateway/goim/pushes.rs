@@ -5,8 +5,8 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::value::RawValue;
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::goim::{CLIENTS_TOPIC, DEFAULT_OPERATION, operation_of_event};
+use switchboard_wire::client::PushTail;
+use switchboard_wire::goim::{CLIENTS_TOPIC, DEFAULT_OPERATION, operation_of_event};
 
 use super::accepts::Accepts;
 use super::frame::push_header;

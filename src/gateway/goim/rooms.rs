@@ -8,11 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk};
 use switchboard_directory::{Epoch, Session};
 use switchboard_push::view::View;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

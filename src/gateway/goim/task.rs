@@ -6,11 +6,11 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::value::{RawValue, to_raw_value};
 use switchboard_api::token_bucket::TokenBucket;
-use switchboard_client::wire::client::RawValueEq;
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::goim::CLIENTS_TOPIC;
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::is_name;
+use switchboard_wire::client::RawValueEq;
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::goim::CLIENTS_TOPIC;
 use tokio::time::Instant;
 
 use super::Goim;

@@ -3,10 +3,10 @@
 
 use axum::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
-use switchboard_client::peer::Routes;
-use switchboard_client::wire::peer::{Hello, Purpose};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Policy;
+use switchboard_peer::streams::Routes;
+use switchboard_wire::peer::{Hello, Purpose};
 
 use super::*;
 use switchboard_test_support::patience;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use switchboard_api::pusher::cache::LIFETIME_MS;
-use switchboard_client::wire::peer::CachedEvent;
 use switchboard_directory::scope;
 use switchboard_runtime::expiring_map::ExpiringMap;
+use switchboard_wire::peer::CachedEvent;
 
 /// Maximum size of the events of one app. Its oldest events make room.
 const APP_BYTES_MAX: usize = 64 << 20;
@@ -68,7 +68,7 @@ impl EventCache {
 #[cfg(test)]
 mod tests {
     use switchboard_api::pusher::events::ChannelEvent;
-    use switchboard_client::wire::peer::Payload;
+    use switchboard_wire::peer::Payload;
 
     use super::*;
 

@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_client::peer::{CallerLimit, CallerPermit, Identity, IncomingStream, TaggedAnswer, greet};
-use switchboard_client::wire::peer::{Deliver, Delivered, Purpose};
+use switchboard_peer::streams::{CallerLimit, CallerPermit, Identity, IncomingStream, TaggedAnswer, greet};
 use switchboard_push::Local;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{Listener, ReadHalf, Stream, WriteHalf};
+use switchboard_wire::peer::{Deliver, Delivered, Purpose};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

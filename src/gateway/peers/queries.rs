@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Subscribed};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Session, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::net::framed::FrameReader;
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Subscribed};
 
 use super::context::PeerContext;
 use super::{answer_each, resume};

@@ -5,9 +5,9 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::wire::peer::{GatewayAnswer, Member, PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Serial, scope};
+use switchboard_wire::peer::{GatewayAnswer, Member, PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX};
 
 use crate::connection::handle::Handle;
 use crate::table::ConnectionTable;

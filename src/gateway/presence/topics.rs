@@ -13,8 +13,6 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::value::RawValue;
-use switchboard_client::wire::client::{Members, PresenceMember, RawValueEq, ServerFrame};
-use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk, Member, PRESENCE_MEMBERS_MAX};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, Session, scope};
 use switchboard_push::QueryLinks;
@@ -22,6 +20,8 @@ use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::client::{Members, PresenceMember, RawValueEq, ServerFrame};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member, PRESENCE_MEMBERS_MAX};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::subscribers;

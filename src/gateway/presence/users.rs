@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use switchboard_client::wire::client::ServerFrame;
 use switchboard_directory::{Event, Revision, Serial, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::chance::Hashing;
+use switchboard_wire::client::ServerFrame;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-use switchboard_client::wire::close::CloseCode;
+use switchboard_wire::close::CloseCode;
 
 use crate::connection::read_throttle::ReadThrottle;
 use crate::connection::sink::FrameSink;

@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::wire::peer::{FoundUser, FoundUsers, Stamp, WatchFrame, WatchFrom};
-use switchboard_client::{Directory, WatchStream};
 use switchboard_directory::{Event, Members, Revision};
+use switchboard_peer::{Directory, WatchStream};
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
+use switchboard_wire::peer::{FoundUser, FoundUsers, Stamp, WatchFrame, WatchFrom};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use switchboard_client::Directory;
-use switchboard_client::wire::peer::{Answer, Failure, FoundUser, FoundUsers, RequestBody, Who};
 use switchboard_directory::{Epoch, Session};
+use switchboard_peer::Directory;
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection};
+use switchboard_wire::peer::{Answer, Failure, FoundUser, FoundUsers, RequestBody, Who};
 use tokio::sync::Notify;
 
 /// Users in one request.

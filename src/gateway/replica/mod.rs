@@ -47,14 +47,14 @@ pub use testing::LoneReplica;
 
 use crate::metrics::GatewayMetrics;
 use crate::settings::ReplicaMode;
-use switchboard_client::Directory;
-use switchboard_client::wire::peer::Who;
 use switchboard_directory::{ConnectionId, Epoch, Members, Revision, Session};
+use switchboard_peer::Directory;
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage,
     View,
 };
 use switchboard_runtime::clock;
+use switchboard_wire::peer::Who;
 
 /// Copy of the directory that follows a watch.
 #[derive(Debug)]
@@ -194,7 +194,7 @@ impl Replica {
     /// Creates a replica without a directory node to ask.
     #[cfg(any(test, feature = "testing"))]
     pub(super) fn alone(mode: ReplicaMode) -> Self {
-        let nobody = switchboard_client::Settings { cluster: "test".into(), name: "a test".into(), nodes: Vec::new() };
+        let nobody = switchboard_peer::Settings { cluster: "test".into(), name: "a test".into(), nodes: Vec::new() };
         Self::new(GatewayMetrics::new("test"), mode, Directory::new(nobody))
     }
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::peer::{FoundUsers, WatchFrame, WatchFrom};
-use switchboard_client::{self as client, Directory};
 use switchboard_directory::{Connection, ConnectionId, Epoch, Revision};
+use switchboard_peer::{self as client, Directory};
 use switchboard_push::view::{AtRevision, Drains, View};
+use switchboard_wire::peer::{FoundUsers, WatchFrame, WatchFrom};
 
 use super::Replica;
 use super::follow::WatchFollower;

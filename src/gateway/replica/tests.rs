@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client as client;
-use switchboard_client::wire::peer::{WatchFrame, WatchFrom};
 use switchboard_directory::{
     Batch, Command, ConnectionId, Directory, Entry, Event, GatewayAddresses, Op, OpenSession, Policy, Reason, Register,
     Revision,
 };
+use switchboard_peer as client;
 use switchboard_push::view::{FreshnessError, View};
+use switchboard_wire::peer::{WatchFrame, WatchFrom};
 
 use super::Replica;
 use super::follow::{WatchEnd, WatchFollower};

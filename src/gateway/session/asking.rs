@@ -2,8 +2,8 @@
 
 use std::future::Future;
 
-use switchboard_client::Directory;
-use switchboard_client::wire::peer::{Answer, Failure, RequestBody};
+use switchboard_peer::Directory;
+use switchboard_wire::peer::{Answer, Failure, RequestBody};
 
 /// Client that sends requests to the directory. Implementors: the SDK, and an in-memory directory
 /// that loses answers.

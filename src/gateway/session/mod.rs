@@ -12,12 +12,12 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_client::lease;
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::peer::{Answer, Failure, RequestBody};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, OpenSession, Reason};
+use switchboard_peer::lease;
 use switchboard_runtime::{chance, clock};
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::{Answer, Failure, RequestBody};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;

@@ -2,8 +2,8 @@
 
 use std::sync::Mutex;
 
-use switchboard_client::wire::peer::Failure;
 use switchboard_directory::Epoch;
+use switchboard_wire::peer::Failure;
 
 /// Last answer of the directory that neither granted a session nor renewed the lease.
 #[derive(Debug, Clone, PartialEq, Eq)]

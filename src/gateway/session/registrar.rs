@@ -22,13 +22,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::peer::{Answer, Failure, RequestBody};
 use switchboard_directory::{
     Batch, BatchDone, BatchRefused, ConnectionId, Epoch, Op, OpOutcome, OpRefused, Policy, Reason, Register, Release,
     Serial, limits,
 };
 use switchboard_runtime::chance;
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::{Answer, Failure, RequestBody};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;

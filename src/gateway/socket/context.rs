@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api::telemetry;
-use switchboard_client::wire::close::CloseCode;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{DrainPlan, Reason};
 use switchboard_push::QueryLinks;
@@ -12,6 +11,7 @@ use switchboard_runtime::clock;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::close::CloseCode;
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

@@ -4,11 +4,11 @@
 use axum::http::{HeaderMap, header};
 use serde_json::value::RawValue;
 use switchboard_api::pattern::Pattern;
-use switchboard_client::wire::client::{RawValueEq, ServerFrame};
-use switchboard_client::wire::close::CloseCode;
 use switchboard_directory::limits::is_app_id;
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::view::View;
+use switchboard_wire::client::{RawValueEq, ServerFrame};
+use switchboard_wire::close::CloseCode;
 
 use super::context::SocketContext;
 use super::json_frames::{self, ConnectRequest};

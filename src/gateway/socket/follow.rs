@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::client::{RawValueEq, ServerFrame};
 use switchboard_directory::limits::is_user;
 use switchboard_directory::scope;
 use switchboard_push::view::View;
+use switchboard_wire::client::{RawValueEq, ServerFrame};
 
 use super::context::SocketContext;
 use super::json_frames;

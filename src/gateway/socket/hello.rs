@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use switchboard_api::token_bucket::TokenBucket;
-use switchboard_client::wire::close::CloseCode;
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{TEXT_BYTES_MAX, is_optional_name, is_user};
 use switchboard_runtime::clock;
+use switchboard_wire::close::CloseCode;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::context::SocketContext;

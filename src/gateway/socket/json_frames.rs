@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use switchboard_client::wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame};
-use switchboard_client::wire::close;
 use switchboard_directory::{App, ConnectionId, scope};
+use switchboard_wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame};
+use switchboard_wire::close;
 
 use super::context::SocketContext;
 use super::credentials::RefreshRequest;

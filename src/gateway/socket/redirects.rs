@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use switchboard_client::wire::close::CloseCode;
 use switchboard_directory::DrainPlan;
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
+use switchboard_wire::close::CloseCode;
 
 use crate::connection::close_reason::CloseReason;
 use crate::replica::Replica;

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use switchboard_api::{app_metrics, telemetry};
-use switchboard_client::wire::close::CloseCode;
 use switchboard_directory::{Apps, scope};
+use switchboard_wire::close::CloseCode;
 use tokio_util::sync::CancellationToken;
 
 use super::context::SocketContext;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::close::CloseCode;
 use switchboard_push::view::View;
+use switchboard_wire::close::CloseCode;
 use tokio_util::sync::CancellationToken;
 
 use super::context::SocketContext;

@@ -8,9 +8,9 @@
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
-use switchboard_client::wire::client::{RawValueEq, ServerFrame};
 use switchboard_directory::scope;
 use switchboard_push::view::View;
+use switchboard_wire::client::{RawValueEq, ServerFrame};
 
 use super::context::SocketContext;
 use crate::connection::handle::Handle;

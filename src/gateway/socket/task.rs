@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 use switchboard_api::token_bucket::TokenBucket;
-use switchboard_client::wire::client::ServerFrame;
-use switchboard_client::wire::close::CloseCode;
 use switchboard_directory::{ConnectionId, Revision};
 use switchboard_push::view::View;
+use switchboard_wire::client::ServerFrame;
+use switchboard_wire::close::CloseCode;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::time::Instant;
 

@@ -20,13 +20,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::peer::Routes;
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::peer::{Deliver, Delivery, TargetStatus};
+use switchboard_peer::streams::Routes;
 use switchboard_push::{Local, QueryLinks};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{ServeLimits, serve};
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::{Deliver, Delivery, TargetStatus};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;

@@ -9,11 +9,11 @@ use axum::extract::{ConnectInfo, Query, Request, State};
 use axum::http::{HeaderMap, HeaderValue, Response, StatusCode, Uri, header};
 use axum::routing::get;
 use hyper_util::rt::TokioIo;
-use switchboard_client::wire::client::{ResumeFrom, SUBPROTOCOL};
-use switchboard_client::wire::http::{ErrorBody, ErrorCode, ErrorDetail};
 use switchboard_directory::limits::{CHANNEL_BYTES_MAX, NAME_BYTES_MAX, USER_BYTES_MAX, is_optional_name, is_user};
 use switchboard_runtime::chance;
 use switchboard_runtime::net::LogThrottle;
+use switchboard_wire::client::{ResumeFrom, SUBPROTOCOL};
+use switchboard_wire::http::{ErrorBody, ErrorCode, ErrorDetail};
 use tokio_tungstenite::tungstenite::handshake::derive_accept_key;
 
 use super::connection_limit::{ConnectionPermit, ExceededLimit};

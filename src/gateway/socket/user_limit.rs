@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::peer::{GatewayAnswer, GatewayAsk};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Per, Policy, Reason, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use super::context::{ResumePolicy, SocketContext};
 use super::task::DisconnectCause;

@@ -15,11 +15,11 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use switchboard_client::wire::peer::{KEYED_PREFIX, Onward, Pick};
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
 use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
+use switchboard_wire::peer::{KEYED_PREFIX, Onward, Pick};
 use tokio::sync::Notify;
 
 /// Broadcasts that are remembered, about 30 bytes for each. Nobody knows whether an older one

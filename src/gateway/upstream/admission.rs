@@ -13,11 +13,11 @@ use axum::http::{HeaderMap, StatusCode, header};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
-use switchboard_client::wire::http::{AdmissionBody, InApp};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{ClientError, Response};
 use switchboard_runtime::{chance, clock};
+use switchboard_wire::http::{AdmissionBody, InApp};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 

@@ -27,11 +27,11 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use switchboard_client::wire::http::{UpstreamBody, UpstreamKind};
 use switchboard_directory::{ConnectionId, Serial, scope};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::attempts::AttemptPace;
 use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::http::{UpstreamBody, UpstreamKind};
 use tokio::time::sleep;
 
 use crate::connection::handle::Handle;

@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use serde_json::value::RawValue;
-use switchboard_client::wire::http::{InApp, UpstreamBody, UpstreamKind};
 use switchboard_directory::{ConnectionId, Epoch, Reason, Serial, scope};
 use switchboard_runtime::net::http::{ClientError, Response};
 use switchboard_runtime::{chance, clock};
+use switchboard_wire::http::{InApp, UpstreamBody, UpstreamKind};
 use tokio::time::{Instant, sleep};
 
 use super::ordered_queue::PostKind;

@@ -7,11 +7,11 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use serde_json::value::RawValue;
-use switchboard_client::wire::client::{RawValueEq, ServerFrame};
-use switchboard_client::wire::http::{InApp, UpstreamBody, UpstreamKind};
 use switchboard_directory::scope;
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
+use switchboard_wire::client::{RawValueEq, ServerFrame};
+use switchboard_wire::http::{InApp, UpstreamBody, UpstreamKind};
 use tokio::time::Instant;
 
 use super::ordered_queue::{PostKind, QueueFull};

@@ -8,17 +8,17 @@ use switchboard_api::nodes::NodeClients;
 use switchboard_api::{
     Backend, Backup, Feed, FeedError, FeedRequest, History, StateError, StateHashRequest, TopicsRequest,
 };
-use switchboard_client as client;
-use switchboard_client::wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::{
-    Answer, Deliver, Delivery, Failure, GatewayAnswer, GatewayAsk, Reached, RequestBody, TargetStatus, Targets,
-    Whereabouts,
-};
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
+use switchboard_peer as client;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Local, Order, PushRefused, PushReport, QueryLinks, Router};
 use switchboard_raft::Space;
+use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::{
+    Answer, Deliver, Delivery, Failure, GatewayAnswer, GatewayAsk, Reached, RequestBody, TargetStatus, Targets,
+    Whereabouts,
+};
 use tokio::time::Instant;
 
 use super::backups::Backups;

@@ -1,9 +1,9 @@
 //! JSON objects of a change, as feeds and histories show them.
 
 use bytes::Bytes;
-use switchboard_client::wire::http::EventLine;
 use switchboard_directory::scope::{Membership, bare};
 use switchboard_directory::{ConnectionId, Event, Revision};
+use switchboard_wire::http::EventLine;
 
 /// Type of the line about the first connection of a user.
 pub(crate) const ONLINE: &str = "user.online";

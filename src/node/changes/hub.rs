@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use postcard::ser_flavors;
-use switchboard_client::wire::frames::WatchMessage;
-use switchboard_client::wire::peer::WatchFrame;
 use switchboard_directory::{Directory, Event, Revision, SessionEnd, scope};
 use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_runtime::threads;
+use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::peer::WatchFrame;
 use tokio::sync::{Notify, watch};
 
 use super::closed_connections::RetainedSessionEnd;

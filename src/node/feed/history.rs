@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use switchboard_api::History;
-use switchboard_client::wire::http::EventLine;
 use switchboard_directory::{Revision, scope};
 use switchboard_runtime::clock;
+use switchboard_wire::http::EventLine;
 
 use crate::changes::closed_connections::RetainedSessionEnd;
 use crate::changes::event_json;

@@ -18,10 +18,10 @@ use futures_util::stream::{self, BoxStream};
 use metrics::Histogram;
 use switchboard_api::marks::{self, Mark};
 use switchboard_api::{Feed, FeedError, FeedItem, FeedRequest};
-use switchboard_client::wire::http::EventLine;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Event, FeedPlace, Revision, scope};
 use switchboard_runtime::clock;
+use switchboard_wire::http::EventLine;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -2,20 +2,20 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::later::{
-    APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest, REVOCATIONS_FRAME,
-    Revocations,
-};
-use switchboard_client::wire::peer::{
-    Ack, CachedEvent, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Payload, Request, RequestBody,
-    TargetStatus,
-};
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
     ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, AuditRecord, Batch, Command, ConnectionId,
     DeadLetter, Directory, Entry, Failing, FeedPlace, KeyHash, Op, Reason, ReceiverProgress, ReceiverReport,
     Revocation, Role, Secret, UrlOwner, WebhookReport,
+};
+use switchboard_wire::later::{
+    APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest, REVOCATIONS_FRAME,
+    Revocations,
+};
+use switchboard_wire::peer::{
+    Ack, CachedEvent, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Payload, Request, RequestBody,
+    TargetStatus,
 };
 
 use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};

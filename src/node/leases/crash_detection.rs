@@ -12,10 +12,10 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use switchboard_client::peer::Routes;
-use switchboard_client::wire::peer::{Hello, Purpose, RequestBody};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, GatewayAddresses, Reason};
+use switchboard_peer::streams::Routes;
+use switchboard_wire::peer::{Hello, Purpose, RequestBody};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;

@@ -23,17 +23,17 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use switchboard_client::lease::stall_grace;
 use switchboard_directory::{Directory, Epoch, Revision};
+use switchboard_peer::lease::stall_grace;
 use switchboard_raft::{Leadership, Raft};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::log::replicated::ReplicatedDirectory;
 use releases::Lag;
-use switchboard_client::wire::peer::{Answer, Failure};
 #[cfg(feature = "simulation")]
 use switchboard_runtime::simulation;
+use switchboard_wire::peer::{Answer, Failure};
 
 /// Time in which arriving renewals share one confirmation.
 const RENEWAL_WINDOW: Duration = Duration::from_millis(20);

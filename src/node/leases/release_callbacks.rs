@@ -12,10 +12,10 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, Method};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use switchboard_client::wire::http::{ReleaseBody, ReleaseRequest};
 use switchboard_directory::{ConnectionId, Epoch, Event, Release, Revision};
 use switchboard_runtime::keyed_queue::KeyedQueue;
 use switchboard_runtime::net::http::{Client, without_secrets};
+use switchboard_wire::http::{ReleaseBody, ReleaseRequest};
 
 use super::Leases;
 use crate::changes::hub::WatchHub;

@@ -4,10 +4,10 @@
 use std::sync::{Arc, Mutex};
 
 use switchboard_api::{StateError, StateHashRequest};
-use switchboard_client::wire::http::{INVARIANTS_HOLD, StateHash, hex};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, Revision};
 use switchboard_runtime::threads;
+use switchboard_wire::http::{INVARIANTS_HOLD, StateHash, hex};
 use tokio::sync::Semaphore;
 
 use super::replicated::{ReplicatedDirectory, StateCopy};

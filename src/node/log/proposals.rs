@@ -14,13 +14,13 @@ use std::task::Poll;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use metrics::Histogram;
-use switchboard_client::wire::peer::Failure;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::{
     AppCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision, WebhookReport,
 };
 use switchboard_raft::{ProposalReply, ProposeError, Raft, Space};
 use switchboard_runtime::clock;
+use switchboard_wire::peer::Failure;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 

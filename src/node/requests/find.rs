@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::wire::peer::{Answer, Failure, FoundUser, FoundUsers, Who};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, Revision};
+use switchboard_wire::peer::{Answer, Failure, FoundUser, FoundUsers, Who};
 
 use super::Requests;
 

@@ -1,8 +1,8 @@
 //! Membership of the group: changes by the leader, and the members that this node knows.
 
-use switchboard_client::Directory;
-use switchboard_client::wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, GroupChange, Leader};
+use switchboard_peer::Directory;
 use switchboard_raft::{ChangeError, Raft, Standing};
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, GroupChange, Leader};
 
 use super::Requests;
 

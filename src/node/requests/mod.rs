@@ -7,20 +7,20 @@ mod refusal_quota;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::Directory;
-use switchboard_client::lease;
-use switchboard_client::wire::http::{Cluster, Member, cluster_id};
-use switchboard_client::wire::later::{AnyRequest, LaterRequest};
-use switchboard_client::wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, Hello, RequestBody, SPEAKS};
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{BATCH_OPS_MAX, NAME_BYTES_MAX};
 use switchboard_directory::{
     AppCommand, AppRefused, AuditRecord, Command, Epoch, FORM_4, FORM_5, KeyRefused, Op, OpenRefused, OpenSession,
     Outcome, Reason, Revision, Webhook,
 };
+use switchboard_peer::Directory;
+use switchboard_peer::lease;
 use switchboard_raft as raft;
 use switchboard_raft::{MemberRole, MemberState, Raft, Role};
 use switchboard_runtime::secrets;
+use switchboard_wire::http::{Cluster, Member, cluster_id};
+use switchboard_wire::later::{AnyRequest, LaterRequest};
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, Hello, RequestBody, SPEAKS};
 
 use crate::app_secrets::AppSecrets;
 use crate::changes::hub::WatchHub;

@@ -6,8 +6,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use switchboard_client::peer::{RoutedStream, Routes};
 use switchboard_deadline::Deadline;
+use switchboard_peer::streams::{RoutedStream, Routes};
 use switchboard_raft as raft;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::tls::PeerRole;

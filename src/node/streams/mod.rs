@@ -12,14 +12,14 @@ use std::time::Duration;
 
 use axum::{Extension, Router};
 use switchboard_api::TrustedProcess;
-use switchboard_client::peer::{CallerLimit, Identity, IncomingStream, Reply, TaggedAnswer, greet};
-use switchboard_client::wire::later::{AnyRequest, NumberedRequest};
-use switchboard_client::wire::peer::{ClusterMark, Failure, Hello, Purpose, RequestBody, Response, Term};
+use switchboard_peer::streams::{CallerLimit, Identity, IncomingStream, Reply, TaggedAnswer, greet};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::http::{Proxies, ServeLimits, serve_stream};
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::net::{self, Listener, ReadHalf, WriteHalf};
+use switchboard_wire::later::{AnyRequest, NumberedRequest};
+use switchboard_wire::peer::{ClusterMark, Failure, Hello, Purpose, RequestBody, Response, Term};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

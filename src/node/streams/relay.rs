@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use switchboard_client::peer::{Identity, Routes};
-use switchboard_client::wire::peer::HelloAnswer;
 use switchboard_deadline::Deadline;
+use switchboard_peer::streams::{Identity, Routes};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
+use switchboard_wire::peer::HelloAnswer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;

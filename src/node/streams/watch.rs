@@ -14,14 +14,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::Histogram;
-use switchboard_client::wire::frames::WatchMessage;
-use switchboard_client::wire::later::APPS;
-use switchboard_client::wire::peer::{LIVELY, Stamp, WatchFrame, WatchFrom};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Directory, Revision, Topic};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
+use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::later::APPS;
+use switchboard_wire::peer::{LIVELY, Stamp, WatchFrame, WatchFrom};
 use tokio::sync::watch;
 use tokio::time::Instant;
 

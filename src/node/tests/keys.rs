@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
-use switchboard_client::WatchStream;
-use switchboard_client::wire::later::LaterRequest;
-use switchboard_client::wire::peer::ChangeRefusal;
 use switchboard_directory::{ApiKey, AuditRecord, KeyHash, Role};
+use switchboard_peer::WatchStream;
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::ChangeRefusal;
 
 use super::*;
 

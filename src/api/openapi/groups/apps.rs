@@ -1,6 +1,6 @@
 //! Apps, the tenants of a cluster.
 
-use switchboard_client::wire::http::{AppBody, AppDetails, AppList, RotateBody};
+use switchboard_wire::http::{AppBody, AppDetails, AppList, RotateBody};
 
 use crate::apps::deliveries::AppDeliveries;
 use crate::openapi::failure::{CONFLICT, NOT_FOUND, TIMEOUT};

@@ -1,6 +1,6 @@
 //! Directory nodes, snapshots, backups, keys and the audit log.
 
-use switchboard_client::wire::http::{
+use switchboard_wire::http::{
     AddMemberBody, AuditEntry, AuditList, Cluster, InApp, KeyBody, KeyCreated, KeyDetails, KeyList, LeaderAnswer,
     MemberAnswer, SnapshotTaken, StateHash, TransferLeaderBody,
 };

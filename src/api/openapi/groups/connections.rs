@@ -1,7 +1,7 @@
 //! Connections, topics and their subscribers.
 
 use serde_json::{Map, Value};
-use switchboard_client::wire::http::{ConnectionBody, ConnectionList, MetaAnswer, TopicBody, TopicList, TopicMembers};
+use switchboard_wire::http::{ConnectionBody, ConnectionList, MetaAnswer, TopicBody, TopicList, TopicMembers};
 
 use crate::openapi::failure::{FENCED, NOT_FOUND, TIMEOUT};
 use crate::openapi::operation::{Answer, Body, Operation};

@@ -1,6 +1,6 @@
 //! Watches and webhooks.
 
-use switchboard_client::wire::http::{DeadLetters, WebhookAnswer, WebhookList, WebhookStatus};
+use switchboard_wire::http::{DeadLetters, WebhookAnswer, WebhookList, WebhookStatus};
 
 use crate::openapi::failure::{COMPACTED, CONFLICT, NOT_FOUND, TIMEOUT};
 use crate::openapi::operation::{Answer, Body, Operation};

@@ -1,6 +1,6 @@
 //! Gateways, drains and totals.
 
-use switchboard_client::wire::http::{DrainAnswer, DrainBody, GatewayList, Stats};
+use switchboard_wire::http::{DrainAnswer, DrainBody, GatewayList, Stats};
 
 use crate::openapi::failure::{NOT_FOUND, TIMEOUT};
 use crate::openapi::operation::{Answer, Body, Operation};

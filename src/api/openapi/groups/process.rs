@@ -1,6 +1,6 @@
 //! State of the answering process.
 
-use switchboard_client::wire::http::Info;
+use switchboard_wire::http::Info;
 
 use crate::access::Rights;
 use crate::openapi::failure::{UNAUTHORIZED, UNAVAILABLE};

@@ -1,8 +1,6 @@
 //! Pushes.
 
-use switchboard_client::wire::http::{
-    PushAnswer, PushBatch, PushBatchAnswer, PushBody, UsersPushAnswer, UsersPushBody,
-};
+use switchboard_wire::http::{PushAnswer, PushBatch, PushBatchAnswer, PushBody, UsersPushAnswer, UsersPushBody};
 
 use crate::openapi::failure::{FENCED, Failure, KEY_REUSED, OFFLINE, TIMEOUT};
 use crate::openapi::operation::{Answer, Body, Operation};

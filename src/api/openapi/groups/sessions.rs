@@ -1,6 +1,6 @@
 //! Sessions of custom gateways.
 
-use switchboard_client::wire::http::{
+use switchboard_wire::http::{
     BatchAnswer, BatchBody, EndSessionBody, OpenSessionBody, RenewAnswer, RenewBody, SessionBody, SyncAnswer, SyncBody,
 };
 

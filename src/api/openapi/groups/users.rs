@@ -1,6 +1,6 @@
 //! Users and bans.
 
-use switchboard_client::wire::http::{
+use switchboard_wire::http::{
     BanAnswer, BanBody, BanList, DisconnectAnswer, DisconnectBody, HistoryBody, LogoutAnswer, LogoutBody,
     SubscribeAnswer, SubscribeBody, UserBody, UsersBody, UsersQuery,
 };

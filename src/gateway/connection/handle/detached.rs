@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::peer::Missed;
+use switchboard_wire::client::PushTail;
+use switchboard_wire::peer::Missed;
 
 use super::{ConnectionContext, Handle, Outbox};
 use crate::connection::close_reason::CloseReason;

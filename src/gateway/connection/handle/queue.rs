@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::peer::{Ack, TargetStatus};
 use switchboard_directory::Epoch;
+use switchboard_wire::client::PushTail;
+use switchboard_wire::peer::{Ack, TargetStatus};
 
 use super::ConnectionContext;
 use crate::connection::close_reason::CloseReason;

@@ -1,7 +1,7 @@
 //! Timeouts of one client: pings, silence, registration, draining and the expiry of its token.
 
-use switchboard_client::wire::close::CloseCode;
 use switchboard_deadline::Deadline;
+use switchboard_wire::close::CloseCode;
 use tokio::sync::oneshot;
 
 use super::{Handle, Outbox};

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::client::{PushTail, push_frame};
-use switchboard_client::wire::peer::Ack;
 use switchboard_directory::Revision;
+use switchboard_wire::client::{PushTail, push_frame};
+use switchboard_wire::peer::Ack;
 
 use super::GrantNotice;
 use crate::connection::close_reason::CloseReason;

@@ -4,9 +4,9 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::peer::{Ack, KEYED_PREFIX, Missed, TargetStatus};
 use switchboard_directory::Revision;
+use switchboard_wire::client::PushTail;
+use switchboard_wire::peer::{Ack, KEYED_PREFIX, Missed, TargetStatus};
 
 use super::{BufferLimits, Outbox, Push, QueueSize, settle};
 use crate::connection::close_reason::CloseReason;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use switchboard_client::wire::peer::Missed;
+use switchboard_wire::peer::Missed;
 
 use super::*;
 use crate::delivery_results::DeliveryResults;

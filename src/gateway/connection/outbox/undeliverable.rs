@@ -8,8 +8,8 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::peer::{Missed, TargetStatus};
+use switchboard_wire::client::PushTail;
+use switchboard_wire::peer::{Missed, TargetStatus};
 
 use super::{Outbox, Replay};
 

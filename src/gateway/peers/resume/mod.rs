@@ -29,11 +29,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_client::wire::client::ResumeFrom;
-use switchboard_client::wire::peer::{FRAME_BYTES_MAX, GatewayAnswer, GatewayAsk, Missed, Onward, Pick, Proof};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Policy, Revision, Serial, Session};
 use switchboard_push::view::View;
+use switchboard_wire::client::ResumeFrom;
+use switchboard_wire::peer::{FRAME_BYTES_MAX, GatewayAnswer, GatewayAsk, Missed, Onward, Pick, Proof};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 

@@ -4,9 +4,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
-use switchboard_client::wire::peer::Proof;
 use switchboard_directory::Serial;
 use switchboard_runtime::chance;
+use switchboard_wire::peer::Proof;
 
 /// Key of this process for resume tokens. Tokens take no memory, because they are verified by their
 /// proof.

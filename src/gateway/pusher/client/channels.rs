@@ -7,10 +7,10 @@ use serde_json::json;
 use switchboard_api::pusher::cache;
 use switchboard_api::pusher::events::VIEW_AGE_MAX;
 use switchboard_api::pusher::names::{USER_CHANNEL, is_cache};
-use switchboard_client::wire::close::CloseCode;
 use switchboard_directory::scope::{self, Membership};
 use switchboard_directory::{AppEvent, Revision};
 use switchboard_push::view::View;
+use switchboard_wire::close::CloseCode;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 

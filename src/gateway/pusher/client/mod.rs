@@ -13,10 +13,10 @@ use std::time::Duration;
 use hyper::upgrade::OnUpgrade;
 use switchboard_api::pusher::names::socket_id;
 use switchboard_api::token_bucket::TokenBucket;
-use switchboard_client::wire::close::CloseCode;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{App, ConnectionId, Per, Policy, scope};
 use switchboard_runtime::{chance, clock};
+use switchboard_wire::close::CloseCode;
 use tokio::time::Instant;
 
 use super::authorization::User;

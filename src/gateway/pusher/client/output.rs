@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use switchboard_client::wire::client::PushTail;
-use switchboard_client::wire::close::CloseCode;
 use switchboard_directory::scope;
+use switchboard_wire::client::PushTail;
+use switchboard_wire::close::CloseCode;
 
 use super::channels::{Channel, Channels, Phase};
 use super::{Client, Step};

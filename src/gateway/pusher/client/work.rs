@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
-use switchboard_client::wire::peer::CachedEvent;
+use switchboard_wire::peer::CachedEvent;
 
 use crate::socket::task::DisconnectCause;
 

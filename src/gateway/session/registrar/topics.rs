@@ -13,10 +13,10 @@
 use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
-use switchboard_client::wire::close::CloseCode;
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{Op, OpOutcome, Revision};
 use switchboard_runtime::chance::Hashing;
+use switchboard_wire::close::CloseCode;
 use tokio::time::Instant;
 
 use super::{DirectoryClient, Registrar};

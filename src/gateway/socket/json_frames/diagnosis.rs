@@ -6,7 +6,7 @@ use std::fmt;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, Deserializer, Error, IgnoredAny, MapAccess, Visitor};
 use serde_json::value::RawValue;
-use switchboard_client::wire::client::ResumeFrom;
+use switchboard_wire::client::ResumeFrom;
 
 use super::{ClientRequest, error};
 

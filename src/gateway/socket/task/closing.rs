@@ -1,9 +1,9 @@
 //! End of a client socket: its cause, the `goodbye` frame and the close frame.
 
-use switchboard_client::wire::client::ServerFrame;
-use switchboard_client::wire::close::{self, CloseCode};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Reason;
+use switchboard_wire::client::ServerFrame;
+use switchboard_wire::close::{self, CloseCode};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
 

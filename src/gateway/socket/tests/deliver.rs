@@ -1,7 +1,7 @@
 //! Tests of pushes to sockets.
 
-use switchboard_client::wire::peer::{Ack, Deliver, Message, Payload, TargetStatus, Targets};
 use switchboard_directory::ConnectionId;
+use switchboard_wire::peer::{Ack, Deliver, Message, Payload, TargetStatus, Targets};
 
 use super::*;
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_client::wire::close::CloseCode;
-use switchboard_client::wire::peer::{Ack, TargetStatus};
 use switchboard_directory::{DrainPlan, Handover, Per, Policy};
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::{Ack, TargetStatus};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 

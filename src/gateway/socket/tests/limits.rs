@@ -1,7 +1,7 @@
 //! Tests of limits that protect clients from each other.
 
-use switchboard_client::wire::peer::Ack;
 use switchboard_runtime::net::http::Proxies;
+use switchboard_wire::peer::Ack;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 

@@ -1,6 +1,6 @@
 //! Tests of slow networks, and of clients that send nothing but pongs.
 
-use switchboard_client::wire::peer::Ack;
+use switchboard_wire::peer::Ack;
 
 use super::deliver::delivery;
 use super::*;

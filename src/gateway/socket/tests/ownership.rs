@@ -1,7 +1,7 @@
 //! Tests of exclusive connections: takeovers, pending clients, and fencing without a lease.
 
-use switchboard_client::wire::peer::{Ack, Deliver, Message, Payload, TargetStatus, Targets};
 use switchboard_directory::{Ban, Command, Disconnect, OpOutcome, Release, Whom};
+use switchboard_wire::peer::{Ack, Deliver, Message, Payload, TargetStatus, Targets};
 
 use super::*;
 use crate::{Handover, Per};

@@ -1,8 +1,8 @@
 //! Tests of messages that clients reject by closing their sockets.
 
 use serde_json::json;
-use switchboard_client::wire::client::DROPPED_EVENT;
-use switchboard_client::wire::peer::Ack;
+use switchboard_wire::client::DROPPED_EVENT;
+use switchboard_wire::peer::Ack;
 
 use super::deliver::delivery;
 use super::resume::ConnectedClient;

@@ -8,10 +8,10 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
-use switchboard_client::wire::peer::{
+use switchboard_directory::ConnectionId;
+use switchboard_wire::peer::{
     Ack, GatewayAnswer, GatewayAsk, Message, Missed, Onward, Payload, Pick, Proof, Targets, Whereabouts,
 };
-use switchboard_directory::ConnectionId;
 
 use super::deliver::delivery;
 use super::*;

@@ -2,8 +2,8 @@
 
 use serde_json::json;
 use switchboard_api::pattern::Pattern;
-use switchboard_client::wire::later::Revocations;
 use switchboard_directory::Revocation;
+use switchboard_wire::later::Revocations;
 
 use super::*;
 use crate::tokens::tests::keys::{SECRET, settings, token};

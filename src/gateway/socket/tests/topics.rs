@@ -1,8 +1,8 @@
 //! Tests of topic subscriptions.
 
 use serde_json::json;
-use switchboard_client::wire::peer::{Ack, GatewayAnswer, GatewayAsk, Message, Payload, Pick, Reached, Targets};
 use switchboard_directory::{Batch, Command, ConnectionId, Op};
+use switchboard_wire::peer::{Ack, GatewayAnswer, GatewayAsk, Message, Payload, Pick, Reached, Targets};
 
 use super::*;
 use crate::connection::handle::{ClientInfo, Handle};

@@ -4,9 +4,9 @@
 use std::io;
 use std::sync::Arc;
 
-use switchboard_client::wire::frames::WatchMessage;
-use switchboard_client::wire::later::{APPS, AppChanges, KEYS, KeyChange, KeyChanges, REVOKES, Revocations};
 use switchboard_directory::{ApiKey, ApiKeys, Apps, FORM_6, Revision, Revocation, RevokedUsers, scope};
+use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::later::{APPS, AppChanges, KEYS, KeyChange, KeyChanges, REVOKES, Revocations};
 
 use super::writer::WatchWriter;
 use crate::app_secrets::AppSecrets;

@@ -4,11 +4,11 @@ use std::io;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use switchboard_client::wire::frames::WatchMessage;
-use switchboard_client::wire::peer::WatchFrame;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net::WriteHalf;
 use switchboard_runtime::net::framed::{self, Encoded};
+use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::peer::WatchFrame;
 use tokio::time::Instant;
 
 /// Longest time for a write. A watcher that takes longer does not read. It loses only its stream,

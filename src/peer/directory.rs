@@ -16,9 +16,9 @@ use super::keys::KeyRing;
 use super::revoked::RevokedTokens;
 use super::trouble::{Cause, Trouble};
 use super::watch::WatchStream;
-use crate::peer::{BrokenStream, PersistentStream, Reply, RequestStream, Routes};
-use crate::wire::later::{AnyRequest, LaterRequest, NumberedRequest};
-use crate::wire::peer::{
+use crate::streams::{BrokenStream, PersistentStream, Reply, RequestStream, Routes};
+use switchboard_wire::later::{AnyRequest, LaterRequest, NumberedRequest};
+use switchboard_wire::peer::{
     Answer, ChangeRefusal, ClusterMark, Failure, GroupChange, Hello, Leader, Purpose, RequestBody, WatchFrom,
 };
 
@@ -421,11 +421,11 @@ fn is_repeatable(request: &AnyRequest) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::wire::later::KEYS;
-    use crate::wire::peer::{ChangeRefused, FRAME_BYTES_MAX, HelloAnswer, PREAMBLE, Response};
     use switchboard_directory::Revocation;
     use switchboard_runtime::net::Listener;
     use switchboard_runtime::net::framed::{self, FrameReader};
+    use switchboard_wire::later::KEYS;
+    use switchboard_wire::peer::{ChangeRefused, FRAME_BYTES_MAX, HelloAnswer, PREAMBLE, Response};
     use tokio::io::AsyncReadExt;
 
     /// Node that speaks `version`, and answers one request that it returns.

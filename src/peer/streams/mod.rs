@@ -8,10 +8,10 @@ mod routes;
 #[cfg(test)]
 mod tests;
 
-pub use crate::wire::frames::Reply;
 pub use greeting::{
     CallerLimit, CallerPermit, HTTP_PREAMBLE, Identity, IncomingStream, OutgoingStream, RAFT_PREAMBLE, greet,
 };
 pub use persistent_stream::PersistentStream;
 pub use request_stream::{BrokenStream, PendingRequest, RequestStream, TaggedAnswer};
 pub use routes::{RoutedStream, Routes};
+pub use switchboard_wire::frames::Reply;

@@ -12,7 +12,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 
 use super::{HTTP_PREAMBLE, Identity, IncomingStream, RAFT_PREAMBLE, RoutedStream, Routes, greet};
-use crate::wire::peer::{Hello, Purpose};
+use switchboard_wire::peer::{Hello, Purpose};
 
 /// Credentials of a process.
 #[derive(Clone, Copy)]

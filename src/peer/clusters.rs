@@ -1,7 +1,7 @@
 //! Detection of replaced clusters. A restore creates a new cluster with the same name and
 //! addresses. This file tells its nodes from those of the old cluster.
 
-use crate::wire::peer::ClusterMark;
+use switchboard_wire::peer::ClusterMark;
 
 /// Cluster that this process follows.
 #[derive(Debug, Default)]

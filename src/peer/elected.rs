@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
-use crate::wire::peer::{Failure, Leader, Term};
+use switchboard_wire::peer::{Failure, Leader, Term};
 
 /// Time for answers that the former leader sent before it transferred leadership.
 const LAST_ANSWERS: Duration = Duration::from_millis(100);

@@ -10,9 +10,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::Directory;
-use crate::wire::frames::{EarlierWatchMessage, WatchMessage};
-use crate::wire::later::{CONFIRMED_WATCHES, KEYS};
-use crate::wire::peer::{ClusterMark, Hello, Purpose, Stamp, WatchFrame, WatchFrom};
+use switchboard_wire::frames::{EarlierWatchMessage, WatchMessage};
+use switchboard_wire::later::{CONFIRMED_WATCHES, KEYS};
+use switchboard_wire::peer::{ClusterMark, Hello, Purpose, Stamp, WatchFrame, WatchFrom};
 
 /// Maximum time of a write. After it the node counts as not reading.
 const WRITE_STALL: Duration = Duration::from_secs(5);

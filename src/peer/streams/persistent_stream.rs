@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::{RequestStream, Routes, TaggedAnswer};
-use crate::wire::peer::{ClusterMark, Hello};
+use switchboard_wire::peer::{ClusterMark, Hello};
 
 /// Pause between attempts to open a replacement, before jitter.
 const LOOK_EVERY: Duration = Duration::from_secs(5);

@@ -22,7 +22,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep_until};
 
 use super::greeting::{HTTP_PREAMBLE, OutgoingStream, check_peer, greet_at, taken_up};
-use crate::wire::peer::{Hello, HelloAnswer, Purpose};
+use switchboard_wire::peer::{Hello, HelloAnswer, Purpose};
 
 /// Lead of the direct route over the first relay, and of each relay over the next one. Longer than
 /// a round trip between distant sites.

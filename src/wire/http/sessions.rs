@@ -7,7 +7,7 @@ use serde_json::value::RawValue;
 use switchboard_directory::{ConnectionId, Reason, Release, Serial};
 
 use super::ErrorDetail;
-use crate::wire::receipt::TargetStatus;
+use crate::receipt::TargetStatus;
 
 /// Body of `POST /v1/sessions`.
 #[derive(Debug, Clone, Serialize, Deserialize)]

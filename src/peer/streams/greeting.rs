@@ -12,7 +12,7 @@ use switchboard_runtime::net::{AddressLimit, AddressPermit, ReadHalf, Stream, Wr
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use crate::wire::peer::{
+use switchboard_wire::peer::{
     ClusterMark, FRAME_BYTES_MAX, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, common_version,
 };
 

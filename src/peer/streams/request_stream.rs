@@ -14,9 +14,9 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::{OutgoingStream, Routes};
-use crate::wire::frames::Reply;
-use crate::wire::later::NumberedRequest;
-use crate::wire::peer::{ClusterMark, Deliver, Delivered, GatewayRequest, GatewayResponse, Hello};
+use switchboard_wire::frames::Reply;
+use switchboard_wire::later::NumberedRequest;
+use switchboard_wire::peer::{ClusterMark, Deliver, Delivered, GatewayRequest, GatewayResponse, Hello};
 
 /// Requests that wait to be written: enough to fill a write, few enough to notice a stalled stream.
 const QUEUE: usize = 256;

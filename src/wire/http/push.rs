@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use super::ErrorBody;
-use crate::wire::raw_value::RawValueEq;
-use crate::wire::receipt::{Ack, TargetStatus};
+use crate::raw_value::RawValueEq;
+use crate::receipt::{Ack, TargetStatus};
 
 /// Body of a push.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -1,0 +1,24 @@
+//! Streams between the processes of a cluster, and the client of directory nodes on top of them.
+//!
+//! - [`streams`]: routes to other processes, the start of a stream, multiplexed requests
+//! - [`Directory`] finds and follows the leader, and sends requests to it
+//! - [`Trouble`] lists the unreachable nodes with the reasons
+//! - [`WatchStream`] delivers every change, from any node
+
+mod apps;
+mod clusters;
+mod directory;
+mod elected;
+mod keys;
+pub mod lease;
+mod revoked;
+pub mod streams;
+mod trouble;
+mod watch;
+
+pub use apps::AppReplica;
+pub use directory::{Directory, Settings};
+pub use keys::KeyRing;
+pub use revoked::RevokedTokens;
+pub use trouble::{Cause, Trouble};
+pub use watch::{Stamper, WatchStream};
