@@ -2,6 +2,7 @@
 
 pub mod client;
 pub mod cluster;
+pub mod context;
 pub mod nemesis;
 pub mod pauses;
 pub mod reach;
@@ -24,8 +25,9 @@ use crate::history::{History, Kind, Recorder};
 use crate::report::{self, Counts, RunOrigin};
 use crate::verdict::{CheckResult, Verdict};
 use cluster::{Cluster, HarnessError, Plan};
+use context::Context;
 use nemesis::Fault;
-use workload::{Clients, Context, Course, Workload};
+use workload::definition::{Clients, Course, Workload};
 
 /// Delay before the first fault. A slow answer in this time is not due to a fault.
 const CALM: Duration = Duration::from_secs(3);

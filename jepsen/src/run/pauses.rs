@@ -14,8 +14,9 @@ use tokio::time::sleep;
 
 use super::Results;
 use super::cluster::{Cluster, HarnessError, Plan, READY_WITHIN};
+use super::context::Context;
 use super::nemesis::{self, FAULTS, Fault};
-use super::workload::{Context, available};
+use super::workload::available;
 use crate::check::availability::{self, PAUSE_MAX, SERVICES};
 use crate::check::pauses::{self, Pause, PauseVerdict, Span};
 use crate::history::{History, Recorder};

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use switchboard_test_kit::http::{Client as HttpClient, Method, RequestError};
 use tokio::sync::watch;
 
-use super::workload::Context;
+use super::context::Context;
 use crate::history::{Client, Outcome};
 
 pub use session::{BatchMode, Session};

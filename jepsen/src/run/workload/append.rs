@@ -12,10 +12,11 @@ use fastrand::Rng;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::{Context, Course, Workload};
+use super::definition::{Course, Workload};
 use crate::check::{durable, enough};
 use crate::history::{Client, Outcome};
 use crate::run::client::{BatchMode, Failure, Service, Session, pause};
+use crate::run::context::Context;
 
 /// No acknowledged registration is lost.
 pub(super) const APPEND: Workload = Workload {

@@ -14,10 +14,11 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
+use super::definition::{Course, Workload};
 use super::probes::{Probes, PushTarget};
-use super::{Context, Course, Workload};
 use crate::check::availability;
 use crate::history::{Client, Outcome};
+use crate::run::context::Context;
 
 /// Clients of processes that reach a majority see only short pauses.
 pub(crate) const AVAILABLE: Workload = Workload {

@@ -10,11 +10,11 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::Context;
 use super::watchers::{NewestRevision, WatchScope, Watcher};
 use crate::history::{Client, Outcome};
 use crate::run::client::{BatchMode, Reply, Service, Session, pause};
 use crate::run::cluster::Host;
+use crate::run::context::Context;
 
 /// Maximum wait for one answer.
 const ANSWER_WITHIN: Duration = Duration::from_secs(5);

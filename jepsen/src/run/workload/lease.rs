@@ -13,10 +13,11 @@ use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::{Context, Course, Workload};
+use super::definition::{Course, Workload};
 use crate::check::{enough, lease};
 use crate::history::{Client, Outcome};
 use crate::run::client::{BatchMode, Service, Session, pause};
+use crate::run::context::Context;
 
 /// No session expires too early, and the connections of silent ones disappear in time.
 pub(super) const LEASE: Workload = Workload {

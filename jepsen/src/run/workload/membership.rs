@@ -8,13 +8,15 @@ use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 use tokio::task::JoinSet;
 
+use super::definition::{Course, Workload};
+use super::last_look;
 use super::watch::spawn_watchers;
 use super::writers::{Writer, WriterSettings};
-use super::{Context, Course, Workload, last_look};
 use crate::check;
 use crate::history::{Client, Outcome};
 use crate::run::client::pause;
 use crate::run::cluster::Host;
+use crate::run::context::Context;
 
 /// All guarantees hold during membership changes.
 pub(super) const MEMBERSHIP: Workload = Workload {

@@ -10,11 +10,12 @@ use serde_json::{Value, json};
 use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::task::JoinSet;
 
-use super::{Context, Course, Workload};
+use super::definition::{Course, Workload};
 use crate::check::{enough, ownership};
 use crate::history::{Client, History, Outcome};
 use crate::run::client::{Service, pause};
 use crate::run::cluster::Plan;
+use crate::run::context::Context;
 use crate::verdict::CheckResult;
 
 /// The newest connection wins.

@@ -10,10 +10,11 @@ use switchboard_test_kit::{PusherApp, PusherSocket, SocketEvent};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Context, Course, Workload};
+use super::definition::{Course, Workload};
 use crate::check::presence::{self, GRACE_MS};
 use crate::history::{Client, Outcome};
 use crate::run::client::{Failure, Service, pause};
+use crate::run::context::Context;
 
 /// All sockets see the same members come and go, and no connected member leave.
 pub(super) const PRESENCE: Workload = Workload {

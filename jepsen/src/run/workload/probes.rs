@@ -11,11 +11,11 @@ use switchboard_test_kit::http::Method;
 use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::time::{Instant, sleep};
 
-use super::Context;
 use super::available::WITHIN;
 use crate::history::Outcome;
 use crate::run::client::{Service, Session, pause};
 use crate::run::cluster::Host;
+use crate::run::context::Context;
 
 /// Lease of the sessions for registrations at directory nodes. No fault lasts that long.
 const LEASE: Duration = Duration::from_secs(60);

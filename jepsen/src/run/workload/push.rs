@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use super::definition::{Course, Workload};
+use super::last_look;
 use super::pushers::{Pusher, RecentConnections};
 use super::users::User;
 use super::watch::spawn_watchers;
-use super::{Context, Course, Workload, last_look};
 use crate::check;
+use crate::run::context::Context;
 
 /// Each push reaches the right connections once and in order, and only users without connections
 /// are offline.

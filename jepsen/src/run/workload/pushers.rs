@@ -9,9 +9,9 @@ use fastrand::Rng;
 use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 
-use super::Context;
 use crate::history::{Client, Outcome};
 use crate::run::client::{Service, pause};
+use crate::run::context::Context;
 
 /// Timeout for the acknowledgement of a push, in ms.
 const TIMEOUT_MS: u64 = 1_000;

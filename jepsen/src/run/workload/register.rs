@@ -14,10 +14,11 @@ use fastrand::Rng;
 use serde_json::json;
 use tokio::task::JoinSet;
 
-use super::{Context, Course, Workload};
+use super::definition::{Course, Workload};
 use crate::check::{enough, versioned, wgl};
 use crate::history::{Client, Outcome};
 use crate::run::client::{BatchMode, Failure, Reply, Service, Session, pause};
+use crate::run::context::Context;
 
 /// Operations on each user are linearizable.
 pub(super) const REGISTER: Workload = Workload {

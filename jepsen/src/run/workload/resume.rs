@@ -9,10 +9,12 @@ use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use super::{Context, Course, Workload, last_look};
+use super::definition::{Course, Workload};
+use super::last_look;
 use crate::check;
 use crate::history::{Client, Outcome};
 use crate::run::client::{Service, pause};
+use crate::run::context::Context;
 
 /// A resumed subscriber gets each missed push once and in order, or learns that it starts without
 /// replay.

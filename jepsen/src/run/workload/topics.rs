@@ -7,12 +7,14 @@ use fastrand::Rng;
 use serde_json::json;
 use tokio::task::JoinSet;
 
+use super::definition::{Course, Workload};
+use super::last_look;
 use super::watch::spawn_watchers;
 use super::writers::{Writer, WriterSettings};
-use super::{Context, Course, Workload, last_look};
 use crate::check;
 use crate::history::Outcome;
 use crate::run::client::{Service, pause};
+use crate::run::context::Context;
 
 /// Watches report each change of a topic's subscribers once, and lookups show the exact
 /// subscribers.

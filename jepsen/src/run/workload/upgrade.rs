@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use super::definition::{Course, Workload};
 use super::watch::spawn_watchers;
 use super::writers::{Writer, WriterSettings};
-use super::{Context, Course, Workload, last_look, push};
+use super::{last_look, push};
 use crate::check;
+use crate::run::context::Context;
 
 /// Nothing is lost, no online user is called offline, and all states are equal.
 pub(super) const UPGRADE: Workload = Workload {

@@ -7,10 +7,10 @@ use serde_json::{Value, json};
 use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::time::Instant;
 
-use super::Context;
 use super::pushers::RecentConnections;
 use crate::history::{Client, Outcome};
 use crate::run::client::pause;
+use crate::run::context::Context;
 
 /// Maximum wait for an upgrade.
 const UPGRADE_WITHIN: Duration = Duration::from_secs(2);

@@ -5,10 +5,12 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use super::definition::{Course, Workload};
+use super::last_look;
 use super::watchers::{NewestRevision, WatchScope, Watcher};
 use super::writers::{Writer, WriterSettings};
-use super::{Context, Course, Workload, last_look};
 use crate::check;
+use crate::run::context::Context;
 
 /// Watches are ordered, complete and resumable, and all states follow from them.
 pub(super) const WATCH: Workload = Workload {

@@ -9,10 +9,10 @@ use serde_json::{Value, json};
 use switchboard_test_kit::http::{ResponseStream, StatusCode};
 use tokio::time::Instant;
 
-use super::Context;
 use crate::check::feed::{ALL, Position, mark, place};
 use crate::history::{Client, Outcome};
 use crate::run::client::pause;
+use crate::run::context::Context;
 
 /// Maximum wait for the head of an answer.
 const HEAD_WITHIN: Duration = Duration::from_secs(2);

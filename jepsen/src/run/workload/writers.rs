@@ -9,9 +9,9 @@ use fastrand::Rng;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use super::Context;
 use crate::history::{Client, Outcome};
 use crate::run::client::{BatchMode, Failure, Reply, Service, Session, pause};
+use crate::run::context::Context;
 
 /// Lease of most sessions. It is longer than a fault, so a frozen process does not end a session.
 const LEASE: Duration = Duration::from_secs(8);

@@ -21,7 +21,7 @@ mod visitors;
 
 use serde_json::{Value, json};
 
-use super::{Course, Workload};
+use super::definition::{Course, Workload};
 use crate::age::Age;
 use crate::check::lifetime::{self, SCHEDULE, Schedule, Stage};
 use crate::history::{Kind, Recorder};
