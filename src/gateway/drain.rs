@@ -29,8 +29,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::protocol::native::context::SocketContext;
 use crate::session::registrar::RegistrarCommand;
-use crate::socket::context::SocketContext;
 
 /// Interval between groups of `goodbye` frames. Short, so that a rate is a steady stream without
 /// bursts.

@@ -49,9 +49,8 @@ mod delivery;
 mod delivery_results;
 mod destinations;
 mod drain;
+mod driver;
 mod feed;
-mod foreign;
-mod goim;
 mod lease;
 mod lifecycle;
 mod metrics;
@@ -59,23 +58,26 @@ mod peers;
 mod presence;
 #[cfg(feature = "simulation")]
 pub mod probe;
-mod pusher;
+mod protocol;
 mod readiness;
 mod replica;
 mod session;
 mod settings;
-mod socket;
 mod table;
 #[cfg(test)]
 mod testing;
 pub mod tokens;
+mod transport;
 mod upstream;
 
-pub use goim::GOIM_PATH;
+pub use lifecycle::{Gateway, RunningGateway};
+pub use protocol::goim::GOIM_PATH;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
-pub use goim::fuzz as goim_fuzz;
-pub use lifecycle::{Gateway, RunningGateway};
+pub use protocol::goim::fuzz as goim_fuzz;
+#[cfg(any(test, feature = "testing"))]
+#[doc(hidden)]
+pub use protocol::native::fuzz;
 pub use readiness::Readiness;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
@@ -86,9 +88,6 @@ pub use settings::{
     CLIENT_PATH, ClientLimits, GoimSettings, HEALTH_PATHS, PeerLimits, RegistrarLimits, ReplicaMode, Settings,
     StartError, UpstreamEvent, UpstreamLimits, UpstreamSettings,
 };
-#[cfg(any(test, feature = "testing"))]
-#[doc(hidden)]
-pub use socket::fuzz;
 pub use switchboard_api::{ApiLimits, Origin};
 pub use switchboard_directory::{Handover, Per, Policy};
 pub use switchboard_push::view::RESUME_WINDOW_MAX;

@@ -25,20 +25,20 @@ use tokio_util::sync::CancellationToken;
 
 use crate::backend::GatewayBackend;
 use crate::delivery::Deliveries;
-use crate::goim::{self, Goim};
 use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;
 use crate::peers::{self, resume};
 use crate::presence::users::{self, UserFollowers};
-use crate::pusher::{self, Pusher};
+use crate::protocol::goim::{self, Goim};
+use crate::protocol::native::context::SocketContext;
+use crate::protocol::native::{removed_apps, revocations, upgrade};
+use crate::protocol::pusher::{self, Pusher};
 use crate::readiness::Readiness;
 use crate::replica::{self, Replica, WatchNews};
 use crate::session::directory_events::DirectoryEventHandler;
 use crate::session::registrar::{Registrar, RegistrarChannels};
 use crate::session::{ExitReason, SessionKeeper};
 use crate::settings::{CLIENT_PATH, Settings, StartError};
-use crate::socket::context::SocketContext;
-use crate::socket::{removed_apps, revocations, upgrade};
 use crate::table::ConnectionTable;
 use crate::{destinations, drain};
 

@@ -13,13 +13,13 @@ use tokio::time::Instant;
 use super::close_reason::CloseReason;
 use super::heartbeat::{ClientHeartbeat, HeartbeatTiming};
 use super::outbox::{BufferLimits, Burst, ConnectionGrant, InFlightPushes, Outbox, json_push};
-use super::websocket::Frames;
 use crate::connection::permissions::ClientPermissions;
 use crate::connection::reply::Reply;
 use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;
 use crate::settings::Settings;
 use crate::tokens::Grant;
+use crate::transport::frames::Frames;
 
 /// Identity of a client, and the data about it that the directory shows.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -33,9 +33,9 @@ use tokio::sync::oneshot;
 
 use super::close_reason::CloseReason;
 use super::heartbeat::Pings;
-use super::websocket::Frames;
 use crate::connection::reply::Reply;
 use crate::delivery_results::Ticket;
+use crate::transport::frames::Frames;
 use phase::{DrainNotice, Phase};
 use registration::Registration;
 use resumption::{Replay, Resumption};

@@ -10,8 +10,8 @@ use super::GrantNotice;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::heartbeat::Pings;
 use crate::connection::reply::Reply;
-use crate::connection::websocket::Frames;
 use crate::delivery_results::Ticket;
+use crate::transport::frames::Frames;
 
 /// Pushes that are being written, and their tickets.
 #[derive(Debug, Default)]

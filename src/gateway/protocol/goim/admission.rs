@@ -1,0 +1,234 @@
+//! Admission of goim's clients: what the authorization service grants, or without one what the
+//! client claims.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Map, Value};
+use switchboard_directory::limits::{is_name, is_optional_name};
+use switchboard_directory::{Handover, Per, Policy};
+use switchboard_runtime::{chance, clock};
+use switchboard_wire::goim::{CLIENTS_TOPIC, user_of_key, user_of_mid};
+
+use super::accepts::Accepts;
+use super::identity::Identity;
+use crate::connection::handle::{ClientInfo, Handle};
+use crate::driver;
+use crate::protocol::native::context::SocketContext;
+use crate::settings::GoimSettings;
+use crate::tokens::Grant;
+use crate::upstream::{ClientClaims, Decision, RequestAttributes, granted};
+
+/// Name of the protocol in requests to the authorization service.
+const PROTOCOL: &str = "goim";
+
+/// Policy of keys: the newest connection has the key at once, also if the former one is at a
+/// gateway that does not respond.
+const KEY_POLICY: Policy = Policy::NewestWins { per: Per::User, handover: Handover::Immediate };
+
+/// Client that may connect.
+pub(super) struct AdmittedClient {
+    pub(super) handle: Handle,
+    /// Registration of the key, if the client has a user as well.
+    pub(super) key: Option<Handle>,
+    pub(super) room: Option<Arc<str>>,
+    /// All first topics, with the room.
+    pub(super) topics: Vec<Arc<str>>,
+    pub(super) accepts: Accepts,
+    /// Longest time without a heartbeat.
+    pub(super) silence_max: Duration,
+}
+
+/// Permissions that the authorization service grants.
+#[derive(Debug)]
+struct GoimGrant {
+    identity: Identity,
+    /// User and permissions in our own terms.
+    grant: Grant,
+    is_anonymous: bool,
+    silence_max: Option<Duration>,
+}
+
+/// Decides on a client by its authentication message. The error is a sentence for the log.
+pub(super) async fn admit(
+    context: &SocketContext,
+    settings: &GoimSettings,
+    body: &[u8],
+    attributes: &RequestAttributes,
+    remote: Option<&Arc<str>>,
+) -> Result<AdmittedClient, String> {
+    let Some(service) = &context.admission else {
+        let identity = Identity::read(body)?;
+        return admitted(context, identity, None, remote, settings.silence_max());
+    };
+    let claimed = ClientClaims { foreign: Some((PROTOCOL, body)), ..ClientClaims::default() };
+    let granted = service.ask_for(&claimed, attributes, read_grant).await.map_err(|denied| {
+        context.meters.auth_failed(denied.reason);
+        denied.to_string()
+    })?;
+    let GoimGrant { identity, grant, is_anonymous, silence_max } = granted;
+    if context.find_app(grant.app.as_deref()).await.map_err(|denied| denied.to_string())?.is_some() {
+        return Err(String::from("clients of goim exist only in the default app"));
+    }
+    let silence_max = silence_max.unwrap_or(settings.silence_max());
+    admitted(context, identity, Some((grant, is_anonymous)), remote, silence_max)
+}
+
+/// Reads the answer of the authorization service: the fields of goim, and any claims of a token.
+fn read_grant(mut claims: Map<String, Value>) -> Decision<GoimGrant> {
+    let mut take = |names: &[&str]| names.iter().filter_map(|name| claims.remove(*name)).find(|value| !value.is_null());
+    let text = |value: Option<Value>, name: &str| match value {
+        None => Ok(String::new()),
+        Some(Value::String(text)) => Ok(text),
+        Some(_) => Err(format!("{name} has to be a string")),
+    };
+    let mid = match take(&["mid"]) {
+        None => 0,
+        Some(Value::String(mid)) => mid.parse().map_err(|_| String::from("mid has to be an integer"))?,
+        Some(mid) => mid.as_i64().ok_or("mid has to be an integer")?,
+    };
+    let key = text(take(&["key"]), "key")?;
+    let room = text(take(&["room", "room_id"]), "room")?;
+    let accepts = take(&["accepts"]).map_or(Ok(Vec::new()), serde_json::from_value);
+    let accepts = accepts.map_err(|_| "accepts has to be a list of operations")?;
+    let silence_max = match take(&["heartbeat"]) {
+        None => None,
+        Some(seconds) => Some(read_seconds(&seconds).ok_or("heartbeat has to be a positive number of seconds")?),
+    };
+    let is_anonymous = mid == 0 && !claims.contains_key("user") && !claims.contains_key("sub");
+    if let Some(user) = user_of_mid(mid) {
+        claims.insert(String::from("user"), user.into());
+    } else if is_anonymous {
+        // Replaced by the name of the key.
+        claims.insert(String::from("user"), PROTOCOL.into());
+    }
+    // goim lets every client change its room, so only an explicit claim restricts that.
+    claims.entry("subscribe").or_insert_with(|| "*".into());
+    let identity = Identity { mid, key, room, accepts };
+    Ok(granted(claims)?.map(|grant| GoimGrant { identity, grant, is_anonymous, silence_max }))
+}
+
+fn read_seconds(seconds: &Value) -> Option<Duration> {
+    Duration::try_from_secs_f64(seconds.as_f64()?).ok().filter(|time| !time.is_zero())
+}
+
+/// Creates the registrations of a client that may connect.
+fn admitted(
+    context: &SocketContext,
+    identity: Identity,
+    grant: Option<(Grant, bool)>,
+    remote: Option<&Arc<str>>,
+    silence_max: Duration,
+) -> Result<AdmittedClient, String> {
+    let Identity { mid, key, room, accepts: wanted } = identity;
+    let user = match &grant {
+        Some((grant, is_anonymous)) => (!is_anonymous).then(|| grant.user.to_string()),
+        None => user_of_mid(mid),
+    };
+    let key_user = match key.as_str() {
+        "" => None,
+        key => Some(user_of_key(key).ok_or("a key is at most 246 bytes of text without control characters")?),
+    };
+    if !room.is_empty() && !is_name(&room) {
+        return Err(String::from("a room is at most 128 bytes of text without control characters"));
+    }
+    let mut accepts = Accepts::default();
+    accepts.add(&wanted).map_err(|error| error.to_string())?;
+    let connected_at_ms = clock::wall_ms();
+    let who = |user: String, device: &str, meta| ClientInfo {
+        user: user.into(),
+        device: device.into(),
+        remote: remote.cloned(),
+        meta,
+        connected_at_ms,
+    };
+    let grant = grant.map(|(grant, _)| grant);
+    let meta = grant.as_ref().and_then(|grant| grant.meta.clone());
+    // goim has no limit for the connections of a user, so only an explicit policy sets one.
+    let is_limited =
+        grant.as_ref().is_some_and(|grant| grant.policy.is_some()) || context.settings.policy.claim().is_some();
+    let new = |who| match driver::handle_of(context, who, grant.as_ref()) {
+        handle if is_limited => handle,
+        handle => handle.with_policy(Policy::multi(u32::MAX)),
+    };
+    let (handle, key) = match (user, key_user) {
+        // Lookups of the user show the key as the device.
+        (Some(user), key_user) => {
+            let device = if is_optional_name(&key) { &*key } else { "" };
+            let alias = key_user.map(|key| driver::alias_of(context, who(key, "", None), KEY_POLICY));
+            (new(who(user, device, meta)), alias)
+        }
+        (None, Some(key)) => (new(who(key, "", meta)).with_policy(KEY_POLICY), None),
+        (None, None) => {
+            let unnamed = user_of_key(&uuid()).expect("a UUID is a short text");
+            (new(who(unnamed, "", meta)).with_policy(Policy::multi(1)), None)
+        }
+    };
+    let room = Some(Arc::<str>::from(room)).filter(|room| !room.is_empty());
+    let mut topics: Vec<Arc<str>> = room.iter().cloned().collect();
+    topics.push(CLIENTS_TOPIC.into());
+    topics.extend(grant.iter().flat_map(|grant| grant.rights.topics.iter().cloned()));
+    topics.sort_unstable();
+    topics.dedup();
+    Ok(AdmittedClient { handle, key, room, topics, accepts, silence_max })
+}
+
+/// Random UUID, version 4.
+fn uuid() -> String {
+    let (high, low) = (chance::number(), chance::number());
+    let (first, second, third) = (high >> 32, (high >> 16) & 0xffff, high & 0x0fff);
+    let (fourth, fifth) = (((low >> 48) & 0x3fff) | 0x8000, low & 0xffff_ffff_ffff);
+    format!("{first:08x}-{second:04x}-4{third:03x}-{fourth:04x}-{fifth:012x}")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn read(answer: Value) -> Result<GoimGrant, String> {
+        let Value::Object(claims) = answer else { panic!("{answer}") };
+        read_grant(claims).map(|granted| granted.unwrap())
+    }
+
+    #[test]
+    fn a_service_answers_in_the_terms_of_goim_or_of_tokens() {
+        let granted = read(json!({
+            "mid": 123, "key": "device-1", "room": "live://1000", "accepts": [1000], "heartbeat": 1.5, "topics": ["news"],
+        }));
+        let granted = granted.unwrap();
+        assert_eq!((&*granted.grant.user, granted.is_anonymous), ("123", false));
+        assert_eq!((granted.identity.key.as_str(), granted.identity.room.as_str()), ("device-1", "live://1000"));
+        assert_eq!(granted.silence_max, Some(Duration::from_millis(1500)));
+        assert!(granted.grant.rights.may_subscribe("live://7"), "goim restricts no room");
+        for (answer, user, is_anonymous) in [
+            (json!({ "mid": "7", "room_id": "a" }), "7", false),
+            (json!({ "sub": "alice" }), "alice", false),
+            (json!({ "mid": null, "user": "bob", "subscribe": ["b*"] }), "bob", false),
+            (json!({ "mid": 0 }), "goim", true),
+            (json!({}), "goim", true),
+        ] {
+            let granted = read(answer).unwrap();
+            assert_eq!((&*granted.grant.user, granted.is_anonymous), (user, is_anonymous));
+            assert_eq!(granted.grant.rights.may_subscribe("a"), user != "bob");
+        }
+        for (answer, why) in [
+            (json!({ "mid": 1.5 }), "mid has to be an integer"),
+            (json!({ "key": 1 }), "key has to be a string"),
+            (json!({ "accepts": ["x"] }), "accepts has to be a list"),
+            (json!({ "heartbeat": 0 }), "heartbeat has to be"),
+        ] {
+            let refused = read(answer).unwrap_err();
+            assert!(refused.contains(why), "{refused}");
+        }
+    }
+
+    #[test]
+    fn a_uuid_has_its_version_and_variant() {
+        let uuid = uuid();
+        let parts: Vec<&str> = uuid.split('-').collect();
+        assert_eq!(parts.iter().map(|part| part.len()).collect::<Vec<_>>(), [8, 4, 4, 4, 12]);
+        assert!(parts[2].starts_with('4') && "89ab".contains(&parts[3][..1]), "{uuid}");
+    }
+}

@@ -1,0 +1,104 @@
+//! TCP listener for goim's clients. It has the certificates, the PROXY protocol and the limits of
+//! the clients listener.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use switchboard_deadline::Deadline;
+use switchboard_runtime::net::http::Proxies;
+use switchboard_runtime::net::tls::{ListenerTls, OpeningByte};
+use switchboard_runtime::net::{AddressLimit, Listener, Stream};
+use tokio::io::AsyncReadExt;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::Goim;
+use super::sockets::GoimTcpSocket;
+use super::task::{self, Arrival};
+use crate::protocol::native::connection_limit::ExceededLimit;
+use crate::transport::read_throttle::ReadThrottle;
+use crate::upstream::RequestAttributes;
+
+/// Accepts clients until `stop`.
+pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: CancellationToken) {
+    let settings = &goim.context.settings;
+    let handshakes_max = settings.clients.handshakes_max;
+    let handshakes = Arc::new(Semaphore::new(handshakes_max));
+    let by_address = Arc::new(AddressLimit::new(u32::try_from(handshakes_max / 2).unwrap_or(u32::MAX)));
+    while let Some((stream, from)) = stop.run_until_cancelled(listener.accept()).await {
+        let place = by_address.take(from.ip());
+        let permit = Arc::clone(&handshakes).try_acquire_owned().ok();
+        // Trusted proxies forward the connections of all clients.
+        if permit.is_none() || (place.is_none() && !settings.proxies.trusts(from.ip())) {
+            goim.context.meters.limit_exceeded("handshakes_max");
+            continue;
+        }
+        let joining = Arc::clone(&goim);
+        goim.context.tasks.run(async move {
+            if let Some((socket, arrival)) = enter(&joining, stream, from).await {
+                drop((place, permit));
+                task::serve(joining, socket, arrival).await;
+            }
+        });
+    }
+}
+
+/// Learns the address of the client, encrypts the connection and takes a permit for the socket.
+async fn enter(
+    goim: &Goim,
+    stream: Stream,
+    from: SocketAddr,
+) -> Option<(GoimTcpSocket<ReadThrottle<Stream>>, Box<Arrival>)> {
+    let context = &goim.context;
+    let limits = &context.settings.clients;
+    let deadline = Deadline::after(limits.connect_timeout);
+    let opened = open(stream, from, &context.settings.proxies, context.settings.api.listener.tls.as_deref());
+    let (stream, first, client) = match deadline.limit(opened).await {
+        Ok(Ok(opened)) => opened,
+        // Load balancers open and close connections without data as a health check.
+        Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => return None,
+        Ok(Err(error)) => {
+            tracing::debug!(%from, %error, "a client of goim was refused");
+            return None;
+        }
+        Err(_) => {
+            context.meters.limit_exceeded("handshake_timeout");
+            return None;
+        }
+    };
+    context.await_lease().await;
+    if context.readiness.takes_clients().is_err() {
+        context.meters.turned_away("unavailable");
+        return None;
+    }
+    let address = client.ip().to_canonical();
+    let permit = context.connection_limit.take(address).map_err(|full| {
+        context.meters.turned_away(match full {
+            ExceededLimit::Gateway => "gateway_full",
+            ExceededLimit::Address => "address_full",
+        });
+    });
+    let remote: Option<Arc<str>> = Some(address.to_string().into());
+    let attributes = RequestAttributes::from(remote.clone());
+    let arrival = Arrival { permit: permit.ok()?, remote, attributes, deadline };
+    Some((GoimTcpSocket::new(ReadThrottle::new(stream, limits), first, limits), Box::new(arrival)))
+}
+
+/// Reads the PROXY protocol header and makes the TLS handshake, as far as the connection has them.
+/// Also returns the first byte of the client, if it was read, and the client's address.
+async fn open(
+    mut stream: Stream,
+    from: SocketAddr,
+    proxies: &Proxies,
+    tls: Option<&ListenerTls>,
+) -> io::Result<(Stream, Option<u8>, SocketAddr)> {
+    let client = proxies.connection(&mut stream, from).await?;
+    let Some(tls) = tls else { return Ok((stream, None, client)) };
+    let first = stream.read_u8().await?;
+    match tls.classify(first) {
+        OpeningByte::Tls => Ok((tls.accept(stream, first).await?, None, client)),
+        OpeningByte::Plain => Ok((stream, Some(first), client)),
+        OpeningByte::Refused => Err(io::Error::new(io::ErrorKind::InvalidData, "it does not begin with TLS")),
+    }
+}

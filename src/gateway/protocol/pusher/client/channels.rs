@@ -1,0 +1,266 @@
+//! Subscriptions of a client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+use switchboard_api::pusher::cache;
+use switchboard_api::pusher::events::VIEW_AGE_MAX;
+use switchboard_api::pusher::names::{USER_CHANNEL, is_cache};
+use switchboard_directory::scope::{self, Membership};
+use switchboard_directory::{AppEvent, Revision};
+use switchboard_push::view::View;
+use switchboard_wire::close::CloseCode;
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::work::Confirmation;
+use super::{Client, Step};
+use crate::connection::reply::SubscriptionError;
+use crate::delivery::tail_of;
+use crate::protocol::native::task::DisconnectCause;
+use crate::protocol::pusher::frames::{self, EventFrame};
+use crate::protocol::pusher::requests::Subscribe;
+use crate::protocol::pusher::{Pusher, authorization};
+use crate::session::requests::submit;
+use crate::session::subscription::UnconfirmedSubscription;
+use crate::transport::frames::Frames;
+
+/// Types and statuses of refused subscriptions, as soketi sends them.
+const AUTH_ERROR: (&str, u16) = ("AuthError", 401);
+const LIMIT_REACHED: (&str, u16) = ("LimitReached", 4100);
+
+/// Channel of a client.
+pub(super) struct Channel {
+    pub(super) topic: Arc<str>,
+    /// Topic of the membership in a presence channel.
+    pub(super) membership: Option<Arc<str>>,
+    pub(super) phase: Phase,
+}
+
+/// Phase of a subscription.
+pub(super) enum Phase {
+    /// The frames of the channel wait for the confirmation of the subscription with this number.
+    Pending {
+        number: u64,
+        frames: Frames,
+        has_event: bool,
+    },
+    /// The client got the cached message with this id, whose push may still arrive.
+    Replayed(Arc<str>),
+    Active,
+}
+
+/// Channels of a client.
+#[derive(Default)]
+pub(super) struct Channels {
+    /// Ordered by name. A tree would cost a client with one channel a kilobyte.
+    sorted: Vec<Channel>,
+    /// Size of the frames that wait in all pending subscriptions.
+    waiting_bytes: usize,
+}
+
+impl Channel {
+    fn waiting_bytes(&self) -> usize {
+        match &self.phase {
+            Phase::Pending { frames, .. } => frames.as_bytes().len(),
+            Phase::Replayed(_) | Phase::Active => 0,
+        }
+    }
+}
+
+impl Channels {
+    fn position(&self, name: &str) -> Result<usize, usize> {
+        self.sorted.binary_search_by(|channel| scope::bare(&channel.topic).cmp(name))
+    }
+
+    pub(super) fn get(&self, name: &str) -> Option<&Channel> {
+        self.position(name).ok().map(|at| &self.sorted[at])
+    }
+
+    /// Changes a channel, if the client has it.
+    pub(super) fn change<T>(&mut self, name: &str, change: impl FnOnce(&mut Channel) -> T) -> Option<T> {
+        let at = self.position(name).ok()?;
+        let channel = &mut self.sorted[at];
+        self.waiting_bytes -= channel.waiting_bytes();
+        let result = change(channel);
+        self.waiting_bytes += channel.waiting_bytes();
+        Some(result)
+    }
+
+    /// Whether the client is a member of a channel as this user.
+    pub(super) fn has_member(&self, user: &str) -> bool {
+        self.sorted
+            .iter()
+            .filter_map(|channel| Membership::of(channel.membership.as_deref()?))
+            .any(|of| of.user == user)
+    }
+
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
+    }
+
+    /// Adds a new channel without frames.
+    fn insert(&mut self, channel: Channel) {
+        let (Ok(at) | Err(at)) = self.position(scope::bare(&channel.topic));
+        if self.sorted.len() == self.sorted.capacity() {
+            self.sorted.reserve_exact(1 + self.sorted.len() / 4);
+        }
+        self.sorted.insert(at, channel);
+    }
+
+    fn remove(&mut self, name: &str) -> Option<Channel> {
+        let channel = self.sorted.remove(self.position(name).ok()?);
+        self.waiting_bytes -= channel.waiting_bytes();
+        Some(channel)
+    }
+}
+
+impl Client<'_> {
+    pub(super) async fn subscribe(&mut self, request: &Subscribe) -> Step {
+        let name = &request.channel;
+        if self.channels.get(name).is_some() {
+            return self.send(&frames::error(None, &format!("Existing subscription to channel {name}"))).await;
+        }
+        let entered = match authorization::subscription(&self.app, &self.socket_id, self.user.as_deref(), request) {
+            // Events to a user follow the sign-in.
+            Ok(_) if name.starts_with(USER_CHANNEL) => return self.send(&frames::subscribed(name, None)).await,
+            Ok(membership) => {
+                // The application has signed the user, so terminations and bans have to find it.
+                if let Some(member) = membership.as_deref().and_then(Membership::of) {
+                    self.list_as(member.user).await?;
+                }
+                self.enter(name, membership).map_err(|why| (LIMIT_REACHED, why))
+            }
+            Err(why) => Err((AUTH_ERROR, why)),
+        };
+        let Err((kind, why)) = entered else { return Ok(()) };
+        self.send(&frames::error(None, &why)).await?;
+        self.send(&frames::subscription_error(name, kind, &why)).await
+    }
+
+    /// Begins an authorized subscription, unless it exceeds a limit.
+    fn enter(&mut self, name: &str, membership: Option<Arc<str>>) -> Result<(), String> {
+        let (context, topic) = (&self.pusher.context, scope::scoped(&self.app.id, name));
+        if let Some(own) = membership.as_deref().and_then(Membership::of) {
+            let (members, max) = (context.replica.members(), self.app.settings.presence_members_max);
+            if !members.contains(&own) && members.of_channel(own.app, name).count() >= max as usize {
+                return Err(format!(
+                    "The presence channel has its maximum of {max} members; see presence_members_max of the app"
+                ));
+            }
+        }
+        let handle = Arc::clone(&self.connection.handle);
+        let asked = UnconfirmedSubscription::asked(&context.table, handle, vec![Arc::clone(&topic)]);
+        let (mut subscription, committed) = asked.map_err(|error| error.into_parts().1)?;
+        // All subscribers share one copy of the name.
+        let topic = subscription.added.first().cloned().unwrap_or(topic);
+        if let Some(membership) = &membership {
+            context.table.subscriptions().hold(membership);
+            subscription.topics.push(Arc::clone(membership));
+        }
+        submit(&context.table, &context.commands, subscription);
+        self.subscriptions += 1;
+        let (number, is_member) = (self.subscriptions, membership.is_some());
+        self.work.add_subscription(Box::pin(settle(self.pusher, Arc::clone(&topic), number, is_member, committed)));
+        let phase = Phase::Pending { number, frames: Frames::default(), has_event: false };
+        self.channels.insert(Channel { topic, membership, phase });
+        Ok(())
+    }
+
+    /// Confirms a subscription, unless the client has ended it meanwhile.
+    pub(super) async fn confirm(&mut self, confirmation: Confirmation) -> Step {
+        self.write_queued().await?;
+        let activate = |channel: &mut Channel| match channel.phase {
+            Phase::Pending { number, .. } if number == confirmation.number => {
+                Some((std::mem::replace(&mut channel.phase, Phase::Active), channel.membership.clone()))
+            }
+            _ => None,
+        };
+        let topic = &confirmation.topic;
+        let Some((Phase::Pending { frames: waiting, has_event, .. }, membership)) =
+            self.channels.change(scope::bare(topic), activate).flatten()
+        else {
+            return Ok(());
+        };
+        let (pusher, name, mut out) = (self.pusher, scope::bare(topic), Frames::default());
+        pusher.context.table.subscriptions().set_settled(topic);
+        out.text(&match membership.as_deref().and_then(Membership::of) {
+            Some(own) => pusher.presence.enter(topic, own, &self.connection.handle),
+            None => frames::subscribed(name, None),
+        });
+        match confirmation.cached {
+            // An event since the subscription replaces the cached one.
+            _ if has_event || !is_cache(name) => {}
+            Some(cached) => {
+                let event = pusher.translations.of(&tail_of(&cached.message).into(), |push| EventFrame::of(push, None));
+                event.iter().for_each(|event| out.text(&event.text));
+                self.channels.change(name, |channel| channel.phase = Phase::Replayed(Arc::clone(&cached.message.id)));
+            }
+            None => {
+                out.text(&frames::cache_miss(name));
+                pusher.webhooks.post(&self.app, AppEvent::CacheMiss, name, json!({}));
+            }
+        }
+        out.append(waiting);
+        self.connection.write(out).await
+    }
+
+    pub(super) async fn unsubscribe(&mut self, name: &str) -> Step {
+        let Some(Channel { topic, membership, .. }) = self.channels.remove(name) else { return Ok(()) };
+        let serial = self.connection.handle.serial();
+        let subscriptions = self.pusher.context.table.subscriptions();
+        if let Some(membership) = membership {
+            self.pusher.presence.leave(&topic, serial);
+            subscriptions.release(membership);
+        }
+        subscriptions.unsubscribe(serial, &[topic]);
+        // Drops the queued changes of members, which a later subscription must not get.
+        self.write_queued().await
+    }
+
+    /// Ends all memberships. Those of a client that is about to return last for the grace.
+    pub(super) fn leave_channels(&mut self, returns: bool) {
+        let (table, mut memberships) = (Arc::clone(&self.pusher.context.table), Vec::new());
+        for Channel { topic, membership, .. } in
+            std::mem::take(&mut self.channels).sorted.into_iter().filter(|of| of.membership.is_some())
+        {
+            self.pusher.presence.leave(&topic, self.connection.handle.serial());
+            memberships.extend(membership);
+        }
+        let has_grace = returns && !memberships.is_empty();
+        let release = move || memberships.into_iter().for_each(|membership| table.subscriptions().release(membership));
+        if !has_grace {
+            return release();
+        }
+        let grace = Duration::from_millis(self.app.settings.presence_grace_ms.into());
+        self.pusher.context.tasks.run(async move {
+            sleep(grace).await;
+            release();
+        });
+    }
+}
+
+/// Waits until every sender knows a subscription. The libraries never repeat a subscription on the
+/// same socket, so a failure closes it.
+async fn settle(
+    pusher: &Pusher,
+    topic: Arc<str>,
+    number: u64,
+    is_member: bool,
+    committed: oneshot::Receiver<Result<Revision, SubscriptionError>>,
+) -> Result<Confirmation, DisconnectCause> {
+    let (context, failed) = (&pusher.context, || DisconnectCause::Closed(CloseCode::Overloaded.into()));
+    let Ok(Ok(revision)) = committed.await else { return Err(failed()) };
+    if is_member || !context.table.subscriptions().is_settled(&topic) {
+        sleep(VIEW_AGE_MAX).await;
+    }
+    if is_member {
+        context.replica.reach(revision, context.settings.registrar.register_wait).await.map_err(|_| failed())?;
+    }
+    let cached = match is_cache(scope::bare(&topic)) {
+        true => Box::pin(cache::recall(&*pusher.backend, &topic)).await,
+        false => None,
+    };
+    Ok(Confirmation { topic, number, cached })
+}

@@ -1,0 +1,65 @@
+//! Events that a client sends to the other subscribers of a channel.
+
+use serde_json::json;
+use switchboard_api::app_metrics;
+use switchboard_api::pusher::events::{ChannelEvent, payload, publish};
+use switchboard_api::pusher::names::ChannelKind;
+use switchboard_directory::AppEvent;
+use switchboard_directory::scope::Membership;
+
+use super::Client;
+use crate::protocol::pusher::frames::EVENT_REFUSED;
+use crate::protocol::pusher::requests::ClientEvent;
+
+impl Client<'_> {
+    /// Sends an event on its way. The error has the code and the message for the client.
+    pub(super) fn pass_on(&mut self, event: &ClientEvent) -> Result<(), (Option<u16>, String)> {
+        let (ClientEvent { name, channel, data }, pusher) = (event, self.pusher);
+        let Some(membership) = self.channels.get(channel).map(|channel| channel.membership.clone()) else {
+            return Err((
+                None,
+                format!("Cannot broadcast client event (connection not subscribed to channel {channel:.200})"),
+            ));
+        };
+        self.check(event).map_err(|why| (Some(EVENT_REFUSED), why))?;
+        let sender = membership.as_deref().and_then(Membership::of).map(|member| member.user);
+        let except = Some(self.connection_id());
+        let order = ChannelEvent { channel, name, data: &payload(data), except, sender }.order(&self.app.id);
+        let sending = async move {
+            // The protocol has no answer to a client event.
+            let _ = publish(&*pusher.backend, vec![order]).await;
+        };
+        if !self.work.add_event(Box::pin(sending)) {
+            return Err((Some(EVENT_REFUSED), String::from("Too many client events of this connection are under way")));
+        }
+        app_metrics::events(&pusher.process, &self.app.id, "client", 1);
+        let mut fields = json!({ "event": name, "data": data, "socket_id": self.socket_id });
+        if let Some(user) = sender {
+            fields["user_id"] = json!(user);
+        }
+        pusher.webhooks.post(&self.app, AppEvent::ClientEvent, channel, fields);
+        Ok(())
+    }
+
+    fn check(&mut self, event: &ClientEvent) -> Result<(), String> {
+        let settings = self.app.settings;
+        let (rate, bytes_max) = (settings.client_events_per_second, settings.event_bytes_max);
+        if !settings.client_events {
+            return Err(String::from("Client events are off; turn on client_events in the settings of the app"));
+        }
+        if !matches!(ChannelKind::of(&event.channel)?, ChannelKind::Private | ChannelKind::Presence) {
+            return Err(String::from("Client events need a presence channel, or a private one without encryption"));
+        }
+        if event.data.len() > bytes_max as usize {
+            return Err(format!(
+                "The data content of this event exceeds the allowed maximum ({bytes_max} bytes); see event_bytes_max of the app"
+            ));
+        }
+        if rate > 0 && !self.event_rate.take(rate, rate, self.pusher.context.now_ms()) {
+            return Err(format!(
+                "Rejected client event because of rate limiting: client_events_per_second of the app is {rate}"
+            ));
+        }
+        Ok(())
+    }
+}

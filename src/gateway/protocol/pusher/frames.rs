@@ -1,0 +1,135 @@
+//! Frames for clients. `data` is a string with JSON text, except in errors and after a sign-in: the
+//! libraries for Swift and Java depend on exactly that.
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use switchboard_api::pusher::events::{sender_of, text_of};
+use switchboard_api::pusher::names::{USER_CHANNEL, is_reserved};
+use switchboard_directory::scope::Membership;
+
+use crate::driver::pushes::PushFields;
+
+/// Name of the event for a push without one.
+const DEFAULT_EVENT: &str = "message";
+
+/// Maximum bytes of the name of a refused channel in the refusal.
+const ECHOED_BYTES_MAX: usize = 1024;
+
+/// Code of the error for a refused client event.
+pub(super) const EVENT_REFUSED: u16 = 4301;
+
+/// Code of the error for a watchlist above its limit.
+pub(super) const WATCHLIST_CUT: u16 = 4302;
+
+#[derive(Serialize)]
+struct Envelope<'a, D> {
+    event: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    channel: Option<&'a str>,
+    data: D,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user_id: Option<&'a str>,
+}
+
+fn frame(event: &str, channel: Option<&str>, data: impl Serialize) -> String {
+    serde_json::to_string(&Envelope { event, channel, data, user_id: None }).expect("a frame has a JSON form")
+}
+
+pub(super) fn established(socket_id: &str, activity_timeout_s: u64) -> String {
+    let data = format!(r#"{{"socket_id":"{socket_id}","activity_timeout":{activity_timeout_s}}}"#);
+    frame("pusher:connection_established", None, data)
+}
+
+pub(super) fn pong() -> String {
+    frame("pusher:pong", None, "{}")
+}
+
+pub(super) fn error(code: Option<u16>, message: &str) -> String {
+    frame("pusher:error", None, json!({ "code": code, "message": message }))
+}
+
+/// Error that pusher-js and Echo hand to the callbacks of a channel.
+pub(super) fn subscription_error(channel: &str, (kind, status): (&str, u16), message: &str) -> String {
+    let data = json!({ "type": kind, "error": message, "status": status });
+    // A longer name is invalid, and is not worth its memory.
+    let channel = &channel[..channel.floor_char_boundary(ECHOED_BYTES_MAX)];
+    frame("pusher:subscription_error", Some(channel), data.to_string())
+}
+
+pub(super) fn signed_in(user_data: &str) -> String {
+    frame("pusher:signin_success", None, json!({ "user_data": user_data }))
+}
+
+/// Confirmation of a subscription, with the members of a presence channel.
+pub(super) fn subscribed(channel: &str, members: Option<&[Membership<'_>]>) -> String {
+    let data = members.map(|members| {
+        let ids: Value = members.iter().map(|member| member.user).collect();
+        let hash: Vec<String> =
+            members.iter().map(|member| format!("{}:{}", json!(member.user), member.info)).collect();
+        format!(r#"{{"presence":{{"ids":{ids},"hash":{{{}}},"count":{}}}}}"#, hash.join(","), members.len())
+    });
+    frame("pusher_internal:subscription_succeeded", Some(channel), data.as_deref().unwrap_or("{}"))
+}
+
+pub(super) fn member(member: &Membership<'_>, is_added: bool) -> String {
+    let (user, channel) = (json!(member.user), Some(member.channel));
+    match is_added {
+        true => frame(
+            "pusher_internal:member_added",
+            channel,
+            format!(r#"{{"user_id":{user},"user_info":{}}}"#, member.info),
+        ),
+        false => frame("pusher_internal:member_removed", channel, format!(r#"{{"user_id":{user}}}"#)),
+    }
+}
+
+pub(super) fn subscription_count(channel: &str, count: u64) -> String {
+    frame("pusher_internal:subscription_count", Some(channel), format!(r#"{{"subscription_count":{count}}}"#))
+}
+
+pub(super) fn cache_miss(channel: &str) -> String {
+    frame("pusher:cache_miss", Some(channel), "{}")
+}
+
+/// Translates the frame of our own protocol about followed users.
+pub(super) fn watchlist(users_frame: &str) -> Option<String> {
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Users {
+        online: Vec<String>,
+        offline: Vec<String>,
+    }
+    let Users { online, offline } = serde_json::from_str(users_frame).ok()?;
+    let changes = [("online", online), ("offline", offline)].into_iter().filter(|(_, users)| !users.is_empty());
+    let events: Value = changes.map(|(name, users)| json!({ "name": name, "user_ids": users })).collect();
+    Some(frame("pusher_internal:watchlist_events", None, json!({ "events": events }).to_string()))
+}
+
+/// Channel of a frame from this module.
+pub(super) fn channel_of(frame: &str) -> Option<&str> {
+    // Neither the server's events nor channels have characters that JSON escapes.
+    frame.split_once(r#"","channel":""#)?.1.split('"').next()
+}
+
+/// Push as an event.
+#[derive(Debug)]
+pub(super) struct EventFrame {
+    /// Channel to which the client has to be subscribed.
+    pub(super) channel: Option<String>,
+    pub(super) text: String,
+    pub(super) is_of_client: bool,
+}
+
+impl EventFrame {
+    /// Translates a push, which is for this signed-in user, if any. `None` if the name of its event
+    /// is reserved for the server.
+    pub(super) fn of(push: PushFields<'_>, user: Option<&str>) -> Option<Self> {
+        let event = Some(push.event.as_deref().unwrap_or(DEFAULT_EVENT)).filter(|event| !is_reserved(event))?;
+        let data = push.data_b64.unwrap_or_else(|| text_of(push.data.map_or("null", RawValue::get)));
+        let of_user = user.map(|user| format!("{USER_CHANNEL}{user}"));
+        let channel = push.topic.as_deref().or(of_user.as_deref());
+        let text = serde_json::to_string(&Envelope { event, channel, data, user_id: sender_of(&push.id) }).ok()?;
+        Some(Self { channel: push.topic.map(Into::into), text, is_of_client: event.starts_with("client-") })
+    }
+}
