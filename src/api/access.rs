@@ -28,8 +28,8 @@ pub(super) use rights::rights;
 pub(super) use tenant::{IgnoredApp, Tenant};
 
 use super::audit::{AuditTarget, AuditedRequest};
-use super::request::Segment;
-use super::{Api, Error, request};
+use super::{Api, Error};
+use crate::extract::request::{self, Segment};
 use rules::{Access, Reach, Rule, RuleMissing};
 
 /// Whether requests need a key.

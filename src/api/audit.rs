@@ -21,10 +21,10 @@ use tokio::sync::oneshot;
 
 use super::access::rules::Rule;
 use super::access::{Caller, KeyPolicy, Tenant};
-use super::observe::RequestId;
-use super::read::Freshness;
-use super::request::{Query, Segment};
 use super::{Api, Backend, Error, marks};
+use crate::extract::read::Freshness;
+use crate::extract::request::{Query, Segment};
+use crate::middleware::observe::RequestId;
 use crate::telemetry;
 
 /// Module of the log lines, for filters.

@@ -16,11 +16,13 @@ use switchboard_wire::http::ErrorBody;
 use tokio::runtime::{Builder, Runtime};
 use tower_service::Service;
 
-use super::connections::Cursor;
-use super::read::Freshness;
-use super::request::{self, Query};
 use super::testing::TestBackend;
-use super::{ApiLimits, Error, answer, bans, goim, marks, router};
+use super::{ApiLimits, Error, answer, marks, router};
+use crate::compat::goim;
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query};
+use crate::routes::bans;
+use crate::routes::connections::Cursor;
 
 /// Above the length of any answer.
 const ANSWER_BYTES_MAX: usize = 16 << 20;

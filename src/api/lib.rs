@@ -11,50 +11,28 @@
 pub mod access;
 mod answer;
 pub mod app_metrics;
-mod apps;
 mod audit;
 mod backend;
-mod bans;
-mod batch;
-mod body;
-mod body_budget;
-mod connections;
+mod compat;
 mod console;
-mod control;
-mod cors;
 pub mod courier;
-mod drain;
 mod error;
+mod extract;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod fuzz;
-mod gateways;
-mod goim;
-mod keys;
 mod limits;
-mod logout;
 pub mod marks;
-mod members;
+mod middleware;
 pub mod nodes;
-mod not_implemented;
-mod observe;
 mod openapi;
-mod parameters;
 pub mod pattern;
-mod process;
 mod process_metrics;
-mod push;
 pub mod pusher;
-mod read;
-mod request;
-mod respell;
-mod sessions;
+mod routes;
 pub mod shares;
 pub mod signature;
 mod spelling;
-mod state;
-mod strict;
-mod sync;
 pub mod telemetry;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), expect(dead_code, reason = "tests use all of it, fuzzing does not"))]
@@ -63,11 +41,6 @@ mod testing;
 #[cfg(test)]
 mod tests;
 pub mod token_bucket;
-mod topics;
-mod unknown_names;
-mod users;
-mod watch;
-mod webhooks;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -97,8 +70,14 @@ pub use goim::GoimNodes;
 pub use limits::{ApiLimits, PUSH_BYTES_CEILING};
 pub use webhooks::is_over as webhook_is_over;
 
+use compat::goim;
 use error::Error;
-use read::Freshness;
+use extract::read::Freshness;
+use middleware::{cors, observe, parameters, respell};
+use routes::{
+    apps, bans, connections, control, drain, gateways, keys, logout, members, not_implemented, process, push, sessions,
+    state, topics, users, watch, webhooks,
+};
 
 /// Routes of the API over `backend`. Serve them with [`switchboard_runtime::net::http::serve`],
 /// which also ends watches when the listener shuts down.
@@ -127,7 +106,7 @@ pub fn routers(backend: Arc<dyn Backend>, limits: ApiLimits, taken: &[String]) -
     };
     let console = console.layer(from_fn_with_state(api.clone(), observe::observe));
     let of_pusher = |taken| {
-        let routes = pusher::routes().merge(pusher::health(taken));
+        let routes = compat::pusher::routes().merge(compat::pusher::health(taken));
         routes.route_layer(from_fn_with_state(api.clone(), observe::observe)).with_state(api.clone())
     };
     let (for_services, for_clients) = (of_pusher(&[]), of_pusher(taken));

@@ -14,8 +14,9 @@ use switchboard_runtime::net::CONNECT_TIMEOUT;
 use switchboard_runtime::net::http::{Client, ClientError, PeerKind, ResponseStream};
 use switchboard_wire::http::{ErrorCode, Member};
 
-use crate::request::Query;
-use crate::{Api, Error, KeyPolicy, answer, process};
+use crate::extract::request::Query;
+use crate::routes::process;
+use crate::{Api, Error, KeyPolicy, answer};
 
 /// Header of a relayed answer, with the id of its node. Earlier releases ignore the parameter and
 /// answer for themselves, without this header.

@@ -8,7 +8,8 @@ use serde::Serialize;
 use switchboard_wire::http::{InApp, KeyDetails};
 
 use super::{KeyPolicy, credentials};
-use crate::{Api, Error, answer, keys};
+use crate::routes::keys;
+use crate::{Api, Error, answer};
 
 /// Rights of a caller.
 #[derive(Debug, Serialize, JsonSchema)]

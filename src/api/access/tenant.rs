@@ -13,7 +13,7 @@ use switchboard_wire::http::{APP_HEADER, ErrorCode};
 
 use super::Caller;
 use super::rules::{Access, Rule, Tenancy};
-use crate::request::{self, Query};
+use crate::extract::request::{self, Query};
 use crate::{Api, Error};
 
 /// App of a request. A request that names none belongs to the default app.

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use switchboard_wire::http::{ErrorBody, ErrorCode};
 
 use super::Components;
-use crate::goim::envelope::EnvelopedError;
+use crate::compat::goim::envelope::EnvelopedError;
 
 /// Response without success.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,8 +11,9 @@ use switchboard_directory::limits::{
 };
 use switchboard_peer::lease;
 
-use crate::apps::fields;
-use crate::{ApiLimits, watch};
+use crate::ApiLimits;
+use crate::routes::apps::fields;
+use crate::routes::watch;
 
 /// Text without control characters. Its length is limited in bytes, so a text of other characters
 /// than ASCII can be refused although it is short enough here.

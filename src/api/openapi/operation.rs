@@ -11,8 +11,10 @@ use super::Components;
 use super::failure::{self, Failure};
 use super::parameter::{self, Parameter};
 use super::schemas::SchemaOf;
+use crate::ApiLimits;
 use crate::access::rules::{self, Access, Rule};
-use crate::{ApiLimits, goim, strict};
+use crate::compat::goim;
+use crate::extract::strict;
 
 const JSON: &str = "application/json";
 

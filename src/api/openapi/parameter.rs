@@ -6,7 +6,8 @@ use switchboard_directory::limits::{
 };
 
 use super::limits::{name, text, topic};
-use crate::{ApiLimits, push, watch};
+use crate::ApiLimits;
+use crate::routes::{push, watch};
 
 /// Parameter of an operation.
 #[derive(Debug, Clone, Copy)]

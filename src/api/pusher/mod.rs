@@ -1,6 +1,5 @@
 //! Pusher protocol, as far as directory nodes and gateways share it.
 //!
-//! - `request`: signed requests of services; `trigger` and `queries`: their handlers
 //! - [`names`] of channels, events and sockets; [`signature`]s
 //! - [`events`] on their way to clients; the [`cache`] of last events; [`counts`] of subscribers
 //! - [`webhooks`]: delivery to the receivers of an app
@@ -11,45 +10,19 @@ pub mod cache;
 pub mod counts;
 pub mod events;
 pub mod names;
-mod queries;
-mod request;
 pub mod signature;
-mod trigger;
 pub mod webhooks;
 
 use std::sync::Arc;
 
-use axum::Router;
-use axum::routing::{get, post};
 use switchboard_directory::{App, Apps};
 use switchboard_push::view::FreshnessError;
 
-use crate::{Api, Backend};
-pub use trigger::request_bytes_max;
+use crate::Backend;
+pub use crate::compat::pusher::trigger::request_bytes_max;
 
 /// Paths of the health checks that users of Reverb and soketi know.
 pub const HEALTH_PATHS: [&str; 3] = ["/up", "/ready", "/accept-traffic"];
-
-/// Routes of services. The signature of a request stands in for a key.
-pub(super) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/apps/{app}/events", post(trigger::one))
-        .route("/apps/{app}/batch_events", post(trigger::batch))
-        .route("/apps/{app}/channels", get(queries::channels))
-        .route("/apps/{app}/channels/{name}", get(queries::channel))
-        .route("/apps/{app}/channels/{name}/users", get(queries::users))
-        .route("/apps/{app}/connections", get(queries::connections))
-        .route("/apps/{app}/users/{name}/terminate_connections", post(queries::terminate))
-        .route("/apps/{app}/users/{name}/force_reconnect", post(queries::force_reconnect))
-        // The library for Python leaves the app out.
-        .route("/users/{name}/terminate_connections", post(queries::terminate))
-}
-
-/// Health checks at those of [`HEALTH_PATHS`] that are not `taken`.
-pub(super) fn health(taken: &[String]) -> Router<Api> {
-    let free = HEALTH_PATHS.into_iter().filter(|path| taken.iter().all(|other| other != path));
-    free.fold(Router::new(), |routes, path| routes.route(path, get(queries::health)))
-}
 
 /// Finds an app. `None` is exact: an app that was just made is found.
 ///

@@ -28,7 +28,7 @@ pub fn check_secret(app: &App) -> Result<(), String> {
 }
 
 /// Signs a text with the current secret, if that is usable.
-pub(super) fn sign(app: &App, text: &[u8]) -> Option<String> {
+pub(crate) fn sign(app: &App, text: &[u8]) -> Option<String> {
     Some(hex::encode(mac(&app.secret, text)?.finalize().into_bytes()))
 }
 

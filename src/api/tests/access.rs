@@ -49,9 +49,9 @@ fn routes() -> BTreeSet<String> {
     let mut found = BTreeSet::new();
     let sources = [
         include_str!("../lib.rs"),
-        include_str!("../push.rs"),
-        include_str!("../sessions.rs"),
-        include_str!("../goim/mod.rs"),
+        include_str!("../routes/push.rs"),
+        include_str!("../routes/sessions.rs"),
+        include_str!("../compat/goim/mod.rs"),
     ];
     for source in sources {
         for route in source.split(".route(\"").skip(1) {
@@ -66,7 +66,7 @@ fn routes() -> BTreeSet<String> {
             }
         }
     }
-    for reserved in include_str!("../not_implemented.rs").split("(\"/").skip(1) {
+    for reserved in include_str!("../routes/not_implemented.rs").split("(\"/").skip(1) {
         found.insert(format!("* /{}", reserved.split_once('"').unwrap().0));
     }
     found

@@ -2,10 +2,10 @@
 
 use switchboard_wire::http::{AppBody, AppDetails, AppList, RotateBody};
 
-use crate::apps::deliveries::AppDeliveries;
 use crate::openapi::failure::{CONFLICT, NOT_FOUND, TIMEOUT};
 use crate::openapi::operation::{Answer, Body, Operation};
 use crate::openapi::parameter::OF_READS;
+use crate::routes::apps::deliveries::AppDeliveries;
 
 pub(super) const OPERATIONS: &[Operation] = &[
     Operation {

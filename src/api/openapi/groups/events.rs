@@ -23,7 +23,7 @@ pub(super) const OPERATIONS: &[Operation] = &[
     },
     Operation {
         description: "The response has the generated secret, which no other response shows.",
-        body: Some(Body::of::<crate::webhooks::NewWebhook>(
+        body: Some(Body::of::<crate::routes::webhooks::NewWebhook>(
             r#"{"url":"https://example.com/changes","types":["user.online"]}"#,
         )),
         answers: &[Answer::json::<WebhookAnswer>(201, "Events after `revision` are posted.")],

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::goim::envelope::Envelope;
-use crate::goim::nodes::{Instance, Weighted};
-use crate::goim::online::{Top, Total};
-use crate::goim::push::PushTotals;
+use crate::compat::goim::envelope::Envelope;
+use crate::compat::goim::nodes::{Instance, Weighted};
+use crate::compat::goim::online::{Top, Total};
+use crate::compat::goim::push::PushTotals;
 use crate::openapi::failure::{Failure, KEY_REUSED, UNAVAILABLE};
 use crate::openapi::operation::{Answer, Body, Operation};
 use crate::openapi::parameter::{

@@ -5,7 +5,7 @@ use switchboard_wire::http::Info;
 use crate::access::Rights;
 use crate::openapi::failure::{UNAUTHORIZED, UNAVAILABLE};
 use crate::openapi::operation::{Answer, Operation};
-use crate::process::{Live, Ready};
+use crate::routes::process::{Live, Ready};
 
 pub(super) const OPERATIONS: &[Operation] = &[
     Operation {

@@ -1,0 +1,153 @@
+//! Numbers of clients, counted at the time of the request.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use futures_util::future::join_all;
+use schemars::JsonSchema;
+use serde::Serialize;
+use switchboard_directory::{Epoch, Session, Topic};
+use switchboard_push::view::FreshnessError;
+use switchboard_wire::goim;
+use switchboard_wire::http::TopicCount;
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
+
+use super::arguments::{integer, require, text};
+use super::envelope::{Refusal, done, unanswered};
+use crate::access::{Caller, Tenant};
+use crate::extract::read::Freshness;
+use crate::extract::request::Query;
+use crate::routes::topics;
+use crate::{Api, Error};
+
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "GoimRoom")]
+pub(crate) struct Top {
+    room_id: String,
+    count: u64,
+}
+
+#[derive(Debug, Serialize, JsonSchema)]
+#[schemars(rename = "GoimTotal")]
+pub(crate) struct Total {
+    ip_count: usize,
+    conn_count: u64,
+}
+
+/// goim clients of one gateway.
+#[derive(Debug, Default)]
+pub(super) struct GatewayClients {
+    pub(super) count: u64,
+    pub(super) addresses: HashSet<Arc<str>>,
+}
+
+/// `GET /goim/online/top?type=&limit=`
+pub(super) async fn top(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Refusal> {
+    let kind = text(&query, "type");
+    let limit = integer(&query, "limit", 64)?;
+    require(&[("Type", !kind.is_empty()), ("Limit", limit != 0)])?;
+    let Ok(limit) = usize::try_from(limit) else {
+        return Ok(StatusCode::INTERNAL_SERVER_ERROR.into_response());
+    };
+    let fresh = freshness(&api)?;
+    if !api.holds_state() {
+        return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
+    }
+    let prefix = goim::topic_of_room(kind, "");
+    let Ok(stored) = tenant.topic(&prefix) else { return Ok(done(Some([(); 0]))) };
+    Ok(match topics::largest(&api, &fresh, &stored, limit.min(api.limits.page_max)).await {
+        Ok((list, _)) => {
+            let room = |found: &TopicCount| found.topic.strip_prefix(&*prefix).map(str::to_owned);
+            // The directory learns a moment later that everybody has left a room.
+            let top = list.topics.iter().filter(|found| found.connections > 0);
+            let top = top.filter_map(|found| Some(Top { room_id: room(found)?, count: found.connections }));
+            done(Some(top.collect::<Vec<_>>()))
+        }
+        Err(error) => unanswered(error),
+    })
+}
+
+/// `GET /goim/online/room?type=&rooms=`
+pub(super) async fn room(State(api): State<Api>, caller: Caller, query: Query) -> Result<Response, Refusal> {
+    let kind = text(&query, "type");
+    let rooms: BTreeSet<&str> = query.values("rooms").collect();
+    require(&[("Type", !kind.is_empty()), ("Rooms", !rooms.is_empty())])?;
+    let topic = |room: &str| goim::topic_of_room(kind, room);
+    rooms.iter().try_for_each(|room| caller.check_subscribers(&topic(room)))?;
+    let view = api.backend.view();
+    if let Err(error) = freshness(&api)?.freshen(view).await {
+        return Ok(unanswered(error));
+    }
+    let (mut gateways, mut asked) = (BTreeMap::new(), Vec::new());
+    // Nobody can be in a room whose topic has no valid name.
+    for topic in rooms.iter().filter_map(|room| caller.tenant.topic(&topic(room)).ok()) {
+        let subscribed = view.subscribed(&topic).value;
+        asked.push(Topic { topic, sessions: subscribed.iter().map(|(epoch, _)| *epoch).collect() });
+        gateways.extend(subscribed);
+    }
+    let (counted, _) = topics::count(&api, &asked, &gateways.into_iter().collect::<Vec<_>>()).await;
+    let counts: BTreeMap<&str, u64> = counted.iter().map(|found| (&*found.topic, found.connections)).collect();
+    let count = |room: &str| counts.get(&*topic(room)).copied().unwrap_or_default();
+    Ok(done(Some(rooms.iter().map(|room| (*room, count(room))).collect::<BTreeMap<_, _>>())))
+}
+
+/// `GET /goim/online/total`
+pub(super) async fn total(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Response, Refusal> {
+    let fresh = freshness(&api)?;
+    if !api.backend.view().holds_all() {
+        return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
+    }
+    if let Err(error) = fresh.freshen(api.backend.view()).await {
+        return Ok(unanswered(error));
+    }
+    let clients = clients(&api, &tenant).await;
+    let conn_count = clients.values().map(|clients| clients.count).sum();
+    let addresses: HashSet<&Arc<str>> = clients.values().flat_map(|clients| &clients.addresses).collect();
+    Ok(done(Some(Total { ip_count: addresses.len(), conn_count })))
+}
+
+/// Freshness of a read whose parameters are goim's.
+fn freshness(api: &Api) -> Result<Freshness, Error> {
+    Freshness::from_query(&Query::default(), &api.limits)
+}
+
+/// goim clients of each gateway that has some, for a process that holds the whole directory. The
+/// gateways name their connections, and the directory has the addresses.
+pub(super) async fn clients(api: &Api, tenant: &Tenant) -> BTreeMap<Epoch, GatewayClients> {
+    if tenant.app().is_some() {
+        // Clients of goim exist only in the default app.
+        return BTreeMap::new();
+    }
+    let gateways = api.backend.view().subscribed(goim::CLIENTS_TOPIC).value;
+    let clients =
+        gateways.iter().map(|(epoch, session)| async move { (*epoch, clients_of(api, *epoch, session).await) });
+    join_all(clients).await.into_iter().collect()
+}
+
+async fn clients_of(api: &Api, epoch: Epoch, session: &Session) -> GatewayClients {
+    let mut clients = GatewayClients::default();
+    let mut after = None;
+    loop {
+        let ask = GatewayAsk::Members { topic: goim::CLIENTS_TOPIC.into(), after, limit: u32::MAX };
+        let answer = api.backend.ask_gateway(epoch, session, ask, api.limits.gateway_timeout).await;
+        let Some(GatewayAnswer::Members { members, more }) = answer else {
+            // A gateway that does not answer has at least one more client.
+            clients.count += 1;
+            return clients;
+        };
+        clients.count += members.len() as u64;
+        for member in &members {
+            // A connection that has ended meanwhile has no address.
+            let found: Result<_, FreshnessError> = api.backend.view().connection(member.id).await;
+            let address = found.ok().and_then(|found| found.value?.connection.remote.clone());
+            clients.addresses.extend(address);
+        }
+        after = members.last().map(|member| member.id.serial).or(after);
+        if !more || members.is_empty() {
+            return clients;
+        }
+    }
+}

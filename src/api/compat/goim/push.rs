@@ -1,0 +1,259 @@
+//! Pushes of goim's services.
+//!
+//! goim answers as soon as a message is in its queue. Here the answer follows when the message is
+//! in the queues of all sockets, so it also says that the receivers were found.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::Serialize;
+use switchboard_push::{Order, PushRefused, PushReport, Target};
+use switchboard_wire::goim;
+use switchboard_wire::http::PushBody;
+use switchboard_wire::peer::Ack;
+
+use super::arguments::{integer, integers, require, text};
+use super::envelope::{Code, Refusal, done, failed};
+use crate::access::{Caller, Tenant};
+use crate::extract::request::{self, Query};
+use crate::routes::push::{Outcome, RESOLVE, message_id, order, within_or_timeout};
+use crate::{Api, Error};
+
+/// Maximum wait for a view that shows every client accepted before the push. A service of goim
+/// can't name the revision that it needs. Without a majority the push goes on with a cached view.
+const FRESH_WITHIN: Duration = Duration::from_millis(250);
+
+/// Parameter that asks for the outcome in `data`, which goim does not have.
+const OUTCOME: &str = "outcome";
+
+/// Message of a service.
+struct Message {
+    id: Arc<str>,
+    operation: i64,
+    payload: Bytes,
+    rate_per_s: u64,
+    /// Whether the service asks for the outcome. The answer then waits for the sockets.
+    wants_outcome: bool,
+}
+
+/// Receivers of a list, each with its name in the request and its user.
+type Receivers = Vec<(String, Arc<str>)>;
+
+/// Outcome of a push, in numbers of connections.
+#[derive(Debug, Default, Serialize, JsonSchema)]
+#[schemars(rename = "GoimPushed")]
+pub(crate) struct PushTotals {
+    delivered: u64,
+    failed: u64,
+    /// Disconnected clients that get the message if they resume.
+    queued: u64,
+    /// Keys or mids without a connection.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    offline: Vec<String>,
+    /// Keys or mids whose gateway has not answered.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unknown: Vec<String>,
+}
+
+/// `POST /goim/push/keys?operation=&keys=`
+pub(super) async fn to_keys(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Refusal> {
+    let operation = integer(&query, "operation", 32)?;
+    let keys: BTreeSet<&str> = query.values("keys").collect();
+    let message = message(&api, &query, operation, &[&caller.tenant.stored("users")], request).await?;
+    if keys.is_empty() {
+        return Ok(failed(Code::RequestError, ""));
+    }
+    // A key that no client can have is nobody's, as in goim.
+    let user = |key: &str| Some((key.to_owned(), caller.tenant.stored(&goim::user_of_key(key)?)));
+    let pushed = to_users(&api, &caller, keys.into_iter().filter_map(user).collect(), message).await?;
+    // goim has no message for this failure.
+    Ok(pushed.unwrap_or_else(|_| failed(Code::RequestError, "")))
+}
+
+/// `POST /goim/push/mids?operation=&mids=`
+pub(super) async fn to_mids(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Refusal> {
+    let operation = integer(&query, "operation", 32)?;
+    let mids: BTreeSet<i64> = integers(&query, "mids")?.into_iter().collect();
+    let message = message(&api, &query, operation, &[&caller.tenant.stored("users")], request).await?;
+    let user = |mid: i64| Some((mid.to_string(), caller.tenant.stored(&goim::user_of_mid(mid)?)));
+    let pushed = to_users(&api, &caller, mids.into_iter().filter_map(user).collect(), message).await?;
+    Ok(pushed.unwrap_or_else(|refused| failed(Code::ServerError, &refused.to_string())))
+}
+
+/// `POST /goim/push/room?operation=&type=&room=`
+pub(super) async fn to_room(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Refusal> {
+    let operation = integer(&query, "operation", 32)?;
+    let (kind, room) = (text(&query, "type"), text(&query, "room"));
+    require(&[("Op", operation != 0), ("Type", !kind.is_empty()), ("Room", !room.is_empty())])?;
+    let topic = goim::topic_of_room(kind, room);
+    caller.check_subscribers(&topic)?;
+    let message = message(&api, &query, operation, &[&caller.tenant.stored("topic"), &topic], request).await?;
+    match caller.tenant.topic(&topic) {
+        Ok(topic) => to_many(&api, "topic", Target::Topic(topic), message).await,
+        // Nobody can be in such a room.
+        Err(_) => Ok(done(message.wants_outcome.then(PushTotals::default))),
+    }
+}
+
+/// `POST /goim/push/all?operation=&speed=`
+pub(super) async fn to_all(
+    State(api): State<Api>,
+    tenant: Tenant,
+    query: Query,
+    request: Request,
+) -> Result<Response, Refusal> {
+    let operation = integer(&query, "operation", 32)?;
+    let speed = integer(&query, "speed", 32)?;
+    require(&[("Op", operation != 0)])?;
+    let message = message(&api, &query, operation, &[&tenant.stored("all")], request).await?;
+    // goim takes a negative speed for none.
+    let rate_per_s = u64::try_from(speed).unwrap_or(0);
+    to_many(&api, "all", tenant.everybody(), Message { rate_per_s, ..message }).await
+}
+
+/// Reads the body, which is the message unchanged. `target` distinguishes messages with the same
+/// `Idempotency-Key`.
+async fn message(
+    api: &Api,
+    query: &Query,
+    operation: i64,
+    target: &[&str],
+    request: Request,
+) -> Result<Message, Refusal> {
+    let id = message_id(request.headers(), target)?;
+    // Base64 makes the message longer by a third.
+    let bytes_max = api.limits.push_bytes_max / 4 * 3;
+    let payload = request::raw(request, bytes_max, &api.limits).await;
+    let payload = payload.map_err(|error| if error.is_too_large() { error.beyond("push_bytes_max") } else { error })?;
+    let wants_outcome = !matches!(text(query, OUTCOME), "" | "0" | "false");
+    Ok(Message { id, operation, payload, rate_per_s: 0, wants_outcome })
+}
+
+impl Message {
+    /// Order for the first receiver. Orders for others can share its message.
+    fn order(&self, target: Target, api: &Api) -> Result<Order, Error> {
+        let is_many = target.is_many();
+        let body = PushBody {
+            data_b64: Some(STANDARD.encode(&self.payload)),
+            event: Some(self.operation.to_string()),
+            ack: if self.wants_outcome && self.rate_per_s == 0 { Ack::Written } else { Ack::None },
+            // The service does not learn about a missed message, so the message waits for clients
+            // that are about to resume. Broadcasts always do.
+            ttl_ms: (!is_many).then_some(u64::MAX),
+            rate_per_s: self.rate_per_s,
+            ..PushBody::default()
+        };
+        order(target, body, Arc::clone(&self.id), &api.limits)
+    }
+}
+
+/// Pushes to users. Each gateway gets the message once. The length of a request target limits their
+/// number.
+async fn to_users(
+    api: &Api,
+    caller: &Caller,
+    receivers: Receivers,
+    message: Message,
+) -> Result<Result<Response, PushRefused>, Refusal> {
+    receivers.iter().try_for_each(|(_, user)| caller.check_user(user))?;
+    let first = message.order(Target::User(Arc::default()), api)?;
+    let orders = receivers.iter().map(|(_, user)| Order { target: Target::User(Arc::clone(user)), ..first.clone() });
+    let pushed = send(api, "users", orders.collect()).await?;
+    let names = receivers.into_iter().map(|(name, _)| name);
+    Ok(pushed.map(|pushed| done(message.wants_outcome.then(|| totals(names.zip(pushed))))))
+}
+
+/// Pushes to a room or to everybody.
+async fn to_many(api: &Api, route: &'static str, target: Target, message: Message) -> Result<Response, Refusal> {
+    let order = message.order(target, api)?;
+    let pushed = send(api, route, vec![order]).await?;
+    let without_names = |pushed: Results| {
+        let totals = totals(std::iter::repeat(String::new()).zip(pushed));
+        PushTotals { offline: Vec::new(), ..totals }
+    };
+    let answer = pushed.map(|pushed| done(message.wants_outcome.then(|| without_names(pushed))));
+    Ok(answer.unwrap_or_else(|refused| failed(Code::ServerError, &refused.to_string())))
+}
+
+/// Result of each order.
+type Results = Vec<Result<PushReport, PushRefused>>;
+
+/// Pushes, and returns the reason if the push failed as a whole.
+async fn send(api: &Api, route: &'static str, orders: Vec<Order>) -> Result<Result<Results, PushRefused>, Refusal> {
+    let Some(first) = orders.first() else { return Ok(Ok(Vec::new())) };
+    let within = Duration::from_millis(first.message.timeout_ms.into()) + RESOLVE;
+    // If this fails, the view is as fresh as that of other pushes.
+    let _ = api.backend.view().refresh(FRESH_WITHIN).await;
+    let pushed = within_or_timeout(route, within, api, orders).await;
+    report(api, route, &pushed);
+    match failure(&pushed) {
+        // The key comes from the caller, so the caller has to learn what is wrong with it.
+        Some(reused @ PushRefused::KeyReused { .. }) => Err(Error::from(reused.clone()).into()),
+        Some(refused) => Ok(Err(refused.clone())),
+        None => Ok(Ok(pushed)),
+    }
+}
+
+/// Reason why a push failed: the directory can't say where a receiver is, or no gateway has
+/// answered. A single silent gateway is no reason, because a repeated push would reach the others
+/// twice.
+fn failure(pushed: &[Result<PushReport, PushRefused>]) -> Option<&PushRefused> {
+    let is_timeout = |pushed: &Result<PushReport, PushRefused>| matches!(pushed, Err(PushRefused::Timeout));
+    let is_silent = pushed.iter().all(is_timeout);
+    pushed.iter().filter_map(|pushed| pushed.as_ref().err()).find(|refused| match refused {
+        PushRefused::Offline { .. } => false,
+        PushRefused::Timeout => is_silent,
+        _ => true,
+    })
+}
+
+/// Logs failures, which the service may not see. Metrics count all of them.
+fn report(api: &Api, route: &'static str, pushed: &[Result<PushReport, PushRefused>]) {
+    let refused = pushed.iter().filter_map(|pushed| pushed.as_ref().err());
+    let refused: Vec<_> = refused.filter(|refused| !matches!(refused, PushRefused::Offline { .. })).collect();
+    let failed: u64 = pushed.iter().flatten().map(|pushed| Outcome::of(pushed).failed).sum();
+    if (failed > 0 || !refused.is_empty()) && api.goim_failures.is_due() {
+        let why = refused.first().map(ToString::to_string);
+        let receivers = refused.len();
+        tracing::warn!(route, failed, receivers, why, "a push from a service of goim did not reach all of its clients");
+    }
+}
+
+fn totals(pushed: impl Iterator<Item = (String, Result<PushReport, PushRefused>)>) -> PushTotals {
+    let mut totals = PushTotals::default();
+    for (name, pushed) in pushed {
+        match pushed {
+            Ok(pushed) => {
+                let Outcome { delivered, failed, queued, .. } = Outcome::of(&pushed);
+                totals.delivered += delivered;
+                totals.failed += failed;
+                totals.queued += queued;
+            }
+            Err(PushRefused::Offline { .. }) => totals.offline.push(name),
+            Err(_) => totals.unknown.push(name),
+        }
+    }
+    totals
+}

@@ -1,0 +1,181 @@
+//! Handlers for the channels and users of an app. Their answers are linearizable.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::{MatchedPath, State};
+use axum::http::{Extensions, StatusCode};
+use axum::response::{IntoResponse, Response};
+use serde_json::{Value, json};
+use switchboard_deadline::Deadline;
+use switchboard_directory::limits::is_user;
+use switchboard_directory::{App, Disconnect, Invalid, Release, Whom, scope};
+use switchboard_push::view::FreshnessError;
+use switchboard_runtime::clock;
+use switchboard_wire::close::CloseCode;
+use switchboard_wire::peer::{CachedEvent, Payload, RequestBody};
+
+use super::request::{Refusal, SignedRequest};
+use crate::Api;
+use crate::audit::AuditedRequest;
+use crate::pusher::events::text_of;
+use crate::pusher::names::{ChannelKind, is_cache};
+use crate::pusher::{cache, counts};
+use crate::routes::control;
+
+type Answer = Result<Json<Value>, Refusal>;
+
+/// Attributes of channels that `info` asks for.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Attributes {
+    user_count: bool,
+    subscription_count: bool,
+    cache: bool,
+}
+
+impl Attributes {
+    pub(super) fn read(info: &str) -> Result<Self, String> {
+        let mut attributes = Self::default();
+        for name in info.split(',').map(str::trim) {
+            match name {
+                "user_count" => attributes.user_count = true,
+                "subscription_count" => attributes.subscription_count = true,
+                "cache" => attributes.cache = true,
+                "occupied" | "" => {}
+                _ => {
+                    let name = crate::spelling::start_of(name);
+                    return Err(format!("info has {name:?}; it may have user_count, subscription_count and cache"));
+                }
+            }
+        }
+        Ok(attributes)
+    }
+
+    pub(super) fn is_empty(self) -> bool {
+        self == Self::default()
+    }
+}
+
+fn is_presence(channel: &str) -> bool {
+    ChannelKind::of(channel) == Ok(ChannelKind::Presence)
+}
+
+/// Object with the counts of each channel. A count that is not known is left out.
+pub(super) async fn describe(api: &Api, app: &App, channels: &[&str], attributes: Attributes) -> Vec<Value> {
+    let mut described = vec![json!({}); channels.len()];
+    if attributes.subscription_count {
+        let topics: Vec<Arc<str>> = channels.iter().map(|channel| scope::scoped(&app.id, channel)).collect();
+        let counts = counts::subscribers(&*api.backend, &topics, api.limits.gateway_timeout).await;
+        for (object, count) in described.iter_mut().zip(counts).filter(|(_, count)| count.is_some()) {
+            object["subscription_count"] = json!(count);
+        }
+    }
+    if attributes.user_count {
+        let members = api.backend.members();
+        for (object, channel) in described.iter_mut().zip(channels).filter(|(_, channel)| is_presence(channel)) {
+            object["user_count"] = json!(members.of_channel(&app.id, channel).count());
+        }
+    }
+    described
+}
+
+/// `GET /apps/{app}/channels`
+pub(super) async fn channels(State(api): State<Api>, request: SignedRequest) -> Answer {
+    let (prefix, attributes) = (request.query.get("filter_by_prefix"), Attributes::read(request.query.get("info"))?);
+    api.backend.view().linearize().await?;
+    let topics = api.backend.occupied(&scope::scoped(&request.app.id, prefix));
+    let channels: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();
+    let described = describe(&api, &request.app, &channels, attributes).await;
+    Ok(Json(json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() })))
+}
+
+/// `GET /apps/{app}/channels/{name}`
+pub(super) async fn channel(State(api): State<Api>, request: SignedRequest) -> Answer {
+    let SignedRequest { app, name, query, .. } = request;
+    let attributes = Attributes::read(query.get("info"))?;
+    ChannelKind::of(&name)?;
+    api.backend.view().linearize().await?;
+    let topic = scope::scoped(&app.id, &name);
+    let mut described = describe(&api, &app, &[&name], attributes).await.remove(0);
+    described["occupied"] = json!(!api.backend.view().subscribed(&topic).value.is_empty());
+    if attributes.cache && is_cache(&name) {
+        described["cache"] = json!(cache::recall(&*api.backend, &topic).await.as_ref().map(cached));
+    }
+    Ok(Json(described))
+}
+
+fn cached(event: &CachedEvent) -> Value {
+    let (Payload::Json(text) | Payload::Base64(text)) = &event.message.data;
+    let ttl_ms = event.at_ms.saturating_add(cache::LIFETIME_MS).saturating_sub(clock::wall_ms());
+    json!({ "data": text_of(&String::from_utf8_lossy(text)), "ttl": ttl_ms / 1000 })
+}
+
+/// `GET /apps/{app}/channels/{name}/users`
+pub(super) async fn users(State(api): State<Api>, request: SignedRequest) -> Answer {
+    if ChannelKind::of(&request.name)? != ChannelKind::Presence {
+        return Err("Users can only be retrieved for presence channels".into());
+    }
+    api.backend.view().linearize().await?;
+    let has_info = matches!(request.query.get("with_user_info"), "1" | "true");
+    let members = api.backend.members();
+    let users = members.of_channel(&request.app.id, &request.name).map(|member| match has_info {
+        true => json!({ "id": member.user, "user_info": serde_json::from_str::<Value>(member.info).ok() }),
+        false => json!({ "id": member.user }),
+    });
+    Ok(Json(json!({ "users": users.collect::<Vec<_>>() })))
+}
+
+/// `GET /apps/{app}/connections`
+pub(super) async fn connections(State(api): State<Api>, request: SignedRequest) -> Answer {
+    let id = &request.app.id;
+    if api.holds_state() {
+        api.backend.view().linearize().await?;
+        return Ok(Json(json!({ "connections": api.state().stats_of(Some(id)).connections })));
+    }
+    let path = format!("/v1/stats?consistency=linearizable&app={id}");
+    let answer = Deadline::after(api.limits.read_timeout).limit(api.backend.pass_on(&path)).await;
+    let stats = answer.ok().and_then(|answer| serde_json::from_slice::<Value>(&answer.ok()?.body).ok());
+    let connections = stats.and_then(|stats| stats["connections"].as_u64()).ok_or(FreshnessError::NoQuorum)?;
+    Ok(Json(json!({ "connections": connections })))
+}
+
+/// `POST /apps/{app}/users/{name}/terminate_connections`
+pub(super) async fn terminate(State(api): State<Api>, extensions: Extensions, request: SignedRequest) -> Response {
+    audited(api, &extensions, request, CloseCode::Kicked).await
+}
+
+/// `POST /apps/{app}/users/{name}/force_reconnect`
+pub(super) async fn force_reconnect(
+    State(api): State<Api>,
+    extensions: Extensions,
+    request: SignedRequest,
+) -> Response {
+    audited(api, &extensions, request, CloseCode::Rebalance).await
+}
+
+async fn audited(api: Api, extensions: &Extensions, request: SignedRequest, code: CloseCode) -> Response {
+    let audited = AuditedRequest::of_app(&api, "user.disconnect", (&request.app.id, &request.name), extensions);
+    audited.report(api.clone(), async move { disconnect(&api, &request, code).await.into_response() }).await
+}
+
+async fn disconnect(api: &Api, request: &SignedRequest, code: CloseCode) -> Answer {
+    if !is_user(&request.name) {
+        return Err(Invalid::User.to_string().into());
+    }
+    let whom =
+        Whom::User { user: scope::scoped(&request.app.id, &request.name), devices: Vec::new(), except: Vec::new() };
+    let release = Release { code: code.code(), reason: None };
+    let (asked, revision) = control::ask(api, RequestBody::Disconnect(Disconnect { whom, release })).await?;
+    control::left(api.backend.view(), asked, revision, api.limits.disconnect_timeout).await;
+    Ok(Json(json!({})))
+}
+
+/// `GET /up` with the answer of Reverb, and other health checks with that of soketi.
+pub(super) async fn health(State(api): State<Api>, path: MatchedPath) -> Response {
+    match api.backend.ready() {
+        Ok(()) if path.as_str() == "/up" => Json(json!({ "health": "OK" })).into_response(),
+        Ok(()) => "OK".into_response(),
+        Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "Not ready; /readyz says why").into_response(),
+    }
+}

@@ -1,0 +1,149 @@
+//! Handlers for the events of services.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::StatusCode;
+use futures_util::future::join_all;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use serde_json::{Value, json};
+use switchboard_directory::{App, AppSettings};
+use switchboard_push::Order;
+
+use super::queries::{Attributes, describe};
+use super::request::{BODY_BYTES_MAX, Refusal, SignedRequest};
+use crate::extract::unknown_names::UnknownNames;
+use crate::extract::{body, strict};
+use crate::pusher::cache;
+use crate::pusher::events::{ChannelEvent, payload, publish, text_of};
+use crate::pusher::names::{ChannelKind, check_event, connection_of};
+use crate::{Api, app_metrics};
+
+/// Maximum channels of one event.
+const CHANNELS_MAX: usize = 100;
+
+/// Bytes of a push besides the data of its event.
+const OVERHEAD_BYTES: usize = 1024;
+
+/// Bytes that one request of a service can put into the outbox of a client: a batch, or an event
+/// for all of its channels. JSON may double the quotes in their data.
+pub fn request_bytes_max(settings: &AppSettings) -> usize {
+    let event = settings.event_bytes_max as usize + OVERHEAD_BYTES;
+    (2 * event * settings.batch_events_max as usize).min(2 * BODY_BYTES_MAX).max(event * CHANNELS_MAX)
+}
+
+/// Event as a service posts it.
+#[derive(Deserialize)]
+struct PostedEvent {
+    name: String,
+    data: Box<RawValue>,
+    channel: Option<String>,
+    channels: Option<Vec<String>>,
+    socket_id: Option<String>,
+    info: Option<String>,
+}
+
+#[derive(Deserialize)]
+struct PostedBatch {
+    batch: Vec<PostedEvent>,
+}
+
+impl PostedEvent {
+    /// Channels of the event, each once.
+    fn channels(&self) -> Vec<&str> {
+        let mut seen = BTreeSet::new();
+        let all = self.channels.iter().flatten().chain(&self.channel).map(String::as_str);
+        all.filter(|channel| seen.insert(*channel)).collect()
+    }
+
+    fn attributes(&self) -> Result<Attributes, String> {
+        Attributes::read(self.info.as_deref().unwrap_or_default())
+    }
+
+    /// Checks the event, and makes a push for each of its channels.
+    fn orders(&self, app: &App, channels_max: usize) -> Result<Vec<Order>, Refusal> {
+        check_event(&self.name)?;
+        self.attributes()?;
+        let channels = self.channels();
+        if !(1..=channels_max).contains(&channels.len()) {
+            return Err(
+                format!("The event has {} channels; it needs 1, and may have {channels_max}", channels.len()).into()
+            );
+        }
+        for channel in &channels {
+            if ChannelKind::of(channel)? == ChannelKind::Encrypted && channels.len() > 1 {
+                return Err("An event for an encrypted channel can't have other channels".into());
+            }
+        }
+        let (data, max) = (text_of(self.data.get()), app.settings.event_bytes_max);
+        if data.len() > max as usize {
+            let why = format!(
+                "The data content of this event exceeds the allowed maximum ({max} bytes); see event_bytes_max of the app"
+            );
+            return Err(Refusal(StatusCode::PAYLOAD_TOO_LARGE, why));
+        }
+        let except = self.socket_id.as_deref().filter(|id| !id.is_empty()).map_or(Ok(None), connection_of)?;
+        let (name, data) = (&*self.name, &payload(&data));
+        Ok(channels
+            .iter()
+            .map(|channel| ChannelEvent { channel, name, data, except, sender: None }.order(&app.id))
+            .collect())
+    }
+}
+
+/// `POST /apps/{app}/events`
+pub(super) async fn one(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
+    let event: PostedEvent = parse(&request.body)?;
+    send(&api, &request.app, event.orders(&request.app, CHANNELS_MAX)?).await?;
+    let attributes = event.attributes()?;
+    if attributes.is_empty() {
+        return Ok(Json(json!({})));
+    }
+    let channels = event.channels();
+    let described = describe(&api, &request.app, &channels, attributes).await;
+    Ok(Json(json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() })))
+}
+
+/// `POST /apps/{app}/batch_events`. An invalid event refuses the whole batch.
+pub(super) async fn batch(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
+    let (PostedBatch { batch }, app) = (parse(&request.body)?, &request.app);
+    let max = app.settings.batch_events_max;
+    if !(1..=max as usize).contains(&batch.len()) {
+        let start = if batch.is_empty() { "Empty batch" } else { "Batch too large" };
+        return Err(format!("{start}: it has {} events, and batch_events_max of the app is {max}", batch.len()).into());
+    }
+    let (mut orders, mut queries) = (Vec::new(), Vec::new());
+    for event in &batch {
+        orders.extend(event.orders(app, 1)?);
+        queries.push((event.channels(), event.attributes()?));
+    }
+    send(&api, app, orders).await?;
+    if queries.iter().all(|(_, attributes)| attributes.is_empty()) {
+        return Ok(Json(json!({})));
+    }
+    let mut described = Vec::new();
+    for (channels, attributes) in &queries {
+        described.push(describe(&api, app, channels, *attributes));
+    }
+    Ok(Json(json!({ "batch": join_all(described).await.concat() })))
+}
+
+fn parse<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<T, Refusal> {
+    strict::parse_body(&body::text(body)?, BODY_BYTES_MAX, &UnknownNames::Ignored).map_err(|error| {
+        let Refusal(status, why) = error.into();
+        Refusal(status, format!("The body can't be read: {}", why.trim_start_matches("body: ")))
+    })
+}
+
+async fn send(api: &Api, app: &App, orders: Vec<Order>) -> Result<(), Refusal> {
+    let rate = app.settings.events_per_second;
+    if !api.event_rates.take(&app.id, rate, orders.len()) {
+        let why = format!("The app may send {rate} events a second to this process; see its events_per_second");
+        return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, why));
+    }
+    app_metrics::events(&api.process, &app.id, "service", orders.len());
+    cache::remember(&*api.backend, &orders).await;
+    Ok(publish(&*api.backend, orders).await?)
+}

@@ -1,0 +1,186 @@
+//! Request bodies: size limits, decoding, parsing.
+
+use std::borrow::Cow;
+use std::str::Utf8Error;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::header::{CONTENT_ENCODING, EXPECT};
+use axum::http::{HeaderMap, StatusCode};
+use bytes::{Bytes, BytesMut};
+use http_body_util::BodyExt;
+use serde::de::DeserializeOwned;
+use serde_json::{Map, Value};
+use switchboard_deadline::Deadline;
+use switchboard_wire::http::{ErrorCode, InApp};
+
+use super::body_budget::BodyShare;
+use super::strict;
+use super::unknown_names::UnknownNames;
+use crate::{ApiLimits, Error};
+
+/// Maximum bytes to read and discard of a refused body, as a multiple of its limit. A client whose
+/// connection is closed while it sends would not see the answer.
+const DRAIN_FACTOR: usize = 16;
+
+/// Parses a body as JSON, whatever its `Content-Type`.
+pub(crate) async fn json<T: DeserializeOwned>(
+    request: Request,
+    bytes_max: usize,
+    limits: &ApiLimits,
+) -> Result<T, Error> {
+    let unknown = unknown_names(&request);
+    parse(&text(&bytes(request, bytes_max, limits).await?)?, bytes_max, &unknown)
+}
+
+/// Like [`json`], for an optional body.
+pub(crate) async fn json_or_default<T: DeserializeOwned + Default>(
+    request: Request,
+    limits: &ApiLimits,
+) -> Result<T, Error> {
+    let (unknown, bytes_max) = (unknown_names(&request), limits.body_bytes_max);
+    let body = bytes(request, bytes_max, limits).await?;
+    let text = text(&body)?;
+    if text.is_empty() { Ok(T::default()) } else { parse(&text, bytes_max, &unknown) }
+}
+
+/// Like [`json`], for a body that may name an app. The field is taken out first, because a
+/// flattened type would hide unknown fields.
+pub(crate) async fn json_in_app<T: DeserializeOwned>(request: Request, limits: &ApiLimits) -> Result<InApp<T>, Error> {
+    let (unknown, bytes_max) = (unknown_names(&request), limits.body_bytes_max);
+    let body = bytes(request, bytes_max, limits).await?;
+    let text = text(&body)?;
+    let mut fields: Map<String, Value> = serde_json::from_str(&text).unwrap_or_default();
+    let Some(app) = fields.remove("app") else { return Ok(InApp::new(None, parse(&text, bytes_max, &unknown)?)) };
+    let app = serde_json::from_value(app).map_err(|_| Error::bad_request("app: not a string"))?;
+    Ok(InApp { app, value: parse(&Value::Object(fields).to_string(), bytes_max, &unknown)? })
+}
+
+fn unknown_names(request: &Request) -> UnknownNames {
+    request.extensions().get().cloned().unwrap_or(UnknownNames::Refused)
+}
+
+/// Parses the text of a body, which must be a JSON object.
+fn parse<T: DeserializeOwned>(body: &str, bytes_max: usize, unknown: &UnknownNames) -> Result<T, Error> {
+    let parsed = strict::parse_body(body, bytes_max, unknown)?;
+    if body.trim_ascii_start().starts_with('{') {
+        Ok(parsed)
+    } else {
+        Err(Error::bad_request("body: not a JSON object"))
+    }
+}
+
+/// Decodes a body: UTF-8, or UTF-16 with a byte-order mark. The mark is removed.
+pub(crate) fn text(body: &[u8]) -> Result<Cow<'_, str>, Error> {
+    let utf8 = |text| {
+        let refused = |error: Utf8Error| {
+            Error::bad_request(format!("body: not UTF-8 from byte {} on; send JSON as UTF-8", error.valid_up_to()))
+        };
+        std::str::from_utf8(text).map(Cow::Borrowed).map_err(refused)
+    };
+    match body {
+        [0xef, 0xbb, 0xbf, text @ ..] => utf8(text),
+        [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
+        [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
+        text => utf8(text),
+    }
+}
+
+fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, Error> {
+    let refused = || Error::bad_request("body: begins with the mark of UTF-16 and is none; send JSON as UTF-8");
+    let (pairs, rest) = text.as_chunks();
+    let units = pairs.iter().map(|pair| unit(*pair));
+    let text: Result<String, _> = char::decode_utf16(units).collect();
+    text.ok().filter(|_| rest.is_empty()).map(Cow::Owned).ok_or_else(refused)
+}
+
+/// Reads a body of at most `bytes_max` bytes, which must not be compressed.
+async fn bytes(request: Request, bytes_max: usize, limits: &ApiLimits) -> Result<Bytes, Error> {
+    let encoded = check_encoding(request.headers());
+    read(request, encoded, bytes_max, limits).await
+}
+
+/// Reads a body of at most `bytes_max` bytes unchanged, whatever the headers say about it.
+pub(crate) async fn raw(request: Request, bytes_max: usize, limits: &ApiLimits) -> Result<Bytes, Error> {
+    read(request, Ok(()), bytes_max, limits).await
+}
+
+/// Reads a body, or refuses it for the reason in `accepted`.
+async fn read(
+    request: Request,
+    accepted: Result<(), Error>,
+    bytes_max: usize,
+    limits: &ApiLimits,
+) -> Result<Bytes, Error> {
+    let deadline = Deadline::after(limits.body_timeout);
+    let asks_first = request.headers().contains_key(EXPECT);
+    let (parts, mut body) = request.into_parts();
+    let size = body.size_hint().exact().and_then(|size| usize::try_from(size).ok());
+    let refused = match accepted {
+        Err(refused) => Some(refused),
+        Ok(()) if body.size_hint().lower() > bytes_max as u64 => Some(too_large(bytes_max)),
+        Ok(()) => None,
+    };
+    if let Some(refused) = refused {
+        // A client that sent `Expect: 100-continue` has not sent its body yet. Reading would
+        // request it.
+        if !asks_first {
+            drain(body, bytes_max, deadline).await;
+        }
+        return Err(refused);
+    }
+    let mut read = BytesMut::new();
+    loop {
+        let frame = match deadline.limit(body.frame()).await {
+            Ok(Some(Ok(frame))) => frame,
+            Ok(Some(Err(error))) => return Err(Error::bad_request(format!("body: broke off: {error}"))),
+            Ok(None) => return Ok(read.freeze()),
+            Err(_) => {
+                let within = limits.body_timeout.as_secs_f32();
+                let late = Error::new(ErrorCode::Timeout, format!("body: did not arrive within {within} s"));
+                return Err(late.status(StatusCode::REQUEST_TIMEOUT));
+            }
+        };
+        let Ok(data) = frame.into_data() else { continue };
+        if read.len() + data.len() > bytes_max {
+            drain(body, bytes_max, deadline).await;
+            return Err(too_large(bytes_max));
+        }
+        if let Err(refused) =
+            BodyShare::cover(&parts, read.len() + data.len(), size.unwrap_or(bytes_max), deadline).await
+        {
+            drain(body, bytes_max, Deadline::after(limits.body_timeout)).await;
+            return Err(refused);
+        }
+        if read.is_empty() && body.is_end_stream() {
+            return Ok(data);
+        }
+        read.extend_from_slice(&data);
+    }
+}
+
+async fn drain(mut body: Body, bytes_max: usize, deadline: Deadline) {
+    let mut left = bytes_max.saturating_mul(DRAIN_FACTOR);
+    while let Ok(Some(Ok(frame))) = deadline.limit(body.frame()).await {
+        left = left.saturating_sub(frame.data_ref().map_or(0, Bytes::len));
+        if left == 0 {
+            break;
+        }
+    }
+}
+
+fn too_large(bytes_max: usize) -> Error {
+    Error::too_large(format!("body: larger than {bytes_max} bytes, the limit of this route")).beyond("body_bytes")
+}
+
+/// Refuses compressed bodies, because their expanded size has no limit.
+fn check_encoding(headers: &HeaderMap) -> Result<(), Error> {
+    let encodings = headers.get_all(CONTENT_ENCODING).iter().flat_map(|value| value.as_bytes().split(|b| *b == b','));
+    let mut encodings = encodings.map(<[u8]>::trim_ascii);
+    let Some(other) = encodings.find(|name| !name.is_empty() && !name.eq_ignore_ascii_case(b"identity")) else {
+        return Ok(());
+    };
+    let other = String::from_utf8_lossy(other);
+    let why = format!("Content-Encoding: {other:?} is not accepted; send the body as it is, without compression");
+    Err(Error::bad_request(why).status(StatusCode::UNSUPPORTED_MEDIA_TYPE))
+}

@@ -1,0 +1,8 @@
+//! Parts of a request as checked values: path, query, body, caller.
+
+pub(crate) mod body;
+pub(crate) mod body_budget;
+pub(crate) mod read;
+pub(crate) mod request;
+pub(crate) mod strict;
+pub(crate) mod unknown_names;

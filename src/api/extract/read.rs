@@ -1,0 +1,148 @@
+//! Freshness of reads: parameters, waiting for a fresh view, and headers of the answer.
+
+use std::time::Duration;
+
+use switchboard_deadline::Deadline;
+use switchboard_directory::Revision;
+use switchboard_push::view::{AtRevision, FreshnessError, View};
+use switchboard_wire::http::ErrorCode;
+
+use super::request::{Query, not_within};
+use crate::answer::RevisionHeaders;
+use crate::{ApiLimits, Error};
+
+/// Required freshness of an answer.
+#[derive(Debug, Clone)]
+pub(crate) struct Freshness {
+    cached: bool,
+    max_stale: Option<Duration>,
+    min_revision: Option<Revision>,
+    /// Timeout from the caller.
+    asked: Option<Duration>,
+    within: Duration,
+}
+
+impl Freshness {
+    /// Parses the parameters of a read. The default is linearizable.
+    pub(crate) fn from_query(query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
+        Self::with_default(false, query, limits)
+    }
+
+    /// Parses the parameters of a push. The default is a cached view: the router resolves the
+    /// targets again if the view turns out to be stale. Only the caller can know about a very new
+    /// connection.
+    pub(crate) fn of_push(query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
+        Self::with_default(true, query, limits)
+    }
+
+    /// Parses the parameters of a read of the process's own state. The default is a cached view, so
+    /// that a node without a quorum answers, too.
+    pub(crate) fn of_own_state(query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
+        Self::with_default(true, query, limits)
+    }
+
+    /// Whether the answer must come from memory, without other processes.
+    pub(crate) fn is_cached(&self) -> bool {
+        self.cached
+    }
+
+    /// Maximum wait for the answer.
+    pub(crate) fn within(&self) -> Duration {
+        self.within
+    }
+
+    fn with_default(cached: bool, query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
+        let cached = match query.text("consistency") {
+            None => cached,
+            Some("linearizable") => false,
+            Some("cached") => true,
+            Some(other) => {
+                return Err(Error::bad_request(format!("consistency: {other:?} is neither linearizable nor cached")));
+            }
+        };
+        let asked = query.millis("timeout_ms")?;
+        if asked.is_some_and(|asked| asked.is_zero() || asked > limits.timeout_max) {
+            let asked = asked.unwrap_or_default().as_millis();
+            return Err(not_within("timeout_ms", asked, 1, limits.timeout_max.as_millis()));
+        }
+        Ok(Self {
+            cached,
+            max_stale: query.millis("max_stale_ms")?,
+            min_revision: query.parsed("min_revision")?,
+            asked,
+            within: asked.unwrap_or(limits.read_timeout),
+        })
+    }
+
+    /// Waits until the view is fresh enough, then calls `look`. The answer names exactly the
+    /// revision that `look` has read.
+    pub(crate) async fn read<T>(
+        &self,
+        view: &dyn View,
+        look: impl FnOnce(&dyn View) -> AtRevision<T>,
+    ) -> Result<(T, Revision, RevisionHeaders), Error> {
+        self.read_found(view, async { Ok(look(view)) }).await
+    }
+
+    /// Like [`Self::read`], if reading may involve another process.
+    pub(crate) async fn read_found<T>(
+        &self,
+        view: &dyn View,
+        look: impl Future<Output = Result<AtRevision<T>, FreshnessError>>,
+    ) -> Result<(T, Revision, RevisionHeaders), Error> {
+        self.freshen(view).await?;
+        let found = Deadline::after(self.within).limit(look).await;
+        let AtRevision { value, revision } =
+            found.map_err(|_| Error::new(ErrorCode::Timeout, FreshnessError::Timeout.to_string()))??;
+        if !self.cached {
+            return Ok((value, revision, RevisionHeaders::revision(revision)));
+        }
+        // Measured after the read, so that the result can't be older than stated.
+        let staleness = view.staleness();
+        self.refuse_stale(staleness)?;
+        Ok((value, revision, RevisionHeaders { revision: Some(revision), staleness }))
+    }
+
+    /// Waits until the view is fresh enough.
+    pub(crate) async fn freshen(&self, view: &dyn View) -> Result<(), Error> {
+        if !self.cached {
+            self.linearize(view).await?;
+        }
+        match self.min_revision.filter(|revision| view.revision() < *revision) {
+            Some(revision) => self.reach(view, revision).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn linearize(&self, view: &dyn View) -> Result<(), Error> {
+        match Deadline::after(self.within).limit(view.linearize()).await {
+            Ok(Ok(())) => Ok(()),
+            Ok(Err(stale)) => Err(stale.into()),
+            Err(_) if view.obstacle() == FreshnessError::Stale => Err(FreshnessError::Stale.into()),
+            Err(_) if self.asked.is_none() => Err(FreshnessError::Timeout.into()),
+            Err(_) => Err(Error::new(ErrorCode::Timeout, FreshnessError::Timeout.to_string())),
+        }
+    }
+
+    async fn reach(&self, view: &dyn View, revision: Revision) -> Result<(), Error> {
+        view.reach(revision, self.within).await.map_err(|stale| match stale {
+            FreshnessError::NoQuorum | FreshnessError::Stale | FreshnessError::TooMany => stale.into(),
+            FreshnessError::Timeout => {
+                let message =
+                    format!("revision {revision} was not reached in time; this process is at {}", view.revision());
+                Error::new(ErrorCode::Timeout, message)
+            }
+        })
+    }
+
+    fn refuse_stale(&self, staleness: Option<Duration>) -> Result<(), Error> {
+        let message = match staleness {
+            Some(staleness) if self.max_stale.is_none_or(|max| staleness <= max) => return Ok(()),
+            Some(staleness) => format!("the cached state may be {} ms old", staleness.as_millis()),
+            // The view was never confirmed and may be empty. An empty view must not appear as
+            // "offline".
+            None => String::from("this process has not loaded the directory yet"),
+        };
+        Err(Error::new(ErrorCode::Unavailable, message))
+    }
+}

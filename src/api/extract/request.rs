@@ -1,0 +1,201 @@
+//! Parsing of paths, queries and `If-Match` headers.
+
+use std::fmt::Display;
+use std::ops::RangeInclusive;
+use std::str::FromStr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{FromRequestParts, Path};
+use axum::http::HeaderMap;
+use axum::http::header::IF_MATCH;
+use axum::http::request::Parts;
+use switchboard_directory::limits::{NAME_BYTES_MAX, USER_BYTES_MAX, is_name, is_optional_name, is_user};
+use switchboard_directory::{ConnectionId, Epoch, scope};
+
+use crate::spelling::start_of;
+use crate::{ApiLimits, Error};
+
+pub(crate) use super::body::{json, json_in_app, json_or_default, raw};
+
+/// Parameter of a path, percent-decoded.
+#[derive(Debug)]
+pub(crate) struct Segment(String);
+
+impl<S: Send + Sync> FromRequestParts<S> for Segment {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        let segment: Result<Path<String>, PathRejection> = Path::from_request_parts(parts, state).await;
+        match segment {
+            Ok(Path(text)) => Ok(Self(text)),
+            Err(rejection) => Err(Error::bad_request(format!("path: {}", rejection.body_text()))),
+        }
+    }
+}
+
+impl Segment {
+    /// Parses the segment as a connection id. Ids are opaque to callers, so a text of another form
+    /// is not an error: it names no connection (`None`).
+    pub(crate) fn connection(&self) -> Result<Option<ConnectionId>, Error> {
+        connection(&self.0)
+    }
+
+    /// Parses the segment as a session id; `None` if it names none.
+    pub(crate) fn session(&self) -> Option<Epoch> {
+        self.number("s-")
+    }
+
+    /// Parses the segment as another id, which consists of `prefix` and a number; `None` if it
+    /// names none.
+    pub(crate) fn number(&self, prefix: &str) -> Option<u64> {
+        let digits = self.0.strip_prefix(prefix)?;
+        let canonical = digits.bytes().all(|b| b.is_ascii_digit()) && (digits.len() == 1 || !digits.starts_with('0'));
+        if canonical { digits.parse().ok() } else { None }
+    }
+
+    /// Text of the segment.
+    pub(crate) fn text(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Checks a name. `field` names its place in the request.
+pub(crate) fn name(field: impl Display, text: &str) -> Result<Arc<str>, Error> {
+    if is_name(text) { Ok(text.into()) } else { Err(no_name(field, text, 1..=NAME_BYTES_MAX)) }
+}
+
+/// Error for an invalid name.
+fn no_name(field: impl Display, text: &str, bytes: RangeInclusive<usize>) -> Error {
+    let why = match text.len() {
+        0 => String::from("empty"),
+        length if length > *bytes.end() => format!("{length} bytes"),
+        _ => format!("{text:?} has a control character"),
+    };
+    let rule = format!("{} to {} bytes of text without control characters", bytes.start(), bytes.end());
+    Error::bad_request(format!("{field}: {why}; expected {rule}"))
+}
+
+/// Like [`name`], for a name that may be empty.
+pub(crate) fn optional_name(field: impl Display, text: &str) -> Result<Arc<str>, Error> {
+    if is_optional_name(text) { Ok(text.into()) } else { Err(no_name(field, text, 0..=NAME_BYTES_MAX)) }
+}
+
+/// Checks a topic of an app.
+pub(crate) fn check_topic(field: impl Display, app: Option<&str>, text: &str) -> Result<(), Error> {
+    if scope::is_topic(app, text) { Ok(()) } else { Err(no_name(field, text, 1..=scope::topic_bytes_max(app))) }
+}
+
+/// Checks a user id.
+pub(crate) fn check_user(field: impl Display, text: &str) -> Result<(), Error> {
+    if is_user(text) { Ok(()) } else { Err(no_name(field, text, 1..=USER_BYTES_MAX)) }
+}
+
+/// Parses a session id in the field `name`.
+pub(crate) fn session(name: &str, id: &str) -> Result<Epoch, Error> {
+    let refused = || Error::bad_request(format!("{name}: {:?} is not a session id, such as s-812", start_of(id)));
+    Segment(id.to_owned()).session().ok_or_else(refused)
+}
+
+/// Parses a connection id; `None` if the text names no connection.
+pub(crate) fn connection(text: &str) -> Result<Option<ConnectionId>, Error> {
+    if text.len() > NAME_BYTES_MAX {
+        let bytes = text.len();
+        return Err(Error::bad_request(format!("connection: {bytes} bytes; an id has at most {NAME_BYTES_MAX}")));
+    }
+    Ok(text.parse().ok())
+}
+
+/// Parses the connection ids in the field `name`.
+pub(crate) fn connections(name: &str, ids: &[String]) -> Result<Vec<ConnectionId>, Error> {
+    let id = |text: &String| {
+        let refused =
+            || Error::bad_request(format!("{name}: {:?} is not a connection id, such as c-812-7", start_of(text)));
+        text.parse().map_err(|_| refused())
+    };
+    ids.iter().map(id).collect()
+}
+
+/// Checks a list of devices.
+pub(crate) fn devices(devices: &[String]) -> Result<Vec<Arc<str>>, Error> {
+    let device = |(index, device): (usize, &String)| optional_name(format_args!("devices[{index}]"), device);
+    devices.iter().enumerate().map(device).collect()
+}
+
+/// Parses `If-Match: "<number>"`; `None` for `*`, which matches any. `what` describes the number.
+pub(crate) fn if_match<T: FromStr>(headers: &HeaderMap, what: &str) -> Result<Option<T>, Error> {
+    let Some(value) = headers.get(IF_MATCH) else { return Ok(None) };
+    let text = value.to_str().unwrap_or_default().trim();
+    if text == "*" {
+        return Ok(None);
+    }
+    let digits = text.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(text);
+    let refused = || Error::bad_request(format!("If-Match: {text:?} is not the {what}, a number in quotes"));
+    digits.parse().map(Some).map_err(|_| refused())
+}
+
+/// Wait from the request, or the default `otherwise`.
+pub(crate) fn wait(asked: Option<u64>, otherwise: Duration, limits: &ApiLimits) -> Result<Duration, Error> {
+    match asked.map_or(otherwise, Duration::from_millis) {
+        wait if wait <= limits.timeout_max => Ok(wait),
+        wait => Err(not_within("timeout_ms", wait.as_millis(), 0, limits.timeout_max.as_millis())),
+    }
+}
+
+/// Error for a number outside its limits.
+pub(crate) fn not_within(field: &str, value: impl Display, min: impl Display, max: impl Display) -> Error {
+    Error::bad_request(format!("{field}: {value} is not within {min} to {max}"))
+}
+
+/// Query of a request. Invalid values are refused here, unknown names before that by
+/// [`crate::middleware::parameters`].
+#[derive(Debug, Default)]
+pub(crate) struct Query(Vec<(String, String)>);
+
+impl<S: Send + Sync> FromRequestParts<S> for Query {
+    type Rejection = Error;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        let query: Result<axum::extract::Query<Vec<(String, String)>>, QueryRejection> =
+            axum::extract::Query::from_request_parts(parts, state).await;
+        match query {
+            Ok(axum::extract::Query(pairs)) => Ok(Self(pairs)),
+            Err(rejection) => Err(Error::bad_request(format!("query: {}", rejection.body_text()))),
+        }
+    }
+}
+
+impl Query {
+    /// All values of `name`, also empty ones.
+    pub(crate) fn values<'q>(&'q self, name: &str) -> impl Iterator<Item = &'q str> {
+        self.0.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
+    }
+
+    /// Value of `name`, unless it is absent or empty.
+    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+        self.0.iter().find(|(n, value)| n == name && !value.is_empty()).map(|(_, value)| value.as_str())
+    }
+
+    /// Parsed value of `name`.
+    pub(crate) fn parsed<T: FromStr<Err: Display>>(&self, name: &str) -> Result<Option<T>, Error> {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        text.parse().map(Some).map_err(|error| Error::bad_request(format!("{name}: {text:?} can't be used: {error}")))
+    }
+
+    /// Number of entries per page: the requested one, or `page`.
+    pub(crate) fn limit(&self, page: usize, page_max: usize) -> Result<usize, Error> {
+        let limit = self.parsed("limit")?.unwrap_or(page.min(page_max));
+        if limit == 0 || limit > page_max {
+            return Err(not_within("limit", limit, 1, page_max));
+        }
+        Ok(limit)
+    }
+
+    /// Value of `name` in milliseconds.
+    pub(crate) fn millis(&self, name: &str) -> Result<Option<Duration>, Error> {
+        let Some(text) = self.text(name) else { return Ok(None) };
+        let refused = || Error::bad_request(format!("{name}: {text:?} is not a whole number of milliseconds"));
+        text.parse().map(|ms| Some(Duration::from_millis(ms))).map_err(|_| refused())
+    }
+}

@@ -1,0 +1,70 @@
+//! Unknown fields and parameters of a request. They are ignored, because services add their own,
+//! and named in a header `Warning`. A near miss of a known name that is absent is refused, because
+//! the request would do something else than intended.
+
+use std::sync::Arc;
+
+use axum::http::header::WARNING;
+use axum::http::{HeaderMap, HeaderValue};
+use switchboard_runtime::lock::Lock;
+
+use crate::spelling;
+
+/// Maximum warnings in an answer.
+const WARNINGS_MAX: usize = 8;
+
+/// Treatment of unknown names; an extension of each request.
+#[derive(Debug, Clone)]
+pub(crate) enum UnknownNames {
+    /// All are refused.
+    Refused,
+    /// Near misses are refused. The list has the warnings about the others.
+    Reported(Arc<Lock<Vec<String>>>),
+    /// All are ignored, as the protocols of other servers do.
+    Ignored,
+}
+
+impl UnknownNames {
+    /// Treatment that a request asks for: `Prefer: handling=strict` (RFC 7240) refuses all.
+    pub(crate) fn of(headers: &HeaderMap) -> Self {
+        let lines = headers.get_all("prefer").iter().filter_map(|line| line.to_str().ok());
+        let mut preferences = lines.flat_map(|line| line.split([',', ';']));
+        let is_strict =
+            preferences.any(|text| text.replace([' ', '\t', '"'], "").eq_ignore_ascii_case("handling=strict"));
+        if is_strict { Self::Refused } else { Self::Reported(Arc::default()) }
+    }
+
+    /// Treats an unknown name. Returns the known name that the request must have, too, if `name` is
+    /// a near miss of it.
+    ///
+    /// # Errors
+    /// A sentence, if the name is refused in any case.
+    pub(crate) fn meet<'k>(&self, kind: &str, name: &str, known: &[&'k str]) -> Result<Option<&'k str>, String> {
+        let warnings = match self {
+            Self::Refused => return Err(spelling::unknown(kind, name, known)),
+            Self::Ignored => return Ok(None),
+            Self::Reported(warnings) => &mut *warnings.lock(),
+        };
+        if warnings.len() < WARNINGS_MAX {
+            let warning = format!("unknown {kind} `{}` is ignored", spelling::start_of(name));
+            if !warnings.contains(&warning) {
+                warnings.push(warning);
+            }
+        }
+        Ok(spelling::nearest(name, known))
+    }
+
+    /// Adds the warnings to an answer.
+    pub(crate) fn report(&self, headers: &mut HeaderMap) {
+        if let Self::Reported(warnings) = self {
+            warnings.lock().iter().for_each(|warning| warn(headers, warning));
+        }
+    }
+}
+
+/// Adds a warning in the format of RFC 7234, as Kubernetes does.
+pub(crate) fn warn(headers: &mut HeaderMap, text: &str) {
+    let is_plain = |c: &char| (' '..='~').contains(c) && !['"', '\\'].contains(c);
+    let plain: String = text.chars().map(|c| Some(c).filter(is_plain).unwrap_or('?')).collect();
+    headers.append(WARNING, HeaderValue::try_from(format!("299 - \"{plain}\"")).expect("the text is visible ASCII"));
+}

@@ -1,0 +1,82 @@
+//! CORS headers for web pages of other origins. `access/browsers` refuses the pages of origins that
+//! are not configured.
+
+use std::str::FromStr;
+use std::time::Duration;
+
+use axum::http::uri::Scheme;
+use axum::http::{HeaderName, HeaderValue, Method, Uri, header};
+use tower_http::cors::{AllowHeaders, Any, CorsLayer};
+
+use crate::answer::{X_REVISION, X_STALENESS};
+
+/// Time for which browsers cache the permission. Chromium limits it to this value.
+const REMEMBERED: Duration = Duration::from_secs(2 * 60 * 60);
+
+/// Origin of web pages that may call the API.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Origin {
+    /// Any page. This gives pages no additional rights, because browsers do not add credentials:
+    /// scripts send their own.
+    Any,
+    /// One origin, such as `https://app.example.com`, with its port unless it is the default.
+    One(HeaderValue),
+}
+
+impl FromStr for Origin {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text == "*" {
+            return Ok(Self::Any);
+        }
+        let is_origin = |uri: &Uri| {
+            let web = uri.scheme() == Some(&Scheme::HTTP) || uri.scheme() == Some(&Scheme::HTTPS);
+            web && uri.authority().is_some_and(|authority| !authority.as_str().contains('@'))
+        };
+        let given = text.parse::<Uri>().is_ok_and(|uri| is_origin(&uri)) && !text.ends_with('/');
+        let value = HeaderValue::from_str(text).ok().filter(|_| given && text.matches('/').count() == 2);
+        value.map(Self::One).ok_or_else(|| {
+            format!("{text:?} is no origin: a scheme, a host and perhaps a port, such as https://app.example.com, or *")
+        })
+    }
+}
+
+/// Creates the CORS layer; `None` without configured origins.
+pub(crate) fn layer(origins: &[Origin]) -> Option<CorsLayer> {
+    const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+    if origins.is_empty() {
+        return None;
+    }
+    let layer = CorsLayer::new()
+        .allow_methods([Method::GET, Method::HEAD, Method::POST, Method::PUT, Method::PATCH, Method::DELETE])
+        .allow_headers(AllowHeaders::mirror_request())
+        .expose_headers([X_REVISION, X_STALENESS, X_REQUEST_ID, header::RETRY_AFTER, header::WARNING])
+        .max_age(REMEMBERED);
+    let one = |origin: &Origin| match origin {
+        Origin::Any => None,
+        Origin::One(value) => Some(value.clone()),
+    };
+    Some(match origins.iter().map(one).collect::<Option<Vec<_>>>() {
+        Some(named) => layer.allow_origin(named),
+        None => layer.allow_origin(Any),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_origin_is_a_scheme_a_host_and_perhaps_a_port() {
+        assert_eq!("*".parse(), Ok(Origin::Any));
+        for good in ["https://app.example.com", "http://localhost:3000", "https://[2001:db8::1]"] {
+            assert_eq!(good.parse(), Ok(Origin::One(HeaderValue::from_static(good))));
+        }
+        for bad in
+            ["", "app.example.com", "https://a/", "https://a/b", "ftp://a", "https://u@a", "https://", "null", "a b"]
+        {
+            assert!(bad.parse::<Origin>().is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,6 @@
+//! Steps that every request passes before its handler.
+
+pub(crate) mod cors;
+pub(crate) mod observe;
+pub(crate) mod parameters;
+pub(crate) mod respell;

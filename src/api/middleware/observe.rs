@@ -1,0 +1,86 @@
+//! Middleware for all requests: request ids, metrics, a log line at level `debug`, the budget for
+//! bodies, and headers for proxies.
+
+use std::net::SocketAddr;
+
+use axum::body::HttpBody;
+use axum::extract::{ConnectInfo, MatchedPath, Request, State};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::middleware::Next;
+use axum::response::Response;
+use switchboard_runtime::chance;
+use tokio::time::Instant;
+
+use crate::answer::X_REQUEST_ID;
+use crate::error::ExceededSetting;
+use crate::extract::body_budget::BodyShare;
+use crate::{Api, telemetry};
+
+/// Extension of a request: its id.
+#[derive(Debug, Clone)]
+pub(crate) struct RequestId(HeaderValue);
+
+impl RequestId {
+    pub(crate) fn text(&self) -> &str {
+        self.0.to_str().expect("an id has only visible ASCII characters")
+    }
+}
+
+/// Label for requests without a route. Their paths are arbitrary and must not become labels.
+const NO_ROUTE: &str = "none";
+
+/// Maximum length of a request id from a caller.
+const REQUEST_ID_BYTES_MAX: usize = 128;
+
+pub(crate) async fn observe(State(api): State<Api>, mut request: Request, next: Next) -> Response {
+    let began = Instant::now();
+    let id = request_id(request.headers());
+    request.extensions_mut().insert(RequestId(id.clone()));
+    let method = request.method().clone();
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let from = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
+    // Without the query, which may contain secrets. So may a path without a route: anything can be
+    // pasted into a URL by mistake.
+    let shows_path = route.is_some() && tracing::enabled!(tracing::Level::DEBUG);
+    let path = shows_path.then(|| request.uri().path().to_owned());
+
+    let _share = BodyShare::attach(&api.bodies, &mut request);
+    let mut response = next.run(request).await;
+
+    let route = route.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);
+    let status = response.status().as_u16();
+    telemetry::http_request(&api.process, route, status, began.elapsed());
+    if let Some(ExceededSetting(limit)) = response.extensions().get() {
+        telemetry::limit_exceeded(&api.process, limit);
+    }
+    tracing::debug!(%method, path, route, status, took = ?began.elapsed(), from = ?from, request_id = ?id, "request");
+    response.headers_mut().insert(X_REQUEST_ID, id);
+    instruct_proxies(&mut response);
+    response
+}
+
+/// Adds headers for proxies. Caches must not store answers, because an answer is true only when it
+/// is given. Files of the console have an `ETag`, and browsers may keep them. Streams such as
+/// watches must not be buffered: nginx would delay even their headers.
+fn instruct_proxies(response: &mut Response) {
+    const X_ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
+    let is_stream = response.body().size_hint().exact().is_none();
+    let headers = response.headers_mut();
+    if !headers.contains_key(header::ETAG) {
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    }
+    if is_stream {
+        headers.insert(X_ACCEL_BUFFERING, HeaderValue::from_static("no"));
+    }
+}
+
+/// Request id of the caller if it consists of visible ASCII characters, otherwise a new one.
+fn request_id(headers: &HeaderMap) -> HeaderValue {
+    let sane = |value: &&HeaderValue| {
+        !value.is_empty() && value.len() <= REQUEST_ID_BYTES_MAX && value.as_bytes().iter().all(u8::is_ascii_graphic)
+    };
+    match headers.get(X_REQUEST_ID).filter(sane) {
+        Some(id) => id.clone(),
+        None => HeaderValue::try_from(chance::nonce()).expect("letters and digits"),
+    }
+}

@@ -1,0 +1,90 @@
+//! Progress and dead letters of an app's webhooks.
+
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use schemars::JsonSchema;
+use serde::Serialize;
+use switchboard_directory::{AppWebhook, DeadLetter, Directory};
+use switchboard_runtime::clock;
+use switchboard_runtime::net::http::without_password;
+use switchboard_wire::http::WebhookFailing;
+
+use crate::extract::request::{Query, Segment};
+use crate::pusher::webhooks::receiver_key;
+use crate::routes::webhooks::{LocalOrForwarded, look};
+use crate::{Api, Error};
+
+/// Webhooks of an app, as far as the leader sends their events.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct AppDeliveries {
+    /// Receivers in the order of the app.
+    webhooks: Vec<AppReceiverStatus>,
+    /// Events that the slowest receiver may lack.
+    waiting: usize,
+    /// Events that were dropped because too many waited.
+    dropped: u64,
+    /// Revision that this answer shows.
+    revision: u64,
+}
+
+/// Progress of one receiver.
+#[derive(Debug, Serialize, JsonSchema)]
+struct AppReceiverStatus {
+    /// URL without its password.
+    url: String,
+    /// Number of delivered events.
+    delivered: u64,
+    /// Number of dead letters.
+    dead: u64,
+    /// Current failure, if any.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    failing: Option<WebhookFailing>,
+    /// Newest dead letters, the newest first.
+    letters: Vec<AppDeadLetter>,
+}
+
+/// Event that a receiver refused until its deadline.
+#[derive(Debug, Serialize, JsonSchema)]
+struct AppDeadLetter {
+    /// Event as it was sent.
+    event: serde_json::Map<String, serde_json::Value>,
+    /// Time at which it was given up.
+    at: String,
+    /// Number of attempts.
+    attempts: u32,
+    /// Result of the last attempt.
+    error: String,
+}
+
+fn letter(letter: &DeadLetter) -> AppDeadLetter {
+    let (event, at) = (serde_json::from_str(&letter.event).unwrap_or_default(), clock::rfc3339(letter.at_ms));
+    AppDeadLetter { event, at, attempts: letter.attempts, error: letter.error.to_string() }
+}
+
+/// `GET /v1/apps/{id}/webhooks`
+pub(crate) async fn get(State(api): State<Api>, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
+    let find = |directory: &Directory| directory.outboxes().get(id.text()).cloned().unwrap_or_default();
+    let (outbox, revision, headers) = match look(&api, &query, &uri, find).await? {
+        LocalOrForwarded::Here(found) => found,
+        LocalOrForwarded::Elsewhere(answer) => return Ok(answer),
+    };
+    let app = api.backend.apps().get(id.text()).cloned().ok_or_else(|| super::missing(&id, revision))?;
+    let status = |webhook: &AppWebhook| {
+        let progress = outbox.receivers.get(&receiver_key(webhook)).cloned().unwrap_or_default();
+        let failing = progress.report.failing.as_ref();
+        AppReceiverStatus {
+            url: without_password(&webhook.url),
+            delivered: progress.report.delivered,
+            dead: progress.report.dead,
+            failing: failing
+                .map(|of| WebhookFailing { since: clock::rfc3339(of.since_ms), error: of.error.to_string() }),
+            letters: progress.letters.iter().rev().map(letter).collect(),
+        }
+    };
+    let webhooks = app.webhooks.iter().map(status).collect();
+    Ok(headers.json(
+        StatusCode::OK,
+        &AppDeliveries { webhooks, waiting: outbox.changes.len(), dropped: outbox.dropped, revision },
+    ))
+}

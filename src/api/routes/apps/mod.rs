@@ -1,0 +1,123 @@
+//! Routes that manage apps.
+
+pub(crate) mod deliveries;
+pub(crate) mod fields;
+pub(crate) mod fixed;
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use switchboard_directory::{App, Apps, Revision};
+use switchboard_push::view::{AtRevision, View};
+use switchboard_runtime::clock;
+use switchboard_wire::http::{AppBody, AppDetails, AppList, Applied, ErrorCode, RotateBody};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::Answer;
+
+use super::{keys, members, webhooks};
+use crate::answer::RevisionHeaders;
+use crate::audit::AuditTarget;
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query, Segment};
+use crate::{Api, Error};
+
+/// `POST /v1/apps`
+pub(crate) async fn create(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
+    let body: AppBody = request::json_or_default(request, &api.limits).await?;
+    let app = fields::created(&body, clock::wall_ms())?;
+    target.set(&*app.id);
+    check_destinations(&api, &body).await?;
+    Ok(answer(StatusCode::CREATED, &with_secret(&store(&api, app).await?)))
+}
+
+/// `GET /v1/apps`: every process has all apps.
+pub(crate) async fn list(State(api): State<Api>, query: Query) -> Result<Response, Error> {
+    let (apps, revision, headers) = read(&api, &query).await?;
+    let apps = apps.iter().map(|app| fields::details(app)).collect();
+    Ok(headers.json(StatusCode::OK, &AppList { apps, revision }))
+}
+
+/// `GET /v1/apps/{id}`
+pub(crate) async fn get(State(api): State<Api>, id: Segment, query: Query) -> Result<Response, Error> {
+    let (apps, revision, headers) = read(&api, &query).await?;
+    let app = apps.get(id.text()).ok_or_else(|| missing(&id, revision))?;
+    Ok(headers.json(StatusCode::OK, &fields::details(app)))
+}
+
+/// `PATCH /v1/apps/{id}`
+pub(crate) async fn update(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
+    let body: AppBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    let app = fields::updated(changeable(&api, &id).await?, &body)?;
+    check_destinations(&api, &body).await?;
+    Ok(answer(StatusCode::OK, &fields::details(&store(&api, app).await?)))
+}
+
+/// `POST /v1/apps/{id}/rotate`
+pub(crate) async fn rotate(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
+    let body: RotateBody = request::json_or_default(request, &api.limits).await?;
+    let app = fields::rotated(changeable(&api, &id).await?, &body, clock::wall_ms())?;
+    Ok(answer(StatusCode::OK, &with_secret(&store(&api, app).await?)))
+}
+
+/// `DELETE /v1/apps/{id}`
+pub(crate) async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+    let app = changeable(&api, &id).await?;
+    let revision = commit(&api, LaterRequest::RemoveApp(app.id)).await?;
+    Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+}
+
+async fn read(api: &Api, query: &Query) -> Result<(Apps, Revision, RevisionHeaders), Error> {
+    let apps = |view: &dyn View| AtRevision { revision: view.revision(), value: api.backend.apps() };
+    Freshness::from_query(query, &api.limits)?.read(api.backend.view(), apps).await
+}
+
+/// Current version of an app that no file defines.
+async fn changeable(api: &Api, id: &Segment) -> Result<App, Error> {
+    let found = read(api, &Query::default()).await.and_then(|(apps, revision, _)| match apps.get(id.text()) {
+        Some(app) if app.is_fixed => {
+            let why = format!("the app {} is fixed: change it in the --apps-file of the directory nodes", app.id);
+            Err(Error::new(ErrorCode::Conflict, why))
+        }
+        Some(app) => Ok(App::clone(app)),
+        None => Err(missing(id, revision)),
+    });
+    found.map_err(|error| error.applied(Applied::No))
+}
+
+fn missing(id: &Segment, revision: Revision) -> Error {
+    let why = format!("there is no app {}; see /v1/apps", id.text());
+    Error::new(ErrorCode::NotFound, why).with("as_of_revision", revision)
+}
+
+async fn check_destinations(api: &Api, body: &AppBody) -> Result<(), Error> {
+    for (index, webhook) in body.webhooks.iter().flatten().enumerate() {
+        webhooks::check_destination(api, &format!("webhooks[{index}].url"), &webhook.url).await?;
+    }
+    Ok(())
+}
+
+async fn store(api: &Api, app: App) -> Result<App, Error> {
+    let version = commit(api, LaterRequest::PutApp(Arc::new(app.clone()))).await?;
+    Ok(App { version, ..app })
+}
+
+async fn commit(api: &Api, request: LaterRequest) -> Result<Revision, Error> {
+    match api.ask_later(request).await? {
+        Answer::Changed(Ok(revision)) => {
+            keys::show(api, revision).await;
+            Ok(revision)
+        }
+        Answer::Changed(Err(refused)) => Err(members::refused(refused)),
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
+
+fn with_secret(app: &App) -> AppDetails {
+    AppDetails { secret: Some(app.secret.reveal().to_owned()), ..fields::details(app) }
+}
+
+fn answer(status: StatusCode, app: &AppDetails) -> Response {
+    RevisionHeaders::revision(app.revision).json(status, app)
+}

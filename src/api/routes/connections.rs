@@ -1,0 +1,243 @@
+//! Routes for single connections and lists of them.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use serde_json::value::RawValue;
+use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
+use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
+use switchboard_runtime::clock;
+use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode};
+
+use super::topics;
+use crate::access::{Caller, Tenant};
+use crate::extract::read::Freshness;
+use crate::extract::request::{Query, Segment};
+use crate::{Api, ApiLimits, Error};
+
+/// Default number of connections per page.
+const PAGE: usize = 100;
+
+/// Connections examined in one step of a search.
+const STEP: usize = 1000;
+
+/// `GET /v1/connections/{id}`
+pub(crate) async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    connection: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
+    let missing = || Error::new(ErrorCode::NotFound, format!("there is no connection {}", connection.text()));
+    let id = connection.connection()?.ok_or_else(missing)?;
+    let (found, revision, shows) = fresh.read_found(view, view.connection(id)).await?;
+    let found = found.filter(|found| tenant.owns(&found.connection.user));
+    let found = found.ok_or_else(|| missing().with("as_of_revision", revision))?;
+    Ok(shows.json(StatusCode::OK, &body_with_user(&found)))
+}
+
+/// `GET /v1/connections?user=&gateway=&device=&topic=&limit=&cursor=`
+pub(crate) async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
+    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
+    let wanted = ConnectionFilter::from_query(&caller.tenant, &query, &api.limits)?;
+    wanted.check(&caller, query.text("topic"))?;
+    if let Some(topic) = query.text("topic") {
+        return of_topic(&api, &fresh, &wanted, &caller.tenant.topic(topic)?).await;
+    }
+    if !view.holds_all() {
+        return api.pass_on(&uri, &fresh).await;
+    }
+    let (page, revision, shows) = fresh.read_found(view, wanted.page(view, api.limits.page_scan_max)).await?;
+    let connections = page.found.iter().map(body_with_user).collect();
+    let next_cursor = page.next.map(|next| next.to_string());
+    Ok(shows.json(StatusCode::OK, &ConnectionList { connections, next_cursor, unknown: Vec::new(), revision }))
+}
+
+/// Lists the subscribers of a topic on all gateways that answer. Filters apply after paging, so a
+/// page may be short.
+async fn of_topic(
+    api: &Api,
+    fresh: &Freshness,
+    wanted: &ConnectionFilter,
+    topic: &Arc<str>,
+) -> Result<Response, Error> {
+    let view = api.backend.view();
+    let (gateways, revision, shows) = fresh.read(view, |view| view.subscribed(topic)).await?;
+    let page = topics::page(api, &gateways, topic, wanted.after, wanted.limit).await;
+    let mut connections = Vec::with_capacity(page.members.len());
+    for member in page.members {
+        // The connection may have been closed in the meantime.
+        let found = view.connection(member.id).await?.value;
+        connections.extend(found.filter(|found| wanted.matches(found)).map(|found| body_with_user(&found)));
+    }
+    let next_cursor = page.next.map(|next| Cursor(next).to_string());
+    let list = ConnectionList { connections, next_cursor, unknown: page.unknown, revision };
+    Ok(shows.json(StatusCode::OK, &list))
+}
+
+/// JSON of a connection inside the body of its user.
+pub(crate) fn body(found: &LocatedConnection) -> ConnectionBody {
+    let connection = &found.connection;
+    ConnectionBody {
+        id: found.id.to_string(),
+        user: None,
+        gateway: found.session.gateway.to_string(),
+        epoch: found.id.epoch,
+        granted: connection.granted,
+        device: Some(connection.device.to_string()).filter(|device| !device.is_empty()),
+        connected_at: clock::rfc3339(connection.connected_at_ms),
+        remote: connection.remote.as_deref().map(str::to_owned),
+        meta: meta(connection.meta.as_deref()),
+        meta_version: connection.meta_version,
+    }
+}
+
+fn body_with_user(found: &LocatedConnection) -> ConnectionBody {
+    ConnectionBody { user: Some(scope::bare(&found.connection.user).to_owned()), ..body(found) }
+}
+
+fn meta(text: Option<&str>) -> Box<RawValue> {
+    let object = text.and_then(|text| RawValue::from_string(text.to_owned()).ok());
+    object.unwrap_or_else(|| RawValue::from_string(String::from("{}")).expect("an empty object is JSON"))
+}
+
+/// Filter and page of a list.
+#[derive(Debug)]
+struct ConnectionFilter {
+    tenant: Tenant,
+    user: Option<Arc<str>>,
+    gateway: Option<String>,
+    device: Option<String>,
+    after: Option<ConnectionId>,
+    limit: usize,
+}
+
+/// Page with the cursor of the next one.
+struct Page {
+    found: Vec<LocatedConnection>,
+    next: Option<Cursor>,
+}
+
+impl ConnectionFilter {
+    fn from_query(tenant: &Tenant, query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
+        Ok(Self {
+            tenant: tenant.clone(),
+            user: query.text("user").map(|user| tenant.user(user)).transpose()?,
+            gateway: query.text("gateway").map(str::to_owned),
+            device: query.text("device").map(str::to_owned),
+            after: query.parsed::<Cursor>("cursor")?.map(|cursor| cursor.0),
+            limit: query.limit(PAGE, limits.page_max)?,
+        })
+    }
+
+    /// Checks that the caller reaches all users and topics in the list.
+    fn check(&self, caller: &Caller, topic: Option<&str>) -> Result<(), Error> {
+        match (&self.user, topic) {
+            (None, None) => caller.check_all(),
+            (None, Some(topic)) => caller.check_subscribers(topic),
+            (Some(user), topic) => {
+                caller.check_user(user).and_then(|()| topic.map_or(Ok(()), |topic| caller.check_topic(topic)))
+            }
+        }
+    }
+
+    fn matches(&self, found: &LocatedConnection) -> bool {
+        self.tenant.owns(&found.connection.user)
+            && self.user.as_deref().is_none_or(|user| *found.connection.user == *user)
+            && self.gateway.as_deref().is_none_or(|gateway| *found.session.gateway == *gateway)
+            && self.device.as_deref().is_none_or(|device| *found.connection.device == *device)
+    }
+
+    async fn page(&self, view: &dyn View, scan_max: usize) -> Result<AtRevision<Page>, FreshnessError> {
+        Ok(match (&self.user, &self.gateway) {
+            (Some(user), _) => self.of_user(view.user(user).await?),
+            (None, Some(gateway)) => self.of_gateway(view, gateway, scan_max),
+            (None, None) => self.of_all(view, None, scan_max),
+        })
+    }
+
+    fn of_user(&self, found: AtRevision<Vec<LocatedConnection>>) -> AtRevision<Page> {
+        let AtRevision { mut value, revision } = found;
+        value.sort_by_key(|found| found.id);
+        value.retain(|found| self.after.is_none_or(|after| found.id > after) && self.matches(found));
+        let more = value.len() > self.limit;
+        value.truncate(self.limit);
+        let next = value.last().filter(|_| more).map(|last| Cursor(last.id));
+        AtRevision { value: Page { found: value, next }, revision }
+    }
+
+    /// A gateway has at most one live session, whose connections are adjacent in the scan.
+    fn of_gateway(&self, view: &dyn View, gateway: &str, scan_max: usize) -> AtRevision<Page> {
+        let AtRevision { value, revision } = view.sessions();
+        let epoch = value.iter().find(|(_, session, _)| *session.gateway == *gateway).map(|(epoch, _, _)| *epoch);
+        match epoch {
+            Some(epoch) => self.of_all(view, Some(epoch), scan_max),
+            None => AtRevision { value: Page { found: Vec::new(), next: None }, revision },
+        }
+    }
+
+    /// Scans all connections, or those of one session. If a page takes several steps, its revision
+    /// is that of the first step, because the page shows at least that state.
+    fn of_all(&self, view: &dyn View, only: Option<Epoch>, scan_max: usize) -> AtRevision<Page> {
+        let before = only.map(|epoch| ConnectionId { epoch: epoch.saturating_sub(1), serial: u64::MAX });
+        let mut after = self.after.max(before);
+        let mut first: Option<Revision> = None;
+        let (mut found, mut scanned) = (Vec::new(), 0);
+        // One connection more than the page holds shows whether there is a next page. Without
+        // filters, that takes one step.
+        let is_unfiltered = only.is_none() && self.device.is_none() && self.tenant.app().is_none();
+        let step = if is_unfiltered { self.limit + 1 } else { STEP };
+        let next = loop {
+            let AtRevision { value, revision } = view.scan(after, step);
+            first.get_or_insert(revision);
+            scanned += value.len();
+            let ended = value.len() < step;
+            for candidate in value {
+                if only.is_some_and(|epoch| candidate.id.epoch > epoch) {
+                    return AtRevision { value: Page { found, next: None }, revision: first.unwrap_or(revision) };
+                }
+                if found.len() == self.limit && self.matches(&candidate) {
+                    let next = found.last().map(|last: &LocatedConnection| Cursor(last.id));
+                    return AtRevision { value: Page { found, next }, revision: first.unwrap_or(revision) };
+                }
+                after = Some(candidate.id);
+                if self.matches(&candidate) {
+                    found.push(candidate);
+                }
+            }
+            if ended {
+                break None;
+            }
+            if scanned >= scan_max {
+                break after.map(Cursor);
+            }
+        };
+        AtRevision { value: Page { found, next }, revision: first.unwrap_or_else(|| view.revision()) }
+    }
+}
+
+/// Cursor of a list: the next page begins after this connection. Opaque to callers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Cursor(pub(crate) ConnectionId);
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "1.{:x}.{:x}", self.0.epoch, self.0.serial)
+    }
+}
+
+impl FromStr for Cursor {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        const WHY: &str = "pass on an unchanged next_cursor";
+        let (epoch, serial) = text.strip_prefix("1.").and_then(|rest| rest.split_once('.')).ok_or(WHY)?;
+        let number = |hex| u64::from_str_radix(hex, 16).map_err(|_| WHY);
+        Ok(Self(ConnectionId { epoch: number(epoch)?, serial: number(serial)? }))
+    }
+}

@@ -1,0 +1,91 @@
+//! Routes for draining gateways.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use switchboard_directory::limits::{DRAIN_TARGETS_MAX, is_name};
+use switchboard_directory::{Drain, DrainPlan, DrainRefused, Revision};
+use switchboard_wire::http::{Applied, DrainAnswer, DrainBody, ErrorCode};
+use switchboard_wire::peer::{Answer, RequestBody};
+
+use crate::answer::RevisionHeaders;
+use crate::extract::request::{self, Segment};
+use crate::{Api, Error};
+
+/// Maximum deadline of a drain.
+const DEADLINE_MAX_MS: u64 = 24 * 60 * 60 * 1000;
+
+/// Maximum wait for this process to see the drain, so that the answer can contain the number of
+/// clients.
+const SHOWN_WITHIN: Duration = Duration::from_millis(500);
+
+/// `POST /v1/gateways/{id}/drain`: starts a drain, or replaces its plan.
+pub(crate) async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
+    let gateway = name(&id)?;
+    let plan: DrainBody = request::json_or_default(request, &api.limits).await?;
+    check(&gateway, &plan)?;
+    let redirect_to = plan.redirect_to.iter().map(|name| name.as_str().into()).collect();
+    let DrainBody { rate_per_s, deadline_ms, jitter_ms, .. } = plan;
+    let asked = DrainPlan { rate_per_s, deadline_ms, jitter_ms, redirect_to };
+    let drain = Drain { gateway: Arc::clone(&gateway), session: None, plan: asked };
+    let (_, revision) = ask(&api, &gateway, RequestBody::Drain(drain)).await?;
+    let view = api.backend.view();
+    let shown = view.holds_all() && view.reach(revision, SHOWN_WITHIN).await.is_ok();
+    let sessions = view.sessions().value;
+    let live = sessions.iter().find(|(_, session, _)| session.gateway == gateway);
+    let connections = live.map(|(.., connections)| *connections).filter(|_| shown);
+    let answer = DrainAnswer { gateway: gateway.to_string(), live: live.is_some(), connections, plan, revision };
+    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
+}
+
+/// `DELETE /v1/gateways/{id}/drain`
+pub(crate) async fn end(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+    let gateway = name(&id)?;
+    let (_, revision) = ask(&api, &gateway, RequestBody::Undrain { gateway: Arc::clone(&gateway) }).await?;
+    Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+}
+
+fn name(id: &Segment) -> Result<Arc<str>, Error> {
+    request::name("gateway", id.text())
+}
+
+fn check(gateway: &str, plan: &DrainBody) -> Result<(), Error> {
+    let DrainBody { deadline_ms, jitter_ms, redirect_to, .. } = plan;
+    if !(1..=DEADLINE_MAX_MS).contains(deadline_ms) {
+        return Err(request::not_within("deadline_ms", deadline_ms, 1, DEADLINE_MAX_MS));
+    }
+    if jitter_ms > deadline_ms {
+        let why = format!(
+            "jitter_ms: {jitter_ms} is more than deadline_ms, {deadline_ms}: clients would be closed before their reconnect is due"
+        );
+        return Err(Error::bad_request(why));
+    }
+    if redirect_to.len() > DRAIN_TARGETS_MAX || !redirect_to.iter().all(|name| is_name(name)) {
+        return Err(Error::bad_request(format!("redirect_to: {}", DrainRefused::Targets)));
+    }
+    if redirect_to.iter().any(|name| name == gateway) {
+        return Err(Error::bad_request(format!("redirect_to: {gateway} can't accept its own clients")));
+    }
+    Ok(())
+}
+
+/// Starts or ends a drain. Returns whether that was a change, and its revision.
+async fn ask(api: &Api, gateway: &str, request: RequestBody) -> Result<(bool, Revision), Error> {
+    match api.ask(request).await? {
+        Answer::Drained { revision, changed: Ok(changed) } => Ok((changed, revision)),
+        Answer::Drained { revision, changed: Err(refused) } => {
+            let error = match refused {
+                DrainRefused::Unknown => Error::new(
+                    ErrorCode::NotFound,
+                    format!("there is no gateway {gateway}; see /v1/gateways for the existing ones"),
+                ),
+                DrainRefused::Fenced | DrainRefused::Targets => Error::bad_request(refused.to_string()),
+            };
+            Err(error.applied(Applied::No).with("as_of_revision", revision))
+        }
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}

@@ -1,0 +1,159 @@
+//! Routes for gateways and statistics.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use switchboard_deadline::Deadline;
+use switchboard_directory::{Directory, Epoch, Session};
+use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, View};
+use switchboard_wire::http::{ErrorCode, Gateway, GatewayList, Gateways, ReconnectBackoff, Stats};
+use switchboard_wire::peer::{Answer, RequestBody};
+
+use crate::access::Caller;
+use crate::answer::RevisionHeaders;
+use crate::extract::read::Freshness;
+use crate::extract::request::Query;
+use crate::{Api, Backend, Error, nodes};
+
+/// Time limit for reading the remaining leases from the leader. The rest of the answer does not
+/// depend on them.
+const LEASES_WITHIN: Duration = Duration::from_millis(500);
+
+/// Time limit for reading the number of topics from a node. The rest of the answer does not depend
+/// on it.
+const TOPICS_WITHIN: Duration = Duration::from_millis(500);
+
+/// Attempts to read counts and sessions at the same revision.
+const ONE_REVISION_TRIES: usize = 16;
+
+const BACKOFF: ReconnectBackoff = ReconnectBackoff { base_ms: 500, max_ms: 30_000, factor: 1.8, jitter: 0.5 };
+
+type SessionLoad = (Epoch, Arc<Session>, u64);
+
+/// `GET /v1/gateways`: the whole load of each gateway, unless the request or its key names an app.
+pub(crate) async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let is_of_app = !wants_all_apps(&caller, &query)? && caller.tenant.is_named();
+    if !api.backend.view().holds_all() || (is_of_app && !api.holds_state()) {
+        return api.pass_on(&uri, &fresh).await;
+    }
+    let look =
+        |view: &dyn View| if is_of_app { sessions_of(&api.state(), caller.tenant.app()) } else { view.sessions() };
+    let (sessions, revision, shows) = fresh.read(api.backend.view(), look).await?;
+    let drains = api.backend.view().drains();
+    let gateways = bodies(&sessions, &drains, &leases(&*api.backend).await);
+    let absent = drains.keys().filter(|name| gateways.iter().all(|gateway| gateway.id != ***name));
+    let drained_absent = absent.map(ToString::to_string).collect();
+    let list = Gateways { gateways, backoff: BACKOFF, revision };
+    Ok(shows.json(StatusCode::OK, &GatewayList { list, drained_absent }))
+}
+
+/// `GET /v1/stats`
+pub(crate) async fn stats(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let is_of_app = !wants_all_apps(&caller, &query)?;
+    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+        return Ok(relayed);
+    }
+    if !api.backend.view().holds_all() {
+        return api.pass_on(&uri, &fresh).await;
+    }
+    let ((counts, sessions), revision, shows) = fresh.read(api.backend.view(), count).await?;
+    // Checked after the read, which may have brought the first app.
+    if is_of_app && (caller.tenant.app().is_some() || !api.backend.apps().is_empty()) {
+        let Some(state) = api.backend.state() else { return api.pass_on(&uri, &fresh).await };
+        let stats = stats_of(&*api.backend, &state, caller.tenant.app()).await;
+        return Ok(RevisionHeaders { revision: Some(stats.revision), ..shows }.json(StatusCode::OK, &stats));
+    }
+    let gateways = bodies(&sessions, &api.backend.view().drains(), &leases(&*api.backend).await);
+    let ConnectionCounts { connections, users } = counts;
+    let topics = topics(&api).await;
+    Ok(shows.json(StatusCode::OK, &Stats { connections, users, topics, gateways, revision }))
+}
+
+/// Whether an operator asks for the numbers of all apps together.
+fn wants_all_apps(caller: &Caller, query: &Query) -> Result<bool, Error> {
+    let wants = query.parsed("all_apps")?.unwrap_or(false);
+    if wants && caller.has_key_of_app() {
+        return Err(Error::new(ErrorCode::Forbidden, "all_apps: the key belongs to one app"));
+    }
+    Ok(wants)
+}
+
+/// Totals of one app. Only directory nodes count by app.
+async fn stats_of(backend: &dyn Backend, state: &Directory, app: Option<&str>) -> Stats {
+    let (counts, AtRevision { value: sessions, revision }) = (state.stats_of(app), sessions_of(state, app));
+    let gateways = bodies(&sessions, &backend.view().drains(), &leases(backend).await);
+    let topics = Some(state.topic_count_of(app));
+    Stats { connections: counts.connections, users: counts.users, topics, gateways, revision }
+}
+
+/// Live sessions, each with the number of its connections in one app.
+fn sessions_of(state: &Directory, app: Option<&str>) -> AtRevision<Vec<SessionLoad>> {
+    let loads =
+        state.sessions().map(|live| (live.epoch, Arc::clone(live.session), state.connections_in(app, live.epoch)));
+    AtRevision { value: loads.collect(), revision: state.revision() }
+}
+
+/// Number of topics according to a directory node; `None` if none answers in time.
+async fn topics(api: &Api) -> Option<u64> {
+    if let Some(state) = api.backend.state() {
+        return Some(state.topic_count());
+    }
+    let asked = api.backend.pass_on("/v1/stats?consistency=cached&all_apps=true");
+    let told = Deadline::after(TOPICS_WITHIN).limit(asked).await.ok()?.ok()?;
+    let stats: Stats = serde_json::from_slice(&told.body).ok()?;
+    stats.topics
+}
+
+/// Reads counts and sessions at the same revision. If changes are too frequent, their revisions may
+/// differ slightly, and the older one is returned.
+fn count(view: &dyn View) -> AtRevision<(ConnectionCounts, Vec<SessionLoad>)> {
+    let mut tries = 0;
+    loop {
+        tries += 1;
+        let (counts, sessions) = (view.counts(), view.sessions());
+        if counts.revision == sessions.revision || tries == ONE_REVISION_TRIES {
+            let revision = counts.revision.min(sessions.revision);
+            return AtRevision { value: (counts.value, sessions.value), revision };
+        }
+    }
+}
+
+async fn leases(backend: &dyn Backend) -> HashMap<Epoch, u64> {
+    match Deadline::after(LEASES_WITHIN).limit(backend.ask(RequestBody::Leases)).await {
+        Ok(Ok(Answer::Leases(leases))) => leases.into_iter().collect(),
+        _ => HashMap::new(),
+    }
+}
+
+fn bodies(sessions: &[SessionLoad], drains: &Drains, leases: &HashMap<Epoch, u64>) -> Vec<Gateway> {
+    let draining = |session: &Session| drains.contains_key(&session.gateway);
+    // The weight of a gateway is higher with fewer clients. Adding one gives an empty gateway a
+    // finite weight. Drained gateways have none.
+    let inverse = |session: &Session, connections: u64| match draining(session) {
+        true => 0.0,
+        false => 1.0 / (connections as f64 + 1.0),
+    };
+    let sum: f64 = sessions.iter().map(|(_, session, connections)| inverse(session, *connections)).sum();
+    let mut gateways: Vec<Gateway> = sessions
+        .iter()
+        .map(|(epoch, session, connections)| Gateway {
+            id: session.gateway.to_string(),
+            url: session.addresses.url.as_deref().map(str::to_owned),
+            epoch: *epoch,
+            connections: *connections,
+            draining: draining(session),
+            weight: if sum > 0.0 { inverse(session, *connections) / sum } else { 0.0 },
+            lease_remaining_ms: leases.get(epoch).copied(),
+            lease_ms: session.lease_ms,
+            api: session.addresses.api.as_deref().map(str::to_owned),
+        })
+        .collect();
+    gateways.sort_by(|a, b| a.id.cmp(&b.id));
+    gateways
+}

@@ -1,0 +1,90 @@
+//! Route that logs a user out everywhere: it revokes tokens issued before a given time.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use switchboard_directory::{Revocation, scope};
+use switchboard_runtime::clock;
+use switchboard_wire::http::{Applied, LogoutAnswer, LogoutBody};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::Answer;
+
+use crate::access::Tenant;
+use crate::answer::RevisionHeaders;
+use crate::extract::request::{self, Segment};
+use crate::{Api, Error};
+
+/// Default time for keeping a revocation: 400 days in milliseconds, longer than nearly all tokens
+/// are valid.
+const KEPT_MS: u64 = 400 * 24 * 60 * 60 * 1000;
+
+/// `POST /v1/users/{user}/logout`
+pub(crate) async fn post(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    request: Request,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
+    let body: LogoutBody = request::json_or_default(request, &api.limits).await?;
+    let revocation = revocation(&body, clock::wall_ms())?;
+    match api.ask_later(LaterRequest::RevokeTokens { user: Arc::clone(&user), revocation }).await? {
+        Answer::Changed(Ok(revision)) => {
+            let answer = LogoutAnswer {
+                user: scope::bare(&user).to_owned(),
+                issued_before: clock::rfc3339(revocation.issued_before_ms),
+                until: clock::rfc3339(revocation.until_ms),
+                revision,
+            };
+            Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
+        }
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
+
+fn revocation(body: &LogoutBody, now_ms: u64) -> Result<Revocation, Error> {
+    let time = |name: &str, text: &Option<String>, otherwise: u64| match text {
+        None => Ok(otherwise),
+        Some(text) => clock::wall_ms_of(text)
+            .ok_or_else(|| Error::bad_request(format!("{name}: {text:?} is not a time such as 2030-01-31T12:00:00Z"))),
+    };
+    let issued_before_ms = time("issued_before", &body.issued_before, now_ms)?;
+    if issued_before_ms > now_ms {
+        let why = "issued_before: it is in the future, so the user could not sign in again before that";
+        return Err(Error::bad_request(why));
+    }
+    let until_ms = time("until", &body.until, now_ms.saturating_add(KEPT_MS))?;
+    if until_ms <= now_ms {
+        let why = "until: it is past; give the time at which the last of these tokens has expired by itself";
+        return Err(Error::bad_request(why));
+    }
+    Ok(Revocation { issued_before_ms, until_ms })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_that_revoke_nothing_or_lock_the_user_out_are_refused_by_name() {
+        let body = |before: Option<&str>, until: Option<&str>| LogoutBody {
+            issued_before: before.map(str::to_owned),
+            until: until.map(str::to_owned),
+        };
+        let now_ms = 1_700_000_000_000;
+        let revoked = revocation(&body(None, None), now_ms).unwrap();
+        assert_eq!(revoked, Revocation { issued_before_ms: now_ms, until_ms: now_ms + KEPT_MS });
+        let revoked = revocation(&body(Some("2023-01-01T00:00:00Z"), Some("2024-01-01T00:00:00Z")), now_ms).unwrap();
+        assert_eq!(revoked, Revocation { issued_before_ms: 1_672_531_200_000, until_ms: 1_704_067_200_000 });
+        for (before, until, word) in [
+            (Some("yesterday"), None, "issued_before"),
+            (Some("2030-01-01T00:00:00Z"), None, "issued_before"),
+            (None, Some("2020-01-01T00:00:00Z"), "until"),
+        ] {
+            let refused = revocation(&body(before, until), now_ms).unwrap_err();
+            assert!(format!("{refused:?}").contains(word), "{refused:?}");
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! Routes for the members and the leader of the directory group.
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use switchboard_directory::Revision;
+use switchboard_directory::limits::TEXT_BYTES_MAX;
+use switchboard_wire::http::{
+    AddMemberBody, Applied, ErrorCode, LeaderAnswer, MemberAnswer, MemberRole, TransferLeaderBody,
+};
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, GroupChange, RequestBody};
+
+use crate::answer::RevisionHeaders;
+use crate::audit::AuditTarget;
+use crate::extract::request::{self, Segment};
+use crate::{Api, Error};
+
+/// `POST /v1/cluster/members`
+pub(crate) async fn add(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
+    let AddMemberBody { id, peer, role } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    target.set(id.to_string());
+    check_id("id", id)?;
+    check_address(&peer)?;
+    if role == MemberRole::Removed {
+        return Err(Error::bad_request("role: `removed` is no role of a new node; learner or voter is"));
+    }
+    let revision = change(&api, GroupChange::Add { id, peer }).await?.map_err(refused)?;
+    if role == MemberRole::Learner {
+        return Ok(member(StatusCode::OK, id, role, revision, None));
+    }
+    match change(&api, GroupChange::Promote { id }).await? {
+        Ok(revision) => Ok(member(StatusCode::OK, id, role, revision, None)),
+        Err(ChangeRefused { kind: ChangeRefusal::Behind, why }) => {
+            Ok(member(StatusCode::ACCEPTED, id, MemberRole::Learner, revision, Some(why)))
+        }
+        Err(ChangeRefused { kind, why }) => {
+            let why = format!("node {id} is a learner now, and was not promoted: {why}");
+            // The node was added, but not promoted. A repeated request continues from there.
+            Err(refused(ChangeRefused { kind, why }).applied(Applied::Unknown))
+        }
+    }
+}
+
+/// `POST /v1/cluster/members/{id}/promote`
+pub(crate) async fn promote(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+    let id = member_id(&id)?;
+    let revision = change(&api, GroupChange::Promote { id }).await?.map_err(refused)?;
+    Ok(member(StatusCode::OK, id, MemberRole::Voter, revision, None))
+}
+
+/// `DELETE /v1/cluster/members/{id}`
+pub(crate) async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+    let id = member_id(&id)?;
+    let revision = change(&api, GroupChange::Remove { id }).await?.map_err(refused)?;
+    Ok(member(StatusCode::OK, id, MemberRole::Removed, revision, None))
+}
+
+/// `POST /v1/cluster/transfer-leader`
+pub(crate) async fn transfer_leader(
+    State(api): State<Api>,
+    target: AuditTarget,
+    request: Request,
+) -> Result<Response, Error> {
+    let TransferLeaderBody { to } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    target.set(to.to_string());
+    check_id("to", to)?;
+    let revision = change(&api, GroupChange::TransferLeader { to }).await?.map_err(refused)?;
+    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &LeaderAnswer { leader: to, revision }))
+}
+
+/// Requests a change of the group from the leader.
+async fn change(api: &Api, change: GroupChange) -> Result<Result<Revision, ChangeRefused>, Error> {
+    match api.ask(RequestBody::Change(change)).await? {
+        Answer::Changed(changed) => Ok(changed),
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
+
+fn member(status: StatusCode, id: u64, role: MemberRole, revision: Revision, message: Option<String>) -> Response {
+    RevisionHeaders::revision(revision).json(status, &MemberAnswer { id, role, revision, message })
+}
+
+/// Error for a refused change, also of other things than members.
+pub(crate) fn refused(refused: ChangeRefused) -> Error {
+    let code = match refused.kind {
+        ChangeRefusal::NoMember => ErrorCode::NotFound,
+        _ => ErrorCode::Conflict,
+    };
+    let passes = !matches!(refused.kind, ChangeRefusal::NoMember | ChangeRefusal::Conflict);
+    Error::new(code, refused.why).temporary(passes).applied(Applied::No)
+}
+
+fn check_id(field: &str, id: u64) -> Result<(), Error> {
+    if id > 0 { Ok(()) } else { Err(Error::bad_request(format!("{field}: 0 is no node id; they begin with 1"))) }
+}
+
+fn member_id(id: &Segment) -> Result<u64, Error> {
+    let id = id
+        .text()
+        .parse()
+        .map_err(|_| Error::bad_request(format!("member: {:?} is no node id, a number", id.text())))?;
+    check_id("member", id).map(|()| id)
+}
+
+fn check_address(peer: &str) -> Result<(), Error> {
+    let has_port = switchboard_runtime::net::check_reachable(peer).is_ok();
+    if has_port && peer.len() <= TEXT_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Error::bad_request(format!(
+        "peer: {peer:?} is no address; give host:port, where the new node listens for peers"
+    )))
+}

@@ -1,0 +1,97 @@
+//! Routes for the process itself, and for the state of the group.
+
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, Uri, header};
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
+use schemars::JsonSchema;
+use serde::Serialize;
+use switchboard_deadline::Deadline;
+use switchboard_wire::http::{Applied, Cluster, ErrorCode};
+use switchboard_wire::peer::{Answer, RequestBody};
+
+use super::watch::event_source;
+use crate::answer::{self, RevisionHeaders};
+use crate::compat::goim;
+use crate::extract::request::Query;
+use crate::{Api, Error, nodes, telemetry};
+
+/// Route that stays available if the process must not answer for the cluster.
+const ABOUT_ITSELF: &str = "/v1/info";
+
+/// Refuses requests about the cluster if this process no longer belongs to it.
+pub(crate) async fn refuse_if_shut_out(
+    State(api): State<Api>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Error> {
+    let path = request.uri().path();
+    if (path.starts_with("/v1/") || goim::is_path(path))
+        && path != ABOUT_ITSELF
+        && !event_source::is_watch(&request)
+        && let Some(why) = api.backend.shut_out()
+    {
+        return Err(Error::new(ErrorCode::Unavailable, why).temporary(false).applied(Applied::No));
+    }
+    Ok(next.run(request).await)
+}
+
+/// Answer to `GET /livez`.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Live {
+    /// Always `true`.
+    live: bool,
+}
+
+/// Answer to `GET /readyz`.
+#[derive(Debug, Serialize, JsonSchema)]
+pub(crate) struct Ready {
+    /// Always `true`; a process that is not ready answers with an error.
+    ready: bool,
+    /// Warning for operators, such as a disk that is nearly full.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
+}
+
+/// `GET /livez`: whether the process answers.
+pub(crate) async fn livez() -> Response {
+    answer::json(StatusCode::OK, &Live { live: true })
+}
+
+/// `GET /readyz`: whether the process is ready for traffic.
+pub(crate) async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
+    match api.backend.ready() {
+        Ok(()) => Ok(answer::json(StatusCode::OK, &Ready { ready: true, warning: api.backend.warning() })),
+        Err(why) => Err(Error::new(ErrorCode::Unavailable, why)),
+    }
+}
+
+/// `GET /metrics`
+pub(crate) async fn metrics(State(api): State<Api>) -> Response {
+    let text = telemetry::render(&api.process) + &crate::app_metrics::render(&api.process, &api.backend.apps());
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
+}
+
+/// `GET /v1/info`
+pub(crate) async fn info(State(api): State<Api>) -> Response {
+    RevisionHeaders::revision(api.backend.view().revision()).json(StatusCode::OK, &api.backend.info())
+}
+
+/// `GET /v1/cluster`
+pub(crate) async fn cluster(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+        return Ok(relayed);
+    }
+    let cluster = cluster_of(&api).await?;
+    Ok(RevisionHeaders::revision(cluster.applied).json(StatusCode::OK, &cluster))
+}
+
+/// Directory nodes as this process sees them.
+pub(crate) async fn cluster_of(api: &Api) -> Result<Cluster, Error> {
+    match Deadline::after(api.limits.read_timeout).limit(api.backend.ask(RequestBody::Cluster)).await {
+        Ok(Ok(Answer::Cluster(cluster))) => Ok(cluster),
+        Ok(Ok(other)) => Err(crate::unexpected(&other)),
+        Ok(Err(failure)) => Err(Error::of_question(&failure)),
+        Err(_) => Err(Error::new(ErrorCode::Timeout, "no directory node answered in time")),
+    }
+}

@@ -1,0 +1,405 @@
+//! Routes for pushes.
+
+mod users;
+
+use std::fmt::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::Response;
+use axum::routing::post;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
+use switchboard_deadline::Deadline;
+use switchboard_directory::scope;
+use switchboard_push::view::View;
+use switchboard_push::{Order, PushRefused, PushReport, Replies, Target};
+use switchboard_runtime::chance;
+use switchboard_wire::client::RawValueEq;
+use switchboard_wire::http::{
+    PushAnswer, PushBatch, PushBatchAnswer, PushBody, PushItem, PushOutcome, PushResult, PushTarget,
+};
+use switchboard_wire::peer::{Ack, KEYED_PREFIX, Message, Payload, TargetStatus};
+use tokio::time::Instant;
+
+use crate::access::{self, Caller, Tenant};
+use crate::answer::{self, RevisionHeaders};
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query, Segment};
+use crate::pusher::cache;
+use crate::{Api, ApiLimits, Error, telemetry};
+
+/// Maximum length of an `Idempotency-Key`, in bytes.
+pub(crate) const KEY_BYTES_MAX: usize = 128;
+
+/// Time for resolving the targets, twice in the worst case, in addition to the time limit of the
+/// push. After that, the outcome is unknown.
+pub(crate) const RESOLVE: Duration = Duration::from_secs(5);
+
+/// Routes for pushes.
+pub(crate) fn routes() -> Router<Api> {
+    Router::new()
+        .route("/v1/users/{user}/push", post(to_user))
+        .route("/v1/users:push", post(users::to_users))
+        .route("/v1/connections/{id}/push", post(to_connection))
+        .route("/v1/topics/{topic}/push", post(to_topic))
+        .route("/v1/broadcast", post(to_all))
+        .route("/v1/push:batch", post(batch))
+}
+
+/// `POST /v1/users/{user}/push`
+async fn to_user(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
+    let fresh = Freshness::of_push(&query, &api.limits)?;
+    let id = message_id(request.headers(), &["user", &user])?;
+    let body = body(request, &api.limits).await?;
+    let order = order(Target::User(user), body, id, &api.limits)?;
+    fresh.freshen(api.backend.view()).await?;
+    push(&api, order).await
+}
+
+/// `POST /v1/connections/{id}/push`
+async fn to_connection(
+    State(api): State<Api>,
+    connection: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let target = connection.connection()?;
+    let fresh = Freshness::of_push(&query, &api.limits)?;
+    let if_match = request::if_match(request.headers(), "epoch of the connection")?;
+    let id = message_id(request.headers(), &["connection", connection.text()])?;
+    let body = body(request, &api.limits).await?;
+    let target = target.ok_or_else(|| no_such_connection(connection.text(), api.backend.view()))?;
+    let order = order(Target::Connection(target), body, id, &api.limits)?;
+    fresh.freshen(api.backend.view()).await?;
+    push(&api, Order { if_match, ..order }).await
+}
+
+/// `POST /v1/topics/{topic}/push`
+async fn to_topic(
+    State(api): State<Api>,
+    tenant: Tenant,
+    topic: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let topic = tenant.topic(topic.text())?;
+    to_many(api, Target::Topic(Arc::clone(&topic)), &["topic", &topic], query, request).await
+}
+
+/// `POST /v1/broadcast`
+async fn to_all(State(api): State<Api>, tenant: Tenant, query: Query, request: Request) -> Result<Response, Error> {
+    to_many(api, tenant.everybody(), &[&tenant.stored("all")], query, request).await
+}
+
+async fn to_many(api: Api, target: Target, named: &[&str], query: Query, request: Request) -> Result<Response, Error> {
+    let fresh = Freshness::of_push(&query, &api.limits)?;
+    let id = message_id(request.headers(), named)?;
+    let body = body(request, &api.limits).await?;
+    let order = order(target, body, id, &api.limits)?;
+    fresh.freshen(api.backend.view()).await?;
+    push(&api, order).await
+}
+
+async fn body(request: Request, limits: &ApiLimits) -> Result<PushBody, Error> {
+    let body = request::json(request, limits.push_bytes_max, limits).await;
+    // Pushes have their own setting for the size of the body.
+    body.map_err(|error| if error.is_too_large() { error.beyond("push_bytes_max") } else { error })
+}
+
+/// `POST /v1/push:batch`
+async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
+    let fresh = Freshness::of_push(&query, &api.limits)?;
+    let headers = request.headers().clone();
+    let PushBatch { items } = request::json(request, api.limits.push_batch_bytes_max, &api.limits).await?;
+    if items.len() > api.limits.push_items_max {
+        let why = format!("items: {}; at most {} a batch", items.len(), api.limits.push_items_max);
+        return Err(Error::too_large(why).beyond("push_items_max"));
+    }
+    let mut orders = Vec::with_capacity(items.len());
+    let mut results = Vec::with_capacity(items.len());
+    for (index, item) in items.into_iter().enumerate() {
+        let id = message_id(&headers, &[&caller.tenant.stored("batch"), &index.to_string()])?;
+        let order = item_order(item, id, &caller.tenant, &api);
+        let permitted = match order {
+            Ok(order) => check_target(&api, &caller, &order.target).await.map(|()| order),
+            Err(refused) => Err(refused),
+        };
+        results.push(permitted.map(|order| orders.push(order)));
+    }
+    fresh.freshen(api.backend.view()).await?;
+    let ids: Vec<_> = orders.iter().map(|order| (Arc::clone(&order.message.id), is_accepted(order))).collect();
+    let longest = orders.iter().map(|order| order.message.timeout_ms).max().unwrap_or(0);
+    let within = Duration::from_millis(longest.into()) + RESOLVE;
+    let pushed = if orders.is_empty() { Vec::new() } else { within_or_timeout("batch", within, &api, orders).await };
+    let mut pushed = ids.into_iter().zip(pushed);
+    let result = |sent: Result<(), Error>| {
+        let ((id, accepted), pushed) = sent.map(|()| pushed.next().expect("every order has an answer"))?;
+        Ok::<_, Error>(answer(&id, pushed?, accepted))
+    };
+    let results = results
+        .into_iter()
+        .map(result)
+        .map(|result| match result {
+            Ok(answer) => PushResult::Done(answer),
+            Err(error) => PushResult::Failed(error.into_body()),
+        })
+        .collect();
+    Ok(answer::json(StatusCode::OK, &PushBatchAnswer { results }))
+}
+
+pub(crate) async fn within_or_timeout(
+    route: &'static str,
+    within: Duration,
+    api: &Api,
+    orders: Vec<Order>,
+) -> Vec<Result<PushReport, PushRefused>> {
+    let (began, count) = (Instant::now(), orders.len());
+    cache::remember(&*api.backend, &orders).await;
+    let pushed = Deadline::after(within).limit(api.backend.push_many(orders)).await;
+    let pushed = pushed.unwrap_or_else(|_| vec![Err(PushRefused::Timeout); count]);
+    telemetry::push_took(&api.process, route, began.elapsed());
+    for pushed in &pushed {
+        telemetry::push_request(&api.process, route, outcome_label(pushed));
+    }
+    pushed
+}
+
+async fn push(api: &Api, order: Order) -> Result<Response, Error> {
+    let route = match order.target {
+        Target::User(_) => "user",
+        Target::Connection(_) => "connection",
+        Target::Topic(_) => "topic",
+        Target::All => "all",
+    };
+    let (began, id, accepted) = (Instant::now(), Arc::clone(&order.message.id), is_accepted(&order));
+    let within = Duration::from_millis(order.message.timeout_ms.into()) + RESOLVE;
+    cache::remember(&*api.backend, std::slice::from_ref(&order)).await;
+    let pushed = Deadline::after(within).limit(api.backend.push(order)).await.unwrap_or(Err(PushRefused::Timeout));
+    telemetry::push_took(&api.process, route, began.elapsed());
+    telemetry::push_request(&api.process, route, outcome_label(&pushed));
+    let answer = answer(&id, pushed?, accepted);
+    let status = if answer.outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK };
+    Ok(RevisionHeaders::revision(answer.revision).json(status, &answer))
+}
+
+/// Whether the answer is `accepted`: a push to many connections without acknowledgements.
+fn is_accepted(order: &Order) -> bool {
+    order.target.is_many() && order.message.ack == Ack::None
+}
+
+/// Result of a push: counts of targets, and the overall outcome.
+pub(crate) struct Outcome {
+    pub(crate) delivered: u64,
+    pub(crate) failed: u64,
+    pub(crate) queued: u64,
+    word: PushOutcome,
+}
+
+impl Outcome {
+    pub(crate) fn of(pushed: &PushReport) -> Self {
+        let count = |statuses: &[TargetStatus]| {
+            pushed.results.iter().filter(|result| statuses.contains(&result.status)).count() as u64
+        };
+        let (delivered, failed, queued) = match &pushed.spread {
+            Some(spread) => (spread.delivered, spread.failed, spread.queued),
+            None => {
+                let delivered = count(&[TargetStatus::Acked, TargetStatus::Written]);
+                let queued = count(&[TargetStatus::Queued]);
+                (delivered, pushed.results.len() as u64 - delivered - queued, queued)
+            }
+        };
+        let word = match (delivered, failed, queued) {
+            (0, 0, 1..) => PushOutcome::Accepted,
+            // If the caller excluded every target, there was nothing to do, so nothing failed.
+            (_, 0, _) => PushOutcome::Delivered,
+            (0, _, 0) => PushOutcome::Failed,
+            _ => PushOutcome::Partial,
+        };
+        Self { delivered, failed, queued, word }
+    }
+}
+
+fn outcome_label(pushed: &Result<PushReport, PushRefused>) -> &'static str {
+    match pushed {
+        Ok(pushed) => match Outcome::of(pushed).word {
+            PushOutcome::Delivered => "delivered",
+            PushOutcome::Partial => "partial",
+            PushOutcome::Failed => "failed",
+            PushOutcome::Accepted => "accepted",
+        },
+        Err(PushRefused::Offline { .. }) => "offline",
+        Err(PushRefused::Fenced { .. }) => "fenced",
+        Err(PushRefused::Unavailable(_) | PushRefused::Unreached { .. }) => "unavailable",
+        Err(PushRefused::Busy { .. }) => "rate_limited",
+        Err(PushRefused::KeyReused { .. }) => "key_reused",
+        Err(PushRefused::Timeout) => "timeout",
+    }
+}
+
+/// Creates the answer. `accepted` replaces the outcome, unless no target accepted the message.
+fn answer(id: &str, pushed: PushReport, accepted: bool) -> PushAnswer {
+    let Outcome { delivered, failed, queued, word } = Outcome::of(&pushed);
+    let outcome = if accepted && word != PushOutcome::Failed { PushOutcome::Accepted } else { word };
+    let unanswered = pushed.spread.map(|spread| spread.unanswered).unwrap_or_default();
+    let target = |result: switchboard_push::TargetResult| PushTarget {
+        connection: result.id.to_string(),
+        gateway: result.gateway.to_string(),
+        epoch: result.id.epoch,
+        status: result.status,
+        reply: result.reply.and_then(|reply| RawValue::from_string(reply.to_string()).ok()).map(RawValueEq),
+    };
+    PushAnswer {
+        id: id.to_owned(),
+        outcome,
+        delivered,
+        failed,
+        queued,
+        revision: pushed.revision,
+        results: pushed.results.into_iter().map(target).collect(),
+        unanswered: unanswered.iter().map(ToString::to_string).collect(),
+    }
+}
+
+/// Checks that the caller reaches the target of an item.
+async fn check_target(api: &Api, caller: &Caller, target: &Target) -> Result<(), Error> {
+    match target {
+        Target::User(user) => caller.check_user(user),
+        Target::Topic(topic) => caller.check_subscribers(topic),
+        Target::All => caller.check_all(),
+        Target::Connection(id) if access::check_connection(api, caller, *id).await? => Ok(()),
+        Target::Connection(id) => Err(no_such_connection(&id.to_string(), api.backend.view())),
+    }
+}
+
+fn item_order(item: PushItem, id: Arc<str>, tenant: &Tenant, api: &Api) -> Result<Order, Error> {
+    let target = match (item.user, item.connection, item.topic) {
+        (Some(user), None, None) => Target::User(tenant.user(&user)?),
+        (None, Some(text), None) => match request::connection(&text)? {
+            Some(connection) => Target::Connection(connection),
+            None => return Err(no_such_connection(&text, api.backend.view())),
+        },
+        (None, None, Some(topic)) => Target::Topic(tenant.topic(&topic)?),
+        _ => return Err(Error::bad_request("user, connection, topic: an item names exactly one of them")),
+    };
+    check_data(item.data.as_deref(), item.data_b64.as_deref(), &api.limits)?;
+    let body = PushBody {
+        data: item.data,
+        data_b64: item.data_b64,
+        event: item.event,
+        ack: item.ack,
+        timeout_ms: item.timeout_ms,
+        devices: item.devices,
+        except: item.except,
+        ttl_ms: item.ttl_ms,
+        rate_per_s: item.rate_per_s,
+    };
+    order(target, body, id, &api.limits)
+}
+
+/// Checks the size of a payload that is part of a larger body.
+fn check_data(data: Option<&RawValue>, data_b64: Option<&str>, limits: &ApiLimits) -> Result<(), Error> {
+    let bytes = data.map_or(0, |data| data.get().len()) + data_b64.map_or(0, str::len);
+    if bytes <= limits.push_bytes_max {
+        return Ok(());
+    }
+    let field = if data.is_some() { "data" } else { "data_b64" };
+    let why = format!("{field}: {bytes} bytes; at most {} a message", limits.push_bytes_max);
+    Err(Error::too_large(why).beyond("push_bytes_max"))
+}
+
+/// Converts the body of a push into an order.
+pub(crate) fn order(target: Target, body: PushBody, id: Arc<str>, limits: &ApiLimits) -> Result<Order, Error> {
+    if body.rate_per_s != 0 && !(target.is_many() && body.ack == Ack::None) {
+        let why = "rate_per_s: only with ack `none`, and only of a push to a topic or to all";
+        return Err(Error::bad_request(why));
+    }
+    let rate_per_s =
+        u32::try_from(body.rate_per_s).map_err(|_| request::not_within("rate_per_s", body.rate_per_s, 0, u32::MAX))?;
+    let timeout_max = limits.timeout_max.as_millis();
+    let timeout_ms = body.timeout_ms.map_or(limits.push_timeout.as_millis(), u128::from);
+    if timeout_ms == 0 || timeout_ms > timeout_max {
+        return Err(request::not_within("timeout_ms", timeout_ms, 1, timeout_max));
+    }
+    let event = body.event.map(|event| request::optional_name("event", &event)).transpose()?;
+    // Broadcasts are streams, so detached clients should receive them later, and no caller learns
+    // about missed ones. A push to one user reports the failure, so that the caller can reach the
+    // user in another way.
+    let keep_ms = body.ttl_ms.unwrap_or(if target.is_many() { u64::MAX } else { 0 });
+    let topic = match &target {
+        Target::Topic(topic) => Some(Arc::clone(topic)),
+        Target::User(_) | Target::Connection(_) | Target::All => None,
+    };
+    let target = if topic.as_deref().map(scope::bare) == Some("") { Target::All } else { target };
+    let message = Message {
+        id,
+        topic,
+        event,
+        data: payload(body.data, body.data_b64)?,
+        ack: body.ack,
+        timeout_ms: u32::try_from(timeout_ms).expect("checked against the longest timeout"),
+        keep_ms: u32::try_from(keep_ms).unwrap_or(u32::MAX),
+    };
+    Ok(Order {
+        target,
+        message: Arc::new(message),
+        devices: request::devices(&body.devices)?,
+        except: request::connections("except", &body.except)?,
+        rate_per_s,
+        may_wait: body.ttl_ms.is_some_and(|ttl_ms| ttl_ms > 0),
+        replies: Replies::default(),
+        if_match: None,
+    })
+}
+
+fn payload(data: Option<Box<RawValue>>, data_b64: Option<String>) -> Result<Payload, Error> {
+    match (data, data_b64) {
+        (Some(json), None) => Ok(Payload::Json(Bytes::from(String::from(Box::<str>::from(json))))),
+        (None, Some(text)) if STANDARD.decode(&text).is_ok() => Ok(Payload::Base64(text.into())),
+        (None, Some(_)) => Err(Error::bad_request("data_b64: not base64 of the standard alphabet with padding")),
+        (Some(_), Some(_)) => Err(Error::bad_request("data, data_b64: only one of them is allowed")),
+        (None, None) => Err(Error::bad_request("data: missing; send it, or data_b64")),
+    }
+}
+
+/// A text that is not a valid id never named a connection at any revision.
+fn no_such_connection(text: &str, view: &dyn View) -> Error {
+    Error::offline(format!("there is no connection {text}"), view.revision())
+}
+
+/// Creates the id of a message: a new one, or one derived from the `Idempotency-Key` and the
+/// target. The receiving gateway recognises repeated messages by it, and whether their body has
+/// changed. A part of the target must be a stored name, so that apps share no ids.
+pub(crate) fn message_id(headers: &HeaderMap, target: &[&str]) -> Result<Arc<str>, Error> {
+    let Some(key) = headers.get("idempotency-key") else { return Ok(format!("m-{}", chance::nonce()).into()) };
+    if key.is_empty() || key.len() > KEY_BYTES_MAX {
+        return Err(Error::bad_request(format!(
+            "Idempotency-Key: {} bytes; 1 to {KEY_BYTES_MAX} are allowed",
+            key.len()
+        )));
+    }
+    let mut hash = Sha256::new();
+    for part in target.iter().map(|part| part.as_bytes()).chain([key.as_bytes()]) {
+        hash.update((part.len() as u64).to_be_bytes());
+        hash.update(part);
+    }
+    let digest = hash.finalize();
+    let id = digest[..16].iter().fold(String::from(KEYED_PREFIX), |mut id, byte| {
+        write!(id, "{byte:02x}").expect("writing to a string can't fail");
+        id
+    });
+    Ok(id.into())
+}

@@ -1,0 +1,115 @@
+//! Route for pushing one message to a list of users. The users are resolved together, each gateway
+//! gets the message once, and the answer contains a result for each user.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use switchboard_directory::scope;
+use switchboard_push::{Order, PushRefused, PushReport, Target};
+use switchboard_wire::http::{PushBody, UserPushed, UsersPushAnswer, UsersPushBody};
+
+use super::{Outcome, RESOLVE, check_data, message_id, order, outcome_label, within_or_timeout};
+use crate::access::{Caller, Tenant};
+use crate::answer::RevisionHeaders;
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query};
+use crate::{Api, ApiLimits, Error};
+
+/// Outcome for a user that the key of the caller does not reach.
+const FORBIDDEN: &str = "forbidden";
+
+/// `POST /v1/users:push`
+pub(super) async fn to_users(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let fresh = Freshness::of_push(&query, &api.limits)?;
+    let id = message_id(request.headers(), &[&caller.tenant.stored("users")])?;
+    let bytes_max = api.limits.push_bytes_max + api.limits.lookup_bytes_max;
+    let body: UsersPushBody = request::json(request, bytes_max, &api.limits).await?;
+    let (users, mut orders) = orders(body, &caller.tenant, Arc::clone(&id), &api.limits)?;
+    orders.retain(|order| matches!(&order.target, Target::User(user) if caller.reaches_user(user)));
+    fresh.freshen(api.backend.view()).await?;
+    let pushed = match orders.first() {
+        None => Vec::new(),
+        Some(first) => {
+            let within = Duration::from_millis(first.message.timeout_ms.into()) + RESOLVE;
+            within_or_timeout("users", within, &api, orders).await
+        }
+    };
+    let answer = if users.is_empty() {
+        UsersPushAnswer { revision: api.backend.view().revision(), ..UsersPushAnswer::default() }
+    } else {
+        answer(id.to_string(), &users, &caller, pushed)?
+    };
+    Ok(RevisionHeaders::revision(answer.revision).json(StatusCode::OK, &answer))
+}
+
+/// Creates an order for each user. All orders share the message.
+fn orders(
+    body: UsersPushBody,
+    tenant: &Tenant,
+    id: Arc<str>,
+    limits: &ApiLimits,
+) -> Result<(Vec<Arc<str>>, Vec<Order>), Error> {
+    let UsersPushBody { users, data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms } = body;
+    if users.len() > limits.push_users_max {
+        let why = format!("users: {}; at most {} a push", users.len(), limits.push_users_max);
+        return Err(Error::too_large(why).beyond("push_users_max"));
+    }
+    check_data(data.as_deref(), data_b64.as_deref(), limits)?;
+    let mut users = tenant.users(&users)?;
+    let mut named = HashSet::new();
+    users.retain(|user| named.insert(Arc::clone(user)));
+    let body = PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s: 0 };
+    let first = order(Target::User(Arc::default()), body, id, limits)?;
+    let orders = users.iter().map(|user| Order { target: Target::User(Arc::clone(user)), ..first.clone() });
+    let orders = orders.collect();
+    Ok((users, orders))
+}
+
+/// Creates the answer. `pushed` has a result for each user that the caller reaches.
+fn answer(
+    id: String,
+    users: &[Arc<str>],
+    caller: &Caller,
+    pushed: Vec<Result<PushReport, PushRefused>>,
+) -> Result<UsersPushAnswer, Error> {
+    // An idempotency key belongs to one message, for all of its users.
+    let is_reused = |pushed: &Result<PushReport, PushRefused>| matches!(pushed, Err(PushRefused::KeyReused { .. }));
+    if pushed.iter().any(is_reused) {
+        return Err(PushRefused::KeyReused { partly: !pushed.iter().all(is_reused) }.into());
+    }
+    let revision = pushed.iter().filter_map(|pushed| match pushed {
+        Ok(pushed) => Some(pushed.revision),
+        Err(PushRefused::Offline { as_of }) => Some(*as_of),
+        Err(_) => None,
+    });
+    let revision = revision.min().unwrap_or(0);
+    let mut outcomes = BTreeMap::new();
+    let mut pushed = pushed.into_iter();
+    let result = |user: &Arc<str>| {
+        let pushed =
+            caller.reaches_user(user).then(|| pushed.next().expect("every user that the caller reaches has a result"));
+        let word = pushed.as_ref().map_or(FORBIDDEN, outcome_label);
+        *outcomes.entry(word.to_owned()).or_default() += 1;
+        let told = UserPushed { user: scope::bare(user).to_owned(), outcome: word.to_owned(), ..UserPushed::default() };
+        let Some(pushed) = pushed else { return told };
+        match pushed {
+            Ok(pushed) => {
+                let Outcome { delivered, failed, queued, .. } = Outcome::of(&pushed);
+                UserPushed { delivered, failed, queued, ..told }
+            }
+            Err(PushRefused::Offline { as_of }) => UserPushed { as_of_revision: Some(as_of), ..told },
+            Err(_) => told,
+        }
+    };
+    let results = users.iter().map(result).collect();
+    Ok(UsersPushAnswer { id, outcomes, results, revision })
+}

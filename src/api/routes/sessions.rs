@@ -1,0 +1,249 @@
+//! Routes for sessions of custom gateways.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::{delete, post, put};
+use switchboard_directory::limits::TEXT_BYTES_MAX;
+use switchboard_directory::{Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision, Serial};
+use switchboard_peer::lease;
+use switchboard_push::view::View;
+use switchboard_runtime::chance;
+use switchboard_runtime::clock;
+use switchboard_runtime::net::check_reachable_url;
+use switchboard_runtime::net::http::check_url;
+use switchboard_wire::http::{
+    Applied, BatchAnswer, BatchBody, EndSessionBody, ErrorCode, OpBody, OpenSessionBody, ReleaseRequest, RenewAnswer,
+    RenewBody, SessionBody,
+};
+use switchboard_wire::peer::{Answer, RequestBody};
+
+use super::{batch, sync, webhooks};
+use crate::answer::{self, RevisionHeaders};
+use crate::extract::request::{self, Segment};
+use crate::{Api, Error};
+
+/// Routes for custom gateways.
+pub(crate) fn routes() -> Router<Api> {
+    Router::new()
+        .route("/v1/sessions", post(open))
+        .route("/v1/sessions:sync", post(sync::post))
+        .route("/v1/sessions/{session}", delete(end))
+        .route("/v1/sessions/{session}/renew", put(renew))
+        .route("/v1/sessions/{session}/batch", post(batch))
+}
+
+/// `POST /v1/sessions`
+async fn open(State(api): State<Api>, request: Request) -> Result<Response, Error> {
+    let body: OpenSessionBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    let (epoch, lease_ms) = open_new(&api, body).await?.map_err(not_opened)?;
+    Ok(opened(epoch, lease_ms))
+}
+
+/// Error for a session that can't be opened with this request.
+pub(crate) fn not_opened(why: String) -> Error {
+    Error::bad_request(why).applied(Applied::No)
+}
+
+/// Opens a session. Returns its epoch and its lease in milliseconds, or why this request can't open
+/// one.
+pub(crate) async fn open_new(api: &Api, body: OpenSessionBody) -> Result<Result<(Epoch, u64), String>, Error> {
+    if let Some(url) = &body.deliver_url {
+        webhooks::check_destination(api, "deliver_url", url).await?;
+    }
+    match api.ask(RequestBody::OpenSession(open_session(body)?)).await? {
+        Answer::Opened { epoch, lease_ms } => Ok(Ok((epoch, lease_ms.into()))),
+        Answer::Taken { epoch } => Err(Error::new(
+            ErrorCode::Conflict,
+            format!("another process holds a live session under this gateway id (s-{epoch})"),
+        )
+        .applied(Applied::No)
+        .with("session", format!("s-{epoch}"))),
+        Answer::NotOpened { why } => Ok(Err(why)),
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
+
+fn opened(epoch: u64, lease_ms: u64) -> Response {
+    let body = SessionBody {
+        session: format!("s-{epoch}"),
+        epoch,
+        lease_ms,
+        serve_ms: serve_ms(lease_ms),
+        renew_every_ms: renew_every_ms(lease_ms),
+    };
+    RevisionHeaders::revision(epoch).json(StatusCode::CREATED, &body)
+}
+
+/// Time that the gateway may serve, which ends well before the lease at the leader.
+fn serve_ms(lease_ms: u64) -> u64 {
+    clock::millis(lease::serve(Duration::from_millis(lease_ms)))
+}
+
+/// Interval between the renewals of a lease.
+pub(crate) fn renew_every_ms(lease_ms: u64) -> u64 {
+    clock::millis(lease::renew_every(Duration::from_millis(lease_ms)))
+}
+
+fn open_session(body: OpenSessionBody) -> Result<OpenSession, Error> {
+    let gateway = request::name("gateway", &body.gateway)?;
+    let nonce = body.nonce.map(|nonce| request::name("nonce", &nonce)).transpose()?;
+    if !lease::LEASES.contains(&Duration::from_millis(body.lease_ms.into())) {
+        let (shortest, longest) = (clock::millis(*lease::LEASES.start()), clock::millis(*lease::LEASES.end()));
+        return Err(request::not_within("lease_ms", body.lease_ms, shortest, longest));
+    }
+    if body.attempt == 0 {
+        return Err(Error::bad_request("attempt: 0; the first one is 1"));
+    }
+    let addresses = GatewayAddresses {
+        url: body.url.filter(|url| !url.trim().is_empty()).map(|url| client_url(&url)).transpose()?,
+        api: None,
+        peer: None,
+        deliver_url: body.deliver_url.map(deliver_url).transpose()?,
+    };
+    Ok(OpenSession {
+        gateway,
+        nonce: nonce.unwrap_or_else(|| chance::nonce().into()),
+        attempt: body.attempt,
+        lease_ms: body.lease_ms,
+        addresses,
+    })
+}
+
+fn text(name: &str, text: String) -> Result<Arc<str>, Error> {
+    if text.len() > TEXT_BYTES_MAX {
+        return Err(Error::bad_request(format!("{name}: {} bytes; at most {TEXT_BYTES_MAX}", text.len())));
+    }
+    Ok(text.into())
+}
+
+/// URL to which clients of this gateway connect.
+fn client_url(url: &str) -> Result<Arc<str>, Error> {
+    let url = url.trim();
+    check_reachable_url(url).map_err(|why| Error::bad_request(format!("url: {why}")))?;
+    text("url", url.to_owned())
+}
+
+fn deliver_url(url: String) -> Result<Arc<str>, Error> {
+    check_url(&url).map_err(|error| Error::bad_request(format!("deliver_url: {error}")))?;
+    text("deliver_url", url)
+}
+
+/// `PUT /v1/sessions/{s}/renew`
+async fn renew(State(api): State<Api>, session: Segment, request: Request) -> Result<Response, Error> {
+    let RenewBody { handled_revision } = request::json_or_default(request, &api.limits).await?;
+    let gone = || Error::new(ErrorCode::Gone, "the session is over: stop serving and open a new one");
+    let epoch = session.session().ok_or_else(gone)?;
+    let answer = renew_lease(&api, epoch, handled_revision).await?.ok_or_else(gone)?;
+    Ok(answer::json(StatusCode::OK, &answer))
+}
+
+/// Renews the lease of a session; `None` if the session is over.
+pub(crate) async fn renew_lease(api: &Api, epoch: Epoch, handled: Revision) -> Result<Option<RenewAnswer>, Error> {
+    match api.ask(RequestBody::Renew { epoch, handled }).await? {
+        Answer::Renewed { lease_ms, release, revision } => {
+            let lease_ms = lease_ms.into();
+            let requests: Vec<_> = release.iter().map(|(id, release)| ReleaseRequest::new(*id, release)).collect();
+            let release = requests.iter().map(|request| request.connection.clone()).collect();
+            let (serve_ms, draining) = (serve_ms(lease_ms), is_drained(api.backend.view(), epoch));
+            Ok(Some(RenewAnswer { lease_ms, serve_ms, release, requests, draining, revision }))
+        }
+        Answer::Gone => Ok(None),
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
+
+/// Whether the gateway of a session is draining, according to this process's view.
+fn is_drained(view: &dyn View, epoch: Epoch) -> bool {
+    let drains = view.drains();
+    let is_meant = |of: &Epoch, gateway: &Arc<str>| *of == epoch && drains.contains_key(gateway);
+    !drains.is_empty() && view.sessions().value.iter().any(|(of, session, _)| is_meant(of, &session.gateway))
+}
+
+/// `POST /v1/sessions/{s}/batch`
+async fn batch(State(api): State<Api>, session: Segment, request: Request) -> Result<Response, Error> {
+    let BatchBody { seq, ops } = request::json(request, api.limits.batch_bytes_max, &api.limits).await?;
+    let ops = SessionOps::parse(ops, api.limits.batch_ops_max)?;
+    let epoch = session.session().ok_or_else(|| refused(&BatchRefused::Fenced))?;
+    let answer = ops.batch(epoch, seq, api.limits.batch_ops_max)?.apply(&api).await?;
+    Ok(RevisionHeaders::revision(answer.revision).json(StatusCode::OK, &answer))
+}
+
+/// Operations of a request.
+pub(crate) struct SessionOps {
+    serials: Vec<Option<Serial>>,
+    ops: Vec<Op>,
+}
+
+/// Batch within the limits, with the serials of its operations.
+pub(crate) struct SessionBatch {
+    serials: Vec<Option<Serial>>,
+    batch: Batch,
+}
+
+impl SessionOps {
+    /// Parses the operations of a request.
+    pub(crate) fn parse(ops: Vec<OpBody>, ops_max: usize) -> Result<Self, Error> {
+        if ops.len() > ops_max {
+            let message = format!("ops: {}; at most {ops_max} a batch", ops.len());
+            return Err(Error::too_large(message).beyond("batch_ops_max"));
+        }
+        let serials = ops.iter().map(|op| op.serial).collect();
+        let ops = ops.into_iter().enumerate().map(|(index, op)| batch::op(index, op)).collect::<Result<_, _>>()?;
+        Ok(Self { serials, ops })
+    }
+
+    /// Makes them a batch of a session.
+    pub(crate) fn batch(self, epoch: Epoch, seq: Option<u64>, ops_max: usize) -> Result<SessionBatch, Error> {
+        let Self { serials, ops } = self;
+        let batch = Batch { epoch, seq, ops };
+        if batch.size() > ops_max {
+            let message =
+                format!("ops: {} with their topics, each of which counts; at most {ops_max} a batch", batch.size());
+            return Err(Error::too_large(message).beyond("batch_ops_max"));
+        }
+        Ok(SessionBatch { serials, batch })
+    }
+}
+
+impl SessionBatch {
+    /// Whether the batch has no operations.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.batch.ops.is_empty()
+    }
+
+    /// Applies the batch, and returns the result of each operation.
+    pub(crate) async fn apply(self, api: &Api) -> Result<BatchAnswer, Error> {
+        let Self { serials, batch } = self;
+        let epoch = batch.epoch;
+        match api.ask(RequestBody::Batch(batch)).await? {
+            Answer::Batch(Ok(done)) => Ok(batch::answer(epoch, &serials, &done)),
+            Answer::Batch(Err(why)) => Err(refused(&why)),
+            other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+        }
+    }
+}
+
+fn refused(why: &BatchRefused) -> Error {
+    let message = why.to_string();
+    let error = match why {
+        BatchRefused::Fenced => Error::new(ErrorCode::Fenced, message),
+        BatchRefused::Gap { expected } => Error::new(ErrorCode::Conflict, message).with("expected", *expected),
+        BatchRefused::TooOld { oldest } => Error::new(ErrorCode::Conflict, message).with("oldest", *oldest),
+    };
+    error.applied(Applied::No)
+}
+
+/// `DELETE /v1/sessions/{s}`: succeeds also if the session does not exist.
+async fn end(State(api): State<Api>, session: Segment, request: Request) -> Result<Response, Error> {
+    let EndSessionBody { fenced } = request::json_or_default(request, &api.limits).await?;
+    let Some(epoch) = session.session() else { return Ok(StatusCode::NO_CONTENT.into_response()) };
+    match api.ask(RequestBody::EndSession { epoch, reason: Reason::Closed, fenced }).await? {
+        Answer::Ended { existed: _ } => Ok(StatusCode::NO_CONTENT.into_response()),
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}

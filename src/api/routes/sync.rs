@@ -1,0 +1,120 @@
+//! One request that does everything for a custom gateway: opens the session, renews its lease,
+//! changes connections, and reports what the gateway has to do.
+//!
+//! The gateway needs no number for its sessions. The epoch of the session that it had orders them:
+//! a late copy of a request names an older session, and so opens none.
+
+use std::time::Duration;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use futures_util::future::join_all;
+use switchboard_deadline::Deadline;
+use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
+use switchboard_push::view::View;
+use switchboard_wire::http::{Applied, BatchAnswer, ErrorCode, OpenSessionBody, RenewAnswer, SyncAnswer, SyncBody};
+
+use super::sessions::{self, SessionBatch, SessionOps};
+use crate::answer::RevisionHeaders;
+use crate::extract::request;
+use crate::{Api, Error};
+
+/// Longest wait for the operations. A gateway that waited longer for its answer would not know in
+/// time that its lease was renewed.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// `POST /v1/sessions:sync`
+pub(crate) async fn post(State(api): State<Api>, request: Request) -> Result<Response, Error> {
+    let body: SyncBody = request::json(request, api.limits.batch_bytes_max, &api.limits).await?;
+    let SyncBody { gateway, nonce, session, ops, seq, pending, url, deliver_url, lease_ms } = body;
+    let ops_max = api.limits.batch_ops_max;
+    if pending.len() > ops_max {
+        return Err(Error::too_large(format!("pending: {}; at most {ops_max}", pending.len())).beyond("batch_ops_max"));
+    }
+    let ops = SessionOps::parse(ops, ops_max)?;
+    let former = session.map(|id| request::session("session", &id)).transpose()?;
+    if let Some(epoch) = former {
+        let batch = ops.batch(epoch, seq, ops_max)?;
+        if let Some(answer) = hold(&api, epoch, batch, &pending).await? {
+            return Ok(json(&answer));
+        }
+    }
+    let open = OpenSessionBody { gateway, nonce: Some(nonce), url, deliver_url, lease_ms, attempt: 1 };
+    let epoch = replace(&api, former, open).await?;
+    // The lease may have begun with an earlier copy of this request, so it is renewed.
+    let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
+    let renewed = sessions::renew_lease(&api, epoch, 0).await?.ok_or_else(over)?;
+    Ok(json(&answer(epoch, renewed, None, Vec::new())))
+}
+
+/// Opens the session after `former`, or finds the one that an earlier copy of the request opened.
+async fn replace(api: &Api, former: Option<Epoch>, open: OpenSessionBody) -> Result<Epoch, Error> {
+    // Above all numbers that this process used before, and the same in every copy of the request.
+    let attempt = former.map_or(1, |epoch| epoch.saturating_add(1));
+    if let Ok((epoch, _)) = sessions::open_new(api, OpenSessionBody { attempt, ..open.clone() }).await? {
+        return Ok(epoch);
+    }
+    // The gateway never got the answer to an earlier copy, and the session of that one is over.
+    // Its number is below its epoch, and so below the current revision.
+    let attempt = api.backend.view().revision();
+    let (epoch, _) =
+        sessions::open_new(api, OpenSessionBody { attempt, ..open }).await?.map_err(sessions::not_opened)?;
+    Ok(epoch)
+}
+
+/// Renews the lease of a session, and applies a batch to it; `None` if the session is over.
+async fn hold(api: &Api, epoch: Epoch, batch: SessionBatch, pending: &[Serial]) -> Result<Option<SyncAnswer>, Error> {
+    // Both at once: a lease is also renewed while a full disk or a slow one holds up changes.
+    let (applied, renewed) = tokio::join!(apply(api, batch), sessions::renew_lease(api, epoch, 0));
+    let Some(renewed) = renewed? else { return Ok(None) };
+    let granted = grants(api.backend.view(), epoch, pending).await;
+    Ok(Some(answer(epoch, renewed, applied, granted)))
+}
+
+/// Applies a batch, unless it is empty.
+async fn apply(api: &Api, batch: SessionBatch) -> Option<Result<BatchAnswer, Error>> {
+    if batch.is_empty() {
+        return None;
+    }
+    let late = || Error::new(ErrorCode::Timeout, "the operations took too long; send them again");
+    let applied = Deadline::after(APPLY_TIMEOUT).limit(batch.apply(api)).await;
+    Some(applied.unwrap_or_else(|_| Err(late().applied(Applied::Unknown))))
+}
+
+/// Revision of each grant, as far as this process has seen it.
+async fn grants(view: &dyn View, epoch: Epoch, pending: &[Serial]) -> Vec<Option<Revision>> {
+    let grant = async |serial: &Serial| {
+        let found = view.connection(ConnectionId { epoch, serial: *serial }).await.ok()?;
+        found.value.map(|found| found.connection.granted)
+    };
+    join_all(pending.iter().map(grant)).await
+}
+
+fn answer(
+    epoch: Epoch,
+    renewed: RenewAnswer,
+    applied: Option<Result<BatchAnswer, Error>>,
+    granted: Vec<Option<Revision>>,
+) -> SyncAnswer {
+    let (results, error) = match applied {
+        None => (Vec::new(), None),
+        Some(Ok(done)) => (done.results, None),
+        Some(Err(error)) => (Vec::new(), Some(error.into_body().error)),
+    };
+    SyncAnswer {
+        session: format!("s-{epoch}"),
+        serve_ms: renewed.serve_ms,
+        renew_every_ms: sessions::renew_every_ms(renewed.lease_ms),
+        results,
+        error,
+        granted,
+        requests: renewed.requests,
+        draining: renewed.draining,
+        revision: renewed.revision,
+    }
+}
+
+fn json(answer: &SyncAnswer) -> Response {
+    RevisionHeaders::revision(answer.revision).json(StatusCode::OK, answer)
+}

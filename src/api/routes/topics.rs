@@ -1,0 +1,307 @@
+//! Routes for topics and their subscribers.
+//!
+//! The directory records topics by session. Each gateway knows its own subscribers, so the API asks
+//! the gateways for them: these numbers are current, and do not belong to a revision. A gateway
+//! that does not answer has at least one subscriber and counts as one, and the answer says that
+//! numbers are incomplete.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, Uri};
+use axum::response::Response;
+use futures_util::future::join_all;
+use switchboard_directory::limits::OP_TOPICS_MAX;
+use switchboard_directory::{ConnectionId, Epoch, Session, Topic, scope};
+use switchboard_push::view::{AtRevision, LocatedConnection};
+use switchboard_wire::http::{
+    Applied, ErrorCode, SubscribeAnswer, SubscribeBody, SubscribeRefused, TopicBody, TopicCount, TopicList,
+    TopicMember, TopicMembers,
+};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member, Subscribed};
+
+use super::connections::Cursor;
+use crate::access::{Caller, Tenant};
+use crate::answer::RevisionHeaders;
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query, Segment};
+use crate::{Api, Error, TopicsRequest};
+
+/// Default number of topics in a list, or of members per page.
+const PAGE: usize = 100;
+
+/// Maximum topics in one request to a gateway.
+const COUNTS_MAX: usize = 1000;
+
+/// Gateway with its session.
+type Gateway = (Epoch, Arc<Session>);
+
+/// `GET /v1/topics?prefix=&limit=`
+pub(crate) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let limit = query.limit(PAGE, api.limits.page_max)?;
+    let prefix = query.text("prefix").unwrap_or_default();
+    let bytes_max = scope::topic_bytes_max(tenant.app());
+    if prefix.len() > bytes_max {
+        return Err(Error::bad_request(format!("prefix: at most {bytes_max} bytes")));
+    }
+    let prefix = tenant.prefix(Some(prefix))?.unwrap_or_default();
+    if !api.holds_state() {
+        return api.pass_on(&uri, &fresh).await;
+    }
+    let (list, shows) = largest(&api, &fresh, &prefix, limit).await?;
+    Ok(shows.json(StatusCode::OK, &list))
+}
+
+/// Topics with this prefix and the most subscribers, for a process that holds the complete state.
+pub(crate) async fn largest(
+    api: &Api,
+    fresh: &Freshness,
+    prefix: &str,
+    limit: usize,
+) -> Result<(TopicList, RevisionHeaders), Error> {
+    let (gateways, _, shows) = fresh.read(api.backend.view(), |view| view.sessions()).await?;
+    let gateways: Vec<Gateway> = gateways.into_iter().map(|(epoch, session, _)| (epoch, session)).collect();
+    // A topic with many subscribers on few gateways is among the largest topics of one of them.
+    let most = GatewayAsk::Most { prefix: prefix.to_owned(), limit: u32::try_from(limit).unwrap_or(u32::MAX) };
+    let mut also = Vec::new();
+    let mut answering = Vec::new();
+    for (gateway, answer) in ask_all(api, &gateways, &most).await {
+        let Some(GatewayAnswer::Most(topics)) = answer else { continue };
+        also.extend(topics.into_iter().map(|(topic, _)| topic));
+        answering.push(gateway.clone());
+    }
+    also.sort();
+    also.dedup();
+    let ask = TopicsRequest { prefix: prefix.to_owned(), limit, also };
+    let AtRevision { value: known, revision } = api.backend.topics(ask).await?;
+    let (mut topics, at_least) = count(api, &known, &answering).await;
+    topics.sort_by(|one, other| other.connections.cmp(&one.connections).then_with(|| one.topic.cmp(&other.topic)));
+    topics.truncate(limit);
+    Ok((TopicList { topics, at_least, revision }, RevisionHeaders { revision: Some(revision), ..shows }))
+}
+
+/// Numbers of subscribers, and whether there may be more.
+pub(crate) async fn count(api: &Api, topics: &[Topic], gateways: &[Gateway]) -> (Vec<TopicCount>, bool) {
+    let (mut counted, mut at_least) = (Vec::with_capacity(topics.len()), false);
+    for topics in topics.chunks(COUNTS_MAX) {
+        let names = topics.iter().map(|topic| Arc::clone(&topic.topic)).collect();
+        let answers = ask_all(api, gateways, &GatewayAsk::Counts(names)).await;
+        let answers: BTreeMap<Epoch, Vec<u64>> = answers
+            .into_iter()
+            .filter_map(|((epoch, _), answer)| match answer {
+                Some(GatewayAnswer::Counts(counts)) if counts.len() == topics.len() => Some((*epoch, counts)),
+                _ => None,
+            })
+            .collect();
+        for (place, Topic { topic, sessions }) in topics.iter().enumerate() {
+            let of = |epoch: &Epoch| answers.get(epoch).map(|counts| counts[place]);
+            at_least |= sessions.iter().any(|epoch| of(epoch).is_none());
+            let connections = sessions.iter().map(|epoch| of(epoch).unwrap_or(1)).sum();
+            let gateways = sessions.len() as u64;
+            counted.push(TopicCount { topic: scope::bare(topic).to_owned(), connections, gateways });
+        }
+    }
+    (counted, at_least)
+}
+
+/// `GET /v1/topics/{topic}`: also answers for a topic without subscribers.
+pub(crate) async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    topic: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let topic = tenant.topic(topic.text())?;
+    let (gateways, revision, shows) = fresh.read(api.backend.view(), |view| view.subscribed(&topic)).await?;
+    let (mut connections, mut at_least) = (0, false);
+    for (_, answer) in ask_all(&api, &gateways, &GatewayAsk::Counts(vec![Arc::clone(&topic)])).await {
+        connections += match answer {
+            Some(GatewayAnswer::Counts(counts)) => counts.first().copied().unwrap_or_default(),
+            _ => {
+                at_least = true;
+                1
+            }
+        };
+    }
+    let mut gateways: Vec<String> = gateways.iter().map(|(_, session)| session.gateway.to_string()).collect();
+    gateways.sort();
+    let topic = scope::bare(&topic).to_owned();
+    Ok(shows.json(StatusCode::OK, &TopicBody { topic, connections, gateways, at_least, revision }))
+}
+
+/// `GET /v1/topics/{topic}/members?limit=&cursor=`
+pub(crate) async fn members(
+    State(api): State<Api>,
+    tenant: Tenant,
+    topic: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let topic = tenant.topic(topic.text())?;
+    let limit = query.limit(PAGE, api.limits.page_max)?;
+    let after = query.parsed::<Cursor>("cursor")?.map(|cursor| cursor.0);
+    let (gateways, revision, shows) = fresh.read(api.backend.view(), |view| view.subscribed(&topic)).await?;
+    let Page { members, next, unknown } = page(&api, &gateways, &topic, after, limit).await;
+    let member =
+        |member: Member| TopicMember { user: scope::bare(&member.user).to_owned(), connection: member.id.to_string() };
+    let members = members.into_iter().map(member).collect();
+    let next_cursor = next.map(|next| Cursor(next).to_string());
+    Ok(shows.json(StatusCode::OK, &TopicMembers { members, next_cursor, unknown, revision }))
+}
+
+/// Page of subscribers.
+pub(crate) struct Page {
+    pub(crate) members: Vec<Member>,
+    /// Last connection of the page, if there are more.
+    pub(crate) next: Option<ConnectionId>,
+    /// Gateways that did not answer, sorted by name.
+    pub(crate) unknown: Vec<String>,
+}
+
+/// Collects the subscribers after `after`, gateway by gateway.
+pub(crate) async fn page(
+    api: &Api,
+    gateways: &[Gateway],
+    topic: &Arc<str>,
+    after: Option<ConnectionId>,
+    limit: usize,
+) -> Page {
+    let mut page = Page { members: Vec::new(), next: None, unknown: Vec::new() };
+    for (epoch, session) in gateways.iter().filter(|(epoch, _)| after.is_none_or(|after| *epoch >= after.epoch)) {
+        let mut last = after.filter(|after| after.epoch == *epoch).map(|after| after.serial);
+        loop {
+            let left = limit - page.members.len();
+            let ask = GatewayAsk::Members {
+                topic: Arc::clone(topic),
+                after: last,
+                // For a full page, the request only has to show whether there is a next one.
+                limit: u32::try_from(left.max(1)).unwrap_or(u32::MAX),
+            };
+            let answer = api.backend.ask_gateway(*epoch, session, ask, api.limits.gateway_timeout).await;
+            let Some(GatewayAnswer::Members { members, more }) = answer else {
+                page.unknown.push(session.gateway.to_string());
+                break;
+            };
+            if left == 0 {
+                page.next = page.members.last().filter(|_| !members.is_empty()).map(|member| member.id);
+                break;
+            }
+            last = members.last().map(|member| member.id.serial).or(last);
+            let got = !members.is_empty();
+            page.members.extend(members);
+            if !more || !got {
+                break;
+            }
+        }
+        if page.next.is_some() {
+            break;
+        }
+    }
+    page.unknown.sort();
+    page
+}
+
+/// `POST /v1/users/{user}/subscribe`
+pub(crate) async fn subscribe(
+    State(api): State<Api>,
+    caller: Caller,
+    user: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    change(api, &caller, user, query, request, true).await
+}
+
+/// `POST /v1/users/{user}/unsubscribe`
+pub(crate) async fn unsubscribe(
+    State(api): State<Api>,
+    caller: Caller,
+    user: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    change(api, &caller, user, query, request, false).await
+}
+
+async fn change(
+    api: Api,
+    caller: &Caller,
+    user: Segment,
+    query: Query,
+    request: Request,
+    begins: bool,
+) -> Result<Response, Error> {
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let user = caller.tenant.user(user.text())?;
+    let SubscribeBody { topics } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    if topics.is_empty() || topics.len() > OP_TOPICS_MAX {
+        return Err(Error::bad_request(format!("topics: {} names; 1 to {OP_TOPICS_MAX} are allowed", topics.len())));
+    }
+    let mut topics = caller.tenant.topics(&topics)?;
+    topics.iter().try_for_each(|topic| caller.check_topic(topic))?;
+    topics.sort_unstable();
+    topics.dedup();
+    let view = api.backend.view();
+    let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
+    let mut groups: BTreeMap<Epoch, Vec<LocatedConnection>> = BTreeMap::new();
+    for found in found {
+        groups.entry(found.id.epoch).or_default().push(found);
+    }
+    // The same as for a push, because an entry has to be committed.
+    let within = api.limits.push_timeout;
+    let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
+    let asked = groups.into_values().map(|group| async {
+        let connections: Vec<ConnectionId> = group.iter().map(|found| found.id).collect();
+        let ask = GatewayAsk::Subscribe { connections, topics: topics.clone(), begins, timeout_ms };
+        let (epoch, session) = (group[0].id.epoch, Arc::clone(&group[0].session));
+        // Longer than `timeout_ms`, so that the gateway can report its own timeout.
+        let answer = api.backend.ask_gateway(epoch, &session, ask, within + api.limits.gateway_timeout).await;
+        (group, session, answer)
+    });
+    let mut answer = SubscribeAnswer { connections: 0, refused: Vec::new(), unanswered: Vec::new(), revision };
+    for (group, session, told) in join_all(asked).await {
+        match told {
+            Some(GatewayAnswer::Subscribed(each)) if each.len() == group.len() => add(&mut answer, &group, each),
+            _ => answer.unanswered.push(session.gateway.to_string()),
+        }
+    }
+    answer.unanswered.sort();
+    if answer.connections == 0 && !answer.unanswered.is_empty() {
+        let why = format!("{} did not answer; the request may have taken effect there", answer.unanswered.join(", "));
+        return Err(Error::new(ErrorCode::Unavailable, why).applied(Applied::Unknown));
+    }
+    Ok(RevisionHeaders { revision: Some(answer.revision), ..shows }.json(StatusCode::OK, &answer))
+}
+
+/// Adds the results of one gateway to the answer.
+fn add(answer: &mut SubscribeAnswer, group: &[LocatedConnection], each: Vec<Subscribed>) {
+    for (found, subscribed) in group.iter().zip(each) {
+        match subscribed {
+            Subscribed::At(revision) => {
+                answer.connections += 1;
+                answer.revision = answer.revision.max(revision);
+            }
+            // The connection was closed in the meantime.
+            Subscribed::Gone => {}
+            Subscribed::Refused { code, why, temporary } => {
+                let connection = found.id.to_string();
+                answer.refused.push(SubscribeRefused { connection, code, message: why, temporary });
+            }
+        }
+    }
+}
+
+async fn ask_all<'g>(
+    api: &Api,
+    gateways: &'g [Gateway],
+    ask: &GatewayAsk,
+) -> Vec<(&'g Gateway, Option<GatewayAnswer>)> {
+    let asked = gateways.iter().map(|gateway| async move {
+        let answer = api.backend.ask_gateway(gateway.0, &gateway.1, ask.clone(), api.limits.gateway_timeout).await;
+        (gateway, answer)
+    });
+    join_all(asked).await
+}

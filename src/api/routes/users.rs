@@ -1,0 +1,135 @@
+//! Routes for looking up users.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use switchboard_deadline::Deadline;
+use switchboard_directory::{Revision, scope};
+use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
+use switchboard_runtime::clock;
+use switchboard_wire::http::{ErrorCode, HistoryBody, UserBody, UsersBody, UsersQuery};
+
+use super::connections;
+use crate::access::{Caller, Tenant};
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query, Segment};
+use crate::{Api, Backend, Error, History};
+
+/// `GET /v1/users/{user}`
+pub(crate) async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
+    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
+    let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
+    let mut body = body(&user, &found, revision);
+    tell_last_seen(&*api.backend, &tenant, &fresh, [&mut body], revision).await;
+    Ok(shows.json(StatusCode::OK, &body))
+}
+
+/// `HEAD /v1/users/{user}`
+pub(crate) async fn head(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
+    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
+    let (found, _, shows) = fresh.read_found(view, view.user(&user)).await?;
+    let status = if found.is_empty() { StatusCode::NOT_FOUND } else { StatusCode::OK };
+    Ok(shows.onto(status.into_response()))
+}
+
+/// `POST /v1/users:lookup`
+pub(crate) async fn lookup(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
+    let UsersQuery { users } = request::json(request, api.limits.lookup_bytes_max, &api.limits).await?;
+    if users.len() > api.limits.lookup_users_max {
+        let why = format!("users: {}; at most {} a lookup", users.len(), api.limits.lookup_users_max);
+        return Err(Error::too_large(why).beyond("lookup_users_max"));
+    }
+    let users = caller.tenant.users(&users)?;
+    users.iter().try_for_each(|user| caller.check_user(user))?;
+    let (mut users, revision, shows) = fresh.read_found(view, look_all(view, users)).await?;
+    let newest = users.values().filter_map(|body| body.revision).max();
+    tell_last_seen(&*api.backend, &caller.tenant, &fresh, users.values_mut(), newest.unwrap_or(revision)).await;
+    Ok(shows.json(StatusCode::OK, &UsersBody { users, revision }))
+}
+
+/// `GET /v1/users/{user}/history`
+pub(crate) async fn history(
+    State(api): State<Api>,
+    tenant: Tenant,
+    user: Segment,
+    query: Query,
+) -> Result<Response, Error> {
+    let user = tenant.user(user.text())?;
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let ((), revision, shows) =
+        fresh.read(api.backend.view(), |view| AtRevision { value: (), revision: view.revision() }).await?;
+    let history = Deadline::after(fresh.within()).limit(api.backend.history(&user, revision)).await;
+    let late = |_| Error::new(ErrorCode::Timeout, "the history could not be read in time");
+    let History { lines, oldest_revision } = history.map_err(late)??;
+    let events = lines.iter().map(|line| serde_json::from_slice(line)).collect::<Result<_, _>>();
+    let events = events.map_err(|_| Error::new(ErrorCode::Unavailable, "the history has a line that can't be read"))?;
+    Ok(shows.json(StatusCode::OK, &HistoryBody { events, oldest_revision }))
+}
+
+/// Adds the time of the last connection to the bodies of offline users.
+async fn tell_last_seen<'a>(
+    backend: &dyn Backend,
+    tenant: &Tenant,
+    fresh: &Freshness,
+    bodies: impl IntoIterator<Item = &'a mut UserBody>,
+    revision: Revision,
+) {
+    let mut offline: Vec<&mut UserBody> = bodies.into_iter().filter(|body| !body.online).collect();
+    if offline.is_empty() {
+        return;
+    }
+    let stored: Vec<_> = offline.iter().map(|body| tenant.stored(&body.user)).collect();
+    let users: Vec<&str> = stored.iter().map(|user| &**user).collect();
+    let seen = backend.last_seen(&users, revision, fresh.is_cached()).await;
+    for (body, seen) in offline.iter_mut().zip(seen) {
+        body.last_seen = seen.map(clock::rfc3339);
+    }
+}
+
+/// Looks up several users. Each body has the revision of its own read. The revision of the whole
+/// answer is the oldest of them, which all bodies include.
+async fn look_all(
+    view: &dyn View,
+    users: Vec<Arc<str>>,
+) -> Result<AtRevision<BTreeMap<String, UserBody>>, FreshnessError> {
+    let now = view.revision();
+    let found = view.users(&users.iter().map(|user| &**user).collect::<Vec<_>>()).await?;
+    let bodies: BTreeMap<_, _> = users
+        .into_iter()
+        .zip(found)
+        .map(|(user, AtRevision { value, revision })| (scope::bare(&user).to_owned(), body(&user, &value, revision)))
+        .collect();
+    let oldest = bodies.values().filter_map(|body| body.revision).min();
+    Ok(AtRevision { value: bodies, revision: oldest.unwrap_or(now) })
+}
+
+fn body(user: &str, found: &[LocatedConnection], revision: Revision) -> UserBody {
+    UserBody {
+        user: scope::bare(user).to_owned(),
+        online: !found.is_empty(),
+        connections: found.iter().map(connections::body).collect(),
+        last_seen: None,
+        revision: Some(revision),
+    }
+}

@@ -1,0 +1,197 @@
+//! Route for watches: a stream of changes as server-sent events or as lines of JSON.
+
+pub(crate) mod event_source;
+
+use std::borrow::Cow;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderValue, header};
+use axum::response::{IntoResponse, Response};
+use bytes::{BufMut, Bytes, BytesMut};
+use futures_util::{Stream, StreamExt, stream};
+use switchboard_runtime::net::http::ShutdownToken;
+use switchboard_wire::http::ErrorCode;
+use tokio::time::{Instant, sleep_until};
+use tokio_util::sync::CancellationToken;
+
+use crate::access::{self, Caller, Tenant};
+use crate::extract::request::Query;
+use crate::shares::SharePermit;
+use crate::{Api, Error, Feed, FeedError, FeedItem, FeedRequest, marks};
+
+/// Types of changes.
+pub(crate) const TYPES: [&str; 11] = [
+    "user.online",
+    "user.offline",
+    "connection.opened",
+    "connection.closed",
+    "meta.changed",
+    "topic.joined",
+    "topic.left",
+    "gateway.up",
+    "gateway.down",
+    "gateway.draining",
+    "gateway.undrained",
+];
+
+/// Interval of heartbeats on an idle watch, because proxies close silent connections.
+const HEARTBEAT: Duration = Duration::from_secs(10);
+
+/// Maximum grace period for `user.offline`. A page that takes longer to reload counts as closed.
+const OFFLINE_AFTER_MAX: Duration = Duration::from_secs(300);
+
+const NDJSON: &str = "application/x-ndjson";
+
+/// `GET /v1/watch`
+pub(crate) async fn watch(
+    State(api): State<Api>,
+    caller: Caller,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let wanted = feed_request(&caller.tenant, &query, request.headers())?;
+    check_users(&caller, &wanted)?;
+    let form = StreamFormat::accepted(request.headers());
+    let stop = request.extensions().get::<ShutdownToken>().map_or_else(CancellationToken::new, |stop| stop.0.clone());
+    let permit = api.watches.try_take(caller.tenant.app(), 1);
+    let end_of_key = access::end_of_key(Arc::clone(&api.backend), caller);
+    let full = || Error::new(ErrorCode::RateLimited, "too many watches are open on this process").beyond("watches_max");
+    if event_source::is_asked_for(request.headers()) {
+        let frames = match permit {
+            Some(permit) => event_source::frames(api, wanted, stop, permit).boxed(),
+            None => event_source::refusal(full()).boxed(),
+        };
+        return Ok(answer(frames.take_until(end_of_key), form));
+    }
+    let permit = permit.ok_or_else(full)?;
+    let feed = api.backend.feed(wanted).await?;
+    Ok(answer(frames(feed, form, stop, permit).take_until(end_of_key), form))
+}
+
+/// Checks that the caller reaches every user whose changes the feed can contain. With a filter for
+/// users, it contains nothing about topics and gateways.
+fn check_users(caller: &Caller, wanted: &FeedRequest) -> Result<(), Error> {
+    match (&wanted.user, wanted.bare_prefix()) {
+        (Some(user), _) => caller.check_user(user),
+        (None, Some(prefix)) => caller.check_prefix(prefix),
+        (None, None) => caller.check_all(),
+    }
+}
+
+fn answer(frames: impl Stream<Item = Result<Bytes, Infallible>> + Send + 'static, form: StreamFormat) -> Response {
+    let mut response = Body::from_stream(frames).into_response();
+    response.headers_mut().insert(header::CONTENT_TYPE, form.content_type());
+    response
+}
+
+impl From<FeedError> for Error {
+    fn from(refused: FeedError) -> Self {
+        let message = refused.to_string();
+        match refused {
+            FeedError::Compacted { oldest } => Self::new(ErrorCode::Compacted, message).with("oldest_revision", oldest),
+            FeedError::Ahead { now, oldest, .. } => {
+                Self::new(ErrorCode::Compacted, message).with("oldest_revision", oldest).with("revision", now)
+            }
+            FeedError::Unavailable(_) => Self::new(ErrorCode::Unavailable, message),
+        }
+    }
+}
+
+fn feed_request(tenant: &Tenant, query: &Query, headers: &HeaderMap) -> Result<FeedRequest, Error> {
+    // A browser that reconnects repeats its URL. The header has the last change that it received.
+    let from = match headers.get("last-event-id").filter(|id| !id.is_empty()) {
+        Some(id) => Some(marks::parse("Last-Event-ID", id.to_str().unwrap_or_default())?),
+        None => query.text("from_revision").map(|text| marks::parse("from_revision", text)).transpose()?,
+    };
+    let (from, settled) = from.unzip();
+    let mut types = Vec::new();
+    for name in query.text("types").unwrap_or_default().split(',').map(str::trim).filter(|name| !name.is_empty()) {
+        check_type(name)?;
+        types.push(name.to_owned());
+    }
+    let user = query.text("user").map(|user| tenant.user(user)).transpose()?.map(|user| user.to_string());
+    let offline_after = query.millis("offline_after_ms")?.unwrap_or_default();
+    if offline_after > OFFLINE_AFTER_MAX {
+        return Err(Error::bad_request(format!("offline_after_ms: 0 to {}", OFFLINE_AFTER_MAX.as_millis())));
+    }
+    let prefix = tenant.prefix(query.text("prefix"))?.map(|prefix| prefix.to_string());
+    Ok(FeedRequest { from, types, user, prefix, offline_after, settled: settled.flatten() })
+}
+
+/// Checks the name of a type of changes.
+pub(crate) fn check_type(name: &str) -> Result<(), Error> {
+    if TYPES.contains(&name) {
+        return Ok(());
+    }
+    Err(Error::bad_request(format!("types: {name:?} is none of {}", TYPES.join(", "))))
+}
+
+/// Format of the stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StreamFormat {
+    ServerSentEvents,
+    Lines,
+}
+
+impl StreamFormat {
+    fn accepted(headers: &HeaderMap) -> Self {
+        let lines = |value: &HeaderValue| value.to_str().is_ok_and(|accept| accept.contains(NDJSON));
+        if headers.get_all(header::ACCEPT).iter().any(lines) { Self::Lines } else { Self::ServerSentEvents }
+    }
+
+    fn content_type(self) -> HeaderValue {
+        HeaderValue::from_static(match self {
+            Self::ServerSentEvents => "text/event-stream",
+            Self::Lines => NDJSON,
+        })
+    }
+
+    fn frame(self, item: &FeedItem) -> Bytes {
+        let mut frame = BytesMut::with_capacity(item.json.len() + 48);
+        if self == Self::ServerSentEvents {
+            let mark = item.resume.as_deref().map_or_else(|| marks::text(item.mark).into(), Cow::Borrowed);
+            frame.put_slice(format!("id: {mark}\ndata: ").as_bytes());
+        }
+        frame.put_slice(&item.json);
+        frame.put_slice(if self == Self::Lines { b"\n" } else { b"\n\n" });
+        frame.freeze()
+    }
+
+    /// Bytes that readers ignore between two changes.
+    fn heartbeat(self) -> Bytes {
+        Bytes::from_static(if self == Self::Lines { b"\n" } else { b":\n\n" })
+    }
+}
+
+struct WatchBody {
+    feed: Feed,
+    form: StreamFormat,
+    stop: CancellationToken,
+    _permit: SharePermit,
+}
+
+/// Stream of frames for the body of the answer. It ends with the feed, or when the listener shuts
+/// down.
+fn frames(
+    feed: Feed,
+    form: StreamFormat,
+    stop: CancellationToken,
+    permit: SharePermit,
+) -> impl Stream<Item = Result<Bytes, Infallible>> {
+    let watching = WatchBody { feed, form, stop, _permit: permit };
+    let opened = stream::iter((form == StreamFormat::ServerSentEvents).then(|| Ok(form.heartbeat())));
+    opened.chain(stream::unfold(watching, |mut watching| async move {
+        let silence = sleep_until(Instant::now() + HEARTBEAT);
+        let frame = tokio::select! {
+            biased;
+            () = watching.stop.cancelled() => return None,
+            item = watching.feed.next() => watching.form.frame(&item?),
+            () = silence => watching.form.heartbeat(),
+        };
+        Some((Ok(frame), watching))
+    }))
+}

@@ -1,0 +1,320 @@
+//! Routes for webhooks.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use switchboard_directory::limits::{
+    OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX, is_user,
+};
+use switchboard_directory::{
+    DeadLetter, Directory, FeedPlace, Registered, Revision, Secret, Webhook, WebhookRefused, WebhookReport, scope,
+};
+use switchboard_push::view::{AtRevision, View};
+use switchboard_runtime::net::http::{with_headers, without_password, without_secrets};
+use switchboard_runtime::secrets::is_sealed;
+use switchboard_runtime::{chance, clock};
+use switchboard_wire::http::{
+    Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing,
+    WebhookList, WebhookStatus,
+};
+use switchboard_wire::later::LaterRequest;
+use switchboard_wire::peer::{Answer, RequestBody};
+
+use super::watch;
+use crate::access::Tenant;
+use crate::answer::RevisionHeaders;
+use crate::audit::AuditTarget;
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query, Segment};
+use crate::signature::Signer;
+use crate::{Api, Error, marks};
+
+/// Prefix of a webhook's error after its receiver has answered 410.
+const GONE: &str = "answered 410 ";
+
+/// Whether the receiver has ended the webhook with a 410. The answer is recorded like other errors,
+/// in a format that every release can read.
+pub fn is_over(report: &WebhookReport) -> bool {
+    report.failing.as_ref().is_some_and(|failing| failing.error.starts_with(GONE))
+}
+
+/// Body of `POST /v1/webhooks`.
+// The released `WebhookBody` can't get a field without breaking programs that construct it.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(rename = "WebhookBody")]
+pub(crate) struct NewWebhook {
+    /// URL that gets the changes.
+    url: String,
+    /// Headers of the requests. Answers hide them, like a password of the URL.
+    #[serde(default)]
+    headers: BTreeMap<String, String>,
+    /// Only these types of events; empty: all.
+    #[serde(default)]
+    types: Vec<String>,
+    /// Only events of this user.
+    user: Option<String>,
+    /// Only events of users whose id starts with this prefix.
+    prefix: Option<String>,
+    /// Time that a user has to stay offline before the webhook gets `user.offline`, in ms.
+    #[serde(default)]
+    offline_after_ms: u32,
+    /// Secret that signs the requests; a missing one is generated.
+    secret: Option<String>,
+}
+
+/// `POST /v1/webhooks`
+pub(crate) async fn create(
+    State(api): State<Api>,
+    tenant: Tenant,
+    target: AuditTarget,
+    request: Request,
+) -> Result<Response, Error> {
+    let NewWebhook { url, headers, types, user, prefix, offline_after_ms, secret: given } =
+        request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    target.set(without_secrets(&url));
+    let url = with_headers(&url, &headers).map_err(|why| Error::bad_request(format!("headers: {why}")))?;
+    let body = WebhookBody { url, types, user, prefix, offline_after_ms, secret: None };
+    let drawn = given.is_none().then(|| format!("whsec_{}", STANDARD.encode(chance::secret())));
+    let secret = given.or_else(|| drawn.clone()).unwrap_or_default();
+    let webhook = webhook(&tenant, &body, &secret)?;
+    check_destination(&api, "url", &body.url).await?;
+    let answer = match body.offline_after_ms {
+        0 => api.ask(RequestBody::PutWebhook(webhook)).await,
+        offline_after_ms => api.ask_later(LaterRequest::PutPatientWebhook { webhook, offline_after_ms }).await,
+    };
+    match answer? {
+        Answer::WebhookPut(Ok(id)) => {
+            let webhook = WebhookBody { url: without_password(&body.url), secret: drawn, ..body };
+            let answer = WebhookAnswer { id: name(id), webhook, revision: id };
+            Ok(RevisionHeaders::revision(id).json(StatusCode::CREATED, &answer))
+        }
+        Answer::WebhookPut(Err(refused)) => {
+            let code = match refused {
+                WebhookRefused::TooMany => ErrorCode::Conflict,
+                WebhookRefused::NotAlone => ErrorCode::RateLimited,
+                WebhookRefused::Invalid => ErrorCode::BadRequest,
+            };
+            Err(Error::new(code, refused.to_string()).applied(Applied::No))
+        }
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
+
+fn webhook(tenant: &Tenant, body: &WebhookBody, secret: &str) -> Result<Webhook, Error> {
+    let WebhookBody { url, types, user, prefix, offline_after_ms, secret: _ } = body;
+    check_url("url", url)?;
+    if *offline_after_ms > OFFLINE_AFTER_MS_MAX {
+        return Err(Error::bad_request(format!("offline_after_ms: 0 to {OFFLINE_AFTER_MS_MAX}")));
+    }
+    if !(1..=WEBHOOK_SECRET_BYTES_MAX).contains(&secret.len()) {
+        return Err(Error::bad_request(format!("secret: 1 to {WEBHOOK_SECRET_BYTES_MAX} bytes")));
+    }
+    if is_sealed(secret) {
+        return Err(Error::bad_request("secret: it begins like an encrypted one; choose another one"));
+    }
+    Signer::new(secret).map_err(|error| Error::bad_request(format!("secret: {error}")))?;
+    if prefix.as_ref().is_some_and(|prefix| !is_user(prefix)) {
+        return Err(Error::bad_request(format!(
+            "prefix: 1 to {USER_BYTES_MAX} bytes of text without control characters"
+        )));
+    }
+    let mut wanted: Vec<Arc<str>> = Vec::new();
+    for name in types {
+        watch::check_type(name)?;
+        if !wanted.iter().any(|known| **known == **name) {
+            wanted.push(name.as_str().into());
+        }
+    }
+    Ok(Webhook {
+        key: chance::number(),
+        url: url.as_str().into(),
+        secret: Secret::new(secret),
+        types: wanted,
+        user: user.as_deref().map(|user| tenant.user(user)).transpose()?,
+        prefix: tenant.prefix(prefix.as_deref())?,
+    })
+}
+
+/// Refuses a text that is no HTTP URL.
+pub(crate) fn check_url(field: &str, url: &str) -> Result<(), Error> {
+    let uri: Option<Uri> = url.parse().ok().filter(|_| url.len() <= TEXT_BYTES_MAX);
+    let host = |uri: &Uri| uri.host().is_some_and(|host| !host.is_empty());
+    match uri.filter(host).as_ref().and_then(Uri::scheme_str) {
+        Some("http" | "https") => Ok(()),
+        _ => Err(Error::bad_request(format!(
+            "{field}: it is no URL such as http://host:port/path, of at most {TEXT_BYTES_MAX} bytes"
+        ))),
+    }
+}
+
+/// Refuses a URL that can only lead where no request may go. Names are checked when requests are
+/// sent.
+pub(crate) async fn check_destination(api: &Api, field: &str, url: &str) -> Result<(), Error> {
+    let checked = api.limits.destinations.check_url(url).await;
+    checked.map_err(|forbidden| Error::bad_request(format!("{field}: {forbidden}")))
+}
+
+/// `GET /v1/webhooks`
+pub(crate) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
+    let all = |directory: &Directory| {
+        let known = directory.webhooks().filter(|(_, known)| known.webhook.app() == tenant.app());
+        known.map(|(id, known)| status((id, known, directory.offline_after_ms(id)))).collect()
+    };
+    let (webhooks, revision, shows) = match look(&api, &query, &uri, all).await? {
+        LocalOrForwarded::Here(found) => found,
+        LocalOrForwarded::Elsewhere(answer) => return Ok(answer),
+    };
+    Ok(shows.json(StatusCode::OK, &WebhookList { webhooks, revision }))
+}
+
+/// `GET /v1/webhooks/{id}`
+pub(crate) async fn get(
+    State(api): State<Api>,
+    tenant: Tenant,
+    id: Segment,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
+    match one(&api, &tenant, &id, &query, &uri).await? {
+        LocalOrForwarded::Here((found, _, shows)) => {
+            Ok(shows.json(StatusCode::OK, &status((found.0, &found.1, found.2))))
+        }
+        LocalOrForwarded::Elsewhere(answer) => Ok(answer),
+    }
+}
+
+/// `GET /v1/webhooks/{id}/dead`
+pub(crate) async fn dead(
+    State(api): State<Api>,
+    tenant: Tenant,
+    id: Segment,
+    query: Query,
+    uri: Uri,
+) -> Result<Response, Error> {
+    match one(&api, &tenant, &id, &query, &uri).await? {
+        LocalOrForwarded::Here(((_, known, _), revision, shows)) => {
+            let letters = known.letters.iter().rev().map(letter).collect();
+            Ok(shows.json(StatusCode::OK, &DeadLetters { letters, dead: known.report.dead, revision }))
+        }
+        LocalOrForwarded::Elsewhere(answer) => Ok(answer),
+    }
+}
+
+/// `DELETE /v1/webhooks/{id}`
+pub(crate) async fn delete(State(api): State<Api>, tenant: Tenant, id: Segment, uri: Uri) -> Result<Response, Error> {
+    let number = id.number("w-").ok_or_else(|| missing(&id).applied(Applied::No))?;
+    if tenant.app().is_some() || !api.backend.apps().is_empty() {
+        // The app of a webhook never changes, and no number is used again.
+        match one(&api, &tenant, &id, &Query::default(), &uri).await.map_err(|error| error.applied(Applied::No))? {
+            LocalOrForwarded::Elsewhere(answer) if !answer.status().is_success() => return Ok(answer),
+            _ => {}
+        }
+    }
+    match api.ask(RequestBody::RemoveWebhook(number)).await? {
+        Answer::WebhookRemoved(true, revision) => {
+            Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+        }
+        Answer::WebhookRemoved(false, revision) => {
+            Err(missing(&id).applied(Applied::No).with("as_of_revision", revision))
+        }
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}
+
+/// Result of a read in this process, or the forwarded answer of a directory node.
+pub(crate) enum LocalOrForwarded<T> {
+    Here((T, Revision, RevisionHeaders)),
+    Elsewhere(Response),
+}
+
+pub(crate) async fn look<T>(
+    api: &Api,
+    query: &Query,
+    uri: &Uri,
+    find: impl FnOnce(&Directory) -> T,
+) -> Result<LocalOrForwarded<T>, Error> {
+    let fresh = Freshness::from_query(query, &api.limits)?;
+    if !api.holds_state() {
+        return api.pass_on(uri, &fresh).await.map(LocalOrForwarded::Elsewhere);
+    }
+    let look = |_: &dyn View| {
+        let directory = api.state();
+        AtRevision { value: find(&directory), revision: directory.revision() }
+    };
+    fresh.read(api.backend.view(), look).await.map(LocalOrForwarded::Here)
+}
+
+async fn one(
+    api: &Api,
+    tenant: &Tenant,
+    id: &Segment,
+    query: &Query,
+    uri: &Uri,
+) -> Result<LocalOrForwarded<(Revision, Arc<Registered>, u32)>, Error> {
+    let number = id.number("w-").ok_or_else(|| missing(id))?;
+    let known = |directory: &Directory| {
+        let known = directory.webhook(number).filter(|known| known.webhook.app() == tenant.app())?;
+        Some((number, Arc::clone(known), directory.offline_after_ms(number)))
+    };
+    let found = look(api, query, uri, known).await?;
+    match found {
+        LocalOrForwarded::Here((Some(known), revision, shows)) => Ok(LocalOrForwarded::Here((known, revision, shows))),
+        LocalOrForwarded::Here((None, revision, _)) => Err(missing(id).with("as_of_revision", revision)),
+        LocalOrForwarded::Elsewhere(answer) => Ok(LocalOrForwarded::Elsewhere(answer)),
+    }
+}
+
+fn missing(id: &Segment) -> Error {
+    Error::new(ErrorCode::NotFound, format!("there is no webhook {}; see /v1/webhooks", id.text()))
+}
+
+fn name(id: Revision) -> String {
+    format!("w-{id}")
+}
+
+/// Status of a webhook, from its number and its grace period for offline users.
+fn status((id, known, offline_after_ms): (Revision, &Registered, u32)) -> WebhookStatus {
+    let Registered { webhook, report, letters: _ } = known;
+    let text = |text: &Arc<str>| text.to_string();
+    let bare = |name: &Arc<str>| scope::bare(name).to_owned();
+    let behind =
+        report.behind.iter().map(|(user, place)| WebhookBehind { user: user.as_ref().map(bare), mark: mark(*place) });
+    let failing = report
+        .failing
+        .as_ref()
+        .map(|failing| WebhookFailing { since: clock::rfc3339(failing.since_ms), error: text(&failing.error) });
+    WebhookStatus {
+        id: name(id),
+        url: without_password(&webhook.url),
+        types: webhook.types.iter().map(text).collect(),
+        user: webhook.user.as_ref().map(bare),
+        prefix: webhook.prefix.as_ref().map(bare).filter(|prefix| !prefix.is_empty()),
+        offline_after_ms,
+        signed: !webhook.secret.reveal().is_empty(),
+        delivered: report.delivered,
+        dead: report.dead,
+        mark: mark(report.next),
+        behind: behind.collect(),
+        failing,
+        ended: is_over(report),
+    }
+}
+
+/// Mark before a position in the feed, in the format of watches.
+fn mark(place: FeedPlace) -> String {
+    marks::text(place.mark())
+}
+
+fn letter(letter: &DeadLetter) -> DeadLetterBody {
+    let event = RawValue::from_string(letter.event.to_string()).unwrap_or_else(|_| RawValue::NULL.to_owned());
+    let (at, error) = (clock::rfc3339(letter.at_ms), letter.error.to_string());
+    DeadLetterBody { event, at, attempts: letter.attempts, error }
+}
