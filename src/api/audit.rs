@@ -15,8 +15,8 @@ use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::http::{AuditEntry, AuditList, ErrorCode, InApp};
-use switchboard_wire::later::LaterRequest;
 use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::oneshot;
 
 use super::access::rules::Rule;
@@ -199,7 +199,7 @@ fn log(record: &AuditRecord) {
 /// Stores a record in the directory. A failure is logged and counted, and does not change the
 /// answer.
 async fn store(backend: &dyn Backend, process: &Arc<str>, record: AuditRecord, losses: &LogThrottle) {
-    let stored = backend.ask_later(LaterRequest::RecordAudit(vec![record]));
+    let stored = backend.ask(DirectoryRequest::RecordAudit(vec![record]));
     let why = match Deadline::after(RECORDED_WITHIN).limit(stored).await {
         Ok(Ok(Answer::Changed(Ok(_)))) => return,
         Ok(Ok(Answer::Changed(Err(refused)))) => refused.why,

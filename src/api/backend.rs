@@ -13,8 +13,8 @@ use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Re
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Order, PushRefused, PushReport};
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
-use switchboard_wire::later::LaterRequest;
-use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk};
+use switchboard_wire::request::DirectoryRequest;
 
 /// Operations that the HTTP API needs. Directory nodes and gateways implement them.
 pub trait Backend: Send + Sync + 'static {
@@ -69,10 +69,7 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Sends a request to the directory: to this node if it is the leader, otherwise to the current
     /// leader. Changes of the leader are followed until the request is no longer useful.
-    fn ask(&self, request: RequestBody) -> BoxFuture<'_, Result<Answer, Failure>>;
-
-    /// Like [`Self::ask`], for requests that older releases do not support.
-    fn ask_later(&self, request: LaterRequest) -> BoxFuture<'_, Result<Answer, Failure>>;
+    fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>>;
 
     /// Delivers a push.
     fn push(&self, order: Order) -> BoxFuture<'_, Result<PushReport, PushRefused>>;

@@ -55,8 +55,8 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, KeyHash};
 use switchboard_runtime::net::LogThrottle;
 use switchboard_wire::http::{Applied, ErrorCode};
-use switchboard_wire::later::LaterRequest;
-use switchboard_wire::peer::{Answer, Failure, RequestBody};
+use switchboard_wire::peer::{Answer, Failure};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::Semaphore;
 
 pub use access::{AccessPolicy, KeyPolicy, TrustedProcess};
@@ -203,20 +203,14 @@ struct Api {
 
 impl Api {
     /// Sends a request to the directory. Renewals of leases need no permit.
-    async fn ask(&self, request: RequestBody) -> Result<Answer, Error> {
+    async fn ask(&self, request: DirectoryRequest) -> Result<Answer, Error> {
         let _place = match request {
-            RequestBody::Renew { .. } => None,
+            DirectoryRequest::Renew { .. } => None,
             _ => Some(self.asks.try_acquire().map_err(|_| too_many_wait())?),
         };
-        let is_change = matches!(request, RequestBody::Change(_));
+        let is_change = matches!(request, DirectoryRequest::Change(_));
         let within = if is_change { self.limits.change_timeout } else { self.limits.ask_timeout };
         self.answered(within, self.backend.ask(request)).await
-    }
-
-    /// Like [`Self::ask`], for requests that older releases do not support.
-    async fn ask_later(&self, request: LaterRequest) -> Result<Answer, Error> {
-        let _place = self.asks.try_acquire().map_err(|_| too_many_wait())?;
-        self.answered(self.limits.ask_timeout, self.backend.ask_later(request)).await
     }
 
     async fn answered(
@@ -264,7 +258,7 @@ impl Api {
     /// API address of the leader that a failure names.
     async fn leader_api(&self, failure: &Failure) -> Option<String> {
         let Failure::NotLeader { leader: Some((id, _)) } = failure else { return None };
-        match Deadline::after(self.limits.read_timeout).limit(self.backend.ask(RequestBody::Cluster)).await {
+        match Deadline::after(self.limits.read_timeout).limit(self.backend.ask(DirectoryRequest::Cluster)).await {
             Ok(Ok(Answer::Cluster(cluster))) => cluster.members.into_iter().find(|m| m.id == *id).map(|m| m.api),
             _ => None,
         }

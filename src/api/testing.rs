@@ -18,10 +18,10 @@ use switchboard_push::view::{
 };
 use switchboard_push::{BroadcastTotals, Order, PushRefused, PushReport, Target, TargetResult};
 use switchboard_wire::http::{Cluster, Info, Member};
-use switchboard_wire::later::LaterRequest;
 use switchboard_wire::peer::{
-    Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange, RequestBody, TargetStatus,
+    Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange, TargetStatus,
 };
+use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::watch;
 
 use crate::{Backend, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError, TopicsRequest};
@@ -305,6 +305,33 @@ impl TestBackend {
 }
 
 impl TestBackend {
+    fn changed(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
+        let command = match request {
+            DirectoryRequest::RevokeTokens { user, revocation } => Command::RevokeTokens { user, revocation },
+            DirectoryRequest::PutDelayedWebhook { webhook, offline_after_ms } => {
+                Command::PutPatientWebhook { webhook, offline_after_ms }
+            }
+            DirectoryRequest::PutApp(app) => Command::App(AppCommand::Put(app)),
+            DirectoryRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
+            DirectoryRequest::PutKey(key) => Command::PutKey(key),
+            DirectoryRequest::RemoveKey { name } => Command::RemoveKey { name },
+            DirectoryRequest::RecordAudit(records) => {
+                Command::RecordAudit(records.into_iter().map(AuditRecord::within_limits).collect())
+            }
+            other => panic!("{other:?}"),
+        };
+        let refused = |kind, why: &str| Answer::Changed(Err(ChangeRefused { kind, why: why.to_owned() }));
+        Ok(match self.view.apply(command) {
+            (_, Outcome::WebhookPut(id)) => Answer::WebhookPut(id),
+            (_, Outcome::KeyPut(Err(why @ KeyRefused::Invalid))) => {
+                return Err(Failure::Refused { why: why.to_string() });
+            }
+            (_, Outcome::KeyPut(Err(why))) => refused(ChangeRefusal::Conflict, &why.to_string()),
+            (_, Outcome::KeyRemoved(false)) => refused(ChangeRefusal::NoMember, "there is no key with this name"),
+            (revision, _) => Answer::Changed(Ok(revision)),
+        })
+    }
+
     fn drained(&self, command: Command) -> Answer {
         match self.view.apply(command) {
             (revision, Outcome::Drained(marked)) => {
@@ -357,43 +384,18 @@ impl Backend for TestBackend {
         self.view.directory.lock().unwrap().apps().clone()
     }
 
-    fn ask_later(&self, request: LaterRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
+    fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
-            let command = match request {
-                LaterRequest::RevokeTokens { user, revocation } => Command::RevokeTokens { user, revocation },
-                LaterRequest::PutPatientWebhook { webhook, offline_after_ms } => {
-                    Command::PutPatientWebhook { webhook, offline_after_ms }
-                }
-                LaterRequest::PutApp(app) => Command::App(AppCommand::Put(app)),
-                LaterRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
-                LaterRequest::PutKey(key) => Command::PutKey(key),
-                LaterRequest::RemoveKey { name } => Command::RemoveKey { name },
-                LaterRequest::RecordAudit(records) => {
-                    Command::RecordAudit(records.into_iter().map(AuditRecord::within_limits).collect())
-                }
-            };
-            let refused = |kind, why: &str| Answer::Changed(Err(ChangeRefused { kind, why: why.to_owned() }));
-            Ok(match self.view.apply(command) {
-                (_, Outcome::WebhookPut(id)) => Answer::WebhookPut(id),
-                (_, Outcome::KeyPut(Err(why @ KeyRefused::Invalid))) => {
-                    return Err(Failure::Refused { why: why.to_string() });
-                }
-                (_, Outcome::KeyPut(Err(why))) => refused(ChangeRefusal::Conflict, &why.to_string()),
-                (_, Outcome::KeyRemoved(false)) => refused(ChangeRefusal::NoMember, "there is no key with this name"),
-                (revision, _) => Answer::Changed(Ok(revision)),
-            })
-        })
-    }
-
-    fn ask(&self, request: RequestBody) -> BoxFuture<'_, Result<Answer, Failure>> {
-        Box::pin(async move {
-            if !matches!(request, RequestBody::Cluster)
+            if request.since() > 0 {
+                return self.changed(request);
+            }
+            if !matches!(request, DirectoryRequest::Cluster)
                 && let Some(failure) = self.told.lock().unwrap().failure.clone()
             {
                 return Err(failure);
             }
             Ok(match request {
-                RequestBody::OpenSession(open) => {
+                DirectoryRequest::OpenSession(open) => {
                     let lease_ms = open.lease_ms;
                     match self.view.apply(Command::OpenSession(open)).1 {
                         Outcome::Opened(Ok(epoch)) => Answer::Opened { epoch, lease_ms },
@@ -402,49 +404,52 @@ impl Backend for TestBackend {
                         other => panic!("{other:?}"),
                     }
                 }
-                RequestBody::Disconnect(disconnect) => self.asked(Command::Disconnect(disconnect)),
-                RequestBody::Ban { user, ban } => self.asked(Command::Ban { user, ban }),
-                RequestBody::Unban { user } => match self.view.apply(Command::Unban { user, made: None }) {
+                DirectoryRequest::Disconnect(disconnect) => self.asked(Command::Disconnect(disconnect)),
+                DirectoryRequest::Ban { user, ban } => self.asked(Command::Ban { user, ban }),
+                DirectoryRequest::Unban { user } => match self.view.apply(Command::Unban { user, made: None }) {
                     (revision, Outcome::Unbanned(existed)) => Answer::Unbanned { existed, revision },
                     other => panic!("{other:?}"),
                 },
-                RequestBody::Drain(drain) => self.drained(Command::Drain(drain)),
-                RequestBody::Undrain { gateway } => self.drained(Command::Undrain { gateway }),
-                RequestBody::PutWebhook(webhook) => match self.view.apply(Command::PutWebhook(webhook)).1 {
+                DirectoryRequest::Drain(drain) => self.drained(Command::Drain(drain)),
+                DirectoryRequest::Undrain { gateway } => self.drained(Command::Undrain { gateway }),
+                DirectoryRequest::PutWebhook(webhook) => match self.view.apply(Command::PutWebhook(webhook)).1 {
                     Outcome::WebhookPut(id) => Answer::WebhookPut(id),
                     other => panic!("{other:?}"),
                 },
-                RequestBody::RemoveWebhook(id) => match self.view.apply(Command::RemoveWebhook { id }) {
+                DirectoryRequest::RemoveWebhook(id) => match self.view.apply(Command::RemoveWebhook { id }) {
                     (revision, Outcome::WebhookRemoved(existed)) => Answer::WebhookRemoved(existed, revision),
                     other => panic!("{other:?}"),
                 },
-                RequestBody::EndSession { epoch, reason, fenced } => {
+                DirectoryRequest::EndSession { epoch, reason, fenced } => {
                     match self.view.apply(Command::EndSession { epoch, reason, fenced }).1 {
                         Outcome::Ended(existed) => Answer::Ended { existed },
                         other => panic!("{other:?}"),
                     }
                 }
-                RequestBody::Batch(batch) => match self.view.apply(Command::Batch(batch)).1 {
+                DirectoryRequest::Batch(batch) => match self.view.apply(Command::Batch(batch)).1 {
                     Outcome::Batch(done) => Answer::Batch(done),
                     other => panic!("{other:?}"),
                 },
-                RequestBody::Renew { epoch, .. } => self.view.renew(epoch),
-                RequestBody::Leases => {
+                DirectoryRequest::Renew { epoch, .. } => self.view.renew(epoch),
+                DirectoryRequest::Leases => {
                     Answer::Leases(self.view.sessions().value.iter().map(|(epoch, _, _)| (*epoch, 2411)).collect())
                 }
-                RequestBody::Find(_) | RequestBody::LastSeen { .. } => panic!("the API asks the view and the backend"),
-                RequestBody::Change(change) => {
+                DirectoryRequest::Find(_) | DirectoryRequest::LastSeen { .. } => {
+                    panic!("the API asks the view and the backend")
+                }
+                DirectoryRequest::Change(change) => {
                     let told = self.told.lock().unwrap();
                     let refused = told.changes_refused.iter().find(|(of, _)| *of == change);
                     Answer::Changed(refused.map_or(Ok(7), |(_, refused)| Err(refused.clone())))
                 }
-                RequestBody::Cluster | RequestBody::Members => Answer::Cluster(Cluster {
+                DirectoryRequest::Cluster | DirectoryRequest::Members => Answer::Cluster(Cluster {
                     cluster: "test".into(),
                     leader: Some(1),
                     members: vec![Member { id: 1, api: "127.0.0.1:7101".into(), ..Member::default() }],
                     applied: self.revision(),
                     ..Cluster::default()
                 }),
+                other => panic!("{other:?}"),
             })
         })
     }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use switchboard_runtime::net::framed::FrameReader;
-use switchboard_wire::later::NumberedRequest;
+use switchboard_wire::request::RequestFrame;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::runtime::{Builder, Runtime};
 
@@ -36,7 +36,7 @@ pub fn peer_streams(data: &[u8]) {
 }
 
 /// All frames, and the error at the end of the stream.
-async fn all(from: ChunkedBytes<'_>) -> (Vec<NumberedRequest>, Option<io::ErrorKind>) {
+async fn all(from: ChunkedBytes<'_>) -> (Vec<RequestFrame>, Option<io::ErrorKind>) {
     let mut reader = FrameReader::new(from, FRAME_BYTES_MAX);
     let mut frames = Vec::new();
     loop {

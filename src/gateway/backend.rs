@@ -11,8 +11,8 @@ use switchboard_peer::Directory;
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, Router};
 use switchboard_wire::http::{Info, cluster_id};
-use switchboard_wire::later::LaterRequest;
-use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, RequestBody};
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::time::Instant;
 
 use crate::delivery::Deliveries;
@@ -99,15 +99,15 @@ impl Backend for GatewayBackend {
         self.peers.replica.occupied(prefix)
     }
 
-    fn ask(&self, request: RequestBody) -> BoxFuture<'_, Result<Answer, Failure>> {
+    fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
-            if let RequestBody::Change(change) = request {
+            if let DirectoryRequest::Change(change) = request {
                 return self.directory.change(change).await;
             }
             let within = self.settings.ask;
             // Operators ask for the status of the cluster to find a fault, so this answer must not
             // take long.
-            let within = if matches!(request, RequestBody::Cluster) { within.min(CLUSTER_WITHIN) } else { within };
+            let within = if matches!(request, DirectoryRequest::Cluster) { within.min(CLUSTER_WITHIN) } else { within };
             let mut answer = self.directory.ask(request, within).await;
             match &mut answer {
                 Ok(Answer::Cluster(cluster)) => cluster.node = None,
@@ -121,10 +121,6 @@ impl Backend for GatewayBackend {
             }
             answer
         })
-    }
-
-    fn ask_later(&self, request: LaterRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
-        Box::pin(self.directory.ask_later(request, self.settings.ask))
     }
 
     fn push(&self, order: Order) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
@@ -170,7 +166,7 @@ impl Backend for GatewayBackend {
             let mut seen = Vec::with_capacity(users.len());
             for some in users.chunks(USERS_A_REQUEST) {
                 let asked = some.iter().map(|user| Arc::from(*user)).collect();
-                let asked = RequestBody::LastSeen { users: asked, revision };
+                let asked = DirectoryRequest::LastSeen { users: asked, revision };
                 match self.directory.ask(asked, LAST_SEEN_WITHIN).await {
                     Ok(Answer::LastSeen(told)) if told.len() == some.len() => seen.extend(told),
                     _ => break,

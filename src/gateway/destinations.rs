@@ -8,7 +8,8 @@ use switchboard_peer::Directory;
 use switchboard_push::listeners;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::http::{Destinations, ListAddresses};
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::replica::Replica;
 
@@ -30,7 +31,7 @@ pub(super) fn outside_cluster(
     let list: ListAddresses = Arc::new(move || {
         let (nodes, directory, replica) = (Arc::clone(&nodes), directory.clone(), Arc::clone(&replica));
         Box::pin(async move {
-            if let Ok(Answer::Cluster(cluster)) = directory.ask(RequestBody::Cluster, NODES_TIMEOUT).await {
+            if let Ok(Answer::Cluster(cluster)) = directory.ask(DirectoryRequest::Cluster, NODES_TIMEOUT).await {
                 *nodes.lock() = cluster.members.into_iter().map(|member| (member.peer, member.api)).collect();
             }
             let nodes = nodes.lock().clone();

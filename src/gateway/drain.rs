@@ -24,7 +24,8 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{Drain, DrainMark, DrainPlan};
 use switchboard_peer::Directory;
 use switchboard_wire::close::CloseCode;
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
@@ -225,7 +226,7 @@ async fn tell_progress(context: &SocketContext) {
 pub(super) async fn announce(context: &SocketContext, directory: &Directory, plan: DrainPlan) {
     let Some(epoch) = context.lease.epoch() else { return };
     let drain = Drain { gateway: context.settings.id.as_str().into(), session: Some(epoch), plan };
-    match directory.ask(RequestBody::Drain(drain), context.settings.ask).await {
+    match directory.ask(DirectoryRequest::Drain(drain), context.settings.ask).await {
         Ok(Answer::Drained { changed: Ok(_), .. }) => {}
         Ok(answer) => tracing::info!(?answer, "the directory does not mark this gateway as draining"),
         Err(error) => tracing::info!(%error, "the directory could not be told that this gateway drains"),

@@ -15,7 +15,8 @@ use switchboard_peer::Directory;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::http::{Response, ResponseStream};
 use switchboard_wire::http::HistoryBody;
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 /// Longest wait for the start of a feed. The node may first have to confirm its state.
 const BEGIN: Duration = Duration::from_secs(3);
@@ -86,7 +87,7 @@ pub(super) async fn pass_on(
 
 /// Ways to the APIs of the directory nodes, beginning at a random node.
 async fn nodes(directory: &Directory, http: &NodeClients) -> Vec<NodeApi> {
-    let mut members = match directory.ask(RequestBody::Cluster, FIND).await {
+    let mut members = match directory.ask(DirectoryRequest::Cluster, FIND).await {
         Ok(Answer::Cluster(cluster)) => cluster.members,
         _ => Vec::new(),
     };

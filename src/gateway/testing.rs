@@ -8,7 +8,8 @@ use switchboard_directory::{
     Batch, BatchRefused, Command, Directory, Entry, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Outcome,
     Policy, Reason, Register, Serial,
 };
-use switchboard_wire::peer::{Answer, Failure, RequestBody};
+use switchboard_wire::peer::{Answer, Failure};
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::session::asking::DirectoryClient;
 use crate::session::directory_events::DirectoryEventHandler;
@@ -162,8 +163,8 @@ impl State {
 }
 
 impl DirectoryClient for TestDirectory {
-    async fn ask_once(&self, body: RequestBody) -> Result<Answer, Failure> {
-        let RequestBody::Batch(batch) = body else { return Err(Failure::NoQuorum) };
+    async fn ask_once(&self, body: DirectoryRequest) -> Result<Answer, Failure> {
+        let DirectoryRequest::Batch(batch) = body else { return Err(Failure::NoQuorum) };
         let (result, delay) = self.state().receive(batch);
         if let Ok(Answer::Batch(Err(BatchRefused::TooOld { .. }))) = &result {
             panic!("a batch was repeated whose outcome must have been known");

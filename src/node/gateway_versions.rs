@@ -14,8 +14,8 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{Command, Directory, Epoch, FORM_6, OpenSession};
 use switchboard_raft::Raft;
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::later::{APPS, KEYS, REVOKES};
 use switchboard_wire::peer::Failure;
+use switchboard_wire::versions::{APPS, KEYS, REVOKES};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::log::proposals::{ProposalResult, Proposals};

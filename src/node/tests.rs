@@ -12,7 +12,8 @@ use switchboard_directory::{
 use switchboard_peer::{Directory, Settings as ClientSettings};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::http::Client;
-use switchboard_wire::peer::{Answer, Failure, GroupChange, RequestBody, Stamp, WatchFrame, WatchFrom, Who};
+use switchboard_wire::peer::{Answer, Failure, GroupChange, Stamp, WatchFrame, WatchFrom, Who};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::time::Instant;
 
 use super::*;
@@ -54,8 +55,8 @@ async fn group(size: u64) -> Group {
     Group { nodes, directory, _data: data }
 }
 
-fn open(gateway: &str, nonce: &str) -> RequestBody {
-    RequestBody::OpenSession(OpenSession {
+fn open(gateway: &str, nonce: &str) -> DirectoryRequest {
+    DirectoryRequest::OpenSession(OpenSession {
         gateway: gateway.into(),
         nonce: nonce.into(),
         attempt: 1,
@@ -78,7 +79,7 @@ fn register(serial: u64, user: &str) -> Op {
 }
 
 impl Group {
-    async fn ask(&self, body: RequestBody) -> Answer {
+    async fn ask(&self, body: DirectoryRequest) -> Answer {
         self.directory.ask(body, patience()).await.unwrap()
     }
 
@@ -89,8 +90,8 @@ impl Group {
 
     /// Opens a session that lasts through a test without renewals.
     async fn lasting_session(&self, gateway: &str) -> u64 {
-        let RequestBody::OpenSession(open) = open(gateway, "n") else { unreachable!("it opens one") };
-        let opened = self.ask(RequestBody::OpenSession(OpenSession { lease_ms: 60_000, ..open })).await;
+        let DirectoryRequest::OpenSession(open) = open(gateway, "n") else { unreachable!("it opens one") };
+        let opened = self.ask(DirectoryRequest::OpenSession(OpenSession { lease_ms: 60_000, ..open })).await;
         let Answer::Opened { epoch, .. } = opened else { panic!("{opened:?}") };
         epoch
     }
@@ -101,7 +102,7 @@ async fn a_session_registers_renews_and_expires_when_it_falls_silent() {
     let group = group(3).await;
     let epoch = group.session("gw-1").await;
     let ops = vec![register(1, "alice"), register(2, "bob")];
-    let batch = RequestBody::Batch(Batch { epoch, seq: Some(1), ops });
+    let batch = DirectoryRequest::Batch(Batch { epoch, seq: Some(1), ops });
     let Answer::Batch(Ok(done)) = group.ask(batch.clone()).await else { panic!("refused") };
     assert!(matches!(done.ops[0], OpOutcome::Registered { granted, .. } if granted == done.revision));
     assert_eq!(group.ask(batch).await, Answer::Batch(Ok(done)), "a repeated batch is answered as the first was");
@@ -109,7 +110,7 @@ async fn a_session_registers_renews_and_expires_when_it_falls_silent() {
     let Answer::Taken { epoch: holder } = group.ask(open("gw-1", "other")).await else { panic!("not taken") };
     assert_eq!(holder, epoch);
     let silent_since = Instant::now();
-    let renewed = group.ask(RequestBody::Renew { epoch, handled: 0 }).await;
+    let renewed = group.ask(DirectoryRequest::Renew { epoch, handled: 0 }).await;
     assert!(matches!(renewed, Answer::Renewed { lease_ms: 3000, release, .. } if release.is_empty()));
 
     let mut watch = group.directory.watch(WatchFrom::After(epoch)).await.unwrap();
@@ -124,7 +125,7 @@ async fn a_session_registers_renews_and_expires_when_it_falls_silent() {
     });
     let after = ended.await.expect("a silent session ends");
     assert!(after >= Duration::from_secs(3), "a lease is never shortened: {after:?}");
-    assert_eq!(group.ask(RequestBody::Renew { epoch, handled: 0 }).await, Answer::Gone);
+    assert_eq!(group.ask(DirectoryRequest::Renew { epoch, handled: 0 }).await, Answer::Gone);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -133,7 +134,7 @@ async fn every_node_serves_watches_and_echoes_stamps_after_what_they_saw() {
     let epoch = group.session("gw-1").await;
     for (seq, user) in (1..).zip(["a", "b", "c"]) {
         let batch = Batch { epoch, seq: Some(seq), ops: vec![register(seq, user)] };
-        assert!(matches!(group.ask(RequestBody::Batch(batch)).await, Answer::Batch(Ok(_))));
+        assert!(matches!(group.ask(DirectoryRequest::Batch(batch)).await, Answer::Batch(Ok(_))));
     }
     for _ in &group.nodes {
         // Each watch goes to another node.
@@ -166,7 +167,7 @@ async fn only_the_leader_decides_and_the_others_point_to_it() {
     group.session("gw-1").await;
     let leader = tokio::time::timeout(patience(), async {
         loop {
-            if let Answer::Cluster(cluster) = group.ask(RequestBody::Cluster).await
+            if let Answer::Cluster(cluster) = group.ask(DirectoryRequest::Cluster).await
                 && let Some(leader) = cluster.leader
                 && cluster.members.iter().all(|member| !member.api.is_empty())
             {
@@ -181,9 +182,11 @@ async fn only_the_leader_decides_and_the_others_point_to_it() {
         name: "a test".to_owned(),
         nodes: vec![follower.peer.to_string()],
     });
-    let refused = lone.ask_once(RequestBody::Leases).await.unwrap_err();
+    let refused = lone.ask_once(DirectoryRequest::Leases).await.unwrap_err();
     assert!(matches!(refused, Failure::NotLeader { leader: Some((id, _)) } if id == leader), "{refused:?}");
-    assert!(matches!(lone.ask(RequestBody::Leases, patience()).await, Ok(Answer::Leases(leases)) if leases.len() == 1));
+    assert!(
+        matches!(lone.ask(DirectoryRequest::Leases, patience()).await, Ok(Answer::Leases(leases)) if leases.len() == 1)
+    );
 }
 
 async fn frame(watch: &mut switchboard_peer::WatchStream) -> WatchFrame {
@@ -208,7 +211,7 @@ async fn a_watch_waits_where_the_node_is_behind_its_mark_and_sessions_can_be_had
     let mut sessions = group.directory.watch(WatchFrom::Sessions).await.unwrap();
     for serial in 1..=4 {
         let batch = Batch { epoch, seq: Some(serial), ops: vec![register(serial, "a")] };
-        assert!(matches!(group.ask(RequestBody::Batch(batch)).await, Answer::Batch(Ok(_))));
+        assert!(matches!(group.ask(DirectoryRequest::Batch(batch)).await, Answer::Batch(Ok(_))));
     }
     let mut revisions = Vec::new();
     while revisions.len() < 2 {
@@ -227,11 +230,11 @@ async fn a_watch_waits_where_the_node_is_behind_its_mark_and_sessions_can_be_had
     assert!(matches!(frame(&mut sessions).await, WatchFrame::SnapshotEnd { .. }), "no connection comes");
 
     let whom = vec![Who::User("a".into()), Who::Holder(ConnectionId { epoch, serial: 9 }), Who::User("b".into())];
-    let Answer::Found(found) = group.ask(RequestBody::Find(whom)).await else { panic!("not found") };
+    let Answer::Found(found) = group.ask(DirectoryRequest::Find(whom)).await else { panic!("not found") };
     let counts: Vec<_> = found.users.iter().map(|user| (user.user.as_deref(), user.connections.len())).collect();
     assert_eq!(counts, [(Some("a"), 4), (None, 0), (Some("b"), 0)]);
     assert_eq!((found.sessions.len(), found.revision >= mark + 2), (1, true));
-    let many = RequestBody::Find((0..2000).map(|n| Who::User(n.to_string().into())).collect());
+    let many = DirectoryRequest::Find((0..2000).map(|n| Who::User(n.to_string().into())).collect());
     assert!(matches!(group.directory.ask(many, patience()).await, Err(Failure::Refused { .. })));
 }
 
@@ -250,10 +253,10 @@ async fn a_node_that_was_removed_or_is_left_alone_ends_its_watches() {
         let directory = Directory::new(settings);
         watches.push(directory.watch(WatchFrom::After(epoch)).await.unwrap());
     }
-    let Answer::Cluster(cluster) = group.ask(RequestBody::Cluster).await else { panic!("no cluster") };
+    let Answer::Cluster(cluster) = group.ask(DirectoryRequest::Cluster).await else { panic!("no cluster") };
     let leader = cluster.leader.unwrap();
     let follower = (1..=3).find(|id| *id != leader).unwrap();
-    let removed = group.ask(RequestBody::Change(GroupChange::Remove { id: follower })).await;
+    let removed = group.ask(DirectoryRequest::Change(GroupChange::Remove { id: follower })).await;
     assert!(matches!(removed, Answer::Changed(Ok(_))), "{removed:?}");
     let mut of = |id: u64| watches.remove(usize::try_from(id).unwrap() - 1);
     // The node may not have heard of its removal. Then it finds that it can't confirm a read.
@@ -279,7 +282,7 @@ async fn a_leader_that_is_left_alone_acknowledges_no_renewal() {
         name: "gateway gw-1".to_owned(),
         nodes: vec![leader.peer.to_string()],
     });
-    let renew = || directory.ask_once(RequestBody::Renew { epoch, handled: 0 });
+    let renew = || directory.ask_once(DirectoryRequest::Renew { epoch, handled: 0 });
     assert!(matches!(renew().await, Ok(Answer::Renewed { .. })));
     group.nodes.clear();
     // The leader does not give up its office at once. Until then it believes that it leads, and the
@@ -362,7 +365,7 @@ async fn a_watcher_that_never_reads_is_cut_off_and_nobody_else_notices() {
             let Op::Register(plain) = register(seq * OPS + n, &format!("u-{seq}-{n}")) else { unreachable!() };
             Op::Register(Register { meta: Some("m".repeat(4000).into()), ..plain })
         });
-        let batch = RequestBody::Batch(Batch { epoch, seq: Some(seq), ops: ops.collect() });
+        let batch = DirectoryRequest::Batch(Batch { epoch, seq: Some(seq), ops: ops.collect() });
         assert!(matches!(group.ask(batch).await, Answer::Batch(Ok(_))));
     }
     assert_eq!(quick.await.unwrap(), OPS * BATCHES);
@@ -395,14 +398,14 @@ async fn a_ban_is_lifted_when_it_is_over_and_not_before() {
         [("alice", Some(until_ms)), ("bob", Some(until_ms + 3_600_000)), ("carol", None), (&longest, None)]
     {
         let ban = Ban { until_ms, reason: None };
-        let asked = group.ask(RequestBody::Ban { user: user.into(), ban }).await;
+        let asked = group.ask(DirectoryRequest::Ban { user: user.into(), ban }).await;
         assert!(matches!(asked, Answer::Asked { connections, .. } if connections.is_empty()));
     }
     let mut seq = 0;
     let mut try_to_register = async |user: &str| {
         seq += 1;
         let batch = Batch { epoch, seq: Some(seq), ops: vec![register(seq, user)] };
-        let Answer::Batch(Ok(done)) = group.ask(RequestBody::Batch(batch)).await else { panic!("refused") };
+        let Answer::Batch(Ok(done)) = group.ask(DirectoryRequest::Batch(batch)).await else { panic!("refused") };
         (matches!(done.ops[0], OpOutcome::Registered { .. }), clock::wall_ms())
     };
     let lifted = tokio::time::timeout(patience(), async {

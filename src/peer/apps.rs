@@ -4,7 +4,7 @@ use switchboard_directory::{Apps, Revision};
 use switchboard_runtime::lock::Lock;
 use tokio::sync::watch;
 
-use switchboard_wire::later::AppChanges;
+use switchboard_wire::watch::AppChanges;
 
 /// All apps of the directory. Without a connection to the directory, the latest known apps stay.
 #[derive(Debug, Default)]

@@ -17,10 +17,10 @@ use super::revoked::RevokedTokens;
 use super::trouble::{Cause, Trouble};
 use super::watch::WatchStream;
 use crate::streams::{BrokenStream, PersistentStream, Reply, RequestStream, Routes};
-use switchboard_wire::later::{AnyRequest, LaterRequest, NumberedRequest};
 use switchboard_wire::peer::{
-    Answer, ChangeRefusal, ClusterMark, Failure, GroupChange, Hello, Leader, Purpose, RequestBody, WatchFrom,
+    Answer, ChangeRefusal, ClusterMark, Failure, GroupChange, Hello, Leader, Purpose, WatchFrom,
 };
+use switchboard_wire::request::{DirectoryRequest, RequestFrame};
 
 type Control = RequestStream<Reply>;
 
@@ -160,21 +160,13 @@ impl Directory {
 
     /// Sends a request until it is answered or `within` has passed. Repeats only requests that take
     /// effect once, however often they arrive.
-    pub async fn ask(&self, body: RequestBody, within: Duration) -> Result<Answer, Failure> {
-        self.ask_any(body.into(), within).await
-    }
-
-    /// Like [`Self::ask`], for a request that older releases do not know.
-    pub async fn ask_later(&self, request: LaterRequest, within: Duration) -> Result<Answer, Failure> {
-        self.ask_any(request.into(), within).await
-    }
-
-    async fn ask_any(&self, body: AnyRequest, within: Duration) -> Result<Answer, Failure> {
+    pub async fn ask(&self, request: impl Into<DirectoryRequest>, within: Duration) -> Result<Answer, Failure> {
+        let body = request.into();
         let deadline = Deadline::after(within);
         let mut may_have_applied = false;
         let mut retry_pause = RETRY_PAUSE.0;
         loop {
-            let failure = match self.ask_any_once(body.clone(), deadline).await {
+            let failure = match self.attempt(body.clone(), deadline).await {
                 // An earlier copy may have removed the key, at a revision that is not known.
                 Ok(answer) if may_have_applied && is_unknown_key(&body, &answer) => return Err(Failure::Unknown),
                 Ok(answer) => return Ok(of_all_copies(answer, may_have_applied)),
@@ -204,19 +196,29 @@ impl Directory {
         }
     }
 
+    /// Name of [`Self::ask`] in release 0.2.0.
+    #[doc(hidden)]
+    pub async fn ask_later(
+        &self,
+        request: switchboard_wire::later::LaterRequest,
+        within: Duration,
+    ) -> Result<Answer, Failure> {
+        self.ask(request, within).await
+    }
+
     /// Changes the membership of the cluster. This takes longer than other requests, so it has a
     /// separate stream.
     pub async fn change(&self, change: GroupChange) -> Result<Answer, Failure> {
-        self.separate(CHANGE_ANSWER_TIMEOUT).ask(RequestBody::Change(change), CHANGE_TIMEOUT).await
+        self.separate(CHANGE_ANSWER_TIMEOUT).ask(DirectoryRequest::Change(change), CHANGE_TIMEOUT).await
     }
 
     /// Sends a request once, to the known leader if there is one. Requests leave in the order in
     /// which these calls are first polled, unless no leader has answered for a while.
-    pub async fn ask_once(&self, body: RequestBody) -> Result<Answer, Failure> {
-        self.ask_any_once(body.into(), Deadline::after(Duration::MAX)).await
+    pub async fn ask_once(&self, body: impl Into<DirectoryRequest>) -> Result<Answer, Failure> {
+        self.attempt(body.into(), Deadline::after(Duration::MAX)).await
     }
 
-    async fn ask_any_once(&self, request: AnyRequest, deadline: Deadline) -> Result<Answer, Failure> {
+    async fn attempt(&self, request: DirectoryRequest, deadline: Deadline) -> Result<Answer, Failure> {
         let attempt = deadline.limit(self.attempts.begin(self.lane(&request))).await.map_err(|_| NOT_SENT)?;
         let attempt = attempt.map_err(|HeldBack(failure)| failure.unwrap_or(NOT_SENT))?;
         let mut may_be_sent = false;
@@ -232,25 +234,25 @@ impl Directory {
 
     /// Name of the requests that share their attempts with this one. Renewals wait for no other
     /// request, and a node describes its cluster also without a leader.
-    fn lane(&self, request: &AnyRequest) -> &'static str {
+    fn lane(&self, request: &DirectoryRequest) -> &'static str {
         match (request, &self.purpose) {
             (_, Purpose::Leases) => "leases",
-            (AnyRequest::First(RequestBody::Cluster), _) => "any node",
+            (DirectoryRequest::Cluster, _) => "any node",
             _ => "leader",
         }
     }
 
-    async fn exchange(&self, request: AnyRequest, may_be_sent: &mut bool) -> Result<Answer, Failure> {
+    async fn exchange(&self, request: DirectoryRequest, may_be_sent: &mut bool) -> Result<Answer, Failure> {
         let (control, term, sent) = {
             let mut slot = self.control.lock().await;
             let (control, term) = self.open(&mut slot).await?;
-            if matches!(&request, AnyRequest::Later(later) if control.version() < later.since()) {
+            if control.version() < request.since() {
                 let why =
                     format!("the directory node at {} runs an earlier release, which can't do this", control.address());
                 return Err(Failure::Refused { why: format!("{why}; upgrade all directory nodes first") });
             }
             *may_be_sent = true;
-            let sent = control.send(|id| NumberedRequest { id, request }).await;
+            let sent = control.send(|id| RequestFrame { id, request }).await;
             (control, term, sent)
         };
         let answered = tokio::select! {
@@ -404,18 +406,18 @@ fn of_all_copies(answer: Answer, may_have_applied: bool) -> Answer {
 }
 
 /// Whether the request was to remove a key that does not exist.
-fn is_unknown_key(request: &AnyRequest, answer: &Answer) -> bool {
-    matches!(request, AnyRequest::Later(LaterRequest::RemoveKey { .. }))
+fn is_unknown_key(request: &DirectoryRequest, answer: &Answer) -> bool {
+    matches!(request, DirectoryRequest::RemoveKey { .. })
         && matches!(answer, Answer::Changed(Err(refused)) if refused.kind == ChangeRefusal::NoMember)
 }
 
-fn is_audit(request: &AnyRequest) -> bool {
-    matches!(request, AnyRequest::Later(LaterRequest::RecordAudit(_)))
+fn is_audit(request: &DirectoryRequest) -> bool {
+    matches!(request, DirectoryRequest::RecordAudit(_))
 }
 
 /// Whether a second copy of the request changes nothing.
-fn is_repeatable(request: &AnyRequest) -> bool {
-    !matches!(request, AnyRequest::First(RequestBody::Batch(Batch { seq: None, .. })))
+fn is_repeatable(request: &DirectoryRequest) -> bool {
+    !matches!(request, DirectoryRequest::Batch(Batch { seq: None, .. }))
 }
 
 #[cfg(test)]
@@ -424,12 +426,12 @@ mod tests {
     use switchboard_directory::Revocation;
     use switchboard_runtime::net::Listener;
     use switchboard_runtime::net::framed::{self, FrameReader};
-    use switchboard_wire::later::KEYS;
     use switchboard_wire::peer::{ChangeRefused, FRAME_BYTES_MAX, HelloAnswer, PREAMBLE, Response};
+    use switchboard_wire::versions::KEYS;
     use tokio::io::AsyncReadExt;
 
     /// Node that speaks `version`, and answers one request that it returns.
-    async fn node(listener: Listener, version: u8) -> AnyRequest {
+    async fn node(listener: Listener, version: u8) -> DirectoryRequest {
         let mut stream = listener.accept().await.0;
         stream.read_exact(&mut [0; PREAMBLE.len()]).await.unwrap();
         let (read, mut writer) = stream.into_split();
@@ -437,7 +439,7 @@ mod tests {
         reader.expect::<Hello>().await.unwrap();
         let answer = HelloAnswer::Accepted { name: "node 1".to_owned(), nonce: "n".into(), version, cluster: None };
         framed::write(&mut writer, &answer).await.unwrap();
-        let NumberedRequest { id, request } = reader.expect().await.unwrap();
+        let RequestFrame { id, request } = reader.expect().await.unwrap();
         let response = Response { id, result: Ok(Answer::Changed(Ok(7))) };
         framed::write(&mut writer, &Reply { response, term: None }).await.unwrap();
         request
@@ -449,11 +451,11 @@ mod tests {
         let nodes = vec![listener.address().to_string()];
         let directory = Directory::new(Settings { cluster: "test".to_owned(), name: "a test".to_owned(), nodes });
         let node = tokio::spawn(node(listener, KEYS - 1));
-        let refused = directory.ask_later(LaterRequest::RemoveKey { name: "shop".into() }, ANSWER_TIMEOUT).await;
+        let refused = directory.ask(DirectoryRequest::RemoveKey { name: "shop".into() }, ANSWER_TIMEOUT).await;
         assert!(matches!(&refused, Err(Failure::Refused { why }) if why.contains("earlier release")), "{refused:?}");
         let revocation = Revocation { issued_before_ms: 1, until_ms: 2 };
-        let revoke = LaterRequest::RevokeTokens { user: "ann".into(), revocation };
-        assert_eq!(directory.ask_later(revoke.clone(), ANSWER_TIMEOUT).await, Ok(Answer::Changed(Ok(7))));
+        let revoke = DirectoryRequest::RevokeTokens { user: "ann".into(), revocation };
+        assert_eq!(directory.ask(revoke.clone(), ANSWER_TIMEOUT).await, Ok(Answer::Changed(Ok(7))));
         assert_eq!(node.await.unwrap(), revoke.into());
     }
 
@@ -470,10 +472,10 @@ mod tests {
     #[test]
     fn only_a_key_that_an_earlier_copy_may_have_removed_leaves_the_outcome_open() {
         let refused = |kind| Answer::Changed(Err(ChangeRefused { kind, why: "no".to_owned() }));
-        let remove = AnyRequest::from(LaterRequest::RemoveKey { name: "shop".into() });
+        let remove = DirectoryRequest::RemoveKey { name: "shop".into() };
         assert!(is_unknown_key(&remove, &refused(ChangeRefusal::NoMember)));
         assert!(!is_unknown_key(&remove, &refused(ChangeRefusal::Conflict)));
-        let change = AnyRequest::from(RequestBody::Change(GroupChange::Remove { id: 1 }));
+        let change = DirectoryRequest::from(DirectoryRequest::Change(GroupChange::Remove { id: 1 }));
         assert!(!is_unknown_key(&change, &refused(ChangeRefusal::NoMember)));
     }
 

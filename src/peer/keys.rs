@@ -4,7 +4,7 @@ use std::sync::{Arc, RwLock};
 
 use switchboard_directory::{ApiKey, ApiKeys, KeyHash};
 
-use switchboard_wire::later::{KeyChange, KeyChanges};
+use switchboard_wire::watch::{KeyChange, KeyChanges};
 
 /// All keys of the directory. Without a connection to the directory, the latest known keys stay.
 #[derive(Debug, Default)]

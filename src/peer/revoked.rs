@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, RwLock};
 use switchboard_directory::Revocation;
 use tokio::sync::Notify;
 
-use switchboard_wire::later::Revocations;
+use switchboard_wire::watch::Revocations;
 
 /// Revocations by user, and the users with new ones.
 #[derive(Debug, Default)]

@@ -11,8 +11,8 @@ use tokio::task::JoinSet;
 
 use super::Directory;
 use switchboard_wire::frames::{EarlierWatchMessage, WatchMessage};
-use switchboard_wire::later::{CONFIRMED_WATCHES, KEYS};
 use switchboard_wire::peer::{ClusterMark, Hello, Purpose, Stamp, WatchFrame, WatchFrom};
+use switchboard_wire::versions::{CONFIRMED_WATCHES, KEYS};
 
 /// Maximum time of a write. After it the node counts as not reading.
 const WRITE_STALL: Duration = Duration::from_secs(5);

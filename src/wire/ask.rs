@@ -115,8 +115,8 @@ impl GatewayAsk {
     #[must_use]
     pub fn since(&self) -> u8 {
         match self {
-            Self::Cache { .. } => super::later::APPS,
-            Self::Probe(_) => super::later::PROBES,
+            Self::Cache { .. } => super::versions::APPS,
+            Self::Probe(_) => super::versions::PROBES,
             _ => 0,
         }
     }

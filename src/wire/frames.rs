@@ -3,7 +3,7 @@
 //! | stream | from the caller | to the caller |
 //! |---|---|---|
 //! | start of every stream | [`Hello`] | [`HelloAnswer`] |
-//! | control, leases | [`NumberedRequest`] | [`Reply`] |
+//! | control, leases | [`RequestFrame`](super::request::RequestFrame) | [`Reply`] |
 //! | watch | [`Stamp`] | [`WatchMessage`] |
 //! | link | [`Deliver`] | [`Delivered`] |
 //! | queries | [`GatewayRequest`] | [`GatewayResponse`] |
@@ -12,14 +12,11 @@ use postcard::{Result, take_from_bytes, to_extend};
 use serde::de::DeserializeOwned;
 use switchboard_runtime::net::framed::Frame;
 
-use super::later::{
-    APPS_FRAME, AnyRequest, AppChanges, KEYS_FRAME, KeyChanges, LATER_REQUEST, NumberedRequest, REVOCATIONS_FRAME,
-    Revocations,
-};
 use super::peer::{
     Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader, Response, Stamp,
     Term, WatchFrame,
 };
+use super::watch::{APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, Revocations};
 
 /// Implements [`Frame`] for types whose frames are their plain postcard form.
 macro_rules! plain_frames {
@@ -48,33 +45,6 @@ plain_frames! {
 /// Reads the contents of an enum's variant.
 fn take_as<T: DeserializeOwned, E>(variant: fn(T) -> E, bytes: &[u8]) -> Result<(E, &[u8])> {
     take_from_bytes(bytes).map(|(contents, rest)| (variant(contents), rest))
-}
-
-impl Frame for NumberedRequest {
-    const STREAM: &'static str = "control";
-
-    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
-        to_extend(self, bytes)
-    }
-
-    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
-        let (id, body) = take_from_bytes(bytes)?;
-        let (request, rest) = match body {
-            [LATER_REQUEST, later @ ..] => take_as(AnyRequest::Later, later)?,
-            first => take_as(AnyRequest::First, first)?,
-        };
-        Ok((Self { id, request }, rest))
-    }
-}
-
-impl NumberedRequest {
-    /// Reads a request of any version.
-    ///
-    /// # Errors
-    /// If the frame is no valid request.
-    pub fn read(frame: &[u8]) -> Result<Self> {
-        Self::take_from(frame).map(|(request, _)| request)
-    }
 }
 
 /// Answer of a directory node.

@@ -7,7 +7,7 @@
 //! With the feature `directory`:
 //!
 //! - `peer`: internal binary protocol (sessions, watches, delivery); `raft/` has its own frames
-//! - `later`: additions of later versions to that protocol
+//! - `request`, `watch`, `versions`: its requests, further frames of watches, and its versions
 //! - `frames`: the one type that both ends of each of its streams use
 //! - `client`: JSON frames of client WebSockets
 //! - `goim`: names of goim's clients and services
@@ -30,8 +30,25 @@ pub mod goim;
 mod hello;
 pub mod http;
 #[cfg(feature = "directory")]
-pub mod later;
-#[cfg(feature = "directory")]
 pub mod peer;
 mod raw_value;
 mod receipt;
+#[cfg(feature = "directory")]
+mod released;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod request;
+#[cfg(feature = "directory")]
+pub mod versions;
+#[cfg(feature = "directory")]
+pub mod watch;
+
+/// Paths of release 0.2.0.
+#[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod later {
+    pub use crate::released::{AnyRequest, LaterRequest, NumberedRequest};
+    pub use crate::request::LATER_REQUEST;
+    pub use crate::versions::*;
+    pub use crate::watch::*;
+}

@@ -20,93 +20,14 @@ pub use super::hello::{
     ClusterMark, DEFAULT_CLUSTER, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, Versions, common_version,
 };
 pub use super::receipt::{Ack, TargetStatus};
+pub use super::released::{Request, RequestBody};
 use switchboard_directory::{
-    Ban, Batch, BatchDone, BatchRefused, Connection, ConnectionId, Disconnect, Drain, DrainMark, DrainRefused, Epoch,
-    Event, OpenSession, Reason, Release, Revision, Session, Webhook, WebhookRefused,
+    BatchDone, BatchRefused, Connection, ConnectionId, DrainMark, DrainRefused, Epoch, Event, Release, Revision,
+    Session, WebhookRefused,
 };
 
 /// Maximum length of a frame, in bytes. Snapshot chunks and batches are far smaller.
 pub const FRAME_BYTES_MAX: usize = 4 << 20;
-
-/// Request to a directory node. Answers may come in any order.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
-    /// Number of the request, chosen by the caller, unique on this stream.
-    pub id: u64,
-    /// Contents of the request.
-    pub body: RequestBody,
-}
-
-/// Contents of a request. Every node answers `Cluster`, `Find` and `LastSeen`; only the leader
-/// answers the others.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum RequestBody {
-    /// Opens a session.
-    OpenSession(OpenSession),
-    /// Ends a session.
-    EndSession {
-        /// Epoch of the session.
-        epoch: Epoch,
-        /// Reason for watchers.
-        reason: Reason,
-        /// Whether the gateway has stopped serving exclusive connections. Otherwise their claims
-        /// stay for one lease.
-        fenced: bool,
-    },
-    /// Changes connections. Numbered batches of one session that are sent on one stream are
-    /// proposed in that order.
-    Batch(Batch),
-    /// Renews a lease.
-    Renew {
-        /// Epoch of the session.
-        epoch: Epoch,
-        /// Revision up to which the gateway has handled release requests.
-        handled: Revision,
-    },
-    /// Asks gateways to close connections.
-    Disconnect(Disconnect),
-    /// Refuses new registrations of a user, and asks gateways to close the existing connections.
-    Ban {
-        /// User to ban.
-        user: Arc<str>,
-        /// End and reason of the ban.
-        ban: Ban,
-    },
-    /// Lifts a ban.
-    Unban {
-        /// Banned user.
-        user: Arc<str>,
-    },
-    /// Drains a gateway.
-    Drain(Drain),
-    /// Lifts a drain.
-    Undrain {
-        /// Name of the gateway.
-        gateway: Arc<str>,
-    },
-    /// Registers a webhook.
-    PutWebhook(Webhook),
-    /// Removes the webhook with this number.
-    RemoveWebhook(Revision),
-    /// Lists the remaining times of all leases.
-    Leases,
-    /// Lists the members of the cluster as this node knows them, completed by the leader if it can
-    /// be reached.
-    Cluster,
-    /// Lists the members of the cluster as the leader knows them.
-    Members,
-    /// Changes the membership or the leader.
-    Change(GroupChange),
-    /// Finds the connections of users by a linearizable read.
-    Find(Vec<Who>),
-    /// Reads the times at which offline users were last connected.
-    LastSeen {
-        /// User ids.
-        users: Vec<Arc<str>>,
-        /// The node first applies at least this revision.
-        revision: Revision,
-    },
-}
 
 /// User to find.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

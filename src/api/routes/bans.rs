@@ -12,7 +12,8 @@ use switchboard_directory::{Ban, Directory, Revision, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{Applied, BanAnswer, BanBody, BanList, BannedBody, ErrorCode};
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use super::control;
 use crate::access::Tenant;
@@ -35,7 +36,7 @@ pub(crate) async fn put(
     let body: BanBody = request::json_or_default(request, &api.limits).await?;
     let wait = request::wait(body.timeout_ms, api.limits.disconnect_timeout, &api.limits)?;
     let ban = ban(body)?;
-    let request = RequestBody::Ban { user: Arc::clone(&user), ban: ban.clone() };
+    let request = DirectoryRequest::Ban { user: Arc::clone(&user), ban: ban.clone() };
     let (asked, revision) = control::ask(&api, request).await?;
     let disconnected = asked.len() as u64;
     let pending = control::left(api.backend.view(), asked, revision, wait).await;
@@ -75,7 +76,7 @@ fn body_of(user: &str, made: Revision, ban: &Ban) -> BannedBody {
 /// `DELETE /v1/bans/{user}`
 pub(crate) async fn delete(State(api): State<Api>, tenant: Tenant, user: Segment) -> Result<Response, Error> {
     let user = user.text();
-    match api.ask(RequestBody::Unban { user: tenant.user(user)? }).await? {
+    match api.ask(DirectoryRequest::Unban { user: tenant.user(user)? }).await? {
         Answer::Unbanned { existed: true, revision } => {
             Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
         }

@@ -18,7 +18,8 @@ use switchboard_directory::{
 };
 use switchboard_push::view::View;
 use switchboard_wire::http::{Applied, DisconnectAnswer, DisconnectBody, ErrorCode, MetaAnswer};
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use super::batch;
 use crate::access::Tenant;
@@ -45,7 +46,7 @@ pub(crate) async fn disconnect(
     let release = release(body.code, body.reason)?;
     let except = request::connections("except", &body.except)?;
     let whom = Whom::User { user, devices: request::devices(&body.devices)?, except };
-    let (asked, revision) = ask(&api, RequestBody::Disconnect(Disconnect { whom, release })).await?;
+    let (asked, revision) = ask(&api, DirectoryRequest::Disconnect(Disconnect { whom, release })).await?;
     let disconnected = asked.len() as u64;
     let pending = left(api.backend.view(), asked, revision, wait).await;
     Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &DisconnectAnswer { disconnected, pending, revision }))
@@ -57,7 +58,7 @@ pub(crate) async fn delete(State(api): State<Api>, connection: Segment, query: Q
     let release = release(query.parsed("code")?, query.text("reason").map(str::to_owned))?;
     let id = connection.connection()?.ok_or_else(|| missing(&connection))?;
     let disconnect = Disconnect { whom: Whom::Connection(id), release };
-    let (asked, revision) = ask(&api, RequestBody::Disconnect(disconnect)).await?;
+    let (asked, revision) = ask(&api, DirectoryRequest::Disconnect(disconnect)).await?;
     if asked.is_empty() {
         return Err(missing(&connection).with("as_of_revision", revision));
     }
@@ -85,7 +86,7 @@ fn release(code: Option<u16>, reason: Option<String>) -> Result<Release, Error> 
 }
 
 /// Requests the end of connections, and returns their ids.
-pub(crate) async fn ask(api: &Api, request: RequestBody) -> Result<(Vec<ConnectionId>, Revision), Error> {
+pub(crate) async fn ask(api: &Api, request: DirectoryRequest) -> Result<(Vec<ConnectionId>, Revision), Error> {
     match api.ask(request).await? {
         Answer::Asked { connections, revision } => Ok((connections, revision)),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
@@ -130,7 +131,7 @@ pub(crate) async fn set_meta(State(api): State<Api>, connection: Segment, reques
     }
     let ConnectionId { epoch, serial } = connection.connection()?.ok_or_else(|| missing(&connection))?;
     let ops = vec![Op::Meta { serial, meta, if_version }];
-    let done = match api.ask(RequestBody::Batch(Batch { epoch, seq: None, ops })).await? {
+    let done = match api.ask(DirectoryRequest::Batch(Batch { epoch, seq: None, ops })).await? {
         Answer::Batch(Ok(done)) => done,
         // The session has ended, and its connections with it.
         Answer::Batch(Err(_)) => return Err(missing(&connection)),

@@ -9,7 +9,8 @@ use axum::response::{IntoResponse, Response};
 use switchboard_directory::limits::{DRAIN_TARGETS_MAX, is_name};
 use switchboard_directory::{Drain, DrainPlan, DrainRefused, Revision};
 use switchboard_wire::http::{Applied, DrainAnswer, DrainBody, ErrorCode};
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::answer::RevisionHeaders;
 use crate::extract::request::{self, Segment};
@@ -31,7 +32,7 @@ pub(crate) async fn begin(State(api): State<Api>, id: Segment, request: Request)
     let DrainBody { rate_per_s, deadline_ms, jitter_ms, .. } = plan;
     let asked = DrainPlan { rate_per_s, deadline_ms, jitter_ms, redirect_to };
     let drain = Drain { gateway: Arc::clone(&gateway), session: None, plan: asked };
-    let (_, revision) = ask(&api, &gateway, RequestBody::Drain(drain)).await?;
+    let (_, revision) = ask(&api, &gateway, DirectoryRequest::Drain(drain)).await?;
     let view = api.backend.view();
     let shown = view.holds_all() && view.reach(revision, SHOWN_WITHIN).await.is_ok();
     let sessions = view.sessions().value;
@@ -44,7 +45,7 @@ pub(crate) async fn begin(State(api): State<Api>, id: Segment, request: Request)
 /// `DELETE /v1/gateways/{id}/drain`
 pub(crate) async fn end(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let gateway = name(&id)?;
-    let (_, revision) = ask(&api, &gateway, RequestBody::Undrain { gateway: Arc::clone(&gateway) }).await?;
+    let (_, revision) = ask(&api, &gateway, DirectoryRequest::Undrain { gateway: Arc::clone(&gateway) }).await?;
     Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
 }
 
@@ -73,7 +74,7 @@ fn check(gateway: &str, plan: &DrainBody) -> Result<(), Error> {
 }
 
 /// Starts or ends a drain. Returns whether that was a change, and its revision.
-async fn ask(api: &Api, gateway: &str, request: RequestBody) -> Result<(bool, Revision), Error> {
+async fn ask(api: &Api, gateway: &str, request: DirectoryRequest) -> Result<(bool, Revision), Error> {
     match api.ask(request).await? {
         Answer::Drained { revision, changed: Ok(changed) } => Ok((changed, revision)),
         Answer::Drained { revision, changed: Err(refused) } => {

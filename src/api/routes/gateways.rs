@@ -11,7 +11,8 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, Epoch, Session};
 use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, View};
 use switchboard_wire::http::{ErrorCode, Gateway, GatewayList, Gateways, ReconnectBackoff, Stats};
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::access::Caller;
 use crate::answer::RevisionHeaders;
@@ -125,7 +126,7 @@ fn count(view: &dyn View) -> AtRevision<(ConnectionCounts, Vec<SessionLoad>)> {
 }
 
 async fn leases(backend: &dyn Backend) -> HashMap<Epoch, u64> {
-    match Deadline::after(LEASES_WITHIN).limit(backend.ask(RequestBody::Leases)).await {
+    match Deadline::after(LEASES_WITHIN).limit(backend.ask(DirectoryRequest::Leases)).await {
         Ok(Ok(Answer::Leases(leases))) => leases.into_iter().collect(),
         _ => HashMap::new(),
     }

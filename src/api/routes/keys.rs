@@ -13,8 +13,8 @@ use switchboard_directory::{ApiKey, KeyHash, Revision, Role, scope};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::{chance, clock};
 use switchboard_wire::http::{Applied, ErrorCode, InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
-use switchboard_wire::later::LaterRequest;
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused};
+use switchboard_wire::request::DirectoryRequest;
 
 use super::members;
 use crate::access::Tenant;
@@ -49,7 +49,7 @@ pub(crate) async fn create(
     }
     let key = ApiKey { name: tenant.stored(&key.name), ..key };
     let details = details(&key).value;
-    match api.ask_later(LaterRequest::PutKey(key)).await? {
+    match api.ask(DirectoryRequest::PutKey(key)).await? {
         Answer::Changed(Ok(revision)) => {
             show(&api, revision).await;
             let answer = InApp::new(tenant.app(), KeyCreated { key: text, details, revision });
@@ -164,7 +164,7 @@ pub(crate) async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -
 /// `DELETE /v1/keys/{name}`
 pub(crate) async fn revoke(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result<Response, Error> {
     let name = request::name("name", name.text())?;
-    match api.ask_later(LaterRequest::RemoveKey { name: tenant.stored(&name) }).await? {
+    match api.ask(DirectoryRequest::RemoveKey { name: tenant.stored(&name) }).await? {
         Answer::Changed(Err(ChangeRefused { kind: ChangeRefusal::NoMember, .. })) => {
             Err(Error::new(ErrorCode::NotFound, format!("there is no key {name}")).applied(Applied::No))
         }

@@ -8,8 +8,8 @@ use axum::response::Response;
 use switchboard_directory::{Revocation, scope};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{Applied, LogoutAnswer, LogoutBody};
-use switchboard_wire::later::LaterRequest;
 use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::access::Tenant;
 use crate::answer::RevisionHeaders;
@@ -30,7 +30,7 @@ pub(crate) async fn post(
     let user = tenant.user(user.text())?;
     let body: LogoutBody = request::json_or_default(request, &api.limits).await?;
     let revocation = revocation(&body, clock::wall_ms())?;
-    match api.ask_later(LaterRequest::RevokeTokens { user: Arc::clone(&user), revocation }).await? {
+    match api.ask(DirectoryRequest::RevokeTokens { user: Arc::clone(&user), revocation }).await? {
         Answer::Changed(Ok(revision)) => {
             let answer = LogoutAnswer {
                 user: scope::bare(&user).to_owned(),

@@ -8,7 +8,8 @@ use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_wire::http::{
     AddMemberBody, Applied, ErrorCode, LeaderAnswer, MemberAnswer, MemberRole, TransferLeaderBody,
 };
-use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, GroupChange, RequestBody};
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, GroupChange};
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
@@ -70,7 +71,7 @@ pub(crate) async fn transfer_leader(
 
 /// Requests a change of the group from the leader.
 async fn change(api: &Api, change: GroupChange) -> Result<Result<Revision, ChangeRefused>, Error> {
-    match api.ask(RequestBody::Change(change)).await? {
+    match api.ask(DirectoryRequest::Change(change)).await? {
         Answer::Changed(changed) => Ok(changed),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }

@@ -8,7 +8,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_deadline::Deadline;
 use switchboard_wire::http::{Applied, Cluster, ErrorCode};
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use super::watch::event_source;
 use crate::answer::{self, RevisionHeaders};
@@ -88,7 +89,7 @@ pub(crate) async fn cluster(State(api): State<Api>, query: Query, uri: Uri) -> R
 
 /// Directory nodes as this process sees them.
 pub(crate) async fn cluster_of(api: &Api) -> Result<Cluster, Error> {
-    match Deadline::after(api.limits.read_timeout).limit(api.backend.ask(RequestBody::Cluster)).await {
+    match Deadline::after(api.limits.read_timeout).limit(api.backend.ask(DirectoryRequest::Cluster)).await {
         Ok(Ok(Answer::Cluster(cluster))) => Ok(cluster),
         Ok(Ok(other)) => Err(crate::unexpected(&other)),
         Ok(Err(failure)) => Err(Error::of_question(&failure)),

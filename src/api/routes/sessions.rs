@@ -20,7 +20,8 @@ use switchboard_wire::http::{
     Applied, BatchAnswer, BatchBody, EndSessionBody, ErrorCode, OpBody, OpenSessionBody, ReleaseRequest, RenewAnswer,
     RenewBody, SessionBody,
 };
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use super::{batch, sync, webhooks};
 use crate::answer::{self, RevisionHeaders};
@@ -55,7 +56,7 @@ pub(crate) async fn open_new(api: &Api, body: OpenSessionBody) -> Result<Result<
     if let Some(url) = &body.deliver_url {
         webhooks::check_destination(api, "deliver_url", url).await?;
     }
-    match api.ask(RequestBody::OpenSession(open_session(body)?)).await? {
+    match api.ask(DirectoryRequest::OpenSession(open_session(body)?)).await? {
         Answer::Opened { epoch, lease_ms } => Ok(Ok((epoch, lease_ms.into()))),
         Answer::Taken { epoch } => Err(Error::new(
             ErrorCode::Conflict,
@@ -144,7 +145,7 @@ async fn renew(State(api): State<Api>, session: Segment, request: Request) -> Re
 
 /// Renews the lease of a session; `None` if the session is over.
 pub(crate) async fn renew_lease(api: &Api, epoch: Epoch, handled: Revision) -> Result<Option<RenewAnswer>, Error> {
-    match api.ask(RequestBody::Renew { epoch, handled }).await? {
+    match api.ask(DirectoryRequest::Renew { epoch, handled }).await? {
         Answer::Renewed { lease_ms, release, revision } => {
             let lease_ms = lease_ms.into();
             let requests: Vec<_> = release.iter().map(|(id, release)| ReleaseRequest::new(*id, release)).collect();
@@ -220,7 +221,7 @@ impl SessionBatch {
     pub(crate) async fn apply(self, api: &Api) -> Result<BatchAnswer, Error> {
         let Self { serials, batch } = self;
         let epoch = batch.epoch;
-        match api.ask(RequestBody::Batch(batch)).await? {
+        match api.ask(DirectoryRequest::Batch(batch)).await? {
             Answer::Batch(Ok(done)) => Ok(batch::answer(epoch, &serials, &done)),
             Answer::Batch(Err(why)) => Err(refused(&why)),
             other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
@@ -242,7 +243,7 @@ fn refused(why: &BatchRefused) -> Error {
 async fn end(State(api): State<Api>, session: Segment, request: Request) -> Result<Response, Error> {
     let EndSessionBody { fenced } = request::json_or_default(request, &api.limits).await?;
     let Some(epoch) = session.session() else { return Ok(StatusCode::NO_CONTENT.into_response()) };
-    match api.ask(RequestBody::EndSession { epoch, reason: Reason::Closed, fenced }).await? {
+    match api.ask(DirectoryRequest::EndSession { epoch, reason: Reason::Closed, fenced }).await? {
         Answer::Ended { existed: _ } => Ok(StatusCode::NO_CONTENT.into_response()),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
     }

@@ -25,8 +25,8 @@ use switchboard_wire::http::{
     Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing,
     WebhookList, WebhookStatus,
 };
-use switchboard_wire::later::LaterRequest;
-use switchboard_wire::peer::{Answer, RequestBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use super::watch;
 use crate::access::Tenant;
@@ -87,8 +87,8 @@ pub(crate) async fn create(
     let webhook = webhook(&tenant, &body, &secret)?;
     check_destination(&api, "url", &body.url).await?;
     let answer = match body.offline_after_ms {
-        0 => api.ask(RequestBody::PutWebhook(webhook)).await,
-        offline_after_ms => api.ask_later(LaterRequest::PutPatientWebhook { webhook, offline_after_ms }).await,
+        0 => api.ask(DirectoryRequest::PutWebhook(webhook)).await,
+        offline_after_ms => api.ask(DirectoryRequest::PutDelayedWebhook { webhook, offline_after_ms }).await,
     };
     match answer? {
         Answer::WebhookPut(Ok(id)) => {
@@ -218,7 +218,7 @@ pub(crate) async fn delete(State(api): State<Api>, tenant: Tenant, id: Segment, 
             _ => {}
         }
     }
-    match api.ask(RequestBody::RemoveWebhook(number)).await? {
+    match api.ask(DirectoryRequest::RemoveWebhook(number)).await? {
         Answer::WebhookRemoved(true, revision) => {
             Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
         }

@@ -6,7 +6,7 @@ use axum::body::Body;
 use axum::extract::Request;
 use futures_util::StreamExt;
 use switchboard_directory::{ApiKey, KeyHash, Role};
-use switchboard_wire::later::LaterRequest;
+use switchboard_wire::request::DirectoryRequest;
 use tower_service::Service;
 
 use super::*;
@@ -34,7 +34,7 @@ fn key(name: &str, roles: &[Role]) -> ApiKey {
 impl Api {
     /// Stores a key whose text is its name.
     async fn put_key(&self, key: ApiKey) {
-        self.backend.ask_later(LaterRequest::PutKey(key)).await.unwrap();
+        self.backend.ask(DirectoryRequest::PutKey(key)).await.unwrap();
     }
 
     async fn call_as(&self, key: &str, method: &str, path: &str, body: &Value) -> ApiResponse {
@@ -267,7 +267,7 @@ async fn a_key_with_patterns_reaches_only_what_they_name() {
 #[tokio::test(start_paused = true)]
 async fn a_watch_ends_soon_after_its_key() {
     let backend = TestBackend::new();
-    backend.ask_later(LaterRequest::PutKey(key("reader", &[Role::Read]))).await.unwrap();
+    backend.ask(DirectoryRequest::PutKey(key("reader", &[Role::Read]))).await.unwrap();
     let access = AccessPolicy { keys: KeyPolicy::Required, ..AccessPolicy::default() };
     let mut router = router(backend.clone(), ApiLimits { access, ..ApiLimits::default() });
     let request = Request::get("/v1/watch").header("x-api-key", "reader").body(Body::empty()).unwrap();
@@ -275,7 +275,7 @@ async fn a_watch_ends_soon_after_its_key() {
     let minute = Duration::from_secs(60);
     let mut until_over = async || timeout(minute, async { while watch.next().await.is_some() {} }).await;
     assert!(until_over().await.is_err(), "it goes on while the key is valid");
-    backend.ask_later(LaterRequest::RemoveKey { name: "reader".into() }).await.unwrap();
+    backend.ask(DirectoryRequest::RemoveKey { name: "reader".into() }).await.unwrap();
     assert!(until_over().await.is_ok());
 }
 

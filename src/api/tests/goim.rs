@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use switchboard_directory::{ApiKey, Command, ConnectionId, GatewayAddresses, KeyHash, OpenSession, Outcome, Role};
 use switchboard_push::view::FreshnessError;
 use switchboard_push::{PushRefused, Target};
-use switchboard_wire::later::LaterRequest;
 use switchboard_wire::peer::{Ack, GatewayAnswer, GatewayAsk, Member, Payload};
+use switchboard_wire::request::DirectoryRequest;
 
 use super::*;
 use crate::{AccessPolicy, Backend, KeyPolicy};
@@ -365,7 +365,7 @@ async fn errors_that_goim_does_not_have_are_in_its_envelope() {
         ..ApiKey::unlimited(name, KeyHash::of(name), Role::Push, 0)
     };
     for key in [key("all", &[]), key("some", &["7", "goim-key:a-*"])] {
-        api.backend.ask_later(LaterRequest::PutKey(key)).await.unwrap();
+        api.backend.ask(DirectoryRequest::PutKey(key)).await.unwrap();
     }
     let large = vec![b'x'; 3073];
     for (key, path, body, status, code) in [

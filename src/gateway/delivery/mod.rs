@@ -11,10 +11,10 @@ use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
 use switchboard_wire::client::PushTail;
-use switchboard_wire::later::REPLIES;
 use switchboard_wire::peer::{
     Ack, Deliver, Delivery, KEYED_PREFIX, Message, Payload, Pick, Reached, TargetStatus, Targets, Whereabouts,
 };
+use switchboard_wire::versions::REPLIES;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 

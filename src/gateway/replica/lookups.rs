@@ -7,7 +7,8 @@ use std::time::Duration;
 use switchboard_directory::{Epoch, Session};
 use switchboard_peer::Directory;
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection};
-use switchboard_wire::peer::{Answer, Failure, FoundUser, FoundUsers, RequestBody, Who};
+use switchboard_wire::peer::{Answer, Failure, FoundUser, FoundUsers, Who};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::Notify;
 
 /// Users in one request.
@@ -62,7 +63,7 @@ impl UserLookups {
     }
 
     async fn ask(&self, whom: &[Who]) -> Result<FoundUsers, FreshnessError> {
-        match self.directory.ask(RequestBody::Find(whom.to_vec()), WITHIN).await {
+        match self.directory.ask(DirectoryRequest::Find(whom.to_vec()), WITHIN).await {
             Ok(Answer::Found(found)) if found.users.len() == whom.len() => Ok(found),
             Err(Failure::Refused { .. }) => Err(FreshnessError::TooMany),
             Ok(_) | Err(_) => Err(FreshnessError::NoQuorum),

@@ -17,7 +17,8 @@ use switchboard_directory::{Epoch, OpenSession, Reason};
 use switchboard_peer::lease;
 use switchboard_runtime::{chance, clock};
 use switchboard_wire::close::CloseCode;
-use switchboard_wire::peer::{Answer, Failure, RequestBody};
+use switchboard_wire::peer::{Answer, Failure};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -170,7 +171,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
         let mut is_repeated = false;
         loop {
             let sent = clock::boottime();
-            let body = RequestBody::OpenSession(self.open.clone());
+            let body = DirectoryRequest::OpenSession(self.open.clone());
             let answer =
                 Deadline::after(OPEN_TIMEOUT).limit(self.ask.ask_once(body)).await.unwrap_or(Err(Failure::Unknown));
             let pause = match answer {
@@ -222,7 +223,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
         // Takes the change away, so that nobody reports it.
         let _ = self.lease.turn();
         let fenced = !self.exclusive || self.table.is_empty();
-        let body = RequestBody::EndSession { epoch, reason: Reason::Drained, fenced };
+        let body = DirectoryRequest::EndSession { epoch, reason: Reason::Drained, fenced };
         let told = Deadline::after(END_TIMEOUT).limit(async {
             while let Err(failure) = self.ask.ask_once(body.clone()).await {
                 tracing::debug!(gateway = %self.open.gateway, epoch, %failure, "the gateway's session is not ended yet");
@@ -258,7 +259,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     let handled = ours.handled();
                     under_way.push(Box::pin(async move {
                         let sent = clock::boottime();
-                        (sent, ask.ask_once(RequestBody::Renew { epoch, handled }).await)
+                        (sent, ask.ask_once(DirectoryRequest::Renew { epoch, handled }).await)
                     }));
                     next = Instant::now() + chance::jittered(every, lease::JITTER);
                 }

@@ -28,7 +28,8 @@ use switchboard_directory::{
 };
 use switchboard_runtime::chance;
 use switchboard_wire::close::CloseCode;
-use switchboard_wire::peer::{Answer, Failure, RequestBody};
+use switchboard_wire::peer::{Answer, Failure};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -328,7 +329,7 @@ impl<A: DirectoryClient> Registrar<A> {
         let ask = self.ask.clone();
         let seq = batch.seq.unwrap_or_default();
         let mut asked: BoxFuture<'static, _> =
-            Box::pin(async move { (seq, ask.ask_once(RequestBody::Batch(batch)).await) });
+            Box::pin(async move { (seq, ask.ask_once(DirectoryRequest::Batch(batch)).await) });
         match futures_util::poll!(&mut asked) {
             std::task::Poll::Ready(answer) => self.asked.push(Box::pin(std::future::ready(answer))),
             std::task::Poll::Pending => self.asked.push(asked),

@@ -19,25 +19,25 @@ struct Script {
 
 struct ScriptState {
     answers: VecDeque<Result<Answer, Failure>>,
-    asked: Vec<RequestBody>,
+    asked: Vec<DirectoryRequest>,
 }
 
 impl Script {
-    fn asked(&self) -> Vec<RequestBody> {
+    fn asked(&self) -> Vec<DirectoryRequest> {
         self.state.lock().unwrap().asked.clone()
     }
 
     fn attempts(&self) -> Vec<u64> {
-        let opened = |body| if let RequestBody::OpenSession(open) = body { Some(open.attempt) } else { None };
+        let opened = |body| if let DirectoryRequest::OpenSession(open) = body { Some(open.attempt) } else { None };
         self.asked().into_iter().filter_map(opened).collect()
     }
 }
 
 impl DirectoryClient for Script {
-    async fn ask_once(&self, body: RequestBody) -> Result<Answer, Failure> {
+    async fn ask_once(&self, body: DirectoryRequest) -> Result<Answer, Failure> {
         tokio::task::yield_now().await;
         let answer_at =
-            clock::boottime() + if matches!(body, RequestBody::Renew { .. }) { self.late } else { Duration::ZERO };
+            clock::boottime() + if matches!(body, DirectoryRequest::Renew { .. }) { self.late } else { Duration::ZERO };
         self.state.lock().unwrap().asked.push(body);
         while clock::boottime() < answer_at {
             tokio::task::yield_now().await;
@@ -162,7 +162,7 @@ async fn failed_renewals_are_repeated_soon_and_the_end_is_told() {
     // The keeper accepts any answer to the end of a session.
     assert_eq!(bench.kept.await.unwrap(), Ok(()));
     let last = bench.script.asked().pop();
-    assert_eq!(last, Some(RequestBody::EndSession { epoch: 5, reason: Reason::Drained, fenced: true }));
+    assert_eq!(last, Some(DirectoryRequest::EndSession { epoch: 5, reason: Reason::Drained, fenced: true }));
     assert_eq!((bench.lease.epoch(), *bench.session.borrow()), (None, None));
 }
 
@@ -198,7 +198,8 @@ async fn renewals_say_up_to_where_requests_were_handled() {
     let handle = client(&bench, 5);
     let handled = || {
         let renewals = bench.script.asked().into_iter();
-        renewals.filter_map(|body| if let RequestBody::Renew { handled, .. } = body { Some(handled) } else { None })
+        renewals
+            .filter_map(|body| if let DirectoryRequest::Renew { handled, .. } = body { Some(handled) } else { None })
     };
     while handled().count() < 4 {
         sleep(Duration::from_millis(10)).await;
@@ -220,6 +221,6 @@ async fn claims_are_given_up_at_the_end_only_when_every_socket_has_stopped() {
         bench.ending.cancel();
         assert_eq!(bench.kept.await.unwrap(), Ok(()));
         let last = bench.script.asked().pop();
-        assert_eq!(last, Some(RequestBody::EndSession { epoch: 5, reason: Reason::Drained, fenced: stopped }));
+        assert_eq!(last, Some(DirectoryRequest::EndSession { epoch: 5, reason: Reason::Drained, fenced: stopped }));
     }
 }

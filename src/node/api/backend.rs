@@ -14,11 +14,10 @@ use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Local, Order, PushRefused, PushReport, QueryLinks, Router};
 use switchboard_raft::Space;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
-use switchboard_wire::later::LaterRequest;
 use switchboard_wire::peer::{
-    Answer, Deliver, Delivery, Failure, GatewayAnswer, GatewayAsk, Reached, RequestBody, TargetStatus, Targets,
-    Whereabouts,
+    Answer, Deliver, Delivery, Failure, GatewayAnswer, GatewayAsk, Reached, TargetStatus, Targets, Whereabouts,
 };
+use switchboard_wire::request::DirectoryRequest;
 use tokio::time::Instant;
 
 use super::backups::Backups;
@@ -138,7 +137,7 @@ impl Backend for NodeBackend {
         self.requests.state.read().form() >= switchboard_directory::FORM_6
     }
 
-    fn ask(&self, request: RequestBody) -> BoxFuture<'_, Result<Answer, Failure>> {
+    fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
         Box::pin(async move {
             let result = self.requests.answer(request.clone()).await;
             if !matches!(result, Err(Failure::NotLeader { .. } | Failure::NoQuorum)) {
@@ -146,19 +145,9 @@ impl Backend for NodeBackend {
             }
             // If no leader is known, an election may be in progress, which the client waits for.
             match request {
-                RequestBody::Change(change) => self.others.change(change).await,
+                DirectoryRequest::Change(change) => self.others.change(change).await,
                 request => self.others.ask(request, ASK_TIMEOUT).await,
             }
-        })
-    }
-
-    fn ask_later(&self, request: LaterRequest) -> BoxFuture<'_, Result<Answer, Failure>> {
-        Box::pin(async move {
-            let result = self.requests.answer(request.clone()).await;
-            if !matches!(result, Err(Failure::NotLeader { .. } | Failure::NoQuorum)) {
-                return result;
-            }
-            self.others.ask_later(request, ASK_TIMEOUT).await
         })
     }
 

@@ -15,7 +15,8 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, GatewayAddresses, Reason};
 use switchboard_peer::streams::Routes;
-use switchboard_wire::peer::{Hello, Purpose, RequestBody};
+use switchboard_wire::peer::{Hello, Purpose};
+use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -52,15 +53,15 @@ pub(crate) struct StreamSessions {
 
 impl StreamSessions {
     /// Updates the sessions with a request from the stream.
-    pub(crate) fn note(&mut self, body: &RequestBody) {
+    pub(crate) fn note(&mut self, body: &DirectoryRequest) {
         match body {
-            RequestBody::Renew { epoch, .. } if self.sessions.len() < KEPT_MAX => {
+            DirectoryRequest::Renew { epoch, .. } if self.sessions.len() < KEPT_MAX => {
                 self.sessions.insert(*epoch);
             }
-            RequestBody::OpenSession(open) if self.gateways.len() < KEPT_MAX => {
+            DirectoryRequest::OpenSession(open) if self.gateways.len() < KEPT_MAX => {
                 self.gateways.insert(Arc::clone(&open.gateway));
             }
-            RequestBody::EndSession { epoch, .. } => {
+            DirectoryRequest::EndSession { epoch, .. } => {
                 self.sessions.remove(epoch);
             }
             _ => {}

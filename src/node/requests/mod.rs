@@ -19,8 +19,8 @@ use switchboard_raft as raft;
 use switchboard_raft::{MemberRole, MemberState, Raft, Role};
 use switchboard_runtime::secrets;
 use switchboard_wire::http::{Cluster, Member, cluster_id};
-use switchboard_wire::later::{AnyRequest, LaterRequest};
-use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, Hello, RequestBody, SPEAKS};
+use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused, Failure, Hello, SPEAKS};
+use switchboard_wire::request::DirectoryRequest;
 
 use crate::app_secrets::AppSecrets;
 use crate::changes::hub::WatchHub;
@@ -75,38 +75,33 @@ pub(super) struct Requests {
 pub(super) enum StartedRequest {
     /// Batch that was proposed.
     Batch(PendingProposal),
-    /// Any other request that every release knows.
-    Rest(RequestBody),
-    /// Request that came with a later protocol version.
-    Later(LaterRequest),
+    /// Any other request.
+    Rest(DirectoryRequest),
 }
 
 impl Requests {
     /// Begins a request. The requests of one task are decided in the order in which they begin, as
     /// far as order matters.
-    pub(super) fn begin(&self, request: AnyRequest) -> Result<StartedRequest, Failure> {
+    pub(super) fn begin(&self, request: DirectoryRequest) -> Result<StartedRequest, Failure> {
         if let Some(why) = members::shut_out(&self.raft) {
             return Err(Failure::ShutOut { why });
         }
-        let body = match self.with_sealed_secret(request) {
-            AnyRequest::First(body) => body,
-            AnyRequest::Later(request) => return Ok(StartedRequest::Later(request)),
-        };
+        let body = self.with_sealed_secret(request);
         self.adopt_form_for(&body)?;
         match body {
-            RequestBody::Batch(batch) if batch.size() > BATCH_OPS_MAX => Err(Failure::Refused {
+            DirectoryRequest::Batch(batch) if batch.size() > BATCH_OPS_MAX => Err(Failure::Refused {
                 why: format!("a batch of {} operations and topics; the limit is {BATCH_OPS_MAX}", batch.size()),
             }),
-            RequestBody::Batch(batch) => Ok(StartedRequest::Batch(self.proposals.submit(Command::Batch(batch))?)),
+            DirectoryRequest::Batch(batch) => Ok(StartedRequest::Batch(self.proposals.submit(Command::Batch(batch))?)),
             rest => Ok(StartedRequest::Rest(rest)),
         }
     }
 
     /// Encrypts the secret of a new webhook. The secret stays as it is while a member runs an
     /// earlier release, which could not sign requests as the next leader.
-    fn with_sealed_secret(&self, mut request: AnyRequest) -> AnyRequest {
-        if let AnyRequest::First(RequestBody::PutWebhook(webhook))
-        | AnyRequest::Later(LaterRequest::PutPatientWebhook { webhook, .. }) = &mut request
+    fn with_sealed_secret(&self, mut request: DirectoryRequest) -> DirectoryRequest {
+        if let DirectoryRequest::PutWebhook(webhook) | DirectoryRequest::PutDelayedWebhook { webhook, .. } =
+            &mut request
             && let Some(sealed) = self.webhook_secrets.sealed(&webhook.secret)
             && self.raft.cannot_read(FORM_5).is_empty()
         {
@@ -117,20 +112,20 @@ impl Requests {
 
     /// Proposes format 4 of the log ahead of a request with a longer user name, so that the state
     /// accepts the name. While a member can't read that format, all members refuse such names.
-    fn adopt_form_for(&self, body: &RequestBody) -> Result<(), Failure> {
+    fn adopt_form_for(&self, body: &DirectoryRequest) -> Result<(), Failure> {
         let is_longer = |user: &Arc<str>| user.len() > NAME_BYTES_MAX;
         let has_longer = match body {
-            RequestBody::Batch(batch) if batch.size() <= BATCH_OPS_MAX => {
+            DirectoryRequest::Batch(batch) if batch.size() <= BATCH_OPS_MAX => {
                 batch.ops.iter().any(|op| matches!(op, Op::Register(register) if is_longer(&register.user)))
             }
-            RequestBody::Ban { user, .. } => is_longer(user),
-            RequestBody::PutWebhook(webhook) => webhook.user.iter().chain(&webhook.prefix).any(is_longer),
+            DirectoryRequest::Ban { user, .. } => is_longer(user),
+            DirectoryRequest::PutWebhook(webhook) => webhook.user.iter().chain(&webhook.prefix).any(is_longer),
             _ => false,
         };
         match body {
             _ if !has_longer || self.state.read().form() >= FORM_4 => Ok(()),
             // One long name must not refuse the other operations.
-            RequestBody::Batch(_) if !self.raft.cannot_read(FORM_4).is_empty() => Ok(()),
+            DirectoryRequest::Batch(_) if !self.raft.cannot_read(FORM_4).is_empty() => Ok(()),
             _ => self.adopt_form(FORM_4),
         }
     }
@@ -154,46 +149,47 @@ impl Requests {
     /// Completes a request that has begun, and returns the answer. The caller speaks `version`.
     pub(super) async fn finish(&self, begun: StartedRequest, version: u8) -> Result<Answer, Failure> {
         let result = match begun {
-            StartedRequest::Batch(pending) => match pending.decided().await {
-                Ok((_, Outcome::Batch(result))) => Ok(Answer::Batch(result)),
-                Err(failure) => Err(failure),
-                Ok((_, other)) => unreachable!("a batch has the outcome of a batch, not {other:?}"),
-            },
-            StartedRequest::Rest(RequestBody::OpenSession(open)) => self.open(open, version).await,
-            StartedRequest::Rest(RequestBody::EndSession { epoch, reason, fenced }) => {
-                self.end(epoch, reason, fenced).await
-            }
-            StartedRequest::Rest(RequestBody::Renew { epoch, handled }) => self.renew(epoch, handled, version).await,
-            StartedRequest::Rest(RequestBody::Disconnect(disconnect)) => {
-                self.asked(Command::Disconnect(disconnect)).await
-            }
-            StartedRequest::Rest(RequestBody::Ban { user, ban }) => {
+            StartedRequest::Batch(pending) => pending.decided().await.map(|decided| match decided {
+                (_, Outcome::Batch(result)) => Answer::Batch(result),
+                (_, other) => unreachable!("a batch has the outcome of a batch, not {other:?}"),
+            }),
+            StartedRequest::Rest(request) => self.carry_out(request, version).await,
+        };
+        match result {
+            Ok(answer) => Ok(answer),
+            Err(failure) => Err(self.refuse(failure).await),
+        }
+    }
+
+    async fn carry_out(&self, request: DirectoryRequest, version: u8) -> Result<Answer, Failure> {
+        match request {
+            DirectoryRequest::OpenSession(open) => self.open(open, version).await,
+            DirectoryRequest::EndSession { epoch, reason, fenced } => self.end(epoch, reason, fenced).await,
+            DirectoryRequest::Renew { epoch, handled } => self.renew(epoch, handled, version).await,
+            DirectoryRequest::Disconnect(disconnect) => self.asked(Command::Disconnect(disconnect)).await,
+            DirectoryRequest::Ban { user, ban } => {
                 self.adoption.shares().await;
                 self.asked(Command::Ban { user, ban }).await
             }
-            StartedRequest::Rest(RequestBody::Unban { user }) => {
+            DirectoryRequest::Unban { user } => {
                 match self.proposals.propose(Command::Unban { user, made: None }).await {
                     Ok((revision, Outcome::Unbanned(existed))) => Ok(Answer::Unbanned { existed, revision }),
                     Ok((_, other)) => unreachable!("lifting a ban has an outcome of its own, not {other:?}"),
                     Err(failure) => Err(failure),
                 }
             }
-            StartedRequest::Rest(RequestBody::Drain(drain)) => self.drained(Command::Drain(drain)).await,
-            StartedRequest::Rest(RequestBody::Undrain { gateway }) => self.drained(Command::Undrain { gateway }).await,
-            StartedRequest::Rest(RequestBody::PutWebhook(webhook)) => self.put_webhook(webhook).await,
-            StartedRequest::Rest(RequestBody::RemoveWebhook(id)) => self.remove_webhook(id).await,
-            StartedRequest::Rest(RequestBody::Leases) => self.leases.remaining().map(Answer::Leases),
-            StartedRequest::Rest(RequestBody::Cluster) => Ok(Answer::Cluster(self.cluster_as_led().await)),
-            StartedRequest::Rest(RequestBody::Members) => self.members(),
-            StartedRequest::Rest(RequestBody::Change(change)) => self.change(change).await,
-            StartedRequest::Rest(RequestBody::Find(whom)) => self.find(&whom).await,
-            StartedRequest::Rest(RequestBody::LastSeen { users, revision }) => self.last_seen(&users, revision).await,
-            StartedRequest::Rest(RequestBody::Batch(_)) => unreachable!("a batch is begun as one"),
-            StartedRequest::Later(request) => self.later(request).await,
-        };
-        match result {
-            Ok(answer) => Ok(answer),
-            Err(failure) => Err(self.refuse(failure).await),
+            DirectoryRequest::Drain(drain) => self.drained(Command::Drain(drain)).await,
+            DirectoryRequest::Undrain { gateway } => self.drained(Command::Undrain { gateway }).await,
+            DirectoryRequest::PutWebhook(webhook) => self.put_webhook(webhook).await,
+            DirectoryRequest::RemoveWebhook(id) => self.remove_webhook(id).await,
+            DirectoryRequest::Leases => self.leases.remaining().map(Answer::Leases),
+            DirectoryRequest::Cluster => Ok(Answer::Cluster(self.cluster_as_led().await)),
+            DirectoryRequest::Members => self.members(),
+            DirectoryRequest::Change(change) => self.change(change).await,
+            DirectoryRequest::Find(whom) => self.find(&whom).await,
+            DirectoryRequest::LastSeen { users, revision } => self.last_seen(&users, revision).await,
+            DirectoryRequest::Batch(_) => unreachable!("a batch is begun as one"),
+            other => self.in_newer_format(other).await,
         }
     }
 
@@ -210,8 +206,8 @@ impl Requests {
     }
 
     /// Begins and completes a request.
-    pub(super) async fn answer(&self, request: impl Into<AnyRequest>) -> Result<Answer, Failure> {
-        match self.begin(request.into()) {
+    pub(super) async fn answer(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
+        match self.begin(request) {
             Ok(begun) => self.finish(begun, SPEAKS.1).await,
             Err(failure) => Err(self.refuse(failure).await),
         }
@@ -319,24 +315,24 @@ impl Requests {
 
     /// Carries out a request that needs a newer format of the log. The first such request does not
     /// wait: it is refused unless all members are known to read that format.
-    async fn later(&self, request: LaterRequest) -> Result<Answer, Failure> {
+    async fn in_newer_format(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let refused = |kind, why| Ok(Answer::Changed(Err(ChangeRefused { kind, why })));
         self.adoption.shares().await;
         match &request {
-            LaterRequest::PutApp(app) if !self.wait_for_end_of_remains(&app.id).await => {
+            DirectoryRequest::PutApp(app) if !self.wait_for_end_of_remains(&app.id).await => {
                 let why =
                     format!("a removed app with the id {} still has connections, bans or logouts; try again", app.id);
                 refused(ChangeRefusal::Busy, why)
             }
-            LaterRequest::RecordAudit(records) if records.iter().any(refusal_quota::is_refusal) => {
+            DirectoryRequest::RecordAudit(records) if records.iter().any(refusal_quota::is_refusal) => {
                 let turn = Deadline::after(refusal_quota::TURN_WITHIN).limit(self.refusal_turn.lock()).await;
                 let (_turn, directory) = (turn.map_err(|_| Failure::Overloaded)?, self.state.frozen());
                 match records.iter().try_for_each(|record| refusal_quota::check(&directory, record)) {
-                    Ok(()) => self.propose_later(request).await,
+                    Ok(()) => self.propose_in_format(request).await,
                     Err(why) => refused(ChangeRefusal::Conflict, why),
                 }
             }
-            _ => self.propose_later(request).await,
+            _ => self.propose_in_format(request).await,
         }
     }
 
@@ -347,15 +343,15 @@ impl Requests {
         Deadline::after(REMAINS_WITHIN).limit(gone).await.is_ok()
     }
 
-    async fn propose_later(&self, request: LaterRequest) -> Result<Answer, Failure> {
+    async fn propose_in_format(&self, request: DirectoryRequest) -> Result<Answer, Failure> {
         let command = match request {
-            LaterRequest::RevokeTokens { user, revocation } => Command::RevokeTokens { user, revocation },
-            LaterRequest::PutPatientWebhook { mut webhook, offline_after_ms } => {
+            DirectoryRequest::RevokeTokens { user, revocation } => Command::RevokeTokens { user, revocation },
+            DirectoryRequest::PutDelayedWebhook { mut webhook, offline_after_ms } => {
                 self.seal_url(&mut webhook.url).await;
                 self.adopt_form_for_secret(&webhook)?;
                 Command::PutPatientWebhook { webhook, offline_after_ms }
             }
-            LaterRequest::PutApp(app) => {
+            DirectoryRequest::PutApp(app) => {
                 // Each encryption gives another text, so the state can't recognise a repetition.
                 let (apps, _) = self.app_secrets.plain_apps();
                 let stored = self.state.read().apps().get(&app.id).cloned();
@@ -367,16 +363,17 @@ impl Requests {
                     None => self.app_secrets.sealed(&app, &self.adoption).await,
                 }))
             }
-            LaterRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
-            LaterRequest::PutKey(key) => Command::PutKey(key),
-            LaterRequest::RemoveKey { name } => Command::RemoveKey { name },
-            LaterRequest::RecordAudit(records) if records.len() > BATCH_OPS_MAX => {
+            DirectoryRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
+            DirectoryRequest::PutKey(key) => Command::PutKey(key),
+            DirectoryRequest::RemoveKey { name } => Command::RemoveKey { name },
+            DirectoryRequest::RecordAudit(records) if records.len() > BATCH_OPS_MAX => {
                 let why = format!("{} audit records; the limit is {BATCH_OPS_MAX}", records.len());
                 return Err(Failure::Refused { why });
             }
-            LaterRequest::RecordAudit(records) => {
+            DirectoryRequest::RecordAudit(records) => {
                 Command::RecordAudit(records.into_iter().map(AuditRecord::within_limits).collect())
             }
+            other => unreachable!("{other:?} is carried out without a new format"),
         };
         if self.state.read().form() < command.form() {
             self.check_form(command.form())?;
@@ -434,7 +431,7 @@ impl Requests {
         if cluster.leader == cluster.node {
             return cluster;
         }
-        if let Ok(Answer::Cluster(led)) = self.others.ask(RequestBody::Members, MEMBERS_TIMEOUT).await
+        if let Ok(Answer::Cluster(led)) = self.others.ask(DirectoryRequest::Members, MEMBERS_TIMEOUT).await
             && led.term >= cluster.term
         {
             let own = cluster.node;

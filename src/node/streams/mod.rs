@@ -18,8 +18,8 @@ use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::http::{Proxies, ServeLimits, serve_stream};
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::net::{self, Listener, ReadHalf, WriteHalf};
-use switchboard_wire::later::{AnyRequest, NumberedRequest};
-use switchboard_wire::peer::{ClusterMark, Failure, Hello, Purpose, RequestBody, Response, Term};
+use switchboard_wire::peer::{ClusterMark, Failure, Hello, Purpose, Response, Term};
+use switchboard_wire::request::{DirectoryRequest, RequestFrame};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -218,10 +218,8 @@ impl Streams {
                 written = &mut writing => return written,
                 Some(_) = under_way.join_next() => {}
                 frame = reader.next::<<Reply as TaggedAnswer>::Request>(), if under_way.len() < REQUESTS_IN_FLIGHT_MAX => {
-                    let Some(NumberedRequest { id, request }) = frame? else { return Ok(()) };
-                    if let AnyRequest::First(body) = &request {
-                        kept.note(body);
-                    }
+                    let Some(RequestFrame { id, request }) = frame? else { return Ok(()) };
+                    kept.note(&request);
                     let begun = check_name(caller, &request).and_then(|()| self.requests.begin(request));
                     let (requests, answers) = (self.requests.clone(), answers.clone());
                     under_way.spawn(async move {
@@ -242,9 +240,9 @@ impl Streams {
 
 /// Refuses the session of a gateway under a name that its certificate does not have. Sessions of
 /// custom gateways have no peer address; they come from the API, which checks a key.
-fn check_name(caller: Option<&PeerName>, request: &AnyRequest) -> Result<(), Failure> {
+fn check_name(caller: Option<&PeerName>, request: &DirectoryRequest) -> Result<(), Failure> {
     match (caller, request) {
-        (Some(caller), AnyRequest::First(RequestBody::OpenSession(open)))
+        (Some(caller), DirectoryRequest::OpenSession(open))
             if open.addresses.peer.is_some() && *caller != PeerName::gateway(&*open.gateway) =>
         {
             let why = format!("the certificate is that of {caller}, and the session is for gateway {}", open.gateway);

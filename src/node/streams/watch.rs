@@ -20,8 +20,8 @@ use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::later::APPS;
 use switchboard_wire::peer::{LIVELY, Stamp, WatchFrame, WatchFrom};
+use switchboard_wire::versions::APPS;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -4,8 +4,8 @@ use std::path::Path;
 
 use switchboard_directory::{ApiKey, AuditRecord, KeyHash, Role};
 use switchboard_peer::WatchStream;
-use switchboard_wire::later::LaterRequest;
 use switchboard_wire::peer::ChangeRefusal;
+use switchboard_wire::request::DirectoryRequest;
 
 use super::*;
 
@@ -22,15 +22,15 @@ fn key(name: &str, text: &str) -> ApiKey {
     }
 }
 
-fn remove(name: &str) -> LaterRequest {
-    LaterRequest::RemoveKey { name: name.into() }
+fn remove(name: &str) -> DirectoryRequest {
+    DirectoryRequest::RemoveKey { name: name.into() }
 }
 
 /// Sends a request until the leader has reached all members, and so knows that they can read it.
-async fn ask(directory: &Directory, request: LaterRequest) -> Answer {
+async fn ask(directory: &Directory, request: DirectoryRequest) -> Answer {
     let answered = tokio::time::timeout(patience(), async {
         loop {
-            match directory.ask_later(request.clone(), patience()).await {
+            match directory.ask(request.clone(), patience()).await {
                 Err(Failure::Refused { why }) if why.contains("needs all directory nodes") => {}
                 answer => return answer.unwrap(),
             }
@@ -58,16 +58,16 @@ async fn watches_at_all_nodes_report_all_keys_and_each_change() {
     let group = group(3).await;
     let directory = &group.directory;
     assert_eq!(names(directory), None, "nothing is known without a watch");
-    assert!(matches!(ask(directory, LaterRequest::PutKey(key("shop", "a"))).await, Answer::Changed(Ok(_))));
+    assert!(matches!(ask(directory, DirectoryRequest::PutKey(key("shop", "a"))).await, Answer::Changed(Ok(_))));
     for (name, text) in [("shop", "b"), ("other", "a")] {
-        let refused = ask(directory, LaterRequest::PutKey(key(name, text))).await;
+        let refused = ask(directory, DirectoryRequest::PutKey(key(name, text))).await;
         assert!(matches!(&refused, Answer::Changed(Err(why)) if why.kind == ChangeRefusal::Conflict), "{refused:?}");
     }
     for _ in &group.nodes {
         // Each watch goes to another node.
         let mut watch = directory.watch(WatchFrom::Sessions).await.unwrap();
         until_keys(directory, &mut watch, &["shop"]).await;
-        ask(directory, LaterRequest::PutKey(key("chat", "c"))).await;
+        ask(directory, DirectoryRequest::PutKey(key("chat", "c"))).await;
         until_keys(directory, &mut watch, &["chat", "shop"]).await;
         assert!(matches!(ask(directory, remove("chat")).await, Answer::Changed(Ok(_))));
         until_keys(directory, &mut watch, &["shop"]).await;
@@ -75,8 +75,8 @@ async fn watches_at_all_nodes_report_all_keys_and_each_change() {
     let unknown = ask(directory, remove("chat")).await;
     assert!(matches!(&unknown, Answer::Changed(Err(why)) if why.kind == ChangeRefusal::NoMember), "{unknown:?}");
 
-    let invalid = LaterRequest::PutKey(ApiKey { roles: Vec::new(), ..key("none", "n") });
-    assert!(matches!(directory.ask_later(invalid, patience()).await, Err(Failure::Refused { .. })));
+    let invalid = DirectoryRequest::PutKey(ApiKey { roles: Vec::new(), ..key("none", "n") });
+    assert!(matches!(directory.ask(invalid, patience()).await, Err(Failure::Refused { .. })));
     let record = AuditRecord {
         at_ms: 1,
         key: Some("shop".into()),
@@ -87,7 +87,7 @@ async fn watches_at_all_nodes_report_all_keys_and_each_change() {
         status: 200,
         request_id: "r".into(),
     };
-    assert!(matches!(ask(directory, LaterRequest::RecordAudit(vec![record])).await, Answer::Changed(Ok(_))));
+    assert!(matches!(ask(directory, DirectoryRequest::RecordAudit(vec![record])).await, Answer::Changed(Ok(_))));
 }
 
 /// Cluster of one node, which can be restarted.
@@ -118,14 +118,14 @@ impl LoneMember {
 
     /// Opens a watch as soon as the node can confirm its state.
     async fn watch(&self) -> WatchStream {
-        self.directory.ask(RequestBody::Leases, patience()).await.unwrap();
+        self.directory.ask(DirectoryRequest::Leases, patience()).await.unwrap();
         self.directory.watch(WatchFrom::Sessions).await.unwrap()
     }
 
     /// Waits until the leader has done its upkeep: it handles the first key before it lifts bans.
     async fn upkeep(&self) {
         let ban = Ban { until_ms: Some(1), reason: None };
-        self.directory.ask(RequestBody::Ban { user: "eve".into(), ban }, patience()).await.unwrap();
+        self.directory.ask(DirectoryRequest::Ban { user: "eve".into(), ban }, patience()).await.unwrap();
         let (http, url) = (Client::new(), format!("http://{}/v1/bans", self.node.api));
         let since = Instant::now();
         loop {

@@ -16,10 +16,10 @@ fn exclusive(serial: u64, user: &str) -> Op {
 }
 
 /// Request of a gateway that names this address as its own.
-fn open_at(peer: &str, attempt: u64) -> RequestBody {
-    let RequestBody::OpenSession(open) = open("gw-1", "n") else { unreachable!("it opens a session") };
+fn open_at(peer: &str, attempt: u64) -> DirectoryRequest {
+    let DirectoryRequest::OpenSession(open) = open("gw-1", "n") else { unreachable!("it opens a session") };
     let addresses = GatewayAddresses { peer: Some(peer.into()), ..GatewayAddresses::default() };
-    RequestBody::OpenSession(OpenSession { attempt, addresses, ..open })
+    DirectoryRequest::OpenSession(OpenSession { attempt, addresses, ..open })
 }
 
 impl Group {
@@ -30,7 +30,7 @@ impl Group {
     }
 
     async fn batch(&self, epoch: u64, ops: Vec<Op>) -> Vec<OpOutcome> {
-        match self.ask(RequestBody::Batch(Batch { epoch, seq: None, ops })).await {
+        match self.ask(DirectoryRequest::Batch(Batch { epoch, seq: None, ops })).await {
             Answer::Batch(Ok(done)) => done.ops.to_vec(),
             other => panic!("{other:?}"),
         }
@@ -62,8 +62,8 @@ async fn a_gateway_that_renews_and_ignores_what_it_is_asked_for_blocks_nobody_fo
     let (asked, mut renewals) = (Instant::now(), tokio::time::interval(RENEW_EVERY));
     let ignored = loop {
         let (mine, other) = tokio::join!(
-            group.directory.ask_once(RequestBody::Renew { epoch: old, handled: 0 }),
-            group.ask(RequestBody::Renew { epoch: new, handled: 0 }),
+            group.directory.ask_once(DirectoryRequest::Renew { epoch: old, handled: 0 }),
+            group.ask(DirectoryRequest::Renew { epoch: new, handled: 0 }),
         );
         assert!(matches!(other, Answer::Renewed { release, .. } if release.is_empty()));
         match mine {
@@ -81,8 +81,8 @@ async fn a_gateway_that_renews_and_ignores_what_it_is_asked_for_blocks_nobody_fo
     let renewing = async {
         loop {
             // Further renewals don't change that.
-            let _ = group.directory.ask_once(RequestBody::Renew { epoch: old, handled: 0 }).await;
-            group.ask(RequestBody::Renew { epoch: new, handled: 0 }).await;
+            let _ = group.directory.ask_once(DirectoryRequest::Renew { epoch: old, handled: 0 }).await;
+            group.ask(DirectoryRequest::Renew { epoch: new, handled: 0 }).await;
             renewals.tick().await;
         }
     };
@@ -90,7 +90,7 @@ async fn a_gateway_that_renews_and_ignores_what_it_is_asked_for_blocks_nobody_fo
         () = renewing => {}
         () = group.until(new, |event| matches!(event, Event::Opened { id, .. } if id.epoch == new)) => {}
     }
-    assert_eq!(group.ask(RequestBody::Renew { epoch: old, handled: 0 }).await, Answer::Gone);
+    assert_eq!(group.ask(DirectoryRequest::Renew { epoch: old, handled: 0 }).await, Answer::Gone);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -106,7 +106,7 @@ async fn a_process_that_is_gone_is_noticed_at_once_and_its_claims_stay_for_a_lea
     // answers.
     let process = group.process("gateway gw-1");
     assert!(matches!(
-        process.ask(RequestBody::Renew { epoch, handled: 0 }, patience()).await,
+        process.ask(DirectoryRequest::Renew { epoch, handled: 0 }, patience()).await,
         Ok(Answer::Renewed { .. })
     ));
     let gone = Instant::now();
@@ -125,7 +125,7 @@ async fn a_process_that_is_gone_is_noticed_at_once_and_its_claims_stay_for_a_lea
     let mut renewals = tokio::time::interval(RENEW_EVERY);
     let renewing = async {
         loop {
-            group.ask(RequestBody::Renew { epoch: other, handled: 0 }).await;
+            group.ask(DirectoryRequest::Renew { epoch: other, handled: 0 }).await;
             renewals.tick().await;
         }
     };
@@ -142,7 +142,7 @@ async fn a_process_that_was_taken_for_dead_and_is_not_is_told_and_left_alone_for
     let group = group(3).await;
     let nobody = Listener::bind("127.0.0.1:0").await.unwrap().address().to_string();
     let opened = |attempt| open_at(&nobody, attempt);
-    let renew = |epoch| RequestBody::Renew { epoch, handled: 0 };
+    let renew = |epoch| DirectoryRequest::Renew { epoch, handled: 0 };
     let Answer::Opened { epoch, .. } = group.ask(opened(1)).await else { panic!("not opened") };
     let registered = group.batch(epoch, vec![exclusive(1, "alice"), register(2, "bob")]).await;
     let OpOutcome::Registered { granted, .. } = registered[0] else { panic!("{registered:?}") };

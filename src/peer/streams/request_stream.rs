@@ -15,8 +15,8 @@ use tokio::task::JoinSet;
 
 use super::{OutgoingStream, Routes};
 use switchboard_wire::frames::Reply;
-use switchboard_wire::later::NumberedRequest;
 use switchboard_wire::peer::{ClusterMark, Deliver, Delivered, GatewayRequest, GatewayResponse, Hello};
+use switchboard_wire::request::RequestFrame;
 
 /// Requests that wait to be written: enough to fill a write, few enough to notice a stalled stream.
 const QUEUE: usize = 256;
@@ -34,7 +34,7 @@ pub trait TaggedAnswer: Frame + Send + 'static {
 }
 
 impl TaggedAnswer for Reply {
-    type Request = NumberedRequest;
+    type Request = RequestFrame;
 
     fn id(&self) -> u64 {
         self.response.id

@@ -6,6 +6,8 @@ use switchboard_runtime::net::framed::{decode, encode};
 
 use super::random_values::RandomValues;
 use super::*;
+use crate::later::{AnyRequest, NumberedRequest};
+use crate::request::RequestFrame;
 
 const CASES: usize = 3000;
 
@@ -43,8 +45,18 @@ fn hellos_read_back() {
 
 #[test]
 fn requests_and_replies_read_back() {
-    round_trips(|values| NumberedRequest { id: values.value(), request: AnyRequest::First(values.value()) });
-    round_trips(|values| NumberedRequest { id: values.value(), request: AnyRequest::Later(values.value()) });
+    round_trips(|values| RequestFrame { id: values.value(), request: values.value() });
+    let same_bytes = |released: NumberedRequest| {
+        let (bytes, frame) = (postcard::to_allocvec(&released).unwrap(), RequestFrame::from(released));
+        assert_eq!(frame.append_to(Vec::new()).unwrap(), bytes, "{frame:?}");
+        frame
+    };
+    round_trips(|values| {
+        same_bytes(NumberedRequest { id: values.value(), request: AnyRequest::First(values.value()) })
+    });
+    round_trips(|values| {
+        same_bytes(NumberedRequest { id: values.value(), request: AnyRequest::Later(values.value()) })
+    });
     round_trips(|values| Reply { response: values.value(), term: values.value() });
 }
 

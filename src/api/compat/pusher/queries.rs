@@ -14,7 +14,8 @@ use switchboard_directory::{App, Disconnect, Invalid, Release, Whom, scope};
 use switchboard_push::view::FreshnessError;
 use switchboard_runtime::clock;
 use switchboard_wire::close::CloseCode;
-use switchboard_wire::peer::{CachedEvent, Payload, RequestBody};
+use switchboard_wire::peer::{CachedEvent, Payload};
+use switchboard_wire::request::DirectoryRequest;
 
 use super::request::{Refusal, SignedRequest};
 use crate::Api;
@@ -166,7 +167,7 @@ async fn disconnect(api: &Api, request: &SignedRequest, code: CloseCode) -> Answ
     let whom =
         Whom::User { user: scope::scoped(&request.app.id, &request.name), devices: Vec::new(), except: Vec::new() };
     let release = Release { code: code.code(), reason: None };
-    let (asked, revision) = control::ask(api, RequestBody::Disconnect(Disconnect { whom, release })).await?;
+    let (asked, revision) = control::ask(api, DirectoryRequest::Disconnect(Disconnect { whom, release })).await?;
     control::left(api.backend.view(), asked, revision, api.limits.disconnect_timeout).await;
     Ok(Json(json!({})))
 }

@@ -13,8 +13,8 @@ use switchboard_directory::{App, Apps, Revision};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{AppBody, AppDetails, AppList, Applied, ErrorCode, RotateBody};
-use switchboard_wire::later::LaterRequest;
 use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
 
 use super::{keys, members, webhooks};
 use crate::answer::RevisionHeaders;
@@ -64,7 +64,7 @@ pub(crate) async fn rotate(State(api): State<Api>, id: Segment, request: Request
 /// `DELETE /v1/apps/{id}`
 pub(crate) async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let app = changeable(&api, &id).await?;
-    let revision = commit(&api, LaterRequest::RemoveApp(app.id)).await?;
+    let revision = commit(&api, DirectoryRequest::RemoveApp(app.id)).await?;
     Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
 }
 
@@ -99,12 +99,12 @@ async fn check_destinations(api: &Api, body: &AppBody) -> Result<(), Error> {
 }
 
 async fn store(api: &Api, app: App) -> Result<App, Error> {
-    let version = commit(api, LaterRequest::PutApp(Arc::new(app.clone()))).await?;
+    let version = commit(api, DirectoryRequest::PutApp(Arc::new(app.clone()))).await?;
     Ok(App { version, ..app })
 }
 
-async fn commit(api: &Api, request: LaterRequest) -> Result<Revision, Error> {
-    match api.ask_later(request).await? {
+async fn commit(api: &Api, request: DirectoryRequest) -> Result<Revision, Error> {
+    match api.ask(request).await? {
         Answer::Changed(Ok(revision)) => {
             keys::show(api, revision).await;
             Ok(revision)

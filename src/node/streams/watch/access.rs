@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use switchboard_directory::{ApiKey, ApiKeys, Apps, FORM_6, Revision, Revocation, RevokedUsers, scope};
 use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::later::{APPS, AppChanges, KEYS, KeyChange, KeyChanges, REVOKES, Revocations};
+use switchboard_wire::versions::{APPS, KEYS, REVOKES};
+use switchboard_wire::watch::{AppChanges, KeyChange, KeyChanges, Revocations};
 
 use super::writer::WatchWriter;
 use crate::app_secrets::AppSecrets;

@@ -3,7 +3,7 @@
 use serde_json::json;
 use switchboard_api::pattern::Pattern;
 use switchboard_directory::Revocation;
-use switchboard_wire::later::Revocations;
+use switchboard_wire::watch::Revocations;
 
 use super::*;
 use crate::tokens::tests::keys::{SECRET, settings, token};

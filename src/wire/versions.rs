@@ -1,0 +1,20 @@
+//! Versions of the internal protocol that added something.
+
+/// First version in which nodes revoke tokens, and watches report them.
+pub const REVOKES: u8 = 5;
+
+/// First version in which nodes store keys and audit records, and watches report keys.
+pub const KEYS: u8 = 6;
+
+/// First version with apps.
+pub const APPS: u8 = 7;
+
+/// First version in which a node confirms its state before a watch begins, and writes the leader as
+/// watchers of all versions read it.
+pub const CONFIRMED_WATCHES: u8 = 8;
+
+/// First version in which a gateway probes a client for another gateway.
+pub const PROBES: u8 = 9;
+
+/// First version in which gateways pass on the answers of clients to a message.
+pub const REPLIES: u8 = 5;
