@@ -43,7 +43,7 @@ fn simulation_of_single_links_that_break_ends_nobodys_session() {
 #[test]
 fn simulation_of_one_seed_is_the_same_byte_for_byte() {
     // Runs with a planted bug end as soon as they find it, earlier than runs without one.
-    let run = |seed| simulate(&["--seed", seed, "--faults", "30s", "--plant", "forgets-leases", "--trace"]).1;
+    let run = |seed| simulate(&["--seed", seed, "--faults", "30s", "--plant", "slow-clocks", "--trace"]).1;
     let (first, second, other) = (run("1"), run("1"), run("3"));
     assert!(trace(&first).len() > 200, "{first}");
     assert_eq!(trace(&first), trace(&second));
@@ -61,12 +61,8 @@ fn simulation_goes_on_while_a_leader_hands_over() {
 
 /// Asserts that these seeds find a planted bug, by the expected invariant.
 fn finds(plant: &str, seeds: &str, faults: &str, invariant: &str) {
-    finds_with(&[], plant, seeds, faults, invariant);
-}
-
-fn finds_with(flags: &[&str], plant: &str, seeds: &str, faults: &str, invariant: &str) {
     let search = ["--seeds", seeds, "--faults", faults, "--plant", plant, "--until-found"];
-    let (valid, text) = simulate(&[&search, flags].concat());
+    let (valid, text) = simulate(&search);
     assert!(!valid, "{plant} was not found within {seeds}: {text}");
     let verdict = text.lines().find(|line| line.contains(": VIOLATION of ")).expect("a verdict names an invariant");
     assert!(verdict.contains(invariant), "{plant} was found as {verdict}");
@@ -79,20 +75,10 @@ fn simulation_finds_disks_that_acknowledge_what_is_not_synced() {
 }
 
 #[test]
-fn simulation_finds_renewals_without_a_quorum() {
-    finds_with(&["--strand-leader"], "renews-unconfirmed", "1..5", "12s", "I5");
-}
-
-#[test]
 #[ignore = "a long run: .ci/full long"]
 fn simulation_of_a_stranded_leader_finds_nothing() {
     let (valid, text) = simulate(&["--seed", "1", "--faults", "12s", "--strand-leader"]);
     assert!(valid, "{text}");
-}
-
-#[test]
-fn simulation_finds_leaders_that_forget_leases() {
-    finds("forgets-leases", "1..5", "30s", "I5");
 }
 
 #[test]

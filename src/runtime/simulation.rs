@@ -35,21 +35,9 @@ pub trait World: Debug + Send + Sync {
     /// Number of serials that a gateway has used when it starts, as if it had run for long.
     fn used_serials(&self) -> u64;
 
-    /// Whether this world plants a bug, to test that the checks find it.
-    fn is_planted(&self, bug: Bug) -> bool;
-
     /// Reports that the running node has applied an entry. Every node must report the same entry
     /// for a revision.
     fn applied(&self, revision: u64, entry: &Entry);
-}
-
-/// Bug that a world can plant.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Bug {
-    /// A leader acknowledges renewals without confirming its leadership with a quorum.
-    RenewsUnconfirmed,
-    /// A new leader grants no new leases, so every gateway that has not renewed yet is overdue.
-    ForgetsLeases,
 }
 
 /// Simulated listener.
@@ -76,11 +64,6 @@ thread_local! {
 /// Makes this thread part of a world.
 pub fn enter(world: Arc<dyn World>) {
     WORLD.set(Some(world));
-}
-
-/// Whether this thread is in a world that plants `bug`.
-pub fn is_planted(bug: Bug) -> bool {
-    world().is_some_and(|world| world.is_planted(bug))
 }
 
 /// [`World::used_serials`] of this thread's world; 0 without one.

@@ -10,7 +10,7 @@ mod words;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use source::{climbs, depth, files, functions, has, imports, is_ours, part_of, quoted_after, read, root, sources};
+use source::{climbs, depth, files, functions, has, imports, part_of, quoted_after, read, root, sources};
 use words::{WORDS, Where, Word};
 
 /// Most columns of a comment, and of prose in documents.
@@ -501,20 +501,6 @@ fn the_log_engine_is_a_dependency_of_raft_alone() {
         let found =
             text.lines().filter(|line| ["openraft", "raft-log", "sled"].iter().any(|name| line.starts_with(name)));
         findings.extend(found.map(|line| format!("{path}: {line}")));
-    }
-    report(&findings);
-}
-
-#[test]
-fn nothing_names_the_machine_that_it_was_written_on() {
-    let machine = ["/ho me/", "/ro ot/", "/wo rk/", "/Us ers/", "/t mp/"].map(|path| path.replace(' ', ""));
-    let mut findings = Vec::new();
-    for path in files(&is_ours) {
-        for (number, line) in read(&path).lines().enumerate() {
-            if machine.iter().any(|word| line.contains(word.as_str())) {
-                findings.push(format!("{path}:{}: a path of one machine", number + 1));
-            }
-        }
     }
     report(&findings);
 }

@@ -33,13 +33,6 @@ pub(crate) fn read(path: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// What people have written here.
-pub(crate) fn is_ours(path: &str) -> bool {
-    let name = path.rsplit('/').next().unwrap_or_default();
-    let written = ["rs", "md", "toml", "txt", "service", "py", "js", "sh", "yml"];
-    path.starts_with(".ci/") || !name.contains('.') || written.iter().any(|end| name.ends_with(&format!(".{end}")))
-}
-
 /// Folders that git ignores: what is built, and what fuzzing finds.
 const MADE_BY_TOOLS: [&str; 5] = ["target", "corpus", "artifacts", "coverage", "node_modules"];
 

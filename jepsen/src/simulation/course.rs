@@ -75,7 +75,6 @@ pub(super) fn run(plan: &Plan) -> Verdict {
     switchboard::simulation::enter(Arc::new(SimulatedSystem {
         network: network.clone(),
         book: book.clone(),
-        planted: plan.planted,
         used_serials: past.map_or(0, |past| past.serial),
     }));
     switchboard::node::probe::enter();

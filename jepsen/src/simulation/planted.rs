@@ -1,7 +1,7 @@
-//! Planted bugs, which the checks must find.
+//! Flaws of simulated disks and clocks, which the checks must find. Bugs of the product are patches
+//! in `jepsen/mutants`.
 
 use switchboard::node::probe::Flaw;
-use switchboard::simulation::Bug;
 
 /// Bug to plant.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, clap::ValueEnum)]
@@ -13,10 +13,6 @@ pub(super) enum PlantedBug {
     AcknowledgesUnsynced,
     /// Disks do not store votes.
     ForgetsVotes,
-    /// Leaders acknowledge renewals without confirming their leadership with a quorum.
-    RenewsUnconfirmed,
-    /// New leaders give no lease to existing sessions.
-    ForgetsLeases,
     /// The clocks of gateways run at half speed, which exceeds the safety margin of leases.
     SlowClocks,
 }
@@ -27,14 +23,6 @@ impl PlantedBug {
             Self::AcknowledgesUnsynced => Flaw::AcknowledgesUnsynced,
             Self::ForgetsVotes => Flaw::ForgetsVotes,
             _ => Flaw::None,
-        }
-    }
-
-    pub(super) fn bug(self) -> Option<Bug> {
-        match self {
-            Self::RenewsUnconfirmed => Some(Bug::RenewsUnconfirmed),
-            Self::ForgetsLeases => Some(Bug::ForgetsLeases),
-            _ => None,
         }
     }
 

@@ -6,19 +6,17 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use switchboard::directory::Entry;
-use switchboard::simulation::{Accept, Bug, Pipe, World};
+use switchboard::simulation::{Accept, Pipe, World};
 
 use super::book::Trace;
 use super::machine::{CurrentProcess, current};
 use super::network::Network;
-use super::planted::PlantedBug;
 
 /// Simulated system. All calls refer to the running process.
 #[derive(Debug)]
 pub(super) struct SimulatedSystem {
     pub(super) network: Network,
     pub(super) book: Trace,
-    pub(super) planted: PlantedBug,
     pub(super) used_serials: u64,
 }
 
@@ -48,10 +46,6 @@ impl World for SimulatedSystem {
 
     fn used_serials(&self) -> u64 {
         self.used_serials
-    }
-
-    fn is_planted(&self, bug: Bug) -> bool {
-        self.planted.bug() == Some(bug)
     }
 
     fn applied(&self, revision: u64, entry: &Entry) {

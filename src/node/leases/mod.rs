@@ -31,8 +31,6 @@ use tokio::time::Instant;
 
 use crate::log::replicated::ReplicatedDirectory;
 use releases::Lag;
-#[cfg(feature = "simulation")]
-use switchboard_runtime::simulation;
 use switchboard_wire::peer::{Answer, Failure};
 
 /// Time in which arriving renewals share one confirmation.
@@ -99,10 +97,7 @@ impl LeaseTable {
         }
         let now = Instant::now();
         for live in directory.sessions() {
-            let lease_ms = live.session.lease_ms;
-            #[cfg(feature = "simulation")]
-            let lease_ms = if simulation::is_planted(simulation::Bug::ForgetsLeases) { 0 } else { lease_ms };
-            self.leases.entry(live.epoch).or_insert_with(|| Lease::new(lease_ms, now));
+            self.leases.entry(live.epoch).or_insert_with(|| Lease::new(live.session.lease_ms, now));
         }
         self.leases.retain(|epoch, _| directory.session(*epoch).is_some());
     }
@@ -275,11 +270,7 @@ pub(super) async fn acknowledge(
             waiting.push(more);
         }
         let led = leases.table().leadership.clone();
-        #[cfg(feature = "simulation")]
-        let is_sure = simulation::is_planted(simulation::Bug::RenewsUnconfirmed);
-        #[cfg(not(feature = "simulation"))]
-        let is_sure = false;
-        let confirmed = is_sure || raft.read_index().await.is_ok();
+        let confirmed = raft.read_index().await.is_ok();
         let confirmed = led.as_ref().filter(|_| confirmed);
         let directory = state.read();
         let mut table = leases.table();
