@@ -12,11 +12,11 @@ use switchboard_directory::{GatewayAddresses, OpenSession};
 use switchboard_peer::streams::Identity;
 use switchboard_peer::{self as client, Directory};
 use switchboard_push::{Links, QueryLinks, Router};
+use switchboard_runtime::chance;
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{Client, ServeLimits, serve};
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_runtime::threads::Threads;
-use switchboard_runtime::{chance, memory};
 use switchboard_wire::close::CloseCode;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{JoinError, JoinSet};
@@ -228,11 +228,6 @@ struct Parts {
     threads: Threads,
 }
 
-/// Gives memory that the replica has freed back to the system, until `end`.
-async fn give_back_memory(replica: Arc<Replica>, end: CancellationToken) {
-    end.run_until_cancelled(memory::keep_giving_back(|| replica.held_bytes())).await;
-}
-
 /// Starts the tasks that serve all clients: timers, token keys, online users, revocations.
 fn serve_clients(tasks: &mut JoinSet<()>, context: &Arc<SocketContext>, end: impl Fn() -> CancellationToken) {
     tasks.spawn(look_after(Arc::clone(context), end()));
@@ -359,7 +354,6 @@ impl Parts {
         let rest = || ends.rest.clone();
         let mut tasks = JoinSet::new();
         tasks.spawn(registrar.run(rest()));
-        tasks.spawn(give_back_memory(Arc::clone(&replica), rest()));
         tasks.spawn(replica::follow(replica, directory.clone(), news, rest()));
         serve_clients(&mut tasks, &context, rest);
         tasks.spawn(removed_apps::enforce(Arc::clone(&context), Arc::clone(&deliveries.sockets), rest()));

@@ -14,7 +14,6 @@ pub mod clock;
 pub mod expiring_map;
 pub mod keyed_queue;
 pub mod lock;
-pub mod memory;
 pub mod net;
 pub mod secret_file;
 pub mod secrets;

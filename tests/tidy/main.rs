@@ -43,7 +43,7 @@ const ARROWS: [(&str, &[&str]); 9] = [
 ];
 
 /// Parts of `src/runtime/` that each part may import.
-const RUNTIME_ARROWS: [(&str, &[&str]); 13] = [
+const RUNTIME_ARROWS: [(&str, &[&str]); 12] = [
     ("simulation", &[]),
     ("clock", &["simulation"]),
     ("threads", &["simulation"]),
@@ -56,7 +56,6 @@ const RUNTIME_ARROWS: [(&str, &[&str]); 13] = [
     ("secret_file", &["text_file"]),
     ("secrets", &["chance", "lock", "secret_file", "text_file"]),
     ("net", &["chance", "clock", "lock", "secrets", "simulation", "text_file", "threads"]),
-    ("memory", &["threads"]),
 ];
 
 /// Parts of `src/gateway/` that each part may import.

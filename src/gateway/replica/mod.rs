@@ -159,13 +159,6 @@ impl Replica {
         true
     }
 
-    /// Approximate size of the held state, in bytes.
-    pub fn held_bytes(&self) -> u64 {
-        // A connection with its user and its entries in the maps.
-        const USER_BYTES: u64 = 400;
-        self.store.load().users_held() * USER_BYTES
-    }
-
     /// Whether there is a state to read, of any age.
     pub fn is_loaded(&self) -> bool {
         self.loaded.load(Ordering::Acquire)

@@ -40,7 +40,7 @@ pub struct SnapshotTaken {
 
 /// Formats bytes as hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(bytes)
 }
 
 /// Formats the id of a cluster as 16 hexadecimal digits.

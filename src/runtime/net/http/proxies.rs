@@ -4,12 +4,13 @@
 //! same headers.
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::http::HeaderMap;
 use ipnet::IpNet;
+use proxy_header::{ParseConfig, ProxyHeader};
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// First bytes of a PROXY protocol header, version 2.
@@ -137,69 +138,23 @@ fn wrong(why: &str) -> io::Error {
 /// itself, as in a health check, or names no internet address.
 async fn read_header(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
     // No header of either version is shorter.
-    let mut start = [0; SIGNATURE.len()];
-    stream.read_exact(&mut start).await?;
-    if start == SIGNATURE {
-        read_binary(stream).await
-    } else if start.starts_with(LINE_START) {
-        read_line(stream, &start).await
-    } else {
-        Err(wrong("it begins otherwise"))
-    }
-}
-
-/// Reads the rest of a header of version 1: `PROXY TCP4 198.51.100.1 10.0.0.1 4711 80` and the end
-/// of the line.
-async fn read_line(stream: &mut (impl AsyncRead + Unpin), start: &[u8]) -> io::Result<Option<SocketAddr>> {
-    let mut line = start.to_vec();
-    // The header does not contain its length, and the bytes after the line belong to the request.
-    while !line.ends_with(b"\r\n") {
-        if line.len() == LINE_BYTES_MAX {
-            return Err(wrong("its line is longer than 107 bytes"));
+    let mut header = vec![0; SIGNATURE.len()];
+    stream.read_exact(&mut header).await?;
+    if header == SIGNATURE {
+        let fixed = stream.read_u32().await?.to_be_bytes();
+        let length = usize::from(u16::from_be_bytes([fixed[2], fixed[3]]));
+        if length > PROXY_BYTES_MAX {
+            return Err(wrong("it is longer than 4,096 bytes"));
         }
-        line.push(stream.read_u8().await?);
+        header.extend(fixed);
+        stream.take(length as u64).read_to_end(&mut header).await?;
     }
-    let line = std::str::from_utf8(&line).map_err(|_| wrong("it is no text"))?;
-    let source = match *line.trim_end().split(' ').collect::<Vec<_>>() {
-        [_, "UNKNOWN", ..] => return Ok(None),
-        [_, "TCP4", source, _, port, _] => source.parse().map(IpAddr::V4).ok().zip(port.parse().ok()),
-        [_, "TCP6", source, _, port, _] => source.parse().map(IpAddr::V6).ok().zip(port.parse().ok()),
-        _ => None,
-    };
-    source.map(|source| Some(SocketAddr::from(source))).ok_or_else(|| wrong("its line can't be read"))
-}
-
-/// Reads the rest of a header of version 2, after its signature.
-async fn read_binary(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<SocketAddr>> {
-    let mut fixed = [0; 4];
-    stream.read_exact(&mut fixed).await?;
-    let [version_and_command, family, high, low] = fixed;
-    if version_and_command >> 4 != 2 {
-        return Err(wrong("its version is unknown"));
+    // A line does not contain its length, and the bytes after it belong to the request.
+    while header.starts_with(LINE_START) && !header.ends_with(b"\r\n") && header.len() < LINE_BYTES_MAX {
+        header.push(stream.read_u8().await?);
     }
-    let length = usize::from(u16::from_be_bytes([high, low]));
-    if length > PROXY_BYTES_MAX {
-        return Err(wrong("it is longer than 4,096 bytes"));
-    }
-    let mut rest = vec![0; length];
-    stream.read_exact(&mut rest).await?;
-    match version_and_command & 0x0f {
-        0 => return Ok(None),
-        1 => {}
-        _ => return Err(wrong("its command is unknown")),
-    }
-    // Both addresses, then both ports, each with the source first.
-    let source = match family >> 4 {
-        1 => rest.first_chunk::<12>().map(|[a, b, c, d, _, _, _, _, high, low, ..]| {
-            SocketAddr::from((Ipv4Addr::new(*a, *b, *c, *d), u16::from_be_bytes([*high, *low])))
-        }),
-        2 => rest.first_chunk::<36>().and_then(|all| {
-            let (source, port) = (all.first_chunk::<16>()?, u16::from_be_bytes([all[32], all[33]]));
-            Some(SocketAddr::from((Ipv6Addr::from(*source), port)))
-        }),
-        _ => return Ok(None),
-    };
-    source.map(Some).ok_or_else(|| wrong("it ends before its addresses"))
+    let (parsed, _) = ProxyHeader::parse(&header, ParseConfig::default()).map_err(|error| wrong(&error.to_string()))?;
+    Ok(parsed.proxied_address().map(|addresses| addresses.source))
 }
 
 #[cfg(test)]
@@ -266,7 +221,7 @@ mod tests {
     #[tokio::test]
     async fn a_header_of_the_proxy_protocol_is_read_and_nothing_after_it() {
         let v4 = [&[198, 51, 100, 1, 10, 0, 0, 1][..], &[0x12, 0x67, 0, 80], &[4, 0, 1, 0]].concat();
-        let v6 = [&Ipv6Addr::LOCALHOST.octets()[..], &[0; 16], &[0, 7, 0, 80]].concat();
+        let v6 = [&std::net::Ipv6Addr::LOCALHOST.octets()[..], &[0; 16], &[0, 7, 0, 80]].concat();
         for (bytes, client) in [
             (header(1, 0x11, &v4), Some("198.51.100.1:4711")),
             (header(1, 0x21, &v6), Some("[::1]:7")),
