@@ -153,10 +153,10 @@ impl Settings {
             return Err(format!("the cluster name must have 1 to {} bytes", Limits::CLUSTER_NAME_BYTES_MAX));
         }
         if self.join != self.founders.is_empty() {
-            return Err("give either the founders of a new cluster, or join".to_owned());
+            return Err("give either the initial members of a new cluster, or join".to_owned());
         }
         if !self.join && !self.founders.contains_key(&self.id) {
-            return Err(format!("node {} is not among the founders it was given", self.id));
+            return Err(format!("node {} is not among its initial members", self.id));
         }
         if self.heartbeat < Duration::from_millis(5) || shortest < self.heartbeat * 2 || longest < self.heartbeat * 4 {
             return Err(

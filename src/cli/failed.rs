@@ -61,7 +61,7 @@ impl CommandError {
             ErrorCode::Unavailable => "; see `switchboard status`, or try again when a majority of the nodes runs",
             ErrorCode::Unauthorized => "; give a key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME",
             ErrorCode::Forbidden => "; give another key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME",
-            ErrorCode::Compacted => "; leave out --from to begin with now",
+            ErrorCode::Compacted => "; omit --from to start at the current revision",
             _ if error.temporary => "; try again",
             _ => "",
         };

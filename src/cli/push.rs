@@ -211,7 +211,7 @@ fn named(flag: &str, names: &[String]) -> Result<Vec<String>, CommandError> {
     let given = names.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
     let given: Vec<String> = given.map(str::to_owned).collect();
     if given.is_empty() && !names.is_empty() {
-        return Err(CommandError::new(Exit::Usage, format!("{flag} is empty: give a name, or leave out the flag")));
+        return Err(CommandError::new(Exit::Usage, format!("{flag} is empty: give a name, or omit the flag")));
     }
     Ok(given)
 }

@@ -49,7 +49,7 @@ pub(super) fn of_gateway(args: &mut GatewayArgs) -> Result<(), ConfigError> {
             return Err(refused(
                 "directory",
                 address,
-                "nobody listens on port 0; give that of --listen-peer of the node",
+                "port 0 is no address of a node; give the port of --listen-peer of the node",
             ));
         }
     }

@@ -157,7 +157,7 @@ impl AuditRecords {
             position.0 > revision || !is_found || !record.texts().all(|text| is_within_limits(text))
         };
         match self.iter().find(is_wrong) {
-            Some((position, record)) => Err(format!("audit record {position:?} can't be so: {record:?}")),
+            Some((position, record)) => Err(format!("audit record {position:?} is invalid: {record:?}")),
             None if self.by_time.len() != self.len() || self.len() > all_max => {
                 Err(format!("there are {} audit records, and {} by time", self.len(), self.by_time.len()))
             }

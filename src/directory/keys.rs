@@ -222,7 +222,7 @@ impl ApiKeys {
             **name != key.name || !key.is_within_limits() || self.get(&key.hash) != Some(*key)
         };
         match self.by_name.iter().find(is_wrong) {
-            Some((name, key)) => Err(format!("the key {name} can't be so: {key:?}")),
+            Some((name, key)) => Err(format!("the key {name} is invalid: {key:?}")),
             None if self.by_hash.len() != self.len() => {
                 Err(format!("there are {} keys, and {} are found by their hash", self.len(), self.by_hash.len()))
             }

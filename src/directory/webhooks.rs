@@ -272,7 +272,7 @@ impl Directory {
             **id > self.revision || !webhook.is_within_limits(is_stored_user) || !is_within_limits(report, letters)
         };
         match self.webhooks.iter().find(is_wrong) {
-            Some((id, known)) => Err(format!("webhook {id} can't be so: {known:?}")),
+            Some((id, known)) => Err(format!("webhook {id} is invalid: {known:?}")),
             None if self.webhooks.len() > self.of_all_apps(WEBHOOKS_MAX) => {
                 Err(format!("there are {} webhooks", self.webhooks.len()))
             }

@@ -142,7 +142,7 @@ async fn empty(context: &SocketContext, plan: &DrainPlan) {
     context.refuse_clients(plan);
     let open = context.connection_limit.taken();
     let (rate_per_s, deadline_ms) = (plan.rate_per_s, plan.deadline_ms);
-    tracing::info!(open, rate_per_s, deadline_ms, "draining: clients are sent away");
+    tracing::info!(open, rate_per_s, deadline_ms, "draining: clients are asked to reconnect elsewhere");
     tell_all(context, plan).await;
     context.connection_limit.all_left().await;
 }

@@ -97,10 +97,12 @@ fn sentence(absentee: &Absentee) -> String {
 fn founding(absentees: Option<Vec<String>>) -> String {
     match absentees {
         Some(absentees) if !absentees.is_empty() => format!(
-            "the cluster is not founded yet: not all founders answer ({}); start them with the same --peers",
+            "the cluster is not founded yet: not all initial members answer ({}); start them with the same --peers",
             absentees.join("; ")
         ),
-        _ => String::from("the cluster is being founded; that needs all founders, started with the same --peers"),
+        _ => {
+            String::from("the cluster is being founded; that needs all initial members, started with the same --peers")
+        }
     }
 }
 

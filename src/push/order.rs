@@ -154,7 +154,7 @@ pub enum PushRefused {
     Unavailable(crate::view::FreshnessError),
     /// The result is unknown: only unreachable gateways may have the recipients, and the leases of
     /// these gateways are still valid.
-    #[error("{} can't be reached, and nobody else is there", gateways.join(", "))]
+    #[error("{} can't be reached, and no other gateway has a target", gateways.join(", "))]
     Unreached {
         /// Names of these gateways.
         gateways: Vec<Arc<str>>,

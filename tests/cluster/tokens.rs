@@ -168,7 +168,7 @@ async fn a_key_set_behind_https_is_read_from_whom_a_trusted_authority_vouches_fo
     let named = cluster.verb(&[&verify_other[..], &["--audience", "other"]].concat()).await;
     assert!(named.code == 0 && named.out.contains("bob"), "{named:?}");
     let stranger = cluster.verb(&verify).await;
-    assert!(stranger.code == 1 && stranger.err.contains("issued by nobody who is trusted"), "{stranger:?}");
+    assert!(stranger.code == 1 && stranger.err.contains("untrusted issuer"), "{stranger:?}");
     let wrong = cluster.verb(&["--ca-file", &private, "status"]).await;
     assert!(wrong.code == 2 && wrong.err.contains("holds no certificate"), "{wrong:?}");
 }

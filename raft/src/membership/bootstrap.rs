@@ -81,7 +81,7 @@ impl Bootstrap {
             return;
         }
         match &standing {
-            Standing::ShutOut(why) => error!(id = self.local.id, why, "this node is shut out of the cluster"),
+            Standing::ShutOut(why) => error!(id = self.local.id, why, "this node is excluded from the cluster"),
             Standing::Removed => error!(
                 id = self.local.id,
                 "this node was removed from the cluster and takes no part any more; stop it, and start it with an empty \
@@ -206,7 +206,7 @@ impl Bootstrap {
                 }
                 FoundingAnswer::OtherFounders { founders } => {
                     return self.set_standing(Standing::ShutOut(format!(
-                        "node {id} was told the founders {founders:?}, this node {ours:?}; give all the same ones",
+                        "node {id} has the initial members {founders:?}, this node {ours:?}; give all the same ones",
                         ours = self.founder_ids()
                     )));
                 }
@@ -226,11 +226,11 @@ impl Bootstrap {
         let address = self.founders.get(&id).map_or("", |addresses| &addresses.peer);
         match refusal {
             Refusal::Cluster { theirs, ours } => format!(
-                "the node at {address} belongs to cluster {ours:?}, this one to {theirs:?}; give all founders the same \
+                "the node at {address} belongs to cluster {ours:?}, this one to {theirs:?}; give all initial members the same \
                  --cluster, and one that was started under another name an empty directory"
             ),
             Refusal::WrongNode { wanted, here } => format!(
-                "node {here} answers at {address}, where node {wanted} was expected; give all founders the same --peers, with \
+                "node {here} answers at {address}, where node {wanted} was expected; give all initial members the same --peers, with \
                  the address of each"
             ),
             other => format!("the node at {address} refuses this one: {other}"),

@@ -37,7 +37,7 @@ pub(super) async fn await_successor(
         }
         Ok(None) => Err(ChangeError::Stopped),
         Err(_) => {
-            warn!(to, "leadership was handed over, and nobody took it; an election follows");
+            warn!(to, "leadership was transferred, and the target did not take it; an election follows");
             resign(&raft, term, to).await;
             Err(ChangeError::Unknown)
         }

@@ -153,13 +153,11 @@ pub(crate) enum Greeting {
 pub(crate) enum Refusal {
     #[error("it does not speak this protocol")]
     Garbage,
-    #[error("its hello has form {theirs}, this member knows form {ours}; upgrade the older node")]
+    #[error("it uses handshake version {theirs}, this node {ours}; upgrade the older node")]
     HelloForm { theirs: u8, ours: u8 },
     #[error("it speaks versions {theirs:?} of the protocol, this member {ours:?}; upgrade the older node")]
     Version { theirs: (u8, u8), ours: (u8, u8) },
-    #[error(
-        "it writes entries of form {writes}, this member reads forms {oldest} to {newest}; upgrade this member first"
-    )]
+    #[error("it writes log format {writes}, this member reads formats {oldest} to {newest}; upgrade this member first")]
     Format { writes: u8, oldest: u8, newest: u8 },
     #[error("it belongs to cluster {theirs:?}, this member to {ours:?}")]
     Cluster { theirs: String, ours: String },

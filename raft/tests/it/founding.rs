@@ -116,7 +116,7 @@ async fn founders_that_were_told_differently_do_not_begin() {
     cluster.start_with(told_otherwise).await.unwrap();
     cluster.start(3).await;
     let why = shut_out(&cluster, 1).await;
-    assert!(why.contains("founders"), "{why}");
+    assert!(why.contains("initial members"), "{why}");
     assert!(nobody_leads(&cluster, &[1, 2, 3]).await);
     // Once the settings are corrected, the cluster begins.
     cluster.stop(2).await;

@@ -72,7 +72,7 @@ impl ChangeLog for ChangeStream {
                 self.found = position;
                 Ok(())
             }
-            Ok(false) => Err(format!("{:?} has another position, because somebody else has written", self.key)),
+            Ok(false) => Err(format!("{:?} has another position, because another writer has changed it", self.key)),
             Err(error) => Err(error.to_string()),
         }
     }

@@ -233,7 +233,7 @@ impl Directory {
             !app.is_within_limits() || self.apps.with_key(&app.key) != Some(*app) || self.form() < FORM_6
         };
         if let Some(app) = self.apps.iter().find(is_wrong) {
-            return Err(format!("the app {} can't be so: {app:?}", app.id));
+            return Err(format!("the app {} is invalid: {app:?}", app.id));
         }
         if self.app_counts != self.count_apps() {
             return Err(format!("apps have {:?}, counted as {:?}", self.count_apps(), self.app_counts));

@@ -119,7 +119,7 @@ impl Directory {
                 && outbox.receivers.values().all(|known| is_within_limits(&known.report, &known.letters))
         };
         let wrong = self.outboxes.iter().find(|(app, outbox)| !is_right(app, outbox));
-        wrong.map_or(Ok(()), |(app, _)| Err(format!("the outbox of the app {app} can't be so")))
+        wrong.map_or(Ok(()), |(app, _)| Err(format!("the outbox of the app {app} is invalid")))
     }
 }
 

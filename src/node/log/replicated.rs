@@ -55,7 +55,7 @@ pub(crate) fn decode_entry(data: &[u8]) -> Result<Entry, String> {
         [FORM_3..=FORM_8, entry @ ..] => postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})")),
         [form, ..] => {
             let Formats { oldest, newest, .. } = FORMATS;
-            Err(format!("has form {form}, this release reads forms {oldest} to {newest}"))
+            Err(format!("has format {form}, this release reads formats {oldest} to {newest}"))
         }
         [] => Err("is empty".to_owned()),
     }

@@ -121,7 +121,7 @@ impl Route for ChangeRoute {
             }
             CourierNews::Gone => tracing::warn!(
                 webhook,
-                "the receiver of a webhook answered 410 Gone: nothing more is sent; remove the webhook, or register it anew"
+                "the receiver of a webhook answered 410 Gone: nothing more is sent; remove the webhook, or register it again"
             ),
         }
     }

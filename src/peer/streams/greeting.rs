@@ -182,7 +182,7 @@ async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<Cluste
     }
     let (read, mut writer) = stream.into_split();
     if preamble[..4] == PREAMBLE[..4] && preamble != PREAMBLE {
-        let why = format!("the hello has form {}, {} knows form {}", preamble[4], me.name, PREAMBLE[4]);
+        let why = format!("the caller uses handshake version {}, {} uses {}", preamble[4], me.name, PREAMBLE[4]);
         return refuse(&mut writer, "a caller", why).await;
     }
     if preamble != PREAMBLE {

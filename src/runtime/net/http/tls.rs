@@ -312,9 +312,9 @@ pub(super) fn cause_of<'a, T: Error + 'static>(mut error: &'a (dyn Error + 'stat
 
 fn of_certificate(why: &CertificateError) -> String {
     match why {
-        CertificateError::UnknownIssuer => String::from(
-            "its certificate was issued by nobody who is trusted here; a private authority is trusted with --ca-file",
-        ),
+        CertificateError::UnknownIssuer => {
+            String::from("its certificate has an untrusted issuer; a private authority is trusted with --ca-file")
+        }
         CertificateError::NotValidForNameContext { expected, presented } => {
             let names = if presented.is_empty() { String::from("nobody") } else { presented.join(", ") };
             format!("its certificate is not for {}, but for {names}", expected.to_str())

@@ -89,7 +89,7 @@ async fn a_certificate_is_checked_and_what_is_wrong_with_it_is_told() {
     };
     let (url, _unknown) = serve(&stranger, "127.0.0.1", |_| {}).await;
     let why = refused(&url).await;
-    assert!(why.contains("issued by nobody who is trusted") && why.contains("--ca-file"), "{why}");
+    assert!(why.contains("untrusted issuer") && why.contains("--ca-file"), "{why}");
     let (url, _forged) = serve(&impostor, "127.0.0.1", |_| {}).await;
     assert!(refused(&url).await.contains("not signed by the authority that it names"));
     let (url, _other) = serve(&trusted, "example.com", |_| {}).await;
