@@ -30,7 +30,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
-use crate::protocol::native::context::SocketContext;
+use crate::driver::Driver;
 use crate::session::registrar::RegistrarCommand;
 
 /// Interval between groups of `goodbye` frames. Short, so that a rate is a steady stream without
@@ -53,27 +53,30 @@ const LAST_ANSWERS: Duration = Duration::from_millis(100);
 
 /// Follows the drain mark of this gateway until `stop`: drains the gateway, or accepts clients
 /// again.
-pub(super) async fn follow_mark(context: &SocketContext, stop: &CancellationToken) {
-    let mut drains = context.replica.follow_drains();
+pub(super) async fn follow_mark(driver: &Driver, stop: &CancellationToken) {
+    let mut drains = driver.replica().follow_drains();
     let mut before: Option<DrainMark> = None;
     let follow = async {
         loop {
-            let mark =
-                drains.borrow_and_update().get(&*context.settings.id).filter(|mark| mark.session.is_none()).cloned();
+            let mark = drains
+                .borrow_and_update()
+                .get(&*driver.peers.settings.id)
+                .filter(|mark| mark.session.is_none())
+                .cloned();
             let changed = async {
                 let changes = |mark: &Option<DrainMark>, now: Option<&DrainMark>| {
                     mark.as_ref() != now.filter(|now| now.session.is_none())
                 };
-                // The sender lives as long as the replica, and `context` holds the replica.
-                let _ = drains.wait_for(|drains| changes(&mark, drains.get(&*context.settings.id))).await;
+                // The sender lives as long as the replica, and `driver` holds the replica.
+                let _ = drains.wait_for(|drains| changes(&mark, drains.get(&*driver.peers.settings.id))).await;
             };
             match &mark {
                 Some(mark) => {
                     tracing::info!(revision = mark.since, plan = ?mark.plan, "this gateway is drained by an operator");
                     let done = async {
-                        let all_left = send_away(context, &mark.plan).await;
+                        let all_left = send_away(driver, &mark.plan).await;
                         if !all_left {
-                            context.close_rest(CloseCode::Restart);
+                            driver.entrance.close_rest(CloseCode::Restart);
                         }
                         tracing::info!(all_left, "drained; it takes no clients until `switchboard gateways undrain`");
                         std::future::pending::<()>().await;
@@ -86,11 +89,11 @@ pub(super) async fn follow_mark(context: &SocketContext, stop: &CancellationToke
                 None => {
                     if before.is_some() {
                         tracing::info!(
-                            open = context.connection_limit.taken(),
+                            open = driver.entrance.connection_limit.taken(),
                             "the drain is lifted: this gateway takes clients again"
                         );
                     }
-                    context.take_clients_again();
+                    driver.entrance.take_clients_again();
                     changed.await;
                 }
             }
@@ -102,60 +105,60 @@ pub(super) async fn follow_mark(context: &SocketContext, stop: &CancellationToke
 
 /// Stops accepting clients and sends the connected ones away. Returns whether all of them have left
 /// before the deadline.
-pub(super) async fn send_away(context: &SocketContext, plan: &DrainPlan) -> bool {
+pub(super) async fn send_away(driver: &Driver, plan: &DrainPlan) -> bool {
     let deadline = Deadline::after(Duration::from_millis(plan.deadline_ms));
-    by_deadline(context, deadline, empty(context, plan)).await
+    by_deadline(driver, deadline, empty(driver, plan)).await
 }
 
 /// Drains the gateway because its process ends. Returns whether, before the deadline, all clients
 /// have left, are unregistered, and need nothing more from this process.
-pub(super) async fn send_away_for_good(context: &SocketContext, plan: &DrainPlan, deadline: Deadline) -> bool {
+pub(super) async fn send_away_for_good(driver: &Driver, plan: &DrainPlan, deadline: Deadline) -> bool {
     let done = async {
-        empty(context, plan).await;
-        unregistered(context).await;
-        while context.table.draining.awaits_clients() {
+        empty(driver, plan).await;
+        unregistered(driver).await;
+        while driver.table().draining.awaits_clients() {
             sleep(TICK).await;
         }
-        if context.table.detached().len() > 0 {
+        if driver.table().detached().len() > 0 {
             sleep(LAST_ANSWERS).await;
         }
     };
     tokio::select! {
-        done = by_deadline(context, deadline, done) => done,
-        never = close_stranded(context) => match never {},
+        done = by_deadline(driver, deadline, done) => done,
+        never = close_stranded(driver) => match never {},
     }
 }
 
-async fn by_deadline(context: &SocketContext, deadline: Deadline, done: impl Future<Output = ()>) -> bool {
+async fn by_deadline(driver: &Driver, deadline: Deadline, done: impl Future<Output = ()>) -> bool {
     let is_done = tokio::select! {
         done = deadline.limit(done) => done.is_ok(),
-        () = tell_progress(context) => false,
+        () = tell_progress(driver) => false,
     };
     if !is_done {
-        tracing::warn!(open = context.connection_limit.taken(), "the drain took too long; closing the rest");
+        tracing::warn!(open = driver.entrance.connection_limit.taken(), "the drain took too long; closing the rest");
     }
     is_done
 }
 
 /// Refuses new clients, tells all others to leave, and waits until all sockets are closed.
-async fn empty(context: &SocketContext, plan: &DrainPlan) {
-    context.refuse_clients(plan);
-    let open = context.connection_limit.taken();
+async fn empty(driver: &Driver, plan: &DrainPlan) {
+    driver.entrance.refuse_clients(plan);
+    let open = driver.entrance.connection_limit.taken();
     let (rate_per_s, deadline_ms) = (plan.rate_per_s, plan.deadline_ms);
     tracing::info!(open, rate_per_s, deadline_ms, "draining: clients are asked to reconnect elsewhere");
-    tell_all(context, plan).await;
-    context.connection_limit.all_left().await;
+    tell_all(driver, plan).await;
+    driver.entrance.connection_limit.all_left().await;
 }
 
 /// Waits until the closed connections are unregistered, as long as there is a leader.
-async fn unregistered(context: &SocketContext) {
+async fn unregistered(driver: &Driver) {
     let (tell, idle) = oneshot::channel();
-    if context.commands.send(RegistrarCommand::WhenIdle(tell)).await.is_err() {
+    if driver.peers.commands.send(RegistrarCommand::WhenIdle(tell)).await.is_err() {
         return;
     }
     let without_leader = async {
-        while context.lease.is_held() {
-            sleep(context.lease.left()).await;
+        while driver.peers.lease.is_held() {
+            sleep(driver.peers.lease.left()).await;
         }
     };
     tokio::select! {
@@ -166,25 +169,25 @@ async fn unregistered(context: &SocketContext) {
 }
 
 /// Closes draining clients that have no other gateway to go to.
-async fn close_stranded(context: &SocketContext) -> Infallible {
+async fn close_stranded(driver: &Driver) -> Infallible {
     let mut had_place = Instant::now();
     loop {
         sleep(TICK).await;
-        if context.lease.is_held() && !context.redirects.urls(&[]).is_empty() {
+        if driver.peers.lease.is_held() && !driver.entrance.redirects.urls(&[]).is_empty() {
             had_place = Instant::now();
         } else if had_place.elapsed() >= STRANDED_AFTER {
-            context.table.draining.give_up().iter().for_each(|told| told.close_drained());
+            driver.table().draining.give_up().iter().for_each(|told| told.close_drained());
         }
     }
 }
 
 /// Sends a `goodbye` frame to every client, at the rate of the plan.
-async fn tell_all(context: &SocketContext, plan: &DrainPlan) {
+async fn tell_all(driver: &Driver, plan: &DrainPlan) {
     let jitter = Duration::from_millis(plan.jitter_ms);
     let began = Instant::now();
     let mut ticks = interval(TICK);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut all = context.table.all().into_iter();
+    let mut all = driver.table().all().into_iter();
     let mut told: u128 = 0;
     while all.len() > 0 {
         ticks.tick().await;
@@ -193,15 +196,15 @@ async fn tell_all(context: &SocketContext, plan: &DrainPlan) {
             // The first client leaves at once, also at a slow rate.
             rate => 1 + u128::from(rate) * began.elapsed().as_millis() / 1000,
         };
-        let ways = context.redirects.urls(&plan.redirect_to);
-        let has_others = !ways.is_empty() || !context.redirects.urls(&[]).is_empty();
+        let ways = driver.entrance.redirects.urls(&plan.redirect_to);
+        let has_others = !ways.is_empty() || !driver.entrance.redirects.urls(&[]).is_empty();
         while told < due && all.len() > 0 {
             let slice = SLICE.min(usize::try_from(due - told).unwrap_or(SLICE));
             for handle in all.by_ref().take(slice) {
                 told += 1;
-                let close_reason = context.redirects.close_reason(CloseCode::Drain, jitter, &ways);
+                let close_reason = driver.entrance.redirects.close_reason(CloseCode::Drain, jitter, &ways);
                 match has_others {
-                    true => context.tell_to_leave(&handle, close_reason),
+                    true => driver.tell_to_leave(&handle, close_reason),
                     // No other gateway could serve the client until it comes back here.
                     false => handle.close(close_reason),
                 }
@@ -212,21 +215,21 @@ async fn tell_all(context: &SocketContext, plan: &DrainPlan) {
 }
 
 /// Logs the number of remaining clients at regular intervals, and never returns.
-async fn tell_progress(context: &SocketContext) {
+async fn tell_progress(driver: &Driver) {
     let mut ticks = interval(TELL_EVERY);
     ticks.tick().await;
     loop {
         ticks.tick().await;
-        tracing::info!(open = context.connection_limit.taken(), "draining: clients are leaving");
+        tracing::info!(open = driver.entrance.connection_limit.taken(), "draining: clients are leaving");
     }
 }
 
 /// Marks this gateway as draining in the directory, so that other gateways send it no clients. If
 /// that fails, its listener still refuses new clients.
-pub(super) async fn announce(context: &SocketContext, directory: &Directory, plan: DrainPlan) {
-    let Some(epoch) = context.lease.epoch() else { return };
-    let drain = Drain { gateway: context.settings.id.as_str().into(), session: Some(epoch), plan };
-    match directory.ask(DirectoryRequest::Drain(drain), context.settings.ask).await {
+pub(super) async fn announce(driver: &Driver, directory: &Directory, plan: DrainPlan) {
+    let Some(epoch) = driver.peers.lease.epoch() else { return };
+    let drain = Drain { gateway: driver.peers.settings.id.as_str().into(), session: Some(epoch), plan };
+    match directory.ask(DirectoryRequest::Drain(drain), driver.peers.settings.ask).await {
         Ok(Answer::Drained { changed: Ok(_), .. }) => {}
         Ok(answer) => tracing::info!(?answer, "the directory does not mark this gateway as draining"),
         Err(error) => tracing::info!(%error, "the directory could not be told that this gateway drains"),

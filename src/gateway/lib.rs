@@ -6,7 +6,9 @@
 //!
 //! Folders, in the order in which a client passes them:
 //!
-//! - `socket`: the upgrade, credentials and JSON frames of a client, and one task for each socket
+//! - `transport`: WebSocket and TCP; `admission`: origin, limits, credentials, redirects
+//! - `protocol`: our own one, goim and Pusher, as adapters of the `driver`, which has the life cycle
+//!   of every connection
 //! - `connection`: the state of one client: outbox, heartbeat, time-outs, replay buffer, close
 //!   reason
 //! - `table`: all connections and their topics; draining and detached clients
@@ -18,8 +20,6 @@
 //! - `upstream`: the operator's services, which admit clients and hear of their connections and
 //!   messages
 //! - `tokens`: verification of client tokens
-//! - `foreign`: registrations and sockets of clients that speak the protocol of another server;
-//!   `goim` and `pusher` are such protocols
 //!
 //! Files:
 //!
@@ -28,6 +28,7 @@
 //! - `lease`: the session and its deadline, which sockets check before they serve a client
 //! - `readiness`: whether the gateway should get clients, and what it waits for
 //! - `backend`, `feed`: the gateway behind the HTTP API; feeds that a directory node serves
+//! - `removed_apps`: the end of the clients of an app
 //! - `destinations`: where pushes to custom gateways may lead
 //! - `settings`, `metrics`: limits with their reasons; counters and gauges
 //!
@@ -43,6 +44,7 @@
 //! - The server sends a `goodbye` frame and a close frame before it closes a socket, unless the
 //!   protocol of the client has none.
 
+mod admission;
 mod backend;
 mod connection;
 mod delivery;
@@ -60,6 +62,7 @@ mod presence;
 pub mod probe;
 mod protocol;
 mod readiness;
+mod removed_apps;
 mod replica;
 mod session;
 mod settings;

@@ -23,15 +23,17 @@ use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::authenticator::Authenticator;
 use crate::backend::GatewayBackend;
 use crate::delivery::Deliveries;
+use crate::driver::{Driver, revocations};
 use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;
+use crate::peers::context::PeerContext;
 use crate::peers::{self, resume};
 use crate::presence::users::{self, UserFollowers};
 use crate::protocol::goim::{self, Goim};
-use crate::protocol::native::context::SocketContext;
-use crate::protocol::native::{removed_apps, revocations, upgrade};
+use crate::protocol::native::{self, Native};
 use crate::protocol::pusher::{self, Pusher};
 use crate::readiness::Readiness;
 use crate::replica::{self, Replica, WatchNews};
@@ -40,7 +42,7 @@ use crate::session::registrar::{Registrar, RegistrarChannels};
 use crate::session::{ExitReason, SessionKeeper};
 use crate::settings::{CLIENT_PATH, Settings, StartError};
 use crate::table::ConnectionTable;
-use crate::{destinations, drain};
+use crate::{destinations, drain, removed_apps};
 
 /// Registrations and unregistrations that wait for the registrar.
 const COMMANDS_MAX: usize = 16_384;
@@ -126,7 +128,7 @@ impl Gateway {
         let parts = Parts::build(settings, listeners, addresses, Threads::start(1, "lease")?);
         #[cfg(feature = "simulation")]
         let probe = parts.probe();
-        let readiness = parts.context.readiness.clone();
+        let readiness = parts.driver.entrance.readiness.clone();
         let mut life = JoinSet::new();
         life.spawn(parts.live(stop, kill));
         Ok(RunningGateway {
@@ -157,15 +159,15 @@ impl Listeners {
     fn serve(
         self,
         tasks: &mut JoinSet<()>,
-        context: &Arc<SocketContext>,
+        native: Arc<Native>,
         (serving, pusher): (Arc<GatewayBackend>, Arc<Pusher>),
         deliveries: Arc<Deliveries>,
         me: Arc<Identity>,
         end: &CancellationToken,
     ) {
-        let settings = &context.settings;
-        tasks.spawn(resume::report_late_broadcasts(Arc::clone(&context.peers), end.clone()));
-        tasks.spawn(peers::listen(self.peer, me, Arc::clone(&context.peers), deliveries, end.clone()));
+        let (driver, settings) = (&native.driver, &native.driver.peers.settings);
+        tasks.spawn(resume::report_late_broadcasts(Arc::clone(&driver.peers), end.clone()));
+        tasks.spawn(peers::listen(self.peer, me, Arc::clone(&driver.peers), deliveries, end.clone()));
         let of_api = settings.api.listener(&telemetry::process_name("gateway", &settings.id));
         let limits = ServeLimits {
             connections_max: settings.clients.connections_max.saturating_add(settings.clients.handshakes_max),
@@ -179,8 +181,9 @@ impl Listeners {
         let (of_services, signed) = api::routers(serving, settings.api.clone(), &settings.client_paths);
         tasks.spawn(pusher::counts::keep_counting(Arc::clone(&pusher), end.clone()));
         tasks.spawn(serve(self.api, of_services, of_api, end.clone()));
-        let mut of_clients = upgrade::router(Arc::clone(context)).merge(pusher::upgrade::router(pusher)).merge(signed);
-        if let Some(goim) = Goim::new(context) {
+        let mut of_clients =
+            native::upgrade::router(Arc::clone(&native)).merge(pusher::upgrade::router(pusher)).merge(signed);
+        if let Some(goim) = Goim::new(driver, &native.authenticator) {
             of_clients = of_clients.merge(goim::upgrade::router(Arc::clone(&goim)));
             if let Some(listener) = self.goim {
                 tasks.spawn(goim::listener::listen(listener, goim, end.clone()));
@@ -218,7 +221,7 @@ fn asked_for(settings: &Settings, nonce: Arc<str>, addresses: GatewayAddresses) 
 
 /// Parts and tasks of a gateway. The parts end in the order of the fields of [`StopSignals`].
 struct Parts {
-    context: Arc<SocketContext>,
+    driver: Arc<Driver>,
     directory: Directory,
     keeper: SessionKeeper<Directory>,
     tasks: JoinSet<()>,
@@ -229,12 +232,13 @@ struct Parts {
 }
 
 /// Starts the tasks that serve all clients: timers, token keys, online users, revocations.
-fn serve_clients(tasks: &mut JoinSet<()>, context: &Arc<SocketContext>, end: impl Fn() -> CancellationToken) {
-    tasks.spawn(look_after(Arc::clone(context), end()));
-    tasks.spawn(Arc::clone(context).keep_keys(end()));
-    let (following, table, replica) = (&context.following, &context.table, &context.replica);
-    tasks.spawn(users::keep_telling(Arc::clone(following), Arc::clone(table), Arc::clone(replica), end()));
-    tasks.spawn(revocations::enforce(Arc::clone(context), end()));
+fn serve_clients(tasks: &mut JoinSet<()>, native: &Native, end: impl Fn() -> CancellationToken) {
+    let Native { driver, authenticator, following } = native;
+    tasks.spawn(look_after(Arc::clone(driver), end()));
+    tasks.spawn(Arc::clone(authenticator).keep_keys(end()));
+    let (table, replica) = (Arc::clone(driver.table()), Arc::clone(&driver.peers.replica));
+    tasks.spawn(users::keep_telling(Arc::clone(following), table, replica, end()));
+    tasks.spawn(revocations::enforce(Arc::clone(&driver.peers), end()));
 }
 
 /// Signals that stop the parts, in this order.
@@ -246,20 +250,20 @@ struct StopSignals {
 
 /// Builds the backend of the HTTP API.
 fn backend(
-    context: &SocketContext,
+    driver: &Driver,
     directory: &Directory,
     deliveries: &Arc<Deliveries>,
     links: Links,
     nonce: &Arc<str>,
 ) -> Arc<GatewayBackend> {
-    let to_callers = Client::to_callers(Arc::clone(&context.settings.api.destinations));
-    let process = telemetry::process_name("gateway", &context.settings.id);
-    let router = Router::new(Arc::clone(&context.replica), Arc::clone(deliveries), links, to_callers, process);
+    let to_callers = Client::to_callers(Arc::clone(&driver.peers.settings.api.destinations));
+    let process = telemetry::process_name("gateway", &driver.peers.settings.id);
+    let router = Router::new(Arc::clone(&driver.peers.replica), Arc::clone(deliveries), links, to_callers, process);
     Arc::new(GatewayBackend {
-        settings: Arc::clone(&context.settings),
+        settings: Arc::clone(&driver.peers.settings),
         directory: directory.clone(),
-        readiness: context.readiness.clone(),
-        peers: Arc::clone(&context.peers),
+        readiness: driver.entrance.readiness.clone(),
+        peers: Arc::clone(&driver.peers),
         router,
         nodes: NodeClients::new(directory.routes()),
         nonce: Arc::clone(nonce),
@@ -309,17 +313,14 @@ impl Parts {
             destinations::outside_cluster(destinations, listeners.addresses(), nodes, &directory, &replica);
         let settings = Arc::new(settings);
         let (commands, commands_out) = mpsc::channel(COMMANDS_MAX);
-        let context = Arc::new(SocketContext::new(
-            Arc::clone(&settings),
-            meters.clone(),
-            Arc::clone(&table),
-            Arc::clone(&lease),
-            Arc::clone(&replica),
-            commands,
-            QueryLinks::for_questions(&settings.cluster, &name, directory.routes().clone()),
-        ));
+        let queries = QueryLinks::for_questions(&settings.cluster, &name, directory.routes().clone());
+        let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
+        let peers = Arc::new(PeerContext::new(Arc::clone(&settings), meters.clone(), parts, commands, queries));
+        let driver = Arc::new(Driver::new(Arc::clone(&peers)));
+        let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), meters.clone()));
+        let native = Arc::new(Native { driver: Arc::clone(&driver), authenticator, following: Arc::default() });
         let ours =
-            Arc::new(DirectoryEventHandler::new(Arc::clone(&table), Arc::clone(&lease), context.commands.clone()));
+            Arc::new(DirectoryEventHandler::new(Arc::clone(&table), Arc::clone(&lease), driver.peers.commands.clone()));
         let ((session, session_out), (fenced, fenced_out)) = (watch::channel(None), watch::channel(0));
         let keeper = SessionKeeper {
             ask: directory.for_leases(settings.lease * 3 / 10),
@@ -334,7 +335,7 @@ impl Parts {
             session,
             fenced: fenced_out,
             no_quorum: Arc::new(Mutex::new(None)),
-            obstacles: Arc::clone(&context.readiness.obstacles),
+            obstacles: Arc::clone(&driver.entrance.readiness.obstacles),
             on_renewal: replica.renewal_observer(),
         };
         let channels = RegistrarChannels { commands: commands_out, session: session_out, fenced };
@@ -347,33 +348,33 @@ impl Parts {
         );
         let deliveries = Arc::new(Deliveries::new(table, lease, Arc::clone(&replica), meters, settings.peers.clone()));
         let links = Links::new(&settings.cluster, &name, directory.routes().clone());
-        let serving = backend(&context, &directory, &deliveries, links, &nonce);
-        let pusher = Pusher::new(&context, serving.clone());
-        let news = pass_on(ours, Arc::clone(&context.following), Arc::clone(&pusher));
+        let serving = backend(&driver, &directory, &deliveries, links, &nonce);
+        let pusher = Pusher::new(&driver, &native.following, serving.clone());
+        let news = pass_on(ours, Arc::clone(&native.following), Arc::clone(&pusher));
         let ends = StopSignals::default();
         let rest = || ends.rest.clone();
         let mut tasks = JoinSet::new();
         tasks.spawn(registrar.run(rest()));
         tasks.spawn(replica::follow(replica, directory.clone(), news, rest()));
-        serve_clients(&mut tasks, &context, rest);
-        tasks.spawn(removed_apps::enforce(Arc::clone(&context), Arc::clone(&deliveries.sockets), rest()));
+        serve_clients(&mut tasks, &native, rest);
+        tasks.spawn(removed_apps::enforce(peers, Arc::clone(&deliveries.sockets), rest()));
         let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());
         let me = Arc::new(Identity { cluster, name, nonce, tls });
-        listeners.serve(&mut tasks, &context, (serving, pusher), deliveries, me, &ends.rest);
-        Self { context, directory, keeper, tasks, ends, threads }
+        listeners.serve(&mut tasks, native, (serving, pusher), deliveries, me, &ends.rest);
+        Self { driver, directory, keeper, tasks, ends, threads }
     }
 
     #[cfg(feature = "simulation")]
     fn probe(&self) -> crate::probe::Probe {
-        let SocketContext { table, lease, replica, .. } = &*self.context;
+        let PeerContext { table, lease, replica, .. } = &*self.driver.peers;
         crate::probe::Probe { table: Arc::clone(table), lease: Arc::clone(lease), replica: Arc::clone(replica) }
     }
 
     /// Serves until `stop`, `kill` or a failure. After `stop` the gateway is drained.
     async fn live(self, stop: CancellationToken, kill: CancellationToken) -> Result<(), ExitReason> {
-        let Self { context, directory, keeper, mut tasks, ends, threads } = self;
-        let _sockets = AbortOnDrop(Arc::clone(&context.tasks));
-        tasks.spawn(follow_mark(Arc::clone(&context), stop.clone(), ends.rest.clone()));
+        let Self { driver, directory, keeper, mut tasks, ends, threads } = self;
+        let _sockets = AbortOnDrop(Arc::clone(&driver.tasks));
+        tasks.spawn(follow_mark(Arc::clone(&driver), stop.clone(), ends.rest.clone()));
         let mut session = JoinSet::new();
         session.spawn_on(keeper.run(ends.session.clone()), &threads.handle());
         let broken = tokio::select! {
@@ -386,11 +387,11 @@ impl Parts {
             }),
         };
         // These two deadlines limit every wait from here on.
-        let drained_by = Deadline::after(context.settings.drain);
+        let drained_by = Deadline::after(driver.peers.settings.drain);
         let ended_by = drained_by.extended(AFTER_DRAIN);
         let in_order = match &broken {
             None => {
-                let end = end_in_order(&context, &directory, &mut session, &ends, drained_by);
+                let end = end_in_order(&driver, &directory, &mut session, &ends, drained_by);
                 kill.run_until_cancelled(end).await
             }
             Some(ended) => {
@@ -401,9 +402,9 @@ impl Parts {
             }
         };
         if in_order.is_none() {
-            close_remaining(&context).await;
+            close_remaining(&driver).await;
         }
-        context.tasks.shutdown().await;
+        driver.tasks.shutdown().await;
         ends.rest.cancel();
         session.shutdown().await;
         let requests = async { while tasks.join_next().await.is_some() {} };
@@ -418,22 +419,22 @@ impl Parts {
 
 /// Drains the gateway until the deadline, closes the remaining clients, and ends the session last.
 async fn end_in_order(
-    context: &SocketContext,
+    driver: &Driver,
     directory: &Directory,
     session: &mut JoinSet<Result<(), ExitReason>>,
     ends: &StopSignals,
     drained_by: Deadline,
 ) -> Result<(), ExitReason> {
-    let plan = context.settings.drain_plan(context.connection_limit.taken());
+    let plan = driver.peers.settings.drain_plan(driver.entrance.connection_limit.taken());
     let announced = async {
-        drain::announce(context, directory, plan.clone()).await;
+        drain::announce(driver, directory, plan.clone()).await;
         std::future::pending::<()>().await;
     };
     tokio::select! {
         () = announced => {}
-        _ = drain::send_away_for_good(context, &plan, drained_by) => {}
+        _ = drain::send_away_for_good(driver, &plan, drained_by) => {}
     }
-    close_remaining(context).await;
+    close_remaining(driver).await;
     ends.session.cancel();
     let ended = Deadline::after(END_SESSION).limit(session.join_next()).await;
     if ended.is_err() {
@@ -444,12 +445,12 @@ async fn end_in_order(
 
 /// Closes the remaining clients. The caller aborts sockets that do not take the last frames in
 /// time.
-async fn close_remaining(context: &SocketContext) {
-    context.close_all(CloseCode::Restart);
+async fn close_remaining(driver: &Driver) {
+    driver.entrance.close_all(CloseCode::Restart);
     let _ = Deadline::after(GOODBYE_TIMEOUT)
         .limit(async {
-            context.connection_limit.all_left().await;
-            if let Some(upstream) = &context.upstream {
+            driver.entrance.connection_limit.all_left().await;
+            if let Some(upstream) = &driver.upstream {
                 upstream.settled().await;
             }
         })
@@ -457,9 +458,9 @@ async fn close_remaining(context: &SocketContext) {
 }
 
 /// Follows the drain mark of this gateway until `stop`, then waits for `end`.
-async fn follow_mark(context: Arc<SocketContext>, stop: CancellationToken, end: CancellationToken) {
+async fn follow_mark(driver: Arc<Driver>, stop: CancellationToken, end: CancellationToken) {
     tokio::select! {
-        () = drain::follow_mark(&context, &stop) => end.cancelled().await,
+        () = drain::follow_mark(&driver, &stop) => end.cancelled().await,
         () = end.cancelled() => {}
     }
 }
@@ -469,24 +470,24 @@ fn settle(ended: Result<Result<(), ExitReason>, JoinError>) -> Result<(), ExitRe
 }
 
 /// Turns the timer wheel, forgets expired detached clients and updates gauges, until `stop`.
-pub(super) async fn look_after(context: Arc<SocketContext>, stop: CancellationToken) {
-    let mut ticks = interval(context.wheel.tick());
+pub(super) async fn look_after(driver: Arc<Driver>, stop: CancellationToken) {
+    let mut ticks = interval(driver.wheel.tick());
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut shown = Instant::now();
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
-        context.wheel.turn(context.now_ms());
-        context.table.expire_detached(context.now_ms());
+        driver.wheel.turn(driver.now_ms());
+        driver.table().expire_detached(driver.now_ms());
         if shown.elapsed() >= SHOW_EVERY {
             shown = Instant::now();
-            context.meters.connections(context.connection_limit.taken());
-            context.meters.queued_bytes(context.outbox_bytes());
-            context.meters.pending(context.pending());
-            context.meters.detached(context.table.detached().len(), context.common.replay_bytes());
-            context.meters.upstream_waiting(context.upstream.as_ref().map_or(0, |upstream| upstream.waiting()));
-            context.meters.draining(context.table.draining.is_draining());
-            context.meters.subscriptions(context.table.subscriptions().figures());
-            context.replica.show_figures();
-            context.peers.event_cache.lock().expire(context.now_ms());
+            driver.meters().connections(driver.entrance.connection_limit.taken());
+            driver.meters().queued_bytes(driver.peers.common.outbox_bytes());
+            driver.meters().pending(driver.peers.common.pending());
+            driver.meters().detached(driver.table().detached().len(), driver.peers.common.replay_bytes());
+            driver.meters().upstream_waiting(driver.upstream.as_ref().map_or(0, |upstream| upstream.waiting()));
+            driver.meters().draining(driver.table().draining.is_draining());
+            driver.meters().subscriptions(driver.table().subscriptions().figures());
+            driver.replica().show_figures();
+            driver.peers.event_cache.lock().expire(driver.now_ms());
         }
     }
 }

@@ -456,7 +456,7 @@ mod tests {
         let revocation = Revocation { issued_before_ms: 1, until_ms: 2 };
         let revoke = DirectoryRequest::RevokeTokens { user: "ann".into(), revocation };
         assert_eq!(directory.ask(revoke.clone(), ANSWER_TIMEOUT).await, Ok(Answer::Changed(Ok(7))));
-        assert_eq!(node.await.unwrap(), revoke.into());
+        assert_eq!(node.await.unwrap(), revoke);
     }
 
     #[tokio::test]
@@ -475,7 +475,7 @@ mod tests {
         let remove = DirectoryRequest::RemoveKey { name: "shop".into() };
         assert!(is_unknown_key(&remove, &refused(ChangeRefusal::NoMember)));
         assert!(!is_unknown_key(&remove, &refused(ChangeRefusal::Conflict)));
-        let change = DirectoryRequest::from(DirectoryRequest::Change(GroupChange::Remove { id: 1 }));
+        let change = DirectoryRequest::Change(GroupChange::Remove { id: 1 });
         assert!(!is_unknown_key(&change, &refused(ChangeRefusal::NoMember)));
     }
 

@@ -31,7 +31,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::alone as backend;
+use super::testing as backend;
 use super::{ApiLimits, router};
 use switchboard_test_support::{patience, scaled};
 

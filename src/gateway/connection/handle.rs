@@ -5,21 +5,20 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use switchboard_directory::limits::CODE_SUPERSEDED;
 use switchboard_directory::{Epoch, Policy, Reason, Register, Release, Revision, Serial};
-use switchboard_wire::client::PushTail;
 use switchboard_wire::close::CloseCode;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::close_reason::CloseReason;
-use super::heartbeat::{ClientHeartbeat, HeartbeatTiming};
-use super::outbox::{BufferLimits, Burst, ConnectionGrant, InFlightPushes, Outbox, json_push};
+use super::heartbeat::{ClientHeartbeat, HeartbeatTiming, Liveness};
+use super::outbox::{BufferLimits, Burst, ConnectionGrant, GrantNotice, InFlightPushes, Outbox, OutgoingPush};
 use crate::connection::permissions::ClientPermissions;
-use crate::connection::reply::Reply;
+use crate::connection::reply::{Notice, Reply};
 use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;
 use crate::settings::Settings;
 use crate::tokens::Grant;
-use crate::transport::frames::Frames;
+use crate::transport::frames::{Frames, Framing};
 
 /// Identity of a client, and the data about it that the directory shows.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +28,23 @@ pub(crate) struct ClientInfo {
     pub(crate) remote: Option<Arc<str>>,
     pub(crate) meta: Option<Arc<str>>,
     pub(crate) connected_at_ms: u64,
+}
+
+/// Protocol of a client. Only clients of our own one can resume, understand a `goodbye`, and are
+/// heard before their registration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClientKind {
+    Native,
+    Goim,
+    Pusher,
+}
+
+impl ClientKind {
+    pub(super) const COUNT: usize = 3;
+
+    pub(crate) const fn is_native(self) -> bool {
+        matches!(self, Self::Native)
+    }
 }
 
 /// Function that returns the bytes which one request can send to a user, if the user's app has a
@@ -50,7 +66,7 @@ impl std::fmt::Debug for RequestBytes {
 pub(crate) struct ConnectionContext {
     started: Instant,
     outbox_limits: BufferLimits,
-    request_bytes: Arc<RequestBytes>,
+    request_bytes: RequestBytes,
     /// Replay buffers: limits per client, bytes of all together, time to resume, and bytes in use.
     replay_limits: BufferLimits,
     replay_bytes_max: i64,
@@ -68,10 +84,6 @@ pub(crate) struct ConnectionContext {
     exclusive: bool,
     outbox_bytes: AtomicI64,
     pending: AtomicUsize,
-    /// Whether these are second registrations of clients.
-    is_alias: bool,
-    /// Whether the clients speak the protocol of another server.
-    is_foreign: bool,
     pub(crate) meters: GatewayMetrics,
 }
 
@@ -82,7 +94,7 @@ impl ConnectionContext {
         Self {
             started: Instant::now(),
             outbox_limits: BufferLimits { messages: clients.outbox_messages_max, bytes: clients.outbox_bytes_max },
-            request_bytes: Arc::default(),
+            request_bytes: RequestBytes::default(),
             replay_limits: BufferLimits { messages: clients.resume_messages_max, bytes: clients.resume_bytes_max },
             replay_bytes_max: i64::try_from(clients.resume_bytes_in_all_max).unwrap_or(i64::MAX),
             resume_window_ms: millis(clients.resume_window),
@@ -100,8 +112,6 @@ impl ConnectionContext {
             exclusive: settings.is_exclusive(),
             outbox_bytes: AtomicI64::new(0),
             pending: AtomicUsize::new(0),
-            is_alias: false,
-            is_foreign: false,
             meters,
         }
     }
@@ -138,6 +148,10 @@ impl ConnectionContext {
 #[derive(Debug)]
 pub(crate) struct Handle {
     pub(crate) client: ClientInfo,
+    pub(crate) kind: ClientKind,
+    /// First registration of the socket, if this one is an *alias*: a further name of the client.
+    /// Pushes to an alias reach the same socket; broadcasts to all clients and drains pass it by.
+    owner: Option<Arc<Self>>,
     context: Arc<ConnectionContext>,
     serial: AtomicU64,
     opened_ms: u64,
@@ -153,6 +167,8 @@ impl Handle {
     pub(crate) fn new(client: ClientInfo, context: Arc<ConnectionContext>, now_ms: u64) -> Self {
         Self {
             client,
+            kind: ClientKind::Native,
+            owner: None,
             serial: AtomicU64::new(0),
             opened_ms: now_ms,
             heartbeat: ClientHeartbeat::new(now_ms, context.heartbeat),
@@ -171,10 +187,40 @@ impl Handle {
         self
     }
 
+    /// Makes this the handle of a client of another protocol.
+    pub(crate) fn speaking(mut self, kind: ClientKind, liveness: Liveness) -> Self {
+        (self.kind, self.heartbeat.liveness) = (kind, liveness);
+        self
+    }
+
+    /// Applies this policy instead of that of the gateway.
+    pub(crate) fn with_policy(self, policy: Policy) -> Self {
+        Self { policy: Some(policy), ..self }
+    }
+
+    /// Creates the handle for a further name of the client.
+    pub(crate) fn alias(self: &Arc<Self>, client: ClientInfo, policy: Policy) -> Self {
+        let alias = Self::new(client, Arc::clone(&self.context), self.context.now_ms());
+        Self { owner: Some(Arc::clone(self)), ..alias.speaking(self.kind, Liveness::Unchecked).with_policy(policy) }
+    }
+
+    pub(crate) fn is_alias(&self) -> bool {
+        self.owner.is_some()
+    }
+
+    /// Takes the notice of a grant that the client is not told of.
+    pub(crate) fn take_notice(&self) -> Option<GrantNotice> {
+        self.outbox().take_notice()
+    }
+
     /// Creates a fresh handle for the same client, to register it once more.
     pub(crate) fn for_retry(&self, now_ms: u64) -> Self {
         let fresh = Self::new(self.client.clone(), Arc::clone(&self.context), now_ms);
-        Self { permissions: self.permissions.clone(), policy: self.policy, ..fresh }
+        Self {
+            permissions: self.permissions.clone(),
+            policy: self.policy,
+            ..fresh.speaking(self.kind, self.heartbeat.liveness)
+        }
     }
 
     /// Serial of the connection; 0 until the registrar assigns one.
@@ -185,7 +231,7 @@ impl Handle {
     /// Assigns the serial. From now on the gateway reads what the client sends.
     pub(crate) fn assign_serial(&self, serial: Serial) {
         self.serial.store(serial, Ordering::Release);
-        self.wake.notify_one();
+        self.wake();
     }
 
     /// Session and grant with which the directory holds the connection, if it is registered.
@@ -317,7 +363,7 @@ impl Handle {
     /// Records that the registration is committed. The client is told once.
     pub(crate) fn set_granted(&self, grant: ConnectionGrant, revision: Revision) {
         if self.change(|outbox| outbox.set_granted(grant, revision)) {
-            self.wake.notify_one();
+            self.wake();
         }
     }
 
@@ -336,7 +382,7 @@ impl Handle {
     /// Returns `false` if the client was asked before, or can't be served until then.
     pub(crate) fn drain(&self, reason: CloseReason, close_ms: u64) -> bool {
         let is_asked = self.outbox().drain(reason, close_ms);
-        self.wake.notify_one();
+        self.wake();
         is_asked
     }
 
@@ -353,7 +399,7 @@ impl Handle {
     /// Closes the connection. The first reason counts, unless a later one stops it at once.
     pub(crate) fn close(&self, reason: impl Into<CloseReason>) {
         self.change(|outbox| outbox.close(reason.into()));
-        self.wake.notify_one();
+        self.wake();
     }
 
     /// Lets `queue` add messages for the connection of this session; they are written together.
@@ -364,22 +410,22 @@ impl Handle {
             !outbox.is_stalled()
         });
         if is_news {
-            self.wake.notify_one();
+            self.wake();
         }
     }
 
     /// Queues the answer to a request. The client gets it after its `welcome`.
     pub(crate) fn reply(&self, reply: Reply) {
         self.outbox().reply(reply);
-        self.wake.notify_one();
+        self.wake();
     }
 
     /// Queues a notice that the client asked for, and closes a client that does not read.
-    pub(crate) fn notice(&self, text: &Arc<str>) {
-        if self.change(|outbox| outbox.notice(text, self.context.outbox_limits)) {
+    pub(crate) fn notice(&self, notice: Notice) {
+        if self.change(|outbox| outbox.notice(notice, self.context.outbox_limits)) {
             self.context.meters.slow_consumer();
         }
-        self.wake.notify_one();
+        self.wake();
     }
 
     /// Reason for which the connection is closing.
@@ -389,7 +435,7 @@ impl Handle {
 
     /// Wakes the socket's task: there may be something to write, or to read again.
     pub(crate) fn wake(&self) {
-        self.wake.notify_one();
+        self.owner.as_deref().unwrap_or(self).wake.notify_one();
     }
 
     /// Waits until the connection is closing. Other wake-ups are lost meanwhile.
@@ -405,25 +451,19 @@ impl Handle {
     }
 
     /// Takes what is due to be written. While the client may not be served, that is at most a close
-    /// reason.
-    pub(crate) fn take(&self) -> Burst {
-        self.take_as(json_push)
-    }
-
-    /// Takes what is due, as [`Self::take`], for another protocol. `encode` adds a push to the
-    /// frames, and returns `false` if the client does not want it.
-    pub(crate) fn take_as(&self, encode: impl FnMut(&mut Frames, u64, Revision, &Arc<PushTail>) -> bool) -> Burst {
+    /// reason. `encode` adds a push to the frames, and returns `false` if the client does not want it.
+    pub(crate) fn take(&self, framing: Framing, encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool) -> Burst {
         let mut outbox = self.outbox();
         if !outbox.is_ending() && !self.serves(&outbox) {
-            return Burst::default();
+            return Burst::new(framing);
         }
         let replay_bytes = outbox.replay_bytes();
-        let burst = outbox.take_as(self.context.burst_bytes, self.context.current_replay_limits(), encode);
+        let burst = outbox.take_as(self.context.burst_bytes, self.replay_limits(), framing, encode);
         let (difference, has_more) = (outbox.replay_bytes() as i64 - replay_bytes as i64, outbox.has_more());
         drop(outbox);
         self.context.add_replay_bytes(difference);
         if has_more {
-            self.wake.notify_one();
+            self.wake();
         }
         burst
     }
@@ -478,7 +518,6 @@ impl Handle {
 }
 
 mod detached;
-mod foreign;
 mod queue;
 mod timeouts;
 use queue::OutboxWriter;

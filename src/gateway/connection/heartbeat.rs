@@ -8,6 +8,7 @@
 //! Times are in milliseconds since the gateway started.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 /// Interval of pings, and the longest silence of a client, in milliseconds.
 #[derive(Debug, Clone, Copy)]
@@ -17,9 +18,6 @@ pub(super) struct HeartbeatTiming {
 }
 
 impl HeartbeatTiming {
-    /// No pings, and no limit of silence. Sums with the current time do not overflow.
-    pub(super) const NEVER: Self = Self { heartbeat_ms: u64::MAX / 4, silence_ms: u64::MAX / 4 };
-
     /// Silence after which a client that answers `ping` frames gets a control ping. Most of the
     /// time for an answer is left then.
     fn patience_ms(self) -> u64 {
@@ -27,10 +25,29 @@ impl HeartbeatTiming {
     }
 }
 
+/// Rule by which a client counts as alive.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Liveness {
+    /// It answers the pings of the gateway.
+    Pinged,
+    /// It sends signs of life by itself. After a silence it gets a control ping, and time to answer.
+    /// That time also covers a sign of life that waits in the socket of a stalled process.
+    Expected { silence_ms: u32, answer_ms: u32 },
+    /// It is an alias, and lives as long as its client.
+    Unchecked,
+}
+
+impl Liveness {
+    pub(crate) fn expected(silence: Duration, answer: Duration) -> Self {
+        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
+        Self::Expected { silence_ms: millis(silence), answer_ms: millis(answer) }
+    }
+}
+
 /// Pings that are due for a client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Pings {
-    /// Frame of type `ping`.
+    /// Heartbeat, at which a client of our protocol gets a frame of type `ping`.
     pub(crate) frame: bool,
     /// Control ping of the WebSocket protocol.
     pub(crate) control: bool,
@@ -55,6 +72,7 @@ pub(super) struct ClientHeartbeat {
     control_ms: AtomicU64,
     /// Whether the last `ping` frame was answered.
     answers: AtomicBool,
+    pub(super) liveness: Liveness,
 }
 
 impl ClientHeartbeat {
@@ -64,6 +82,7 @@ impl ClientHeartbeat {
             ping_ms: AtomicU64::new(now_ms + timing.heartbeat_ms),
             control_ms: AtomicU64::new(0),
             answers: AtomicBool::new(false),
+            liveness: Liveness::Pinged,
         }
     }
 
@@ -79,19 +98,36 @@ impl ClientHeartbeat {
 
     /// Time at which the client counts as gone, unless it gives a sign of life before.
     pub(super) fn over_ms(&self, timing: HeartbeatTiming) -> u64 {
-        self.heard_ms.load(Ordering::Relaxed) + timing.silence_ms
+        let (heard_ms, asked_ms) = (self.heard_ms.load(Ordering::Relaxed), self.control_ms.load(Ordering::Relaxed));
+        match self.liveness {
+            Liveness::Pinged => heard_ms + timing.silence_ms,
+            Liveness::Expected { answer_ms, .. } if asked_ms > heard_ms => asked_ms + u64::from(answer_ms),
+            Liveness::Expected { .. } | Liveness::Unchecked => u64::MAX,
+        }
+    }
+
+    /// Silence that a client is told of when it is closed.
+    pub(super) fn silence_ms(&self, timing: HeartbeatTiming) -> u64 {
+        match self.liveness {
+            Liveness::Expected { silence_ms, .. } => silence_ms.into(),
+            Liveness::Pinged | Liveness::Unchecked => timing.silence_ms,
+        }
     }
 
     /// Returns the pings that are due, and the time of the next check.
     pub(super) fn beat(&self, now_ms: u64, timing: HeartbeatTiming) -> (Pings, u64) {
+        let (patience_ms, has_pongs) = match self.liveness {
+            Liveness::Pinged => (timing.patience_ms(), true),
+            Liveness::Expected { silence_ms, .. } => (silence_ms.into(), false),
+            Liveness::Unchecked => return (Pings::default(), u64::MAX),
+        };
         let heard_ms = self.heard_ms.load(Ordering::Relaxed);
         let silent_ms = now_ms.saturating_sub(heard_ms);
         let mut ping_ms = self.ping_ms.load(Ordering::Relaxed);
         let frame = now_ms >= ping_ms;
         let mut is_asked = self.control_ms.load(Ordering::Relaxed) > heard_ms;
-        let answers = if frame { self.answers.swap(false, Ordering::Relaxed) } else { true };
-        let control =
-            !is_asked && (silent_ms >= timing.patience_ms() || !answers && silent_ms >= timing.heartbeat_ms / 2);
+        let answers = if frame && has_pongs { self.answers.swap(false, Ordering::Relaxed) } else { true };
+        let control = !is_asked && (silent_ms >= patience_ms || !answers && silent_ms >= timing.heartbeat_ms / 2);
         if frame {
             ping_ms = now_ms + timing.heartbeat_ms;
             self.ping_ms.store(ping_ms, Ordering::Relaxed);
@@ -100,7 +136,7 @@ impl ClientHeartbeat {
             self.control_ms.store(now_ms, Ordering::Relaxed);
             is_asked = true;
         }
-        let control_ms = if is_asked { u64::MAX } else { heard_ms + timing.patience_ms() };
+        let control_ms = if is_asked { u64::MAX } else { heard_ms + patience_ms };
         (Pings { frame, control }, ping_ms.min(control_ms))
     }
 }

@@ -1,10 +1,11 @@
-//! One connected client: its outbox, heartbeat, timeouts and WebSocket.
+//! One connected client: its outbox, heartbeat, timeouts and replay buffer.
 
 pub(super) mod close_reason;
 pub(super) mod handle;
-mod heartbeat;
+pub(super) mod heartbeat;
 pub(super) mod outbox;
 pub(super) mod permissions;
+pub(super) mod publication;
 mod replay_buffer;
 pub(super) mod reply;
 pub(super) mod timer_wheel;

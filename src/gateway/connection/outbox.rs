@@ -33,9 +33,10 @@ use tokio::sync::oneshot;
 
 use super::close_reason::CloseReason;
 use super::heartbeat::Pings;
-use crate::connection::reply::Reply;
+use super::publication::Publication;
+use crate::connection::reply::{Notice, Reply};
 use crate::delivery_results::Ticket;
-use crate::transport::frames::Frames;
+use crate::transport::frames::{Frames, Framing};
 use phase::{DrainNotice, Phase};
 use registration::Registration;
 use resumption::{Replay, Resumption};
@@ -50,6 +51,7 @@ const IDLE_CAPACITY: usize = 16;
 #[derive(Debug)]
 struct Push {
     tail: Arc<PushTail>,
+    publication: Option<Arc<Publication>>,
     epoch: Epoch,
     ticket: Option<(Ticket, Ack)>,
 }
@@ -57,12 +59,21 @@ struct Push {
 impl Push {
     /// Message whose sender does not wait for a result, for any session.
     fn without_ticket(tail: Arc<PushTail>) -> Self {
-        Self { tail, epoch: 0, ticket: None }
+        Self { tail, publication: None, epoch: 0, ticket: None }
     }
 
     fn bytes(&self) -> usize {
         self.tail.bytes() + MESSAGE_OVERHEAD
     }
+}
+
+/// Message that is added to an outbox.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct PushContent<'a> {
+    /// Encoding in our protocol, whose size counts for the limits.
+    pub(crate) tail: &'a Arc<PushTail>,
+    /// The message itself, for a client of another protocol.
+    pub(crate) publication: Option<&'a Arc<Publication>>,
 }
 
 /// Limits of a queue.
@@ -188,6 +199,10 @@ impl Outbox {
         self.grant().is_some() && !self.resumption.is_in_progress() && self.has_due_push()
     }
 
+    pub(super) fn is_resuming(&self) -> bool {
+        self.resumption.is_in_progress()
+    }
+
     fn has_due_push(&self) -> bool {
         self.pushes.front().is_some_and(|next| !self.registration.awaits_grant_of(next.epoch))
     }
@@ -258,7 +273,7 @@ impl Outbox {
     pub(super) fn push(
         &mut self,
         epoch: Epoch,
-        tail: &Arc<PushTail>,
+        PushContent { tail, publication }: PushContent<'_>,
         ticket: Option<(Ticket, Ack)>,
         limits: BufferLimits,
     ) -> EnqueueOutcome {
@@ -270,7 +285,7 @@ impl Outbox {
             settle(ticket, TargetStatus::Queued);
             return EnqueueOutcome::Elsewhere;
         }
-        let push = Push { tail: Arc::clone(tail), epoch, ticket };
+        let push = Push { tail: Arc::clone(tail), publication: publication.cloned(), epoch, ticket };
         let queued = self.queued.plus(&push);
         // A single message fits whatever its size: the size of its body was checked on entry.
         if queued.messages > 1 && queued.exceeds(limits) {
@@ -295,12 +310,12 @@ impl Outbox {
     }
 
     /// Queues a notice. Returns whether the client is closed because it does not read.
-    pub(super) fn notice(&mut self, text: &Arc<str>, limits: BufferLimits) -> bool {
+    pub(super) fn notice(&mut self, notice: Notice, limits: BufferLimits) -> bool {
         let is_full = self.replies.len() >= limits.messages && !self.is_ending();
         if is_full {
             self.close(CloseReason::slow(limits));
         }
-        self.reply(Reply::notice(text));
+        self.reply(Reply::Notice(notice));
         is_full
     }
 
@@ -344,12 +359,13 @@ impl Outbox {
         &mut self,
         bytes_max: usize,
         limits: BufferLimits,
-        encode: impl FnMut(&mut Frames, u64, Revision, &Arc<PushTail>) -> bool,
+        framing: Framing,
+        encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool,
     ) -> Burst {
         if let Some(reason) = self.close_reason() {
-            return Burst { close_reason: Some(reason.clone()), ..Burst::default() };
+            return Burst { close_reason: Some(reason.clone()), ..Burst::new(framing) };
         }
-        let mut burst = Burst { grant_notice: self.registration.take_notice(), ..Burst::default() };
+        let mut burst = Burst { grant_notice: self.registration.take_notice(), ..Burst::new(framing) };
         if burst.grant_notice.is_some_and(|notice| !notice.is_welcome()) {
             self.rebound_seq = self.last_seq + 1;
         }
@@ -378,14 +394,15 @@ impl Outbox {
         granted: Revision,
         bytes_max: usize,
         limits: BufferLimits,
-        mut encode: impl FnMut(&mut Frames, u64, Revision, &Arc<PushTail>) -> bool,
+        mut encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool,
     ) {
-        burst.frames = Frames::with_capacity(self.queued.bytes.min(bytes_max + MESSAGE_OVERHEAD));
+        burst.frames.reserve(self.queued.bytes.min(bytes_max + MESSAGE_OVERHEAD));
         while burst.sent.bytes < bytes_max && self.has_due_push() {
             let Some(push) = self.pushes.pop_front() else { break };
             self.last_seq += 1;
             self.note_size(self.last_seq, push.tail.bytes());
-            let is_wanted = encode(&mut burst.frames, self.last_seq, granted, &push.tail);
+            let (tail, publication) = (&*push.tail, push.publication.as_deref());
+            let is_wanted = encode(&mut burst.frames, OutgoingPush { seq: self.last_seq, granted, tail, publication });
             burst.sent.messages += 1;
             burst.sent.bytes += push.bytes();
             if !is_wanted {
@@ -518,7 +535,7 @@ mod resumption;
 #[cfg(test)]
 mod tests;
 mod undeliverable;
-pub(crate) use burst::{Burst, InFlightPushes, json_push};
+pub(crate) use burst::{Burst, InFlightPushes, OutgoingPush};
 pub(crate) use registration::{ConnectionGrant, GrantNotice};
 pub(crate) use resumption::ResumePosition;
 pub(crate) use undeliverable::{DroppedMessage, is_rejection};

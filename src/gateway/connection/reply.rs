@@ -1,4 +1,4 @@
-//! Answers to requests of a client, and other text frames that wait in its outbox.
+//! Answers to requests of a client, and notices, which wait in its outbox.
 
 use std::sync::Arc;
 
@@ -51,29 +51,53 @@ impl SubscriptionError {
     }
 }
 
-/// Text frame that waits for a client.
+/// Answer or notice that waits for a client.
 #[derive(Debug)]
 pub(crate) enum Reply {
     /// Answer to the request with this id.
     Answer(Option<Box<RawValue>>, Result<Revision, SubscriptionError>),
-    /// Text of a frame that several clients may share.
-    Notice(Arc<str>),
+    Notice(Notice),
+}
+
+/// News that a client has asked for. A protocol ignores those that it has no frame for.
+#[derive(Debug, Clone)]
+pub(crate) enum Notice {
+    /// Frame of our protocol, which several clients may share.
+    Frame(Arc<str>),
+    /// Followed users whose state has changed.
+    Users(Arc<UserChanges>),
+    /// Frames of Pusher's protocol about one channel.
+    Channel(Arc<ChannelFrames>),
+}
+
+/// Users who have come online or gone offline.
+#[derive(Debug, Clone)]
+pub(crate) struct UserChanges {
+    pub(crate) online: Vec<String>,
+    pub(crate) offline: Vec<String>,
+    pub(crate) revision: Revision,
+}
+
+/// Frames about one channel.
+#[derive(Debug)]
+pub(crate) struct ChannelFrames {
+    pub(crate) channel: Box<str>,
+    pub(crate) frames: Vec<Arc<str>>,
 }
 
 impl Reply {
-    pub(crate) fn notice(text: &Arc<str>) -> Self {
-        Self::Notice(Arc::clone(text))
-    }
-
     pub(crate) fn refusal(re: Option<Box<RawValue>>, why: SubscriptionError) -> Self {
         Self::Answer(re, Err(why))
     }
 
-    /// Size of the text in bytes. Answers are short and count as 0.
+    /// Approximate size in our protocol, in bytes. Answers are short and count as 0.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Answer(..) => 0,
-            Self::Notice(text) => text.len(),
+            Self::Answer(..) | Self::Notice(Notice::Channel(_)) => 0,
+            Self::Notice(Notice::Frame(text)) => text.len(),
+            Self::Notice(Notice::Users(users)) => {
+                users.online.iter().chain(&users.offline).map(|user| user.len() + 3).sum()
+            }
         }
     }
 

@@ -196,7 +196,8 @@ impl Audience {
             }
         };
         // Nobody waits for these results.
-        let again = |OutgoingMessage { message, tail, .. }: &OutgoingMessage| OutgoingMessage {
+        let again = |OutgoingMessage { message, tail, publication, .. }: &OutgoingMessage| OutgoingMessage {
+            publication: publication.clone(),
             message: Arc::clone(message),
             tail: Arc::clone(tail),
             answers: DeliveryResults::new(1),

@@ -4,7 +4,7 @@ pub(super) mod fanout;
 pub(super) mod idempotency;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
@@ -19,6 +19,8 @@ use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::connection::handle::Handle;
+use crate::connection::outbox::PushContent;
+use crate::connection::publication::{Publication, topic_of};
 use crate::delivery_results::{DeliveryResults, Progress};
 use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;
@@ -73,6 +75,8 @@ pub(super) struct OutgoingMessage {
     pub(super) message: Arc<Message>,
     /// Shared part of the frame, encoded once for all connections.
     pub(super) tail: Arc<PushTail>,
+    /// The message for clients of other protocols; made for the first of them.
+    pub(super) publication: OnceLock<Arc<Publication>>,
     pub(super) answers: Arc<DeliveryResults>,
 }
 
@@ -145,7 +149,7 @@ impl Deliveries {
 
 impl OutgoingMessage {
     pub(super) fn new(tail: PushTail, message: Arc<Message>, targets: usize) -> Self {
-        Self { message, tail: Arc::new(tail), answers: DeliveryResults::new(targets) }
+        Self { message, tail: Arc::new(tail), publication: OnceLock::new(), answers: DeliveryResults::new(targets) }
     }
 }
 
@@ -162,7 +166,7 @@ impl Sockets {
     ) -> usize {
         let mut taken = 0;
         handle.queue(target.epoch, |queue| {
-            for OutgoingMessage { message, tail, answers } in entries {
+            for OutgoingMessage { message, tail, publication, answers } in entries {
                 let is_keyed = message.id.starts_with(KEYED_PREFIX);
                 let progress = is_keyed.then(Arc::<Progress>::default);
                 if let Some(progress) = &progress
@@ -173,7 +177,9 @@ impl Sockets {
                     continue;
                 }
                 let ticket = |ack| (answers.ticket(position).noting(progress.clone()), ack);
-                let status = queue.push(tail, (message.ack != Ack::None).then(|| ticket(message.ack)));
+                let publish = || publication.get_or_init(|| Arc::new(Publication::new(Arc::clone(message))));
+                let content = PushContent { tail, publication: (!handle.kind.is_native()).then(publish) };
+                let status = queue.push(content, (message.ack != Ack::None).then(|| ticket(message.ack)));
                 taken += usize::from(status == TargetStatus::Written);
                 if is_keyed && status != TargetStatus::Written {
                     self.remembered().forget(message, target.serial);
@@ -357,7 +363,7 @@ fn cost(message: &Message) -> usize {
     message.data.bytes() + MESSAGE_OVERHEAD
 }
 
-pub(super) fn tail_of(message: &Message) -> PushTail {
+fn tail_of(message: &Message) -> PushTail {
     let quoted;
     let data = match &message.data {
         Payload::Json(text) => ("data", String::from_utf8_lossy(text)),
@@ -366,8 +372,7 @@ pub(super) fn tail_of(message: &Message) -> PushTail {
             ("data_b64", quoted.into())
         }
     };
-    let topic = message.topic.as_deref().map(scope::bare).filter(|topic| !topic.is_empty());
-    let event = message.event.as_deref();
+    let (topic, event) = (topic_of(message), message.event.as_deref());
     PushTail::new(&message.id, topic, event, (data.0, &data.1), message.ack == Ack::Client)
 }
 

@@ -1,4 +1,4 @@
-//! State that queries between gateways need.
+//! Parts of a gateway that clients and other processes both reach.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use super::event_cache::EventCache;
 use super::resume::ResumeTokenKey;
 use crate::connection::handle::ConnectionContext;
 use crate::lease::Lease;
+use crate::metrics::GatewayMetrics;
 use crate::presence::topics::Presence;
 use crate::replica::Replica;
 use crate::session::registrar::RegistrarCommand;
 use crate::settings::Settings;
 use crate::table::ConnectionTable;
 
-/// State that queries between gateways need: to answer those of other processes, and to send those
-/// of this one.
+/// Parts of a gateway that answer the requests of clients and the queries of other processes.
 #[derive(Debug)]
 pub(crate) struct PeerContext {
     pub(crate) settings: Arc<Settings>,
@@ -33,4 +33,20 @@ pub(crate) struct PeerContext {
     /// Queries to other gateways.
     pub(crate) links: QueryLinks,
     pub(crate) commands: mpsc::Sender<RegistrarCommand>,
+}
+
+impl PeerContext {
+    pub(crate) fn new(
+        settings: Arc<Settings>,
+        meters: GatewayMetrics,
+        (table, lease, replica): (Arc<ConnectionTable>, Arc<Lease>, Arc<Replica>),
+        commands: mpsc::Sender<RegistrarCommand>,
+        links: QueryLinks,
+    ) -> Self {
+        let common = Arc::new(ConnectionContext::new(&settings, &lease, meters));
+        let presence =
+            Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), links.clone()));
+        let (event_cache, resume_key) = (Lock::default(), ResumeTokenKey::default());
+        Self { settings, common, table, lease, replica, presence, resume_key, event_cache, links, commands }
+    }
 }

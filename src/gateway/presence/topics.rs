@@ -25,6 +25,7 @@ use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member, PRESENCE_MEMBERS
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::subscribers;
+use crate::connection::reply::Notice;
 use crate::lease::Lease;
 use crate::replica::Replica;
 use crate::table::ConnectionTable;
@@ -281,7 +282,7 @@ impl TopicWatcher {
             if table.subscriptions().has(*serial, &self.topic)
                 && let Some(handle) = table.get(*serial)
             {
-                handle.notice(&text);
+                handle.notice(Notice::Frame(Arc::clone(&text)));
             }
         }
     }

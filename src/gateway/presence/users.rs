@@ -12,11 +12,11 @@ use std::time::Duration;
 use switchboard_directory::{Event, Revision, Serial, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::chance::Hashing;
-use switchboard_wire::client::ServerFrame;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
+use crate::connection::reply::{Notice, UserChanges};
 use crate::replica::Replica;
 use crate::table::ConnectionTable;
 
@@ -229,16 +229,16 @@ async fn tell(following: &UserFollowers, table: &ConnectionTable, replica: &Repl
     let known: Vec<_> = users.iter().cloned().zip(found.iter().map(|at| !at.value.is_empty())).collect();
     for (client, news) in following.changes(&known) {
         if let Some(handle) = table.get(client) {
-            handle.notice(&frame(&news, revision).to_json().into());
+            handle.notice(notice(&news, revision));
         }
     }
 }
 
-fn frame(news: &[(Arc<str>, bool)], revision: Revision) -> ServerFrame {
+fn notice(news: &[(Arc<str>, bool)], revision: Revision) -> Notice {
     let those = |wanted: bool| {
         news.iter().filter(|(_, is)| *is == wanted).map(|(user, _)| scope::bare(user).to_owned()).collect()
     };
-    ServerFrame::Users { online: those(true), offline: those(false), revision }
+    Notice::Users(Arc::new(UserChanges { online: those(true), offline: those(false), revision }))
 }
 
 #[cfg(test)]

@@ -1,4 +1,5 @@
-//! Protocols of clients.
+//! Protocols of clients. Each is a folder that implements [`Protocol`](crate::driver::Protocol) and
+//! has its ways in.
 
 pub(crate) mod goim;
 pub(crate) mod native;

@@ -6,32 +6,54 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::AsyncWrite;
 
-const TEXT: u8 = 1;
-const BINARY: u8 = 2;
-const CLOSE: u8 = 8;
-const PING: u8 = 9;
+/// Bytes that a transport adds to a message as a rule.
+const HEADER_BYTES: usize = 10;
+
+/// Kind of a frame.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FrameKind {
+    Text,
+    Binary,
+    /// Request for a sign of life.
+    Ping,
+    /// Last frame: a code of two bytes, and a text.
+    Close,
+}
+
+/// Function that appends a frame, whose payload is in parts, in the form of a transport.
+pub(crate) type Framing = fn(&mut Vec<u8>, FrameKind, &[&[u8]]);
 
 /// Encoded frames that are written in one piece.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Frames {
     bytes: Vec<u8>,
+    framing: Framing,
     /// Number of bytes that are in the socket.
     written: usize,
 }
 
 impl Frames {
-    /// Creates a buffer for this number of bytes.
-    pub(crate) fn with_capacity(bytes: usize) -> Self {
-        Self { bytes: Vec::with_capacity(bytes), written: 0 }
+    pub(crate) fn new(framing: Framing) -> Self {
+        Self { bytes: Vec::new(), framing, written: 0 }
+    }
+
+    /// Removes all frames, and returns them.
+    pub(crate) fn take(&mut self) -> Self {
+        std::mem::replace(self, Self::new(self.framing))
+    }
+
+    /// Makes room for this number of bytes.
+    pub(crate) fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes);
     }
 
     pub(crate) fn text(&mut self, text: &str) {
-        self.frame(TEXT, &[text.as_bytes()]);
+        self.frame(FrameKind::Text, &[text.as_bytes()]);
     }
 
     /// Adds a text frame whose payload is in parts.
     pub(crate) fn parts(&mut self, parts: &[&[u8]]) {
-        self.frame(TEXT, parts);
+        self.frame(FrameKind::Text, parts);
     }
 
     /// Adds the frames of another buffer.
@@ -44,13 +66,13 @@ impl Frames {
 
     /// Adds a control ping.
     pub(crate) fn ping(&mut self) {
-        self.frame(PING, &[]);
+        self.frame(FrameKind::Ping, &[]);
     }
 
     pub(crate) fn close(&mut self, code: u16, reason: &str) {
         let mut payload = code.to_be_bytes().to_vec();
         payload.extend_from_slice(reason.as_bytes());
-        self.frame(CLOSE, &[&payload]);
+        self.frame(FrameKind::Close, &[&payload]);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -59,10 +81,10 @@ impl Frames {
 
     /// Adds a binary frame whose payload is in parts.
     pub(crate) fn binary(&mut self, parts: &[&[u8]]) {
-        self.frame(BINARY, parts);
+        self.frame(FrameKind::Binary, parts);
     }
 
-    /// Adds bytes that are no WebSocket frame.
+    /// Adds bytes that get no framing.
     pub(crate) fn raw(&mut self, parts: &[&[u8]]) {
         parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
     }
@@ -107,51 +129,8 @@ impl Frames {
         String::from_utf8_lossy(&self.bytes)
     }
 
-    fn frame(&mut self, opcode: u8, payload: &[&[u8]]) {
-        const FINAL: u8 = 0x80;
-        let length = payload.iter().map(|part| part.len()).sum::<usize>();
-        self.bytes.reserve(length + 10);
-        self.bytes.push(FINAL | opcode);
-        match length {
-            short @ 0..=125 => self.bytes.push(short as u8),
-            medium @ 126..=0xffff => {
-                self.bytes.push(126);
-                self.bytes.extend_from_slice(&(medium as u16).to_be_bytes());
-            }
-            long => {
-                self.bytes.push(127);
-                self.bytes.extend_from_slice(&(long as u64).to_be_bytes());
-            }
-        }
-        payload.iter().for_each(|part| self.bytes.extend_from_slice(part));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_frame_has_the_shortest_length_that_fits() {
-        for (length, header) in [
-            (0, vec![0x81, 0]),
-            (125, vec![0x81, 125]),
-            (126, vec![0x81, 126, 0, 126]),
-            (65_535, vec![0x81, 126, 255, 255]),
-        ] {
-            let mut frames = Frames::default();
-            frames.text(&"x".repeat(length));
-            assert_eq!((&frames.bytes[..header.len()], frames.bytes.len()), (&header[..], header.len() + length));
-        }
-        let mut frames = Frames::default();
-        frames.text(&"x".repeat(65_536));
-        assert_eq!(frames.bytes[..10], [0x81, 127, 0, 0, 0, 0, 0, 1, 0, 0]);
-    }
-
-    #[test]
-    fn a_close_frame_carries_code_and_word() {
-        let mut frames = Frames::default();
-        frames.close(4200, "drain");
-        assert_eq!(frames.bytes, b"\x88\x07\x10\x68drain");
+    fn frame(&mut self, kind: FrameKind, payload: &[&[u8]]) {
+        self.bytes.reserve(payload.iter().map(|part| part.len()).sum::<usize>() + HEADER_BYTES);
+        (self.framing)(&mut self.bytes, kind, payload);
     }
 }

@@ -6,7 +6,6 @@
 //! tungstenite (a pong, the answer to a close) is flushed first, and nothing is read until the
 //! burst is written.
 
-use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -16,44 +15,16 @@ use futures_util::{FutureExt, SinkExt, StreamExt};
 use switchboard_deadline::Deadline;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
-use tokio_tungstenite::tungstenite::{Bytes, Error, Utf8Bytes};
+use tokio_tungstenite::tungstenite::{Error, Message};
 
-use super::frames::Frames;
-use super::sink::{FrameSink, linger};
+use super::frames::{FrameKind, Frames, Framing};
+use super::{ClientMessage, FrameError, SocketEvent, Transport, linger};
 use crate::settings::ClientLimits;
 
 /// Close code of RFC 6455 for a close frame without a code.
 const NO_STATUS: u16 = 1005;
-
-/// Messages of a client that are skipped in search of its close frame.
-const UNREAD_MAX: usize = 256;
-
-/// Input from a client.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum SocketEvent {
-    Text(Utf8Bytes),
-    Binary(Bytes),
-    /// Control frame, which is a sign of life.
-    Life,
-    /// Input for which the connection is closed.
-    Wrong(FrameError),
-    /// End of the connection, with the code of the close frame if there was one.
-    Closed(Option<u16>),
-}
-
-/// Input for which a connection is closed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum FrameError {
-    /// Invalid WebSocket data.
-    Protocol,
-    /// Text that is not UTF-8.
-    Utf8,
-    /// Frame or message above the size limit.
-    TooLarge,
-    /// Binary message.
-    Binary,
-}
 
 /// WebSocket of a client, after the upgrade.
 #[derive(Debug)]
@@ -74,64 +45,56 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
         let inner = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).now_or_never();
         Self { inner: inner.expect("there is no handshake to wait for"), torn: false }
     }
+}
 
-    /// Waits for the next input. Cancel-safe.
-    pub(crate) async fn receive(&mut self) -> SocketEvent {
-        use tokio_tungstenite::tungstenite::Message;
-        use tokio_tungstenite::tungstenite::error::ProtocolError;
+/// Adds the header of a server's frame.
+fn header(bytes: &mut Vec<u8>, kind: FrameKind, length: usize) {
+    const FINAL: u8 = 0x80;
+    let opcode = match kind {
+        FrameKind::Text => 1,
+        FrameKind::Binary => 2,
+        FrameKind::Close => 8,
+        FrameKind::Ping => 9,
+    };
+    bytes.push(FINAL | opcode);
+    match length {
+        short @ 0..=125 => bytes.push(short as u8),
+        medium @ 126..=0xffff => {
+            bytes.push(126);
+            bytes.extend_from_slice(&(medium as u16).to_be_bytes());
+        }
+        long => {
+            bytes.push(127);
+            bytes.extend_from_slice(&(long as u64).to_be_bytes());
+        }
+    }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for WebSocket<S> {
+    const FRAMING: Framing = |bytes, kind, parts| {
+        header(bytes, kind, parts.iter().map(|part| part.len()).sum());
+        parts.iter().for_each(|part| bytes.extend_from_slice(part));
+    };
+
+    const KEEPS_MESSAGES: bool = true;
+
+    async fn receive(&mut self) -> SocketEvent {
+        let invalid = |error| SocketEvent::Message(ClientMessage::Invalid(error));
         match self.inner.next().await {
-            Some(Ok(Message::Text(text))) => SocketEvent::Text(text),
-            Some(Ok(Message::Binary(bytes))) => SocketEvent::Binary(bytes),
+            Some(Ok(Message::Text(text))) => SocketEvent::Message(ClientMessage::Text(text)),
+            Some(Ok(Message::Binary(bytes))) => SocketEvent::Message(ClientMessage::Binary(bytes)),
             Some(Ok(Message::Close(frame))) => {
                 SocketEvent::Closed(Some(frame.map_or(NO_STATUS, |frame| frame.code.into())))
             }
             Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => SocketEvent::Life,
-            Some(Err(Error::Capacity(_))) => SocketEvent::Wrong(FrameError::TooLarge),
-            Some(Err(Error::Utf8(_))) => SocketEvent::Wrong(FrameError::Utf8),
+            Some(Err(Error::Capacity(_))) => invalid(FrameError::TooLarge),
+            Some(Err(Error::Utf8(_))) => invalid(FrameError::Utf8),
             Some(Err(Error::Protocol(ProtocolError::ResetWithoutClosingHandshake))) | None => SocketEvent::Closed(None),
-            Some(Err(Error::Protocol(_))) => SocketEvent::Wrong(FrameError::Protocol),
+            Some(Err(Error::Protocol(_))) => invalid(FrameError::Protocol),
             Some(Err(_)) => SocketEvent::Closed(None),
         }
     }
 
-    /// Writes frames in one piece, within `stall`.
-    pub(crate) async fn write(&mut self, mut frames: Frames, stall: Duration) -> io::Result<()> {
-        let write = poll_fn(|context| self.poll_write(&mut frames, context));
-        Deadline::after(stall).limit(write).await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
-    }
-
-    /// Returns the code of a close frame that was not read yet, if it arrives in time.
-    pub(crate) async fn unread_close(&mut self, within: Duration) -> Option<u16> {
-        let deadline = Deadline::after(within);
-        for _ in 0..UNREAD_MAX {
-            match deadline.limit(self.receive()).await.ok()? {
-                SocketEvent::Closed(code) => return code,
-                SocketEvent::Wrong(_) => return None,
-                SocketEvent::Text(_) | SocketEvent::Binary(_) | SocketEvent::Life => {}
-            }
-        }
-        None
-    }
-
-    /// Answers the close frame of the client, unless that is done.
-    pub(crate) async fn answer_close(&mut self, within: Duration) {
-        // The client may be gone already.
-        let _ = Deadline::after(within)
-            .limit(async {
-                let _ = self.inner.flush().await;
-                self.inner.get_mut().shutdown().await
-            })
-            .await;
-    }
-
-    /// Waits for the client to close its side after the server's close frame. A socket that is
-    /// closed with unread bytes is reset, and the client might never see the close frame.
-    pub(crate) async fn linger(&mut self, within: Duration) {
-        linger(self.inner.get_mut(), within).await;
-    }
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> FrameSink for WebSocket<S> {
     fn poll_write(&mut self, frames: &mut Frames, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         if frames.is_empty() {
             return Poll::Ready(Ok(()));
@@ -149,5 +112,51 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FrameSink for WebSocket<S> {
 
     fn is_torn(&self) -> bool {
         self.torn
+    }
+
+    async fn answer_close(&mut self, within: Duration) {
+        // The client may be gone already.
+        let _ = Deadline::after(within)
+            .limit(async {
+                let _ = self.inner.flush().await;
+                self.inner.get_mut().shutdown().await
+            })
+            .await;
+    }
+
+    async fn linger(&mut self, within: Duration) {
+        linger(self.inner.get_mut(), within).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_frame_has_the_shortest_length_that_fits() {
+        for (length, header) in [
+            (0, vec![0x81, 0]),
+            (125, vec![0x81, 125]),
+            (126, vec![0x81, 126, 0, 126]),
+            (65_535, vec![0x81, 126, 255, 255]),
+        ] {
+            let mut frames = WebSocket::<tokio::io::Empty>::frames();
+            frames.text(&"x".repeat(length));
+            assert_eq!(
+                (&frames.as_bytes()[..header.len()], frames.as_bytes().len()),
+                (&header[..], header.len() + length)
+            );
+        }
+        let mut frames = WebSocket::<tokio::io::Empty>::frames();
+        frames.text(&"x".repeat(65_536));
+        assert_eq!(frames.as_bytes()[..10], [0x81, 127, 0, 0, 0, 0, 0, 1, 0, 0]);
+    }
+
+    #[test]
+    fn a_close_frame_carries_code_and_word() {
+        let mut frames = WebSocket::<tokio::io::Empty>::frames();
+        frames.close(4200, "drain");
+        assert_eq!(frames.as_bytes(), b"\x88\x07\x10\x68drain");
     }
 }

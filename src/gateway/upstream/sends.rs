@@ -19,6 +19,7 @@ use super::service::json;
 use super::verdict::{self, SendFailure};
 use super::{PendingPost, Upstream, enqueue};
 use crate::connection::handle::Handle;
+use crate::connection::reply::Notice;
 use crate::settings::UpstreamEvent;
 
 /// Memory of a waiting message besides its text.
@@ -75,7 +76,7 @@ pub(super) async fn post(upstream: &Upstream, message: Message) {
         }
         (Err(SendFailure { code, message, temporary, .. }), id) => error(id, &code, message, temporary),
     };
-    message.handle.notice(&answer.to_json().into());
+    message.handle.notice(Notice::Frame(answer.to_json().into()));
 }
 
 async fn pass_on(upstream: &Upstream, message: &Message) -> Result<Option<Box<RawValue>>, SendFailure> {

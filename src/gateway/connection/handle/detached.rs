@@ -18,7 +18,7 @@ impl ConnectionContext {
 
     /// Limits of one client's replay buffer now: one message at most while all buffers together are
     /// too large.
-    pub(super) fn current_replay_limits(&self) -> BufferLimits {
+    fn current_replay_limits(&self) -> BufferLimits {
         match self.replay_bytes() > self.replay_bytes_max {
             true => BufferLimits { messages: self.replay_limits.messages.min(1), bytes: 0 },
             false => self.replay_limits,
@@ -39,9 +39,14 @@ impl ConnectionContext {
 }
 
 impl Handle {
+    /// Limits of the replay buffer now. Only clients of our protocol have one.
+    pub(super) fn replay_limits(&self) -> BufferLimits {
+        if self.kind.is_native() { self.context.current_replay_limits() } else { BufferLimits::default() }
+    }
+
     /// Records that the socket has stopped. The client may resume until `until_ms`, or not at all.
     pub(crate) fn stop(&self, until_ms: Option<u64>) {
-        self.change(|outbox| outbox.stop(until_ms, self.context.current_replay_limits()));
+        self.change(|outbox| outbox.stop(until_ms, self.replay_limits()));
     }
 
     /// Whether the client can still resume from here: it has not resumed elsewhere, and its time is
@@ -54,7 +59,7 @@ impl Handle {
     /// buffer is full or the client is back.
     pub(crate) fn store(&self, tail: &Arc<PushTail>, keep_ms: u64) -> bool {
         let until_ms = self.context.now_ms().saturating_add(keep_ms);
-        self.change(|outbox| outbox.store(tail, until_ms, self.context.current_replay_limits()))
+        self.change(|outbox| outbox.store(tail, until_ms, self.replay_limits()))
     }
 
     /// Stores a broadcast that a detached client, or one about to be, does not get now; its sender
@@ -62,7 +67,7 @@ impl Handle {
     /// full: then the client has to start over.
     pub(crate) fn store_broadcast(&self, tail: &Arc<PushTail>, keep_ms: u64) -> bool {
         let until_ms = self.context.now_ms().saturating_add(keep_ms);
-        self.change(|outbox| outbox.store_broadcast(tail, until_ms, self.context.current_replay_limits()))
+        self.change(|outbox| outbox.store_broadcast(tail, until_ms, self.replay_limits()))
     }
 
     /// Returns the messages after `seq` to a client that is back on another socket, and closes this
@@ -132,6 +137,11 @@ impl Handle {
     /// Holds pushes back until the outcome of a resume is known.
     pub(crate) fn await_resumption(&self) {
         self.change(Outbox::await_resumption);
+    }
+
+    /// Whether pushes are held back for a resume.
+    pub(crate) fn is_resuming(&self) -> bool {
+        self.outbox().is_resuming()
     }
 
     /// Ends a resume: the client continues at this position, and gets the missed messages next.

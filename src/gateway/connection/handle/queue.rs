@@ -1,14 +1,11 @@
 //! Access to a client's outbox while messages are added.
 
-use std::sync::Arc;
-
 use switchboard_directory::Epoch;
-use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::{Ack, TargetStatus};
 
 use super::ConnectionContext;
 use crate::connection::close_reason::CloseReason;
-use crate::connection::outbox::{self, BufferLimits, EnqueueOutcome, Outbox};
+use crate::connection::outbox::{self, BufferLimits, EnqueueOutcome, Outbox, PushContent};
 use crate::delivery_results::Ticket;
 
 /// Outbox of a client while messages are added to it.
@@ -36,14 +33,14 @@ impl<'a> OutboxWriter<'a> {
 
     /// Queues a message. Its ticket is settled when the result is known; without a ticket a queued
     /// message counts as written.
-    pub(crate) fn push(&mut self, tail: &Arc<PushTail>, ticket: Option<(Ticket, Ack)>) -> TargetStatus {
+    pub(crate) fn push(&mut self, content: PushContent<'_>, ticket: Option<(Ticket, Ack)>) -> TargetStatus {
         if self.fenced {
             outbox::settle(ticket, TargetStatus::Fenced);
             return TargetStatus::Fenced;
         }
-        let bytes = self.context.outbox_bytes_max(self.user, self.outbox.bytes() + tail.bytes());
+        let bytes = self.context.outbox_bytes_max(self.user, self.outbox.bytes() + content.tail.bytes());
         let limits = BufferLimits { bytes, ..self.context.outbox_limits };
-        match self.outbox.push(self.epoch, tail, ticket, limits) {
+        match self.outbox.push(self.epoch, content, ticket, limits) {
             EnqueueOutcome::Queued => TargetStatus::Written,
             EnqueueOutcome::Gone => TargetStatus::Gone,
             EnqueueOutcome::Elsewhere => TargetStatus::Queued,

@@ -25,9 +25,12 @@ impl Handle {
             self.close(CloseCode::TokenExpired);
             return None;
         }
-        if !self.serves(&outbox) {
+        let is_served = self.serves(&outbox);
+        if !is_served || (!self.kind.is_native() && outbox.grant().is_none()) {
             // Nothing is read from the client, so its silence does not count.
             self.heard(now_ms);
+        }
+        if !is_served {
             return Some(expires_ms.min(now_ms + RECHECK_MS));
         }
         let silent_ms = self.heartbeat.over_ms(self.context.heartbeat);
@@ -41,7 +44,7 @@ impl Handle {
         if let Some((_, code)) = over.into_iter().find(|(due_ms, _)| now_ms >= *due_ms) {
             drop(outbox);
             self.close(match code {
-                CloseCode::NoPong => CloseReason::silent(self.context.heartbeat.silence_ms),
+                CloseCode::NoPong => CloseReason::silent(self.heartbeat.silence_ms(self.context.heartbeat)),
                 code => code.into(),
             });
             return None;
@@ -49,9 +52,11 @@ impl Handle {
         let (pings, ping_ms) = self.heartbeat.beat(now_ms, self.context.heartbeat);
         if pings.is_any() {
             outbox.ping(pings);
-            self.wake.notify_one();
+            self.wake();
         }
         let recheck_ms = if outbox.grant().is_some() { u64::MAX } else { now_ms + RECHECK_MS };
+        // A ping can start the time for an answer.
+        let silent_ms = self.heartbeat.over_ms(self.context.heartbeat);
         Some(ping_ms.min(silent_ms).min(register_ms).min(drain_ms).min(recheck_ms).min(expires_ms))
     }
 
@@ -68,13 +73,13 @@ impl Handle {
 
     /// Pings the client now. The receiver ends with a sign of life, or with an error when the
     /// socket is closed.
-    pub(crate) fn probe(&self) -> oneshot::Receiver<()> {
+    fn probe(&self) -> oneshot::Receiver<()> {
         let (answer, answered) = oneshot::channel();
         let mut outbox = self.outbox();
         if !outbox.is_ending() {
             outbox.probe(answer);
             outbox.ping(Pings::CONTROL);
-            self.wake.notify_one();
+            self.wake();
         }
         answered
     }
@@ -82,7 +87,7 @@ impl Handle {
     /// Whether the client responds to a ping in time. A client of another protocol counts as there:
     /// only its own time-out can tell.
     pub(crate) async fn responds(&self, deadline: Deadline) -> bool {
-        if self.context.is_foreign {
+        if !self.kind.is_native() {
             return !self.is_ending();
         }
         deadline.limit(self.probe()).await.is_ok_and(|answered| answered.is_ok())
@@ -104,6 +109,6 @@ impl Handle {
     /// Records that the client has taken the burst, and wakes the socket's task for newer messages.
     pub(crate) fn unstalled(&self) {
         self.outbox().set_stalled(false);
-        self.wake.notify_one();
+        self.wake();
     }
 }

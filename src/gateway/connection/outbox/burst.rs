@@ -1,17 +1,26 @@
 //! Burst: everything that is written to a client in one piece, with the tickets of its pushes.
 
-use std::sync::Arc;
-
 use switchboard_directory::Revision;
-use switchboard_wire::client::{PushTail, push_frame};
+use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::Ack;
 
 use super::GrantNotice;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::heartbeat::Pings;
+use crate::connection::publication::Publication;
 use crate::connection::reply::Reply;
 use crate::delivery_results::Ticket;
-use crate::transport::frames::Frames;
+use crate::transport::frames::{Frames, Framing};
+
+/// Push that a protocol has to encode for one client.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct OutgoingPush<'a> {
+    pub(crate) seq: u64,
+    pub(crate) granted: Revision,
+    pub(crate) tail: &'a PushTail,
+    /// The message, for a client of another protocol than ours.
+    pub(crate) publication: Option<&'a Publication>,
+}
 
 /// Pushes that are being written, and their tickets.
 #[derive(Debug, Default)]
@@ -28,7 +37,7 @@ impl InFlightPushes {
 }
 
 /// Frames that are due to be written to a client.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Burst {
     pub(crate) grant_notice: Option<GrantNotice>,
     pub(crate) replies: Vec<Reply>,
@@ -44,16 +53,15 @@ pub(crate) struct Burst {
 }
 
 impl Burst {
+    /// Burst with nothing to write.
+    pub(crate) fn new(framing: Framing) -> Self {
+        let (frames, sent, pings) = (Frames::new(framing), InFlightPushes::default(), Pings::default());
+        Self { grant_notice: None, replies: Vec::new(), frames, sent, pings, goodbye: None, close_reason: None }
+    }
+
     /// Newest revision that the client learns from this burst.
     pub(crate) fn confirms(&self) -> Option<Revision> {
         let granted = self.grant_notice.map(|notice| notice.revision);
         self.replies.iter().map(Reply::revision).fold(granted, Option::max)
     }
-}
-
-/// Adds a push as a text frame of our own protocol.
-pub(crate) fn json_push(frames: &mut Frames, seq: u64, granted: Revision, tail: &Arc<PushTail>) -> bool {
-    let (head, rest) = push_frame(seq, granted, tail);
-    frames.parts(&[head.as_bytes(), rest.as_bytes()]);
-    true
 }

@@ -269,7 +269,7 @@ impl Outbox {
                 }
                 false => ticket,
             };
-            self.append(Push { tail, epoch: grant.epoch, ticket });
+            self.append(Push { publication: None, tail, epoch: grant.epoch, ticket });
         }
         for push in here {
             if self.is_due(&push.tail) {

@@ -6,6 +6,9 @@ use switchboard_wire::peer::Missed;
 
 use super::*;
 use crate::delivery_results::DeliveryResults;
+use crate::protocol::native::json_frames::add_push;
+use crate::transport::Transport;
+use crate::transport::websocket::WebSocket;
 
 const LIMITS: BufferLimits = BufferLimits { messages: 3, bytes: 1000 };
 const REPLAY: BufferLimits = BufferLimits { messages: 4, bytes: 1000 };
@@ -13,7 +16,17 @@ const REPLAY: BufferLimits = BufferLimits { messages: 4, bytes: 1000 };
 impl Outbox {
     /// Takes due output in our own protocol.
     fn take(&mut self, bytes_max: usize, limits: BufferLimits) -> Burst {
-        self.take_as(bytes_max, limits, json_push)
+        self.take_as(bytes_max, limits, WebSocket::<tokio::io::Empty>::FRAMING, add_push)
+    }
+
+    fn add(
+        &mut self,
+        epoch: Epoch,
+        tail: &Arc<PushTail>,
+        ticket: Option<(Ticket, Ack)>,
+        limits: BufferLimits,
+    ) -> EnqueueOutcome {
+        self.push(epoch, PushContent { tail, publication: None }, ticket, limits)
     }
 }
 
@@ -39,9 +52,9 @@ fn seqs(burst: &Burst) -> Vec<u64> {
 #[test]
 fn a_push_between_commit_and_welcome_leaves_after_the_welcome() {
     let mut outbox = Outbox::default();
-    assert_eq!(outbox.push(5, &tail("1"), None, LIMITS), EnqueueOutcome::Gone, "no registration is under way");
+    assert_eq!(outbox.add(5, &tail("1"), None, LIMITS), EnqueueOutcome::Gone, "no registration is under way");
     outbox.set_registering(5);
-    assert_eq!(outbox.push(5, &tail("1"), None, LIMITS), EnqueueOutcome::Queued);
+    assert_eq!(outbox.add(5, &tail("1"), None, LIMITS), EnqueueOutcome::Queued);
     assert!(outbox.take(1 << 20, REPLAY).sent.is_empty() && !outbox.has_more(), "nothing is due before the grant");
     outbox.set_granted(ConnectionGrant { epoch: 5, granted: 9 }, 9);
     let burst = outbox.take(1 << 20, REPLAY);
@@ -52,12 +65,12 @@ fn a_push_between_commit_and_welcome_leaves_after_the_welcome() {
 fn a_push_for_a_new_session_waits_for_its_grant() {
     let mut outbox = granted_in(5);
     outbox.set_registering(8);
-    assert_eq!(outbox.push(5, &tail("1"), None, LIMITS), EnqueueOutcome::Queued, "its old id still works");
-    assert_eq!(outbox.push(8, &tail("2"), None, LIMITS), EnqueueOutcome::Queued);
+    assert_eq!(outbox.add(5, &tail("1"), None, LIMITS), EnqueueOutcome::Queued, "its old id still works");
+    assert_eq!(outbox.add(8, &tail("2"), None, LIMITS), EnqueueOutcome::Queued);
     assert_eq!(seqs(&outbox.take(1 << 20, REPLAY)), [1]);
     assert!(!outbox.has_more(), "nothing is due before the grant");
     outbox.set_granted(ConnectionGrant { epoch: 8, granted: 12 }, 12);
-    assert_eq!(outbox.push(5, &tail("3"), None, LIMITS), EnqueueOutcome::Gone);
+    assert_eq!(outbox.add(5, &tail("3"), None, LIMITS), EnqueueOutcome::Gone);
     let burst = outbox.take(1 << 20, REPLAY);
     assert_eq!((burst.grant_notice.map(|notice| notice.is_welcome()), seqs(&burst)), (Some(false), vec![2]));
 }
@@ -66,14 +79,14 @@ fn a_push_for_a_new_session_waits_for_its_grant() {
 fn capacity_is_freed_when_a_message_is_written_and_not_when_it_is_taken() {
     let mut outbox = granted_in(5);
     for _ in 0..3 {
-        assert_eq!(outbox.push(5, &tail("1"), None, LIMITS), EnqueueOutcome::Queued);
+        assert_eq!(outbox.add(5, &tail("1"), None, LIMITS), EnqueueOutcome::Queued);
     }
     let burst = outbox.take(1 << 20, REPLAY);
-    assert_eq!(outbox.push(5, &tail("1"), None, LIMITS), EnqueueOutcome::Full);
+    assert_eq!(outbox.add(5, &tail("1"), None, LIMITS), EnqueueOutcome::Full);
     outbox.written(burst.sent, 10);
     assert_eq!(outbox.bytes(), 0);
-    assert_eq!(outbox.push(5, &tail(&"1".repeat(2000)), None, LIMITS), EnqueueOutcome::Queued, "one of any size fits");
-    assert_eq!(outbox.push(5, &tail("1"), None, LIMITS), EnqueueOutcome::Full);
+    assert_eq!(outbox.add(5, &tail(&"1".repeat(2000)), None, LIMITS), EnqueueOutcome::Queued, "one of any size fits");
+    assert_eq!(outbox.add(5, &tail("1"), None, LIMITS), EnqueueOutcome::Full);
 }
 
 #[tokio::test(start_paused = true)]
@@ -82,7 +95,7 @@ async fn each_kind_of_acknowledgement_has_its_moment() {
     let mut outbox = granted_in(5);
     let wide = BufferLimits { messages: 10, bytes: 10_000 };
     for (target, ack) in [Ack::Written, Ack::Client, Ack::Client, Ack::Written].into_iter().enumerate() {
-        assert_eq!(outbox.push(5, &tail("1"), Some((answers.ticket(target), ack)), wide), EnqueueOutcome::Queued);
+        assert_eq!(outbox.add(5, &tail("1"), Some((answers.ticket(target), ack)), wide), EnqueueOutcome::Queued);
     }
     let burst = outbox.take(3 * (MESSAGE_OVERHEAD + 20), REPLAY);
     assert_eq!(seqs(&burst), [1, 2, 3]);
@@ -128,10 +141,10 @@ fn only_a_reason_that_stops_at_once_replaces_an_earlier_one() {
 fn the_first_close_reason_counts_and_no_message_enters_or_leaves_afterwards() {
     for code in [CloseCode::Drain, CloseCode::Superseded, CloseCode::Kicked] {
         let mut outbox = granted_in(5);
-        outbox.push(5, &tail("1"), None, LIMITS);
+        outbox.add(5, &tail("1"), None, LIMITS);
         outbox.close(code.into());
         outbox.close(CloseCode::NoPong.into());
-        assert_eq!(outbox.push(5, &tail("1"), None, LIMITS), EnqueueOutcome::Gone);
+        assert_eq!(outbox.add(5, &tail("1"), None, LIMITS), EnqueueOutcome::Gone);
         let burst = outbox.take(1 << 20, REPLAY);
         assert_eq!((burst.close_reason.map(|reason| reason.code), burst.sent.messages), (Some(code), 0));
     }
@@ -155,7 +168,7 @@ fn a_close_ends_a_stall_and_its_reason_outlives_the_socket() {
 fn a_drained_client_is_served_and_gets_one_goodbye() {
     let mut outbox = granted_in(5);
     assert!(outbox.drain(CloseCode::Drain.into(), 100) && !outbox.drain(CloseCode::Drain.into(), 200));
-    assert_eq!(outbox.push(5, &tail("1"), None, LIMITS), EnqueueOutcome::Queued);
+    assert_eq!(outbox.add(5, &tail("1"), None, LIMITS), EnqueueOutcome::Queued);
     let burst = outbox.take(1 << 20, REPLAY);
     assert_eq!((burst.goodbye.map(|reason| reason.code), burst.sent.messages), (Some(CloseCode::Drain), 1));
     assert_eq!(outbox.take(1 << 20, REPLAY).goodbye, None);
@@ -180,13 +193,13 @@ fn a_returning_client_gets_missed_messages_once() {
     let answers = DeliveryResults::new(1);
     let mut outbox = granted_in(5);
     for id in ["a", "b"] {
-        outbox.push(5, &named(id), None, wide);
+        outbox.add(5, &named(id), None, wide);
     }
     let burst = outbox.take(1 << 20, wide);
     outbox.written(burst.sent, 10);
     // Only `d` has a ticket. It was not written, so its sender tries elsewhere.
-    outbox.push(5, &named("c"), None, wide);
-    outbox.push(5, &named("d"), Some((answers.ticket(0), Ack::Written)), wide);
+    outbox.add(5, &named("c"), None, wide);
+    outbox.add(5, &named("d"), Some((answers.ticket(0), Ack::Written)), wide);
     let burst = outbox.take(1 << 20, wide);
     assert_eq!(seqs(&burst), [3, 4]);
     outbox.close(CloseCode::NoPong.into());
@@ -208,9 +221,9 @@ fn broadcasts_wait_for_a_detached_client_also_with_a_ticket() {
     let narrow = BufferLimits { messages: 2, bytes: 10_000 };
     for (room, missed) in [(wide, Some(["a", "b", "c"].map(String::from).to_vec())), (narrow, None)] {
         let mut outbox = granted_in(5);
-        outbox.push(5, &shared("a"), Some((answers.ticket(0), Ack::Written)), wide);
+        outbox.add(5, &shared("a"), Some((answers.ticket(0), Ack::Written)), wide);
         let burst = outbox.take(1 << 20, wide);
-        outbox.push(5, &shared("b"), Some((answers.ticket(1), Ack::Written)), wide);
+        outbox.add(5, &shared("b"), Some((answers.ticket(1), Ack::Written)), wide);
         outbox.close(CloseCode::NoPong.into());
         outbox.unsent(burst.sent);
         outbox.stop(Some(100), room);
@@ -225,9 +238,9 @@ fn broadcasts_wait_for_a_detached_client_also_with_a_ticket() {
 async fn a_connection_that_was_taken_over_reports_its_last_burst_as_unknown() {
     let answers = DeliveryResults::new(2);
     let mut outbox = granted_in(5);
-    outbox.push(5, &named("a"), Some((answers.ticket(0), Ack::Written)), LIMITS);
+    outbox.add(5, &named("a"), Some((answers.ticket(0), Ack::Written)), LIMITS);
     let burst = outbox.take(1 << 20, REPLAY);
-    outbox.push(5, &named("b"), Some((answers.ticket(1), Ack::Written)), LIMITS);
+    outbox.add(5, &named("b"), Some((answers.ticket(1), Ack::Written)), LIMITS);
     outbox.close(CloseCode::Superseded.into());
     assert_eq!(ids(&outbox.hand_over(0, 0)), Some(vec!["a".into()]));
     outbox.unsent(burst.sent);
@@ -243,7 +256,7 @@ fn pushes_wait_for_the_outcome_of_a_resume() {
     outbox.await_resumption();
     outbox.set_registering(5);
     for id in ["x", "b", "y"] {
-        outbox.push(5, &named(id), None, wide);
+        outbox.add(5, &named(id), None, wide);
     }
     outbox.set_granted(ConnectionGrant { epoch: 5, granted: 6 }, 6);
     let burst = outbox.take(1 << 20, wide);
@@ -263,18 +276,18 @@ fn pushes_wait_for_the_outcome_of_a_resume() {
 #[test]
 fn a_pong_acknowledges_earlier_pushes() {
     let mut outbox = granted_in(5);
-    outbox.push(5, &named("a"), None, LIMITS);
+    outbox.add(5, &named("a"), None, LIMITS);
     outbox.ping(Pings { frame: true, control: false });
     assert_eq!(seqs(&outbox.take(1 << 20, REPLAY)), [1]);
-    outbox.push(5, &named("b"), None, LIMITS);
+    outbox.add(5, &named("b"), None, LIMITS);
     assert_eq!(seqs(&outbox.take(1 << 20, REPLAY)), [2]);
     outbox.ponged();
     assert_eq!(ids(&outbox.hand_over(0, 0)), None);
     let mut outbox = granted_in(5);
-    outbox.push(5, &named("a"), None, LIMITS);
+    outbox.add(5, &named("a"), None, LIMITS);
     outbox.take(1 << 20, REPLAY);
     outbox.acked(9, None);
-    outbox.push(5, &named("b"), None, LIMITS);
+    outbox.add(5, &named("b"), None, LIMITS);
     outbox.take(1 << 20, REPLAY);
     assert!(outbox.replay_bytes() > 0);
     assert_eq!(ids(&outbox.hand_over(3, 0)), None, "more than was sent");
@@ -292,7 +305,7 @@ fn a_broadcast_comes_through_the_gateway_that_its_sender_knew() {
     outbox.set_granted(ConnectionGrant { epoch: 5, granted: 15 }, 15);
     for (id, resolved) in [("a", 19), ("b", 15), ("c", 20)] {
         assert_eq!(
-            outbox.push(5, &broadcast(id, resolved), None, LIMITS),
+            outbox.add(5, &broadcast(id, resolved), None, LIMITS),
             EnqueueOutcome::Queued,
             "its resume is still under way"
         );
@@ -303,14 +316,14 @@ fn a_broadcast_comes_through_the_gateway_that_its_sender_knew() {
     assert_eq!(seqs(&burst), [2, 3], "a, which was replayed, and c");
     outbox.written(burst.sent, 10);
     assert_eq!(
-        outbox.push(5, &broadcast("d", 19), None, LIMITS),
+        outbox.add(5, &broadcast("d", 19), None, LIMITS),
         EnqueueOutcome::Elsewhere,
         "it arrives at the old gateway"
     );
-    assert_eq!(outbox.push(5, &broadcast("e", 20), None, LIMITS), EnqueueOutcome::Queued);
-    assert_eq!(outbox.push(5, &named("f"), None, LIMITS), EnqueueOutcome::Queued, "it is for the client alone");
+    assert_eq!(outbox.add(5, &broadcast("e", 20), None, LIMITS), EnqueueOutcome::Queued);
+    assert_eq!(outbox.add(5, &named("f"), None, LIMITS), EnqueueOutcome::Queued, "it is for the client alone");
     assert!(!outbox.is_ending());
-    assert_eq!(outbox.push(5, &broadcast("g", 9), None, LIMITS), EnqueueOutcome::Elsewhere);
+    assert_eq!(outbox.add(5, &broadcast("g", 9), None, LIMITS), EnqueueOutcome::Elsewhere);
     assert!(outbox.is_ending(), "nobody can tell whether the client has it");
     let missed = outbox.hand_over(3, 0);
     assert_eq!(

@@ -10,12 +10,12 @@ use switchboard_directory::{Handover, Per, Policy};
 use switchboard_runtime::{chance, clock};
 use switchboard_wire::goim::{CLIENTS_TOPIC, user_of_key, user_of_mid};
 
+use super::Goim;
 use super::accepts::Accepts;
 use super::identity::Identity;
-use crate::connection::handle::{ClientInfo, Handle};
-use crate::driver;
-use crate::protocol::native::context::SocketContext;
-use crate::settings::GoimSettings;
+use crate::connection::handle::{ClientInfo, ClientKind, Handle};
+use crate::connection::heartbeat::Liveness;
+use crate::driver::Driver;
 use crate::tokens::Grant;
 use crate::upstream::{ClientClaims, Decision, RequestAttributes, granted};
 
@@ -24,19 +24,21 @@ const PROTOCOL: &str = "goim";
 
 /// Policy of keys: the newest connection has the key at once, also if the former one is at a
 /// gateway that does not respond.
-const KEY_POLICY: Policy = Policy::NewestWins { per: Per::User, handover: Handover::Immediate };
+pub(super) const KEY_POLICY: Policy = Policy::NewestWins { per: Per::User, handover: Handover::Immediate };
+
+/// Time in which a client whose silence is over can still be heard. Its heartbeat may be in the
+/// socket already, because this process was stalled.
+const LAST_CALL: Duration = Duration::from_secs(1);
 
 /// Client that may connect.
 pub(super) struct AdmittedClient {
     pub(super) handle: Handle,
-    /// Registration of the key, if the client has a user as well.
-    pub(super) key: Option<Handle>,
+    /// Name of the key, if the client has a user as well.
+    pub(super) key: Option<ClientInfo>,
     pub(super) room: Option<Arc<str>>,
     /// All first topics, with the room.
     pub(super) topics: Vec<Arc<str>>,
     pub(super) accepts: Accepts,
-    /// Longest time without a heartbeat.
-    pub(super) silence_max: Duration,
 }
 
 /// Permissions that the authorization service grants.
@@ -51,27 +53,26 @@ struct GoimGrant {
 
 /// Decides on a client by its authentication message. The error is a sentence for the log.
 pub(super) async fn admit(
-    context: &SocketContext,
-    settings: &GoimSettings,
+    Goim { driver, authenticator, settings, .. }: &Goim,
     body: &[u8],
     attributes: &RequestAttributes,
     remote: Option<&Arc<str>>,
 ) -> Result<AdmittedClient, String> {
-    let Some(service) = &context.admission else {
+    let Some(service) = &authenticator.admission else {
         let identity = Identity::read(body)?;
-        return admitted(context, identity, None, remote, settings.silence_max());
+        return admitted(driver, identity, None, remote, settings.silence_max());
     };
     let claimed = ClientClaims { foreign: Some((PROTOCOL, body)), ..ClientClaims::default() };
     let granted = service.ask_for(&claimed, attributes, read_grant).await.map_err(|denied| {
-        context.meters.auth_failed(denied.reason);
+        driver.meters().auth_failed(denied.reason);
         denied.to_string()
     })?;
     let GoimGrant { identity, grant, is_anonymous, silence_max } = granted;
-    if context.find_app(grant.app.as_deref()).await.map_err(|denied| denied.to_string())?.is_some() {
+    if authenticator.find_app(grant.app.as_deref()).await.map_err(|denied| denied.to_string())?.is_some() {
         return Err(String::from("clients of goim exist only in the default app"));
     }
     let silence_max = silence_max.unwrap_or(settings.silence_max());
-    admitted(context, identity, Some((grant, is_anonymous)), remote, silence_max)
+    admitted(driver, identity, Some((grant, is_anonymous)), remote, silence_max)
 }
 
 /// Reads the answer of the authorization service: the fields of goim, and any claims of a token.
@@ -114,7 +115,7 @@ fn read_seconds(seconds: &Value) -> Option<Duration> {
 
 /// Creates the registrations of a client that may connect.
 fn admitted(
-    context: &SocketContext,
+    driver: &Driver,
     identity: Identity,
     grant: Option<(Grant, bool)>,
     remote: Option<&Arc<str>>,
@@ -146,8 +147,11 @@ fn admitted(
     let meta = grant.as_ref().and_then(|grant| grant.meta.clone());
     // goim has no limit for the connections of a user, so only an explicit policy sets one.
     let is_limited =
-        grant.as_ref().is_some_and(|grant| grant.policy.is_some()) || context.settings.policy.claim().is_some();
-    let new = |who| match driver::handle_of(context, who, grant.as_ref()) {
+        grant.as_ref().is_some_and(|grant| grant.policy.is_some()) || driver.peers.settings.policy.claim().is_some();
+    let new = |who| match driver
+        .handle_of(who, grant.as_ref())
+        .speaking(ClientKind::Goim, Liveness::expected(silence_max, LAST_CALL))
+    {
         handle if is_limited => handle,
         handle => handle.with_policy(Policy::multi(u32::MAX)),
     };
@@ -155,7 +159,7 @@ fn admitted(
         // Lookups of the user show the key as the device.
         (Some(user), key_user) => {
             let device = if is_optional_name(&key) { &*key } else { "" };
-            let alias = key_user.map(|key| driver::alias_of(context, who(key, "", None), KEY_POLICY));
+            let alias = key_user.map(|key| who(key, "", None));
             (new(who(user, device, meta)), alias)
         }
         (None, Some(key)) => (new(who(key, "", meta)).with_policy(KEY_POLICY), None),
@@ -170,7 +174,7 @@ fn admitted(
     topics.extend(grant.iter().flat_map(|grant| grant.rights.topics.iter().cloned()));
     topics.sort_unstable();
     topics.dedup();
-    Ok(AdmittedClient { handle, key, room, topics, accepts, silence_max })
+    Ok(AdmittedClient { handle, key, room, topics, accepts })
 }
 
 /// Random UUID, version 4.

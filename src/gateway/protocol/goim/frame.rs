@@ -1,6 +1,6 @@
 //! Frames of goim: a header of 16 bytes, big endian, and a body.
 
-use bytes::{Buf, Bytes, BytesMut};
+use bytes::{Buf, Bytes};
 use switchboard_runtime::net::http::{begins_proxy_header, warn_of_proxy_header};
 
 /// Operations with a meaning of their own. Applications use those from 1000 on.
@@ -88,15 +88,18 @@ impl Frame {
         Ok(Self { body: message.split_to(body_bytes), ..frame })
     }
 
-    /// Removes the first frame from the bytes of a stream; `None` if the rest of it is missing.
-    pub(super) fn split_from(stream: &mut BytesMut) -> Result<Option<Self>, FrameError> {
-        let Some(mut head) = stream.get(..HEADER_BYTES) else { return Ok(None) };
-        let Header { frame, body_bytes } = Header::take(&mut head)?;
-        if stream.len() < HEADER_BYTES + body_bytes {
-            return Ok(None);
-        }
-        stream.advance(HEADER_BYTES);
-        Ok(Some(Self { body: stream.split_to(body_bytes).freeze(), ..frame }))
+    /// Length of the first frame of a stream; `None` if the rest of it is missing. An invalid header
+    /// counts as a frame, which [`Self::in_message`] refuses.
+    pub(super) fn first_length(stream: &[u8]) -> Option<usize> {
+        let length =
+            HEADER_BYTES + Header::take(&mut stream.get(..HEADER_BYTES)?).map_or(0, |header| header.body_bytes);
+        (stream.len() >= length).then_some(length)
+    }
+
+    /// Removes the first frame from the bytes of a stream, as a TCP socket and its client do.
+    #[cfg(any(test, feature = "testing"))]
+    pub(super) fn split_from(stream: &mut bytes::BytesMut) -> Result<Option<Self>, FrameError> {
+        Self::first_length(stream).map(|length| Self::in_message(stream.split_to(length).freeze())).transpose()
     }
 
     /// Header of an answer, which repeats version and sequence.
@@ -124,6 +127,8 @@ fn header(body_bytes: usize, version: u16, operation: i32, sequence: u32) -> [u8
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
+
+    use bytes::BytesMut;
 
     use super::*;
 

@@ -13,16 +13,17 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
-use super::Goim;
-use super::sockets::GoimTcpSocket;
-use super::task::{self, Arrival};
-use crate::protocol::native::connection_limit::ExceededLimit;
+use super::frame::Frame;
+use super::{Goim, client};
+use crate::admission::connection_limit::ExceededLimit;
+use crate::driver::Arrival;
 use crate::transport::read_throttle::ReadThrottle;
+use crate::transport::tcp::TcpSocket;
 use crate::upstream::RequestAttributes;
 
 /// Accepts clients until `stop`.
 pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: CancellationToken) {
-    let settings = &goim.context.settings;
+    let settings = &goim.driver.peers.settings;
     let handshakes_max = settings.clients.handshakes_max;
     let handshakes = Arc::new(Semaphore::new(handshakes_max));
     let by_address = Arc::new(AddressLimit::new(u32::try_from(handshakes_max / 2).unwrap_or(u32::MAX)));
@@ -31,14 +32,14 @@ pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: Cancellati
         let permit = Arc::clone(&handshakes).try_acquire_owned().ok();
         // Trusted proxies forward the connections of all clients.
         if permit.is_none() || (place.is_none() && !settings.proxies.trusts(from.ip())) {
-            goim.context.meters.limit_exceeded("handshakes_max");
+            goim.driver.meters().limit_exceeded("handshakes_max");
             continue;
         }
         let joining = Arc::clone(&goim);
-        goim.context.tasks.run(async move {
+        goim.driver.tasks.run(async move {
             if let Some((socket, arrival)) = enter(&joining, stream, from).await {
                 drop((place, permit));
-                task::serve(joining, socket, arrival).await;
+                client::serve(joining, socket, arrival).await;
             }
         });
     }
@@ -49,11 +50,11 @@ async fn enter(
     goim: &Goim,
     stream: Stream,
     from: SocketAddr,
-) -> Option<(GoimTcpSocket<ReadThrottle<Stream>>, Box<Arrival>)> {
-    let context = &goim.context;
-    let limits = &context.settings.clients;
+) -> Option<(TcpSocket<ReadThrottle<Stream>>, Box<Arrival<RequestAttributes>>)> {
+    let driver = &goim.driver;
+    let limits = driver.limits();
     let deadline = Deadline::after(limits.connect_timeout);
-    let opened = open(stream, from, &context.settings.proxies, context.settings.api.listener.tls.as_deref());
+    let opened = open(stream, from, &driver.peers.settings.proxies, driver.peers.settings.api.listener.tls.as_deref());
     let (stream, first, client) = match deadline.limit(opened).await {
         Ok(Ok(opened)) => opened,
         // Load balancers open and close connections without data as a health check.
@@ -63,26 +64,26 @@ async fn enter(
             return None;
         }
         Err(_) => {
-            context.meters.limit_exceeded("handshake_timeout");
+            driver.meters().limit_exceeded("handshake_timeout");
             return None;
         }
     };
-    context.await_lease().await;
-    if context.readiness.takes_clients().is_err() {
-        context.meters.turned_away("unavailable");
+    driver.entrance.await_lease().await;
+    if driver.entrance.readiness.takes_clients().is_err() {
+        driver.meters().turned_away("unavailable");
         return None;
     }
     let address = client.ip().to_canonical();
-    let permit = context.connection_limit.take(address).map_err(|full| {
-        context.meters.turned_away(match full {
+    let permit = driver.entrance.connection_limit.take(address).map_err(|full| {
+        driver.meters().turned_away(match full {
             ExceededLimit::Gateway => "gateway_full",
             ExceededLimit::Address => "address_full",
         });
     });
     let remote: Option<Arc<str>> = Some(address.to_string().into());
-    let attributes = RequestAttributes::from(remote.clone());
-    let arrival = Arrival { permit: permit.ok()?, remote, attributes, deadline };
-    Some((GoimTcpSocket::new(ReadThrottle::new(stream, limits), first, limits), Box::new(arrival)))
+    let request = RequestAttributes::from(remote.clone());
+    let arrival = Arrival { permit: permit.ok()?, remote, deadline, request };
+    Some((TcpSocket::new(ReadThrottle::new(stream, limits), first, Frame::first_length, limits), Box::new(arrival)))
 }
 
 /// Reads the PROXY protocol header and makes the TLS handshake, as far as the connection has them.

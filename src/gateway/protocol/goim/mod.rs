@@ -2,9 +2,9 @@
 //! `/sub`, and over TCP on a listener of their own.
 //!
 //! - `upgrade` and `listener`: both ways in
-//! - `sockets`: frames on both transports; `frame`: their format
+//! - `frame`: the format of frames
 //! - `identity` and `admission`: authentication
-//! - `task`: one client from its authentication to its end, and its requests
+//! - `client`: requests and answers of one client
 //! - `pushes`: messages as frames; `rooms`: numbers of clients, for heartbeats
 //!
 //! A mid is a user, a key is a user of its own with one connection, and a room is a topic; see
@@ -13,6 +13,7 @@
 
 mod accepts;
 mod admission;
+mod client;
 mod frame;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
@@ -20,16 +21,14 @@ mod identity;
 pub(crate) mod listener;
 mod pushes;
 mod rooms;
-mod sockets;
-mod task;
 mod text_as_binary;
 pub(crate) mod upgrade;
 
 use std::sync::Arc;
 
-use super::native::context::SocketContext;
+use crate::admission::authenticator::Authenticator;
+use crate::driver::Driver;
 use crate::settings::GoimSettings;
-use pushes::PushEncoder;
 use rooms::RoomCounts;
 
 /// Path at which goim's clients connect by WebSocket.
@@ -38,20 +37,20 @@ pub const GOIM_PATH: &str = "/sub";
 /// State that all clients of goim share.
 #[derive(Debug)]
 pub(crate) struct Goim {
-    context: Arc<SocketContext>,
+    driver: Arc<Driver>,
+    authenticator: Arc<Authenticator>,
     settings: GoimSettings,
-    encoder: PushEncoder,
     rooms: RoomCounts,
 }
 
 impl Goim {
     /// Creates the state, if the gateway serves clients of goim.
-    pub(crate) fn new(context: &Arc<SocketContext>) -> Option<Arc<Self>> {
+    pub(crate) fn new(driver: &Arc<Driver>, authenticator: &Arc<Authenticator>) -> Option<Arc<Self>> {
         Some(Arc::new(Self {
-            settings: context.settings.goim.clone()?,
-            encoder: PushEncoder::default(),
-            rooms: RoomCounts::new(Arc::clone(&context.peers)),
-            context: Arc::clone(context),
+            settings: driver.peers.settings.goim.clone()?,
+            rooms: RoomCounts::new(Arc::clone(&driver.peers)),
+            driver: Arc::clone(driver),
+            authenticator: Arc::clone(authenticator),
         }))
     }
 }

@@ -1,56 +1,35 @@
 //! Pushes as frames of goim. A broadcast is encoded once for all clients.
 
-use std::sync::Arc;
-
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use serde_json::value::RawValue;
-use switchboard_wire::client::PushTail;
 use switchboard_wire::goim::{CLIENTS_TOPIC, DEFAULT_OPERATION, operation_of_event};
+use switchboard_wire::peer::{Message, Payload};
 
 use super::accepts::Accepts;
 use super::frame::push_header;
-use crate::driver::pushes::{PushFields, Translations};
-use crate::transport::frames::Frames;
+use crate::connection::handle::ClientKind;
+use crate::connection::publication::{Publication, topic_of};
 
-/// Encoded push.
-#[derive(Debug, PartialEq, Eq)]
-struct EncodedPush {
-    frame: Box<[u8]>,
-    /// Operation that a client has to accept, if the push is not for everybody in a room.
-    filter: Option<i32>,
+/// Frame of a push; `None` if the client does not accept its operation. Everybody in a room accepts
+/// all operations.
+pub(super) fn frame_for<'a>(publication: &'a Publication, accepts: &Accepts) -> Option<&'a [u8]> {
+    let message = &publication.message;
+    let is_for_room = topic_of(message).is_some_and(|topic| topic != CLIENTS_TOPIC);
+    let is_wanted = is_for_room || operation_of(message).is_none_or(|operation| accepts.contains(operation));
+    is_wanted.then(|| publication.encoded(ClientKind::Goim, encode))?
 }
 
-/// Encoder of pushes for all clients of a gateway.
-#[derive(Debug, Default)]
-pub(super) struct PushEncoder {
-    translations: Translations<EncodedPush>,
-}
-
-impl PushEncoder {
-    /// Adds a push to the frames, unless the client does not accept its operation. Returns whether
-    /// it did.
-    pub(super) fn add(&self, frames: &mut Frames, tail: &Arc<PushTail>, accepts: &Accepts) -> bool {
-        let Some(push) = self.translations.of(tail, encode) else { return false };
-        let is_wanted = push.filter.is_none_or(|operation| accepts.contains(operation));
-        if is_wanted {
-            frames.raw(&[&push.frame]);
-        }
-        is_wanted
-    }
+fn operation_of(message: &Message) -> Option<i32> {
+    message.event.as_deref().and_then(operation_of_event)
 }
 
 /// Encodes a push. `None` if its binary data is invalid.
-fn encode(PushFields { topic, event, data, data_b64, .. }: PushFields<'_>) -> Option<EncodedPush> {
-    let body = match data_b64 {
-        Some(encoded) => STANDARD.decode(&*encoded).ok()?,
-        None => body_of(data.map_or("null", RawValue::get)),
+fn encode(message: &Message) -> Option<Vec<u8>> {
+    let body = match &message.data {
+        Payload::Base64(encoded) => STANDARD.decode(encoded).ok()?,
+        Payload::Json(text) => body_of(&String::from_utf8_lossy(text)),
     };
-    let operation = event.and_then(|event| operation_of_event(&event));
-    let is_for_room = topic.is_some_and(|topic| topic != CLIENTS_TOPIC);
-    let header = push_header(operation.unwrap_or(DEFAULT_OPERATION), body.len());
-    let frame = [&header[..], &body].concat().into();
-    Some(EncodedPush { frame, filter: operation.filter(|_| !is_for_room) })
+    Some([&push_header(operation_of(message).unwrap_or(DEFAULT_OPERATION), body.len())[..], &body].concat())
 }
 
 /// Body for JSON data: the bytes of a string, and any other value as its text.
@@ -62,15 +41,26 @@ fn body_of(data: &str) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    fn tail(topic: Option<&str>, event: Option<&str>, data: (&str, &str)) -> Arc<PushTail> {
-        Arc::new(PushTail::new("m-1", topic, event, data, true))
+    fn tail(topic: Option<&str>, event: Option<&str>, (field, text): (&str, &str)) -> Publication {
+        let data = match field {
+            "data" => Payload::Json(text.to_owned().into()),
+            _ => Payload::Base64(text.trim_matches('"').to_owned().into()),
+        };
+        let (topic, event, ack) = (topic.map(Into::into), event.map(Into::into), switchboard_wire::peer::Ack::None);
+        Publication::new(Message { id: "m-1".into(), topic, event, data, ack, timeout_ms: 0, keep_ms: 0 }.into())
     }
 
     /// Bytes that a client gets who accepts operation 1000.
-    fn sent(tail: &Arc<PushTail>) -> Option<Vec<u8>> {
-        let (mut frames, mut accepts) = (Frames::default(), Accepts::default());
+    fn sent(publication: &Publication) -> Option<Vec<u8>> {
+        let mut accepts = Accepts::default();
         accepts.add(&[1000]).unwrap();
-        PushEncoder::default().add(&mut frames, tail, &accepts).then(|| frames.as_bytes().to_vec())
+        frame_for(publication, &accepts).map(<[u8]>::to_vec)
+    }
+
+    #[test]
+    fn a_message_is_encoded_once_for_all_clients() {
+        let (publication, accepts) = (tail(None, None, ("data", "1")), Accepts::default());
+        assert!(std::ptr::eq(frame_for(&publication, &accepts).unwrap(), frame_for(&publication, &accepts).unwrap()));
     }
 
     #[test]

@@ -9,48 +9,41 @@ use axum::http::Response;
 use axum::routing::get;
 use hyper_util::rt::TokioIo;
 use switchboard_deadline::Deadline;
-use switchboard_runtime::net::LogThrottle;
 
-use super::sockets::GoimWebSocket;
-use super::task::{self, Arrival};
-use super::{GOIM_PATH, Goim};
-use crate::protocol::native::upgrade::{Refusal, check_origin, client_address, handshake_key, switching, take_permit};
+use super::text_as_binary::TextAsBinary;
+use super::{GOIM_PATH, Goim, client};
+use crate::admission::handshake::{client_address, handshake_key, switching};
+use crate::admission::refusal::Refusal;
+use crate::driver::{Arrival, Driver};
 use crate::transport::read_throttle::ReadThrottle;
+use crate::transport::websocket::WebSocket;
 use crate::upstream::RequestAttributes;
-
-/// State that all upgrade requests share.
-struct UpgradeState {
-    goim: Arc<Goim>,
-    /// Throttle of the warning about clients that share the address of a proxy.
-    shared_address: LogThrottle,
-}
 
 /// Builds the route for goim's clients.
 pub(crate) fn router(goim: Arc<Goim>) -> Router {
-    let state = UpgradeState { goim, shared_address: LogThrottle::default() };
-    Router::new().route(GOIM_PATH, get(upgrade)).with_state(Arc::new(state))
+    Router::new().route(GOIM_PATH, get(upgrade)).with_state(goim)
 }
 
-async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -> Response<Body> {
-    let context = &state.goim.context;
-    context.await_lease().await;
-    match admit(&state, &request) {
+async fn upgrade(State(goim): State<Arc<Goim>>, mut request: Request) -> Response<Body> {
+    let driver = &goim.driver;
+    driver.entrance.await_lease().await;
+    match admit(driver, &request) {
         Ok((arrival, accept)) => {
             let upgraded = hyper::upgrade::on(&mut request);
-            let goim = Arc::clone(&state.goim);
-            context.tasks.run(async move {
+            let goim = Arc::clone(&goim);
+            driver.tasks.run(async move {
                 // The client may disconnect before the upgrade is complete.
                 if let Ok(stream) = upgraded.await {
-                    let limits = &goim.context.settings.clients;
+                    let limits = goim.driver.limits();
                     let stream = ReadThrottle::new(TokioIo::new(stream), limits);
-                    let socket = GoimWebSocket::new(stream, limits);
-                    task::serve(goim, socket, arrival).await;
+                    let socket = WebSocket::new(TextAsBinary::new(stream), limits);
+                    client::serve(goim, socket, arrival).await;
                 }
             });
             accept
         }
         Err(refusal) => {
-            context.meters.turned_away(refusal.result);
+            driver.meters().turned_away(refusal.result);
             refusal.response()
         }
     }
@@ -58,13 +51,13 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
 
 /// Makes all checks before the upgrade. The response selects no subprotocol, whatever the client
 /// offers.
-fn admit(state: &UpgradeState, request: &Request) -> Result<(Box<Arrival>, Response<Body>), Refusal> {
-    let (context, headers) = (&state.goim.context, request.headers());
+fn admit(driver: &Driver, request: &Request) -> Result<(Box<Arrival<RequestAttributes>>, Response<Body>), Refusal> {
+    let headers = request.headers();
     let key = handshake_key(headers)?;
-    check_origin(context, headers)?;
+    driver.entrance.check_origin(headers)?;
     let (address, remote) = client_address(request);
-    let permit = take_permit(context, &state.shared_address, headers, address)?;
+    let permit = driver.entrance.take_permit(headers, address)?;
     let attributes = RequestAttributes::of(headers, remote.clone());
-    let deadline = Deadline::after(context.settings.clients.connect_timeout);
-    Ok((Box::new(Arrival { permit, remote, attributes, deadline }), switching(&key, false)))
+    let deadline = Deadline::after(driver.limits().connect_timeout);
+    Ok((Box::new(Arrival { permit, remote, deadline, request: attributes }), switching(&key, None)))
 }

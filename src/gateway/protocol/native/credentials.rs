@@ -3,18 +3,18 @@
 
 use axum::http::{HeaderMap, header};
 use serde_json::value::RawValue;
-use switchboard_api::pattern::Pattern;
 use switchboard_directory::limits::is_app_id;
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::view::View;
 use switchboard_wire::client::{RawValueEq, ServerFrame};
 use switchboard_wire::close::CloseCode;
 
-use super::context::SocketContext;
 use super::json_frames::{self, ConnectRequest};
+use crate::admission::authenticator::{Authenticator, is_revoked};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
 use crate::connection::outbox::ConnectionGrant;
+use crate::metrics::GatewayMetrics;
 use crate::tokens::{Grant, TokenError};
 use crate::upstream::{AdmissionError, AdmissionErrorKind, ClientClaims, RequestAttributes};
 
@@ -40,34 +40,10 @@ pub(super) fn has_bearer(protocols: &[&str]) -> bool {
     protocols.iter().any(|protocol| protocol.starts_with(BEARER_PROTOCOL))
 }
 
-/// Whether the gateway accepts the origin of a web page. Other programs than browsers send no
-/// origin.
-pub(super) fn is_allowed(origins: Option<&[Pattern]>, headers: &HeaderMap) -> bool {
-    let Some(origins) = origins else { return true };
-    headers.get_all(header::ORIGIN).iter().all(|origin| {
-        let origin = origin.to_str().unwrap_or_default().to_ascii_lowercase();
-        let with_port = default_port(&origin).map(|port| format!("{origin}:{port}"));
-        origins.iter().any(|pattern| pattern.fits(&origin) || with_port.as_ref().is_some_and(|full| pattern.fits(full)))
-    })
-}
-
-/// Default port of the scheme, for an origin without a port. A pattern may name that port
-/// explicitly.
-fn default_port(origin: &str) -> Option<u16> {
-    let (scheme, host) = origin.split_once("://")?;
-    let has_port = host.rsplit(']').next().is_some_and(|rest| rest.contains(':'));
-    match scheme {
-        _ if has_port || host.is_empty() => None,
-        "https" => Some(443),
-        "http" => Some(80),
-        _ => None,
-    }
-}
-
 /// Authenticates a client, unless that is done already, and adds the granted permissions to its
-/// connect request. An authorization service also gets the `luggage`.
+/// connect request. An authorization service also gets the `attributes`.
 pub(super) async fn authenticate(
-    context: &SocketContext,
+    authenticator: &Authenticator,
     mut connect: ConnectRequest,
     attributes: Option<&RequestAttributes>,
 ) -> Result<ConnectRequest, AdmissionError> {
@@ -75,7 +51,7 @@ pub(super) async fn authenticate(
         return Ok(connect);
     }
     let (token, claimed_app) = (connect.token.take(), connect.claimed_app.take());
-    let grant = match (&context.admission, &context.tokens, &token) {
+    let grant = match (&authenticator.admission, &authenticator.tokens, &token) {
         (Some(admission), ..) => {
             let claimed = ClientClaims {
                 token: token.as_deref(),
@@ -86,13 +62,13 @@ pub(super) async fn authenticate(
                 ..ClientClaims::default()
             };
             let grant = admission.ask(&claimed, attributes.unwrap_or(&RequestAttributes::default())).await?;
-            connect.app = context.find_app(grant.app.as_deref()).await?;
+            connect.app = authenticator.find_app(grant.app.as_deref()).await?;
             grant
         }
         (None, Some(tokens), Some(token)) => {
             let grant = tokens.verify(token).await?;
-            connect.app = context.find_app(grant.app.as_deref()).await?;
-            if context.is_revoked(&connect.stored(&grant.user), grant.issued_ms) {
+            connect.app = authenticator.find_app(grant.app.as_deref()).await?;
+            if is_revoked(&authenticator.replica, &connect.stored(&grant.user), grant.issued_ms) {
                 return Err(TokenError::Revoked.into());
             }
             if connect.user.as_deref().is_some_and(|user| user != &*grant.user) {
@@ -104,7 +80,7 @@ pub(super) async fn authenticate(
         (None, None, Some(_)) => return Err(TokenError::NotConfigured.into()),
         (None, None, None) => {
             if let Some(id) = claimed_app {
-                connect.app = context.find_open_app(&id).await?;
+                connect.app = authenticator.find_open_app(&id).await?;
             }
             return Ok(connect);
         }
@@ -118,8 +94,8 @@ pub(super) async fn authenticate(
 }
 
 /// Close reason for a client that was rejected after its upgrade.
-pub(crate) fn turned_away(context: &SocketContext, denied: &AdmissionError) -> CloseReason {
-    context.meters.auth_failed(denied.reason);
+pub(super) fn rejection(meters: &GatewayMetrics, denied: &AdmissionError) -> CloseReason {
+    meters.auth_failed(denied.reason);
     let code = if denied.kind == AdmissionErrorKind::ForNow { CloseCode::Overloaded } else { CloseCode::Unauthorized };
     CloseReason::because(code, denied.to_string())
 }
@@ -138,8 +114,8 @@ impl PartialEq for RefreshRequest {
 }
 
 /// Checks the new credentials of a connected client and returns its new permissions.
-async fn renewed(context: &SocketContext, handle: &Handle, token: Option<&str>) -> Result<Grant, AdmissionError> {
-    let grant = match (&context.admission, &context.tokens, token) {
+async fn renewed(authenticator: &Authenticator, handle: &Handle, token: Option<&str>) -> Result<Grant, AdmissionError> {
+    let grant = match (&authenticator.admission, &authenticator.tokens, token) {
         (Some(admission), ..) => {
             let id = |bound: ConnectionGrant| ConnectionId { epoch: bound.epoch, serial: handle.serial() }.to_string();
             let who = &handle.client;
@@ -158,9 +134,9 @@ async fn renewed(context: &SocketContext, handle: &Handle, token: Option<&str>) 
         (None, Some(_), None) => return Err(TokenError::Missing.into()),
         (None, None, _) => return Err(TokenError::NotConfigured.into()),
     };
-    let app = context.known_app(grant.app.as_deref())?;
+    let app = authenticator.known_app(grant.app.as_deref())?;
     let user = scope::stored(app.as_ref().map(|app| &*app.id), &grant.user);
-    if context.admission.is_none() && context.is_revoked(&user, grant.issued_ms) {
+    if authenticator.admission.is_none() && is_revoked(&authenticator.replica, &user, grant.issued_ms) {
         return Err(TokenError::Revoked.into());
     }
     if user == handle.client.user { Ok(grant) } else { Err(TokenError::OtherUser.into()) }
@@ -168,14 +144,18 @@ async fn renewed(context: &SocketContext, handle: &Handle, token: Option<&str>) 
 
 /// Replaces the token of a client by a newer one of the same user. Returns no answer if the request
 /// succeeded and has no id, or if the connection is closed meanwhile.
-pub(super) async fn refresh(context: &SocketContext, handle: &Handle, refresh: RefreshRequest) -> Option<ServerFrame> {
+pub(super) async fn refresh(
+    authenticator: &Authenticator,
+    handle: &Handle,
+    refresh: RefreshRequest,
+) -> Option<ServerFrame> {
     let RefreshRequest { id, token } = refresh;
-    if token.is_none() && context.admission.is_none() {
+    if token.is_none() && authenticator.admission.is_none() {
         return Some(json_frames::error(id.as_deref(), "bad_request", "a refresh brings a token"));
     }
     let renewed = tokio::select! {
         biased;
-        renewed = renewed(context, handle, token.as_deref()) => Some(renewed),
+        renewed = renewed(authenticator, handle, token.as_deref()) => Some(renewed),
         () = handle.until_ending() => None,
     };
     // The wait for the end has consumed wake-ups that were meant for the socket task.
@@ -185,12 +165,12 @@ pub(super) async fn refresh(context: &SocketContext, handle: &Handle, refresh: R
             handle.permissions.renew(&grant);
             id.map(|id| ServerFrame::Ok {
                 re: Box::new(RawValueEq(id)),
-                revision: context.replica.revision(),
+                revision: authenticator.replica.revision(),
                 data: None,
             })
         }
         Err(denied) => {
-            context.meters.auth_failed(denied.reason);
+            authenticator.meters.auth_failed(denied.reason);
             let code = if denied.kind == AdmissionErrorKind::Forbidden { "forbidden" } else { "unauthorized" };
             Some(json_frames::refusal(
                 id.as_deref(),

@@ -7,10 +7,10 @@ use switchboard_directory::scope;
 use switchboard_push::view::View;
 use switchboard_wire::client::{RawValueEq, ServerFrame};
 
-use super::context::SocketContext;
 use super::json_frames;
 use crate::connection::handle::Handle;
-use crate::presence::users::FollowError;
+use crate::presence::users::{FollowError, UserFollowers};
+use crate::replica::Replica;
 
 /// Request to start or stop following users.
 #[derive(Debug, PartialEq)]
@@ -21,7 +21,12 @@ pub(super) struct FollowRequest {
 }
 
 /// Handles a request. Returns the answer, if the request gets one.
-pub(crate) fn take(context: &SocketContext, handle: &Handle, request: FollowRequest) -> Option<ServerFrame> {
+pub(crate) fn take(
+    following: &UserFollowers,
+    replica: &Replica,
+    handle: &Handle,
+    request: FollowRequest,
+) -> Option<ServerFrame> {
     let FollowRequest { id, users, begins } = request;
     let refuse =
         |code, why: String, temporary| Some(json_frames::refusal(id.as_ref().map(|id| &*id.0), code, why, temporary));
@@ -43,9 +48,9 @@ pub(crate) fn take(context: &SocketContext, handle: &Handle, request: FollowRequ
     let app = scope::app_of(&handle.client.user);
     let users: Vec<Arc<str>> = users.iter().map(|user| scope::stored(app, user)).collect();
     if !begins {
-        context.following.unfollow(handle.serial(), &users);
-    } else if let Err(refused) = context.following.follow(handle.serial(), &users) {
+        following.unfollow(handle.serial(), &users);
+    } else if let Err(refused) = following.follow(handle.serial(), &users) {
         return refuse("limit", refused.to_string(), refused == FollowError::Gateway);
     }
-    id.map(|re| ServerFrame::Ok { re: Box::new(re), revision: context.replica.revision(), data: None })
+    id.map(|re| ServerFrame::Ok { re: Box::new(re), revision: replica.revision(), data: None })
 }

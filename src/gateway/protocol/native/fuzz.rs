@@ -8,9 +8,11 @@ use switchboard_directory::limits::{TEXT_BYTES_MAX, is_optional_name, is_user};
 
 use super::hello::identify;
 use super::json_frames::{self, ClientRequest};
-use super::upgrade::{UpgradeQuery, handshake_key, protocols};
+use super::upgrade::UpgradeQuery;
+use crate::admission::handshake::{handshake_key, protocols};
 use crate::settings::ClientLimits;
-use crate::transport::websocket::{SocketEvent, WebSocket};
+use crate::transport::websocket::WebSocket;
+use crate::transport::{ClientMessage, SocketEvent, Transport};
 
 /// Answer to a frame, as a client reads it.
 #[derive(Deserialize)]
@@ -55,13 +57,13 @@ pub fn sockets(data: &[u8]) {
     let mut socket = WebSocket::new(tokio::io::join(data, tokio::io::sink()), &limits);
     for _ in 0..=data.len() {
         match at_once(socket.receive()) {
-            SocketEvent::Text(text) => {
+            SocketEvent::Message(ClientMessage::Text(text)) => {
                 assert!(text.len() <= limits.frame_bytes_max, "a message of {} bytes", text.len());
                 frames(text.as_bytes());
             }
-            SocketEvent::Binary(bytes) => assert!(bytes.len() <= limits.frame_bytes_max),
+            SocketEvent::Message(ClientMessage::Binary(bytes)) => assert!(bytes.len() <= limits.frame_bytes_max),
             SocketEvent::Life => {}
-            SocketEvent::Wrong(_) | SocketEvent::Closed(_) => return,
+            SocketEvent::Message(ClientMessage::Invalid(_)) | SocketEvent::Closed(_) => return,
         }
     }
     panic!("{} bytes were more messages", data.len());

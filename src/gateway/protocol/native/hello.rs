@@ -2,98 +2,58 @@
 
 use std::sync::Arc;
 
-use switchboard_api::token_bucket::TokenBucket;
-use switchboard_deadline::Deadline;
+use serde_json::value::RawValue;
 use switchboard_directory::limits::{TEXT_BYTES_MAX, is_optional_name, is_user};
 use switchboard_runtime::clock;
+use switchboard_wire::client::RawValueEq;
 use switchboard_wire::close::CloseCode;
-use tokio::io::{AsyncRead, AsyncWrite};
 
-use super::context::SocketContext;
 use super::json_frames::{self, ClientRequest, ConnectRequest};
-use super::task::DisconnectCause;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::ClientInfo;
-use crate::transport::frames::Frames;
-use crate::transport::websocket::{FrameError, SocketEvent, WebSocket};
+use crate::driver::closing::text_of;
+use crate::driver::{DisconnectCause, Newcomer, Step};
+use crate::settings::Settings;
+use crate::transport::Transport;
 
 /// Sends `hello` and waits for a valid `connect` frame.
-pub(super) async fn introduce<S>(
-    context: &SocketContext,
-    socket: &mut WebSocket<S>,
-    rate: &mut TokenBucket,
-) -> Result<ConnectRequest, DisconnectCause>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    let limits = &context.settings.clients;
-    let deadline = Deadline::after(limits.connect_timeout);
-    send(context, socket, &json_frames::hello(context).to_json()).await?;
+pub(super) async fn introduce(
+    settings: &Settings,
+    newcomer: &mut Newcomer<'_, impl Transport>,
+) -> Step<ConnectRequest> {
+    newcomer.send(&json_frames::hello(&settings.clients).to_json()).await?;
     loop {
-        let received = tokio::select! {
-            () = context.table.draining.begun() => {
-                return Err(DisconnectCause::Closed(context.close_reason(CloseCode::Drain)));
-            }
-            received = deadline.limit(socket.receive()) => {
-                received.map_err(|_| DisconnectCause::Closed(CloseReason::unintroduced(limits)))?
-            }
+        let text = text_of(newcomer.receive().await?, &settings.clients)?;
+        let refusal = |id: Option<&RawValue>, why: &str| json_frames::error(id, "bad_request", why);
+        let too_early = |id: Option<RawValueEq>, why| refusal(id.as_ref().map(|id| &*id.0), why);
+        let answer = match json_frames::read_connect(&text) {
+            Some(connect) => match describe_error(settings, &connect, &text) {
+                Some(why) => refusal(connect.id.as_deref(), &why),
+                None => return Ok(connect),
+            },
+            None => match json_frames::read(&text) {
+                ClientRequest::Garbage(why) => {
+                    return Err(DisconnectCause::Closed(CloseReason::because(CloseCode::BadProtocol, why)));
+                }
+                ClientRequest::Answer(answer) => *answer,
+                ClientRequest::Topics(request) => {
+                    too_early(request.id, "send a connect frame first; it can name topics")
+                }
+                ClientRequest::Follow(request) => too_early(request.id, "send a connect frame before you follow users"),
+                ClientRequest::Send(sent) => too_early(sent.id, "send a connect frame before you send messages"),
+                ClientRequest::Refresh(refresh) => {
+                    refusal(refresh.id.as_deref(), "send a connect frame first; it can contain the token")
+                }
+                ClientRequest::Pong | ClientRequest::Ack(..) => continue,
+            },
         };
-        if !rate.take(limits.messages_per_second, limits.messages_burst, context.now_ms()) {
-            return Err(DisconnectCause::Closed(CloseReason::too_fast(limits)));
-        }
-        let text = match received {
-            SocketEvent::Text(text) => text,
-            SocketEvent::Life => continue,
-            SocketEvent::Binary(_) => return Err(DisconnectCause::of(FrameError::Binary, limits)),
-            SocketEvent::Wrong(wrong) => return Err(DisconnectCause::of(wrong, limits)),
-            SocketEvent::Closed(code) => return Err(DisconnectCause::Gone(code)),
-        };
-        if let Some(connect) = json_frames::read_connect(&text) {
-            let Some(why) = describe_error(context, &connect, &text) else { return Ok(connect) };
-            send(context, socket, &json_frames::error(connect.id.as_deref(), "bad_request", why).to_json()).await?;
-            continue;
-        }
-        match json_frames::read(&text) {
-            ClientRequest::Garbage(why) => {
-                return Err(DisconnectCause::Closed(CloseReason::because(CloseCode::BadProtocol, why)));
-            }
-            ClientRequest::Answer(answer) => send(context, socket, &answer.to_json()).await?,
-            ClientRequest::Topics(request) => {
-                let why = "send a connect frame first; it can name topics";
-                let error = json_frames::error(request.id.as_ref().map(|id| &*id.0), "bad_request", why);
-                send(context, socket, &error.to_json()).await?;
-            }
-            ClientRequest::Follow(request) => {
-                let why = "send a connect frame before you follow users";
-                let error = json_frames::error(request.id.as_ref().map(|id| &*id.0), "bad_request", why);
-                send(context, socket, &error.to_json()).await?;
-            }
-            ClientRequest::Send(sent) => {
-                let why = "send a connect frame before you send messages";
-                let error = json_frames::error(sent.id.as_ref().map(|id| &*id.0), "bad_request", why);
-                send(context, socket, &error.to_json()).await?;
-            }
-            ClientRequest::Refresh(refresh) => {
-                let why = "send a connect frame first; it can contain the token";
-                send(context, socket, &json_frames::error(refresh.id.as_deref(), "bad_request", why).to_json()).await?;
-            }
-            ClientRequest::Pong | ClientRequest::Ack(..) => {}
-        }
+        newcomer.send(&answer.to_json()).await?;
     }
 }
 
-async fn send<S>(context: &SocketContext, socket: &mut WebSocket<S>, text: &str) -> Result<(), DisconnectCause>
-where
-    S: AsyncRead + AsyncWrite + Unpin,
-{
-    let mut frames = Frames::default();
-    frames.text(text);
-    socket.write(frames, context.settings.clients.write_stall).await.map_err(|_| DisconnectCause::Gone(None))
-}
-
 /// Describes the error in a `connect` frame, if there is one.
-fn describe_error(context: &SocketContext, connect: &ConnectRequest, text: &str) -> Option<String> {
-    let is_asked = context.settings.asks_who_clients_are();
+fn describe_error(settings: &Settings, connect: &ConnectRequest, text: &str) -> Option<String> {
+    let is_asked = settings.asks_who_clients_are();
     if connect.user.is_none() && connect.token.is_none() && !is_asked {
         return Some(format!("the frame names no \"user\"{}", json_frames::meant(text, "user")));
     }

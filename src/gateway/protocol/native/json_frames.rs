@@ -4,46 +4,55 @@ use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use switchboard_directory::{App, ConnectionId, scope};
-use switchboard_wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame};
+use switchboard_wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame, push_frame};
 use switchboard_wire::close;
 
-use super::context::SocketContext;
 use super::credentials::RefreshRequest;
 use super::follow::FollowRequest;
 use super::subscribe::SubscriptionRequest;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
-use crate::connection::outbox::GrantNotice;
+use crate::connection::outbox::{GrantNotice, OutgoingPush};
+use crate::peers::context::PeerContext;
 use crate::peers::resume;
+use crate::settings::ClientLimits;
 use crate::tokens::Grant;
+use crate::transport::frames::Frames;
 use crate::upstream::SendRequest;
 
 /// Builds the frame that asks the client for a `connect` frame.
-pub(crate) fn hello(context: &SocketContext) -> ServerFrame {
-    let (heartbeat_ms, timeout_ms) = times(context);
-    ServerFrame::Hello { heartbeat_ms, timeout_ms, frame_bytes_max: context.settings.clients.frame_bytes_max as u64 }
+pub(crate) fn hello(limits: &ClientLimits) -> ServerFrame {
+    let (heartbeat_ms, timeout_ms) = times(limits);
+    ServerFrame::Hello { heartbeat_ms, timeout_ms, frame_bytes_max: limits.frame_bytes_max as u64 }
 }
 
 /// Builds the `welcome` or `rebound` frame.
-pub(crate) fn announce(context: &SocketContext, handle: &Handle, announce: GrantNotice, resumed: bool) -> ServerFrame {
+pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNotice, resumed: bool) -> ServerFrame {
     let GrantNotice { grant, revision, .. } = announce;
     let connection = ConnectionId { epoch: grant.epoch, serial: handle.serial() }.to_string();
     if !announce.is_welcome() {
         return ServerFrame::Rebound { connection, epoch: grant.epoch, granted: grant.granted, revision };
     }
-    let (heartbeat_ms, timeout_ms) = times(context);
+    let (heartbeat_ms, timeout_ms) = times(&peers.settings.clients);
     ServerFrame::Welcome {
         connection,
         epoch: grant.epoch,
         granted: grant.granted,
         user: scope::bare(&handle.client.user).to_owned(),
-        gateway: context.settings.id.clone(),
+        gateway: peers.settings.id.clone(),
         revision,
-        resume: resume::token_for(&context.peers, handle),
+        resume: resume::token_for(peers, handle),
         resumed,
         heartbeat_ms,
         timeout_ms,
     }
+}
+
+/// Adds a push. A client wants every one.
+pub(crate) fn add_push(frames: &mut Frames, push: OutgoingPush<'_>) -> bool {
+    let (head, rest) = push_frame(push.seq, push.granted, push.tail);
+    frames.parts(&[head.as_bytes(), rest.as_bytes()]);
+    true
 }
 
 /// Builds the frame that precedes a close frame of the gateway.
@@ -175,9 +184,13 @@ impl ConnectRequest {
         scope::stored(self.app.as_ref().map(|app| &*app.id), name)
     }
 
+    /// Whether the request names a user or has a token.
+    pub(super) fn is_identified(&self) -> bool {
+        self.user.is_some() || self.token.is_some()
+    }
+
     /// Adds the query parameters of the upgrade request. Fields of the frame take precedence.
-    pub(crate) fn with(self, query: Option<Box<Self>>) -> Self {
-        let Some(query) = query else { return self };
+    pub(crate) fn with(self, query: Self) -> Self {
         let topics = self.topics.into_iter().chain(query.topics).collect();
         Self {
             device: self.device.or(query.device),
@@ -207,9 +220,9 @@ pub(super) fn read_connect(frame_text: &str) -> Option<ConnectRequest> {
     })
 }
 
-fn times(context: &SocketContext) -> (u64, u64) {
+fn times(limits: &ClientLimits) -> (u64, u64) {
     let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    (millis(context.settings.clients.heartbeat), millis(context.settings.clients.pong_timeout))
+    (millis(limits.heartbeat), millis(limits.pong_timeout))
 }
 
 #[cfg(test)]

@@ -1,25 +1,31 @@
-//! Client sockets, from the HTTP upgrade to the close frame.
+//! Our own protocol: JSON frames at `/ws`.
 //!
-//! One task per socket does all reads and writes. The rest of the gateway reaches a client only
-//! through its [`Handle`](crate::connection::handle::Handle), which has bounded queues and never
-//! waits for the client.
+//! - `upgrade`: the way in; `hello` and `credentials`: identification
+//! - `client`: requests and answers of one client; `subscribe`, `follow`: two kinds of them
+//! - `json_frames`: frames in both directions
 
-pub(crate) mod connection_limit;
-pub(crate) mod context;
-pub(crate) mod credentials;
+mod client;
+mod credentials;
 mod follow;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
-mod health;
 mod hello;
 pub(crate) mod json_frames;
-pub(crate) mod redirects;
-pub(crate) mod removed_apps;
-pub(crate) mod revocations;
-pub(crate) mod subscribe;
-pub(crate) mod task;
-mod tenancy;
+mod subscribe;
 #[cfg(test)]
 mod tests;
 pub(crate) mod upgrade;
-pub(crate) mod user_limit;
+
+use std::sync::Arc;
+
+use crate::admission::authenticator::Authenticator;
+use crate::driver::Driver;
+use crate::presence::users::UserFollowers;
+
+/// State that all clients of our protocol share.
+#[derive(Debug)]
+pub(crate) struct Native {
+    pub(crate) driver: Arc<Driver>,
+    pub(crate) authenticator: Arc<Authenticator>,
+    pub(crate) following: Arc<UserFollowers>,
+}

@@ -12,9 +12,9 @@ use switchboard_directory::scope;
 use switchboard_push::view::View;
 use switchboard_wire::client::{RawValueEq, ServerFrame};
 
-use super::context::SocketContext;
 use crate::connection::handle::Handle;
 use crate::connection::reply::{Reply, SubscriptionError, answer_frame};
+use crate::peers::context::PeerContext;
 use crate::presence::topics::Presence;
 use crate::session::requests::submit;
 use crate::session::subscription::{Requester, UnconfirmedSubscription};
@@ -31,7 +31,7 @@ pub(crate) struct SubscriptionRequest {
 }
 
 /// Handles a request of a client. Returns `None` if the answer follows later.
-pub(crate) fn take(context: &SocketContext, handle: &Arc<Handle>, request: SubscriptionRequest) -> Option<ServerFrame> {
+pub(crate) fn take(context: &PeerContext, handle: &Arc<Handle>, request: SubscriptionRequest) -> Option<ServerFrame> {
     let SubscriptionRequest { id, begins, topics, presence } = request;
     let id = id.map(|id| id.0);
     let checked = names(handle, topics).and_then(|topics| if begins { allowed(handle, topics) } else { Ok(topics) });
@@ -65,7 +65,7 @@ fn show(presence: &Arc<Presence>) -> impl FnOnce(&Handle, &[Arc<str>]) + Send + 
 
 /// Returns the topics of a connect request. If one of them is invalid or forbidden, or there are
 /// too many, returns none, and the client receives an error after `welcome`.
-pub(super) fn brought(handle: &Handle, id: Option<Box<RawValue>>, topics: Vec<String>) -> Vec<Arc<str>> {
+pub(super) fn initial_topics(handle: &Handle, id: Option<Box<RawValue>>, topics: Vec<String>) -> Vec<Arc<str>> {
     let max = handle.subscriptions_max();
     let fits = |topics: Vec<Arc<str>>| match topics.len() {
         count if count > max => Err(SubscriptionError::too_many(handle)),
@@ -82,7 +82,7 @@ pub(super) fn brought(handle: &Handle, id: Option<Box<RawValue>>, topics: Vec<St
 
 /// Adds the topics of the earlier connection. The client receives an error for each topic that its
 /// token no longer allows.
-pub(crate) fn again(handle: &Handle, mut topics: Vec<Arc<str>>, before: &[Arc<str>]) -> Vec<Arc<str>> {
+pub(crate) fn restore_topics(handle: &Handle, mut topics: Vec<Arc<str>>, before: &[Arc<str>]) -> Vec<Arc<str>> {
     for topic in before.iter().filter(|topic| !topics.contains(topic)).cloned().collect::<Vec<_>>() {
         match allowed(handle, vec![topic]) {
             Ok(allowed) => topics.extend(allowed),
@@ -120,12 +120,4 @@ fn allowed(handle: &Handle, topics: Vec<Arc<str>>) -> Result<Vec<Arc<str>>, Subs
         }
         None => Ok(topics),
     }
-}
-
-/// Converts waiting replies into the texts of their frames.
-pub(crate) fn texts(replies: Vec<Reply>) -> impl Iterator<Item = String> {
-    replies.into_iter().filter_map(|reply| match reply {
-        Reply::Answer(re, result) => answer_frame(re, result).map(|frame| frame.to_json()),
-        Reply::Notice(text) => Some(text.to_string()),
-    })
 }

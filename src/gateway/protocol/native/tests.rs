@@ -31,13 +31,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use super::context::SocketContext;
+use super::Native;
 use super::upgrade::router;
 use crate::Policy;
+use crate::admission::authenticator::Authenticator;
 use crate::delivery::Deliveries;
+use crate::driver::Driver;
 use crate::lease::Lease;
 use crate::lifecycle::look_after;
 use crate::metrics::GatewayMetrics;
+use crate::peers::context::PeerContext;
 use crate::peers::resume::report_late_broadcasts;
 use crate::replica::Replica;
 use crate::session::directory_events::DirectoryEventHandler;
@@ -50,7 +53,8 @@ use switchboard_test_support::patience;
 
 /// Test bench: one gateway without a cluster.
 struct Bench {
-    context: Arc<SocketContext>,
+    driver: Arc<Driver>,
+    native: Arc<Native>,
     ours: Arc<DirectoryEventHandler>,
     world: TestDirectory,
     deliveries: Deliveries,
@@ -66,7 +70,7 @@ impl Bench {
         let mut bench = Self::start_without_session(change).await;
         bench.epoch = bench.world.open_session(1);
         bench.lease(bench.epoch);
-        bench.context.replica.load_nothing();
+        bench.driver.replica().load_nothing();
         bench
     }
 
@@ -85,15 +89,12 @@ impl Bench {
         let channels = RegistrarChannels { commands: commands_out, session: session_out, fenced: watch::channel(0).0 };
         let ours = Arc::new(DirectoryEventHandler::new(Arc::clone(&table), Arc::clone(&lease), commands.clone()));
         world.watched_by(Some(Arc::clone(&ours)));
-        let context = Arc::new(SocketContext::new(
-            Arc::clone(&settings),
-            meters.clone(),
-            Arc::clone(&table),
-            Arc::clone(&lease),
-            Arc::clone(&replica),
-            commands,
-            QueryLinks::for_questions("test", "a test", Routes::new("test", "a test")),
-        ));
+        let queries = QueryLinks::for_questions("test", "a test", Routes::new("test", "a test"));
+        let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
+        let peers = PeerContext::new(Arc::clone(&settings), meters.clone(), parts, commands, queries);
+        let driver = Arc::new(Driver::new(Arc::new(peers)));
+        let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), meters.clone()));
+        let native = Arc::new(Native { driver: Arc::clone(&driver), authenticator, following: Arc::default() });
         let registrar =
             Registrar::new(world.clone(), Arc::clone(&table), settings.registrar.clone(), settings.policy, channels);
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
@@ -101,17 +102,17 @@ impl Bench {
         let mut tasks = JoinSet::new();
         let never = CancellationToken::new;
         tasks.spawn(registrar.run(never()));
-        tasks.spawn(look_after(Arc::clone(&context), never()));
-        tasks.spawn(report_late_broadcasts(Arc::clone(&context.peers), never()));
-        tasks.spawn(Arc::clone(&context).keep_keys(never()));
+        tasks.spawn(look_after(Arc::clone(&driver), never()));
+        tasks.spawn(report_late_broadcasts(Arc::clone(&driver.peers), never()));
+        tasks.spawn(Arc::clone(&native.authenticator).keep_keys(never()));
         let limits = ServeLimits { proxies: settings.proxies.clone(), ..ServeLimits::default() };
-        tasks.spawn(serve(listener, router(Arc::clone(&context)), limits, never()));
+        tasks.spawn(serve(listener, router(Arc::clone(&native)), limits, never()));
         let deliveries = Deliveries::new(table, lease, replica, meters, settings.peers.clone());
-        Self { context, ours, world, deliveries, address, session, epoch: 0, _tasks: tasks }
+        Self { driver, native, ours, world, deliveries, address, session, epoch: 0, _tasks: tasks }
     }
 
     fn lease(&self, epoch: u64) {
-        self.context.lease.hold(epoch, clock::boottime() + Duration::from_secs(3600));
+        self.driver.peers.lease.hold(epoch, clock::boottime() + Duration::from_secs(3600));
         self.session.send_replace(Some(epoch));
     }
 
@@ -236,7 +237,7 @@ async fn query_parameters_count_even_if_the_connect_frame_names_the_user() {
     client.say(r#"{"type":"connect","user":"alice","topics":["c"]}"#).await;
     client.expect("welcome").await;
     assert_eq!(&*bench.world.read(|d| d.connections_of("alice")[0].connection.device.clone()), "tv");
-    let topics = bench.context.table.subscriptions().of_connection(1);
+    let topics = bench.driver.table().subscriptions().of_connection(1);
     assert_eq!(topics.iter().map(|topic| &**topic).collect::<Vec<_>>(), ["a", "b", "c"]);
 }
 
@@ -338,13 +339,13 @@ async fn a_drain_closes_all_clients_and_those_that_are_connecting() {
     let (mut client, _) = bench.welcomed("alice").await;
     let mut arriving = RawClient::open(bench.address, "/ws").await;
     arriving.expect("hello").await;
-    bench.context.close_all(CloseCode::Drain);
+    bench.driver.entrance.close_all(CloseCode::Drain);
     let goodbye = client.expect_end(4200).await;
     assert_eq!((&goodbye["reconnect"], goodbye["after_ms"].as_u64() < Some(5000)), (&true.into(), true));
     arriving.expect_end(4200).await;
     // The server closes its sockets when the clients have closed theirs.
     drop((client, arriving));
-    tokio::time::timeout(patience(), bench.context.connection_limit.all_left()).await.unwrap();
+    tokio::time::timeout(patience(), bench.driver.entrance.connection_limit.all_left()).await.unwrap();
     bench.held(0).await;
     let (_, head) = RawClient::ask(bench.address, "/ws?user=bob", "").await;
     assert!(head.starts_with("HTTP/1.1 503 "), "{head}");

@@ -15,6 +15,8 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::{Pusher, frames};
+use crate::connection::handle::ClientKind;
+use crate::connection::reply::{ChannelFrames, Notice};
 
 /// Interval of the counts, and longest wait for another gateway.
 const EVERY: Duration = Duration::from_secs(1);
@@ -35,7 +37,7 @@ pub(crate) async fn keep_counting(pusher: Arc<Pusher>, end: CancellationToken) {
 }
 
 async fn count(pusher: &Pusher, before: &Counts) -> Counts {
-    let (apps, table, mut counts) = (pusher.backend.apps(), &pusher.context.table, Counts::new());
+    let (apps, table, mut counts) = (pusher.backend.apps(), pusher.driver.table(), Counts::new());
     if !apps.iter().any(|app| app.settings.subscription_count) {
         return counts;
     }
@@ -52,10 +54,11 @@ async fn count(pusher: &Pusher, before: &Counts) -> Counts {
         let now = count.filter(|count| *count > 0).map(|count| (count, table.subscriptions().version(topic)));
         counts.extend(now.or(known).map(|count| (Arc::clone(topic), count)));
         let (Some((count, _)), Some(app)) = (now.filter(|_| now != known), app_of(topic)) else { continue };
-        let notice = frames::subscription_count(scope::bare(topic), count).into();
+        let frames = vec![frames::subscription_count(scope::bare(topic), count).into()];
+        let notice = Notice::Channel(Arc::new(ChannelFrames { channel: scope::bare(topic).into(), frames }));
         for handle in table.subscriptions().of(topic).from(0).filter_map(|serial| table.get(serial)) {
-            if handle.has_context(&pusher.context.foreign) {
-                handle.notice(&notice);
+            if handle.kind == ClientKind::Pusher {
+                handle.notice(notice.clone());
             }
         }
         if known.is_none_or(|(former, _)| former != count) {
@@ -67,8 +70,8 @@ async fn count(pusher: &Pusher, before: &Counts) -> Counts {
 
 /// Posts a count, if this is the gateway with the oldest session among those of the channel.
 fn post(pusher: &Pusher, app: &App, topic: &str, count: u64) {
-    let gateways = pusher.context.replica.subscribed(topic).value;
-    if gateways.first().is_some_and(|(epoch, _)| pusher.context.lease.epoch() == Some(*epoch)) {
+    let gateways = pusher.driver.replica().subscribed(topic).value;
+    if gateways.first().is_some_and(|(epoch, _)| pusher.driver.peers.lease.epoch() == Some(*epoch)) {
         let fields = json!({ "subscription_count": count });
         pusher.webhooks.post(app, AppEvent::SubscriptionCount, scope::bare(topic), fields);
     }

@@ -1,14 +1,15 @@
 //! Frames for clients. `data` is a string with JSON text, except in errors and after a sign-in: the
 //! libraries for Swift and Java depend on exactly that.
 
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
+use serde::Serialize;
 use serde_json::{Value, json};
 use switchboard_api::pusher::events::{sender_of, text_of};
 use switchboard_api::pusher::names::{USER_CHANNEL, is_reserved};
 use switchboard_directory::scope::Membership;
+use switchboard_wire::peer::{Message, Payload};
 
-use crate::driver::pushes::PushFields;
+use crate::connection::publication::topic_of;
+use crate::connection::reply::UserChanges;
 
 /// Name of the event for a push without one.
 const DEFAULT_EVENT: &str = "message";
@@ -92,44 +93,21 @@ pub(super) fn cache_miss(channel: &str) -> String {
     frame("pusher:cache_miss", Some(channel), "{}")
 }
 
-/// Translates the frame of our own protocol about followed users.
-pub(super) fn watchlist(users_frame: &str) -> Option<String> {
-    #[derive(Default, Deserialize)]
-    #[serde(default)]
-    struct Users {
-        online: Vec<String>,
-        offline: Vec<String>,
-    }
-    let Users { online, offline } = serde_json::from_str(users_frame).ok()?;
+/// Changes of followed users.
+pub(super) fn watchlist(UserChanges { online, offline, .. }: &UserChanges) -> String {
     let changes = [("online", online), ("offline", offline)].into_iter().filter(|(_, users)| !users.is_empty());
     let events: Value = changes.map(|(name, users)| json!({ "name": name, "user_ids": users })).collect();
-    Some(frame("pusher_internal:watchlist_events", None, json!({ "events": events }).to_string()))
+    frame("pusher_internal:watchlist_events", None, json!({ "events": events }).to_string())
 }
 
-/// Channel of a frame from this module.
-pub(super) fn channel_of(frame: &str) -> Option<&str> {
-    // Neither the server's events nor channels have characters that JSON escapes.
-    frame.split_once(r#"","channel":""#)?.1.split('"').next()
-}
-
-/// Push as an event.
-#[derive(Debug)]
-pub(super) struct EventFrame {
-    /// Channel to which the client has to be subscribed.
-    pub(super) channel: Option<String>,
-    pub(super) text: String,
-    pub(super) is_of_client: bool,
-}
-
-impl EventFrame {
-    /// Translates a push, which is for this signed-in user, if any. `None` if the name of its event
-    /// is reserved for the server.
-    pub(super) fn of(push: PushFields<'_>, user: Option<&str>) -> Option<Self> {
-        let event = Some(push.event.as_deref().unwrap_or(DEFAULT_EVENT)).filter(|event| !is_reserved(event))?;
-        let data = push.data_b64.unwrap_or_else(|| text_of(push.data.map_or("null", RawValue::get)));
-        let of_user = user.map(|user| format!("{USER_CHANNEL}{user}"));
-        let channel = push.topic.as_deref().or(of_user.as_deref());
-        let text = serde_json::to_string(&Envelope { event, channel, data, user_id: sender_of(&push.id) }).ok()?;
-        Some(Self { channel: push.topic.map(Into::into), text, is_of_client: event.starts_with("client-") })
-    }
+/// Event for a message, which is for this signed-in user, if any. `None` if its name is reserved
+/// for the server.
+pub(super) fn event(message: &Message, user: Option<&str>) -> Option<Vec<u8>> {
+    let event = Some(message.event.as_deref().unwrap_or(DEFAULT_EVENT)).filter(|event| !is_reserved(event))?;
+    let (Payload::Json(text) | Payload::Base64(text)) = &message.data;
+    let text = String::from_utf8_lossy(text);
+    let data = if matches!(message.data, Payload::Json(_)) { text_of(&text) } else { (&*text).into() };
+    let of_user = user.map(|user| format!("{USER_CHANNEL}{user}"));
+    let channel = topic_of(message).or(of_user.as_deref());
+    serde_json::to_vec(&Envelope { event, channel, data, user_id: sender_of(&message.id) }).ok()
 }

@@ -1,8 +1,8 @@
 //! Clients of the Pusher protocol, version 7, at `/app/{key}`.
 //!
-//! - `upgrade`: the way in; `socket`: the WebSocket and its close codes
+//! - `upgrade`: the way in; `close`: close codes
 //! - `requests` and `frames`: what clients send and get; `authorization`: their signatures
-//! - `client`: one client from its registration to its end
+//! - `client`: requests and answers of one client
 //! - `presence`: arrivals and departures of members; `counts`: numbers of subscribers; `webhooks`
 //!
 //! The directory lists a client under a random name of its app, and under its user once it has
@@ -10,11 +10,11 @@
 
 mod authorization;
 mod client;
+mod close;
 pub(crate) mod counts;
 mod frames;
 mod presence;
 mod requests;
-mod socket;
 pub(crate) mod upgrade;
 mod webhooks;
 
@@ -26,38 +26,37 @@ use switchboard_api::{Backend, telemetry};
 use switchboard_directory::scope;
 use switchboard_runtime::net::http::Client;
 
-use super::native::context::SocketContext;
-use crate::driver::pushes::Translations;
-use frames::EventFrame;
+use crate::driver::Driver;
+use crate::presence::users::UserFollowers;
 use presence::PresenceChannels;
 use webhooks::WebhookSender;
 
 /// State that all clients of the Pusher protocol share.
 pub(crate) struct Pusher {
-    context: Arc<SocketContext>,
+    driver: Arc<Driver>,
     backend: Arc<dyn Backend>,
     pub(crate) presence: PresenceChannels,
-    translations: Translations<EventFrame>,
+    following: Arc<UserFollowers>,
     webhooks: WebhookSender,
     /// Value of the label `process` in metrics.
     process: Arc<str>,
 }
 
 impl Pusher {
-    pub(crate) fn new(context: &Arc<SocketContext>, backend: Arc<dyn Backend>) -> Arc<Self> {
-        let http = Client::to_callers(Arc::clone(&context.settings.api.destinations));
+    pub(crate) fn new(driver: &Arc<Driver>, following: &Arc<UserFollowers>, backend: Arc<dyn Backend>) -> Arc<Self> {
+        let http = Client::to_callers(Arc::clone(&driver.peers.settings.api.destinations));
         let apps = Arc::downgrade(&backend);
-        context.common.set_request_bytes(Box::new(move |user| {
+        driver.peers.common.set_request_bytes(Box::new(move |user| {
             let apps = apps.upgrade()?.apps();
             Some(request_bytes_max(&apps.get(scope::app_of(user)?)?.settings))
         }));
         Arc::new(Self {
-            context: Arc::clone(context),
+            driver: Arc::clone(driver),
             webhooks: WebhookSender::new(WebhookPoster::new(Arc::clone(&backend), http)),
             backend,
             presence: PresenceChannels::default(),
-            translations: Translations::default(),
-            process: telemetry::process_name("gateway", &context.settings.id),
+            following: Arc::clone(following),
+            process: telemetry::process_name("gateway", &driver.peers.settings.id),
         })
     }
 }

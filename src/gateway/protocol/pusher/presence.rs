@@ -12,6 +12,7 @@ use switchboard_runtime::lock::Lock;
 
 use super::frames;
 use crate::connection::handle::Handle;
+use crate::connection::reply::{ChannelFrames, Notice};
 use crate::replica::MemberChange;
 
 /// Presence channels with subscribers at this gateway.
@@ -88,17 +89,20 @@ fn differences<'a>(topic: &str, before: &'a Members, now: &'a Members) -> Vec<Ch
     only_in(before, now, false).chain(only_in(now, before, true)).collect()
 }
 
-/// Queues the changes of a channel as one notice with a frame in each line. A viewer hears nothing
-/// of its own user, who is absent for the others while this gateway is cut off.
+/// Queues the changes of a channel as one notice. A viewer hears nothing of its own user, who is
+/// absent for the others while this gateway is cut off.
 fn tell(viewers: &BTreeMap<Serial, Viewer>, changes: &[Change<'_>]) {
-    let lines: Vec<_> =
-        changes.iter().map(|(member, is_added)| (member.user, frames::member(member, *is_added) + "\n")).collect();
-    let without = |own: Option<&str>| -> Arc<str> {
-        lines.iter().filter(|(user, _)| Some(*user) != own).map(|(_, line)| line.as_str()).collect::<String>().into()
+    let Some((Membership { channel, .. }, _)) = changes.first() else { return };
+    let of_users: Vec<(_, Arc<str>)> =
+        changes.iter().map(|(member, is_added)| (member.user, frames::member(member, *is_added).into())).collect();
+    let without = |own: Option<&str>| {
+        let frames =
+            of_users.iter().filter(|(user, _)| Some(*user) != own).map(|(_, frame)| Arc::clone(frame)).collect();
+        Notice::Channel(Arc::new(ChannelFrames { channel: (*channel).into(), frames }))
     };
-    let (all, users): (_, BTreeSet<&str>) = (without(None), lines.iter().map(|(user, _)| *user).collect());
+    let (all, users): (_, BTreeSet<&str>) = (without(None), of_users.iter().map(|(user, _)| *user).collect());
     for Viewer { handle, user } in viewers.values() {
-        handle.notice(&if users.contains(&**user) { without(Some(user)) } else { Arc::clone(&all) });
+        handle.notice(if users.contains(&**user) { without(Some(user)) } else { all.clone() });
     }
 }
 

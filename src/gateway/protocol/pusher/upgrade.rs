@@ -10,15 +10,16 @@ use axum::http::{HeaderMap, Response};
 use axum::routing::get;
 use hyper::upgrade::OnUpgrade;
 use switchboard_api::pusher::find_app;
+use switchboard_deadline::Deadline;
 use switchboard_directory::App;
-use switchboard_runtime::net::LogThrottle;
 use tokio::sync::Semaphore;
 
-use super::socket::{Close, PusherSocket};
+use super::close::Close;
 use super::{Pusher, client};
-use crate::driver::ForeignSocket;
-use crate::protocol::native::connection_limit::ConnectionPermit;
-use crate::protocol::native::upgrade::{check_origin, client_address, handshake_key, switching, take_permit};
+use crate::admission::connection_limit::ConnectionPermit;
+use crate::admission::handshake::{client_address, handshake_key, switching};
+use crate::driver::Arrival;
+use crate::transport::{self, Transport};
 
 /// Maximum refused clients that wait for their close frame. Further ones lose their connection.
 const REFUSALS_MAX: usize = 4096;
@@ -26,14 +27,12 @@ const REFUSALS_MAX: usize = 4096;
 /// State that all upgrade requests share.
 struct UpgradeState {
     pusher: Arc<Pusher>,
-    /// Throttle of the warning about clients that share the address of a proxy.
-    shared_address: LogThrottle,
     refusals: Semaphore,
 }
 
 /// Builds the route for clients.
 pub(crate) fn router(pusher: Arc<Pusher>) -> Router {
-    let state = UpgradeState { pusher, shared_address: LogThrottle::default(), refusals: Semaphore::new(REFUSALS_MAX) };
+    let state = UpgradeState { pusher, refusals: Semaphore::new(REFUSALS_MAX) };
     Router::new().route("/app/{key}", get(upgrade)).with_state(Arc::new(state))
 }
 
@@ -42,18 +41,22 @@ async fn upgrade(
     Path(key): Path<String>,
     mut request: Request,
 ) -> Response<Body> {
-    let context = &state.pusher.context;
+    let driver = &state.pusher.driver;
     let accept = match handshake_key(request.headers()) {
-        Ok(key) => switching(&key, false),
+        Ok(key) => switching(&key, None),
         Err(refusal) => return refusal.response(),
     };
     let ((address, remote), upgraded) = (client_address(&request), hyper::upgrade::on(&mut request));
     let (parts, _) = request.into_parts();
     match admit(&state, &key, parts.uri.query().unwrap_or_default(), &parts.headers, address).await {
-        Ok((app, permit)) => context.tasks.run(client::serve(Arc::clone(&state.pusher), upgraded, app, permit, remote)),
+        Ok((app, permit)) => {
+            let arrival =
+                Arrival { permit, remote, deadline: Deadline::after(driver.limits().connect_timeout), request: () };
+            driver.tasks.run(client::serve(Arc::clone(&state.pusher), upgraded, app, Box::new(arrival)));
+        }
         Err((close, result)) => {
-            context.meters.turned_away(result);
-            context.tasks.run(refuse(Arc::clone(&state), upgraded, close));
+            driver.meters().turned_away(result);
+            driver.tasks.run(refuse(Arc::clone(&state), upgraded, close));
         }
     }
     accept
@@ -67,15 +70,15 @@ async fn admit(
     headers: &HeaderMap,
     address: std::net::IpAddr,
 ) -> Result<(Arc<App>, ConnectionPermit), (Close, &'static str)> {
-    let context = &state.pusher.context;
+    let driver = &state.pusher.driver;
     match query.split('&').find_map(|pair| pair.strip_prefix("protocol=")).map(str::parse::<u32>) {
         None | Some(Ok(4..=7)) => {}
         Some(Ok(_)) => return Err((Close::UnsupportedVersion, "protocol")),
         Some(Err(_)) => return Err((Close::InvalidVersion, "protocol")),
     }
-    check_origin(context, headers).map_err(|refusal| (Close::Unauthorized, refusal.result))?;
-    context.await_lease().await;
-    let permit = take_permit(context, &state.shared_address, headers, address);
+    driver.entrance.check_origin(headers).map_err(|refusal| (Close::Unauthorized, refusal.result))?;
+    driver.entrance.await_lease().await;
+    let permit = driver.entrance.take_permit(headers, address);
     let permit = permit.map_err(|refusal| (Close::Capacity, refusal.result))?;
     if permit.is_over_limit() {
         return Err((Close::Capacity, "gateway_full"));
@@ -90,8 +93,11 @@ async fn admit(
 
 async fn refuse(state: Arc<UpgradeState>, upgraded: OnUpgrade, close: Close) {
     let (Ok(_place), Ok(stream)) = (state.refusals.try_acquire(), upgraded.await) else { return };
-    let limits = &state.pusher.context.settings.clients;
-    let mut socket = PusherSocket::new(stream, limits);
-    socket.close = Some(close);
-    socket.finish(limits.close_wait).await;
+    let limits = state.pusher.driver.limits();
+    transport::finish(
+        &mut client::socket_on(stream, limits),
+        close.add_to(client::Socket::frames()),
+        limits.close_wait,
+    )
+    .await;
 }

@@ -98,6 +98,6 @@ async fn a_slow_client_is_cut_off_soon_and_unregistered() {
         tokio::task::yield_now().await;
     }
     bench.held(0).await;
-    tokio::time::timeout(patience(), bench.context.connection_limit.all_left()).await.unwrap();
-    assert_eq!(bench.context.common.outbox_bytes(), 0);
+    tokio::time::timeout(patience(), bench.driver.entrance.connection_limit.all_left()).await.unwrap();
+    assert_eq!(bench.driver.peers.common.outbox_bytes(), 0);
 }

@@ -28,10 +28,10 @@ impl Bench {
 
     /// Drains the gateway while another one is available.
     fn drain(&self, plan: DrainPlan) -> JoinSet<bool> {
-        self.context.replica.load_gateway(1, "gw-2", "ws://gw-2/ws");
+        self.driver.replica().load_gateway(1, "gw-2", "ws://gw-2/ws");
         let mut draining = JoinSet::new();
-        let context = Arc::clone(&self.context);
-        draining.spawn(async move { drain::send_away(&context, &plan).await });
+        let driver = Arc::clone(&self.driver);
+        draining.spawn(async move { drain::send_away(&driver, &plan).await });
         draining
     }
 }
@@ -97,9 +97,9 @@ async fn one_that_does_not_leave_is_closed_when_its_grace_is_over() {
 async fn without_another_gateway_nobody_is_kept() {
     let bench = Bench::start(|settings| settings.clients.drain_grace = LONG).await;
     let (mut client, _) = bench.welcomed("alice").await;
-    let context = Arc::clone(&bench.context);
+    let driver = Arc::clone(&bench.driver);
     let mut draining = JoinSet::new();
-    draining.spawn(async move { drain::send_away(&context, &plan(0, LONG)).await });
+    draining.spawn(async move { drain::send_away(&driver, &plan(0, LONG)).await });
     assert_eq!(client.expect_end(4200).await["reconnect"], true);
     drop(client);
     assert!(draining.join_next().await.unwrap().unwrap(), "all have left");
@@ -131,10 +131,10 @@ async fn the_deadline_closes_those_that_are_left_and_an_end_of_the_drain_lets_cl
     let (_, head) = RawClient::ask(bench.address, "/ws?user=bob", "").await;
     assert!(head.starts_with("HTTP/1.1 503 ") && head.to_ascii_lowercase().contains("\r\nretry-after: "), "{head}");
     assert!(!draining.join_next().await.unwrap().unwrap(), "not all have left");
-    bench.context.close_all(CloseCode::Restart);
+    bench.driver.entrance.close_all(CloseCode::Restart);
     assert_eq!(told.expect_end(4203).await["reconnect"], true);
     bench.held(0).await;
-    bench.context.take_clients_again();
+    bench.driver.entrance.take_clients_again();
     bench.welcomed("bob").await;
 }
 

@@ -20,7 +20,7 @@ async fn load_balancers_learn_on_the_port_of_clients_whether_the_gateway_takes_t
     {
         assert_eq!(ask(path).await, (String::from("200"), body.to_owned()), "{path}");
     }
-    bench.context.close_all(CloseCode::Drain);
+    bench.driver.entrance.close_all(CloseCode::Drain);
     for path in ["/healthz", "/readyz"] {
         let (status, body) = ask(path).await;
         assert!(status == "503" && body.contains("draining"), "{path}: {status} {body}");

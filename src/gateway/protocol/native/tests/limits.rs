@@ -87,10 +87,10 @@ async fn a_full_gateway_lets_a_client_pass_to_tell_it_so_and_keeps_no_place_for_
         let mut beyond = RawClient::open(bench.address, target).await;
         assert_eq!(beyond.expect_end(4101).await["reconnect"], true, "web pages see no answer but this");
     }
-    assert_eq!(bench.context.connection_limit.taken(), 1);
+    assert_eq!(bench.driver.entrance.connection_limit.taken(), 1);
     drop(alice);
     bench.held(0).await;
-    tokio::time::timeout(patience(), bench.context.connection_limit.all_left()).await.unwrap();
+    tokio::time::timeout(patience(), bench.driver.entrance.connection_limit.all_left()).await.unwrap();
     bench.welcomed("bob").await;
 }
 

@@ -27,13 +27,13 @@ impl Bench {
 
     /// Ends the lease by the gateway's own clock, as after a stall.
     fn expire(&self) {
-        self.context.lease.hold(self.epoch, clock::boottime());
+        self.driver.peers.lease.hold(self.epoch, clock::boottime());
     }
 
     /// Extends the lease by a late renewal.
     fn confirm(&self) {
-        assert!(self.context.lease.extend(clock::boottime() + Duration::from_secs(3600)));
-        self.context.table.wake_all();
+        assert!(self.driver.peers.lease.extend(clock::boottime() + Duration::from_secs(3600)));
+        self.driver.table().wake_all();
     }
 
     fn owner(&self, user: &str) -> Option<u64> {
@@ -58,7 +58,7 @@ async fn a_newcomer_is_welcomed_when_the_other_has_stopped() {
     assert_eq!(bench.push(1, "1", Ack::Written).await, TargetStatus::Gone);
     assert_eq!(bench.push(2, "1", Ack::Written).await, TargetStatus::Written);
     assert_eq!(second.expect("push").await["granted"], welcome["granted"]);
-    assert_eq!(bench.context.common.pending(), 0);
+    assert_eq!(bench.driver.peers.common.pending(), 0);
 }
 
 #[tokio::test]
@@ -84,14 +84,14 @@ async fn a_pending_client_is_welcomed_after_the_release_even_if_the_watch_has_a_
     carol.expect_end(4004).await;
     assert_eq!(bob.expect("welcome").await["user"], "bob");
     alice.expect_silence().await;
-    assert_eq!(bench.context.common.pending(), 1, "dave waits as before");
+    assert_eq!(bench.driver.peers.common.pending(), 1, "dave waits as before");
 }
 
 impl Bench {
     /// Waits until this number of clients is pending.
     async fn pending(&self, count: usize) {
         let reached = tokio::time::timeout(patience(), async {
-            while self.context.common.pending() != count {
+            while self.driver.peers.common.pending() != count {
                 tokio::task::yield_now().await;
             }
         });
@@ -231,7 +231,7 @@ async fn without_a_lease_a_client_waits_for_a_while_and_is_then_refused() {
     assert!(refused(&head), "it waited in vain: {head}");
 
     let waits = tokio::spawn(RawClient::ask(bench.address, "/ws?user=alice", ""));
-    while bench.context.lease_waiters() == 0 {
+    while bench.driver.entrance.lease_waiters() == 0 {
         tokio::task::yield_now().await;
     }
     let (_, head) = RawClient::ask(bench.address, "/ws?user=bob", "").await;

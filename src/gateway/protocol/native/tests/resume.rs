@@ -30,7 +30,7 @@ pub(super) struct ConnectedClient {
 impl Bench {
     pub(super) async fn with_itself(change: impl FnOnce(&mut Settings)) -> Self {
         let bench = Self::start(change).await;
-        bench.context.replica.load_gateway(bench.epoch, "gw-1", "ws://gw-1/ws");
+        bench.driver.replica().load_gateway(bench.epoch, "gw-1", "ws://gw-1/ws");
         bench
     }
 
@@ -81,7 +81,7 @@ impl Bench {
     async fn come_from_elsewhere(&self, query: &str) -> ConnectedClient {
         let (known, _) = self.come(query).await;
         let start = ResumePosition { seq: 0, since: 1, known_at: 100 };
-        self.context.table.get(known.serial).unwrap().resume(start, Missed::default());
+        self.driver.table().get(known.serial).unwrap().resume(start, Missed::default());
         known
     }
 
@@ -89,7 +89,7 @@ impl Bench {
     async fn asks_for(&self, known: &ConnectedClient) -> bool {
         let ask =
             GatewayAsk::Resumable { serial: known.serial, proof: known.proof(), user: "alice".into(), stops: false };
-        matches!(queries::answer(&self.context.peers, ask).await, GatewayAnswer::Resumable(Some(_)))
+        matches!(queries::answer(&self.driver.peers, ask).await, GatewayAnswer::Resumable(Some(_)))
     }
 
     /// Fetches the missed messages as another gateway. Senders know of the move from `known_at` on.
@@ -98,7 +98,7 @@ impl Bench {
         let onward = Onward { connection, gateway: gateway.into(), known_at };
         let (serial, proof) = (known.serial, known.proof());
         let ask = GatewayAsk::Resume { serial, proof, user: "alice".into(), seq: 0, onward };
-        match queries::answer(&self.context.peers, ask).await {
+        match queries::answer(&self.driver.peers, ask).await {
             GatewayAnswer::Resumed(missed) => missed,
             other => panic!("{other:?}"),
         }
@@ -143,7 +143,7 @@ async fn a_client_that_resumes_gets_its_missed_messages_in_order_and_once() {
     assert_eq!(bench.leave_word(serial, "d").await, Whereabouts::Away);
     bench.push_to_topic("room", "e").await;
     bench.push_to_topic("elsewhere", "f").await;
-    assert_eq!(bench.context.table.subscriptions().count("room"), 0, "no client is connected");
+    assert_eq!(bench.driver.table().subscriptions().count("room"), 0, "no client is connected");
 
     let (mut known, welcome) = bench.come(&format!("resume={token}&seq=1")).await;
     assert_eq!(welcome["resumed"], true);
@@ -156,7 +156,7 @@ async fn a_client_that_resumes_gets_its_missed_messages_in_order_and_once() {
     assert_eq!(bench.leave_word(serial, "h").await, Whereabouts::Moved(moved));
     let (_, welcome) = bench.come(&format!("resume={token}&seq=1")).await;
     assert_eq!(welcome["resumed"], false, "missed messages are sent once");
-    assert_eq!(bench.context.table.detached().serials(None).len(), 0);
+    assert_eq!(bench.driver.table().detached().serials(None).len(), 0);
 }
 
 #[tokio::test]
@@ -203,12 +203,12 @@ async fn nothing_is_kept_for_longer_than_it_should_be() {
     drop(known.client);
     bench.held(0).await;
     let over = tokio::time::timeout(patience(), async {
-        while bench.context.table.detached().len() > 0 || bench.context.common.replay_bytes() > 0 {
+        while bench.driver.table().detached().len() > 0 || bench.driver.peers.common.replay_bytes() > 0 {
             tokio::task::yield_now().await;
         }
     });
     over.await.expect("the resume window ends");
-    assert!(!bench.context.table.subscriptions().is_wanted("room"));
+    assert!(!bench.driver.table().subscriptions().is_wanted("room"));
     assert_eq!(bench.leave_word(known.serial, "b").await, Whereabouts::Unknown);
 }
 
@@ -219,7 +219,7 @@ async fn a_gateway_that_keeps_nothing_gives_no_token() {
     assert_eq!(client.expect("welcome").await.get("resume"), None);
     drop(client);
     bench.held(0).await;
-    assert_eq!(bench.context.table.detached().len(), 0);
+    assert_eq!(bench.driver.table().detached().len(), 0);
 }
 
 #[tokio::test]
@@ -320,7 +320,7 @@ async fn a_message_under_way_finds_a_client_after_any_number_of_reconnects() {
     let connections = (FIRST..FIRST + TIMES).chain([known.serial]);
     let mut from = before.serial;
     for serial in connections {
-        bench.context.table.detached().moved("alice", from, ConnectionId { epoch: bench.epoch, serial }, u64::MAX);
+        bench.driver.table().detached().moved("alice", from, ConnectionId { epoch: bench.epoch, serial }, u64::MAX);
         from = serial;
     }
     fanout::enter(&bench.deliveries.sockets, vec![message], whom).await;
@@ -350,7 +350,7 @@ async fn a_client_that_missed_a_late_broadcast_starts_without_replay() {
         assert!(bench.hand_over(&before, "gw-1", known.serial, 100).await.complete);
         if topic == "twice" {
             // The message reached the new gateway before, and now also reaches the old one.
-            assert!(bench.context.table.late_broadcasts().note(what, 100));
+            assert!(bench.driver.table().late_broadcasts().note(what, 100));
             let message = to_topic("room", what, Ack::None);
             let whom = Audience::new(&bench.deliveries.sockets, &message, Pick::default(), resolved);
             fanout::enter(&bench.deliveries.sockets, vec![message], whom).await;
@@ -366,7 +366,7 @@ async fn a_client_that_missed_a_late_broadcast_starts_without_replay() {
         assert_eq!((&goodbye["reconnect"], &goodbye["after_ms"]), (&true.into(), &0.into()), "{what}");
         let (known, welcome) = bench.come(&format!("resume={}", known.token)).await;
         assert_eq!(welcome["resumed"], false, "{what}");
-        assert_eq!(bench.context.table.subscriptions().of_connection(known.serial), ["there".into()]);
+        assert_eq!(bench.driver.table().subscriptions().of_connection(known.serial), ["there".into()]);
         // The client has started without replay, so further late messages do not close it again.
         bench.push_knowing(99, "room", "later", Ack::None).await;
         let mut known = known;
@@ -396,7 +396,7 @@ async fn a_client_that_missed_a_late_broadcast_is_found_after_further_moves() {
         }
         let looked = tokio::time::timeout(patience(), async {
             loop {
-                let handle = bench.context.table.detached().get(known.serial);
+                let handle = bench.driver.table().detached().get(known.serial);
                 if handle.is_some_and(|handle| handle.has_gap()) {
                     return;
                 }
@@ -415,7 +415,7 @@ async fn a_client_starts_without_replay_if_its_gateway_had_no_session() {
         bench.world.end_session(before);
         let epoch = bench.world.open_session(attempt);
         bench.lease(epoch);
-        bench.context.replica.load_gateway(epoch, "gw-1", "ws://gw-1/ws");
+        bench.driver.replica().load_gateway(epoch, "gw-1", "ws://gw-1/ws");
         epoch
     };
     let (known, _) = bench.come("topics=room").await;

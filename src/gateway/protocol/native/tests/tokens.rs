@@ -160,7 +160,7 @@ async fn a_token_says_which_connections_of_its_user_may_live_beside_it() {
     second.expect("welcome").await;
     let mut shared = open(json!({ "sub": "bob" })).await;
     shared.expect("welcome").await;
-    bench.context.lease.hold(bench.epoch, clock::boottime());
+    bench.driver.peers.lease.hold(bench.epoch, clock::boottime());
     for (client, is_served) in [(&mut second, false), (&mut shared, true)] {
         client.say(r#"{"type":"what","id":1}"#).await;
         match is_served {
@@ -169,7 +169,7 @@ async fn a_token_says_which_connections_of_its_user_may_live_beside_it() {
         }
     }
     bench.lease(bench.epoch);
-    bench.context.table.wake_all();
+    bench.driver.table().wake_all();
     second.expect("error").await;
     // The token allows fewer connections than the gateway.
     let alone = json!({ "sub": "carol", "max": 1 });
@@ -196,7 +196,7 @@ async fn a_drain_does_not_wait_for_clients_that_wait_for_keys() {
     client.say(r#"{"type":"what","id":1}"#).await;
     client.say(&json!({ "type": "refresh", "id": 2, "token": unknown }).to_string()).await;
     assert_eq!(client.expect("error").await["re"], 1);
-    bench.context.close_all(CloseCode::Drain);
+    bench.driver.entrance.close_all(CloseCode::Drain);
     assert_eq!(client.expect("goodbye").await["code"], 4200);
 }
 
@@ -258,6 +258,6 @@ async fn a_revocation_that_the_replica_learns_late_ends_the_connection() {
     client.expect("welcome").await;
     let revocation = Revocation { issued_before_ms: clock::wall_ms(), until_ms: u64::MAX };
     let revocations = Revocations { anew: false, users: vec![("alice".into(), revocation)] };
-    bench.context.replica.directory().revoked().learn(revocations);
+    bench.driver.replica().directory().revoked().learn(revocations);
     client.expect_end(4001).await;
 }

@@ -14,7 +14,7 @@ use crate::tokens::Grant;
 impl Bench {
     /// Returns the topics that the directory has for this gateway.
     fn topics(&self) -> Vec<String> {
-        let epoch = self.context.lease.epoch().unwrap();
+        let epoch = self.driver.peers.lease.epoch().unwrap();
         self.world.read(|directory| directory.topics_of(epoch, None).map(ToString::to_string).collect())
     }
 
@@ -46,7 +46,7 @@ async fn a_subscription_is_confirmed_when_the_directory_knows_and_ends_at_once()
     bench.joined(&["room:7"]).await;
     drop(other);
     bench.joined(&[]).await;
-    assert_eq!(bench.context.table.subscriptions().figures(), (0, 0));
+    assert_eq!(bench.driver.table().subscriptions().figures(), (0, 0));
 }
 
 #[tokio::test]
@@ -64,18 +64,18 @@ async fn subscriptions_that_can_not_be_had_are_refused_and_change_nothing() {
         let error = client.expect("error").await;
         assert_eq!((&error["re"], &error["code"]), (&json!(5), &json!(code)), "{error}");
     }
-    assert_eq!(bench.context.table.subscriptions().figures(), (0, 0));
+    assert_eq!(bench.driver.table().subscriptions().figures(), (0, 0));
 
     let claims = json!({"sub": "carol", "topics": ["mine"], "subscribe": ["room:*"]});
     let grant = Grant::read(claims.as_object().unwrap().clone(), "sub").unwrap();
     let (user, device) = ("carol".into(), "".into());
     let who = ClientInfo { user, device, remote: None, meta: None, connected_at_ms: 0 };
-    let handle = Arc::new(Handle::new(who, Arc::clone(&bench.context.common), 0).with_token(&grant));
+    let handle = Arc::new(Handle::new(who, Arc::clone(&bench.driver.peers.common), 0).with_token(&grant));
     assert!(handle.permissions.may_subscribe("mine"));
     let ClientRequest::Topics(request) = json_frames::read(r#"{"type":"subscribe","topics":["room:7","news"]}"#) else {
         panic!()
     };
-    let refused = subscribe::take(&bench.context, &handle, request).unwrap().to_json();
+    let refused = subscribe::take(&bench.driver.peers, &handle, request).unwrap().to_json();
     assert!(refused.contains("forbidden") && refused.contains("news"), "{refused}");
 }
 
@@ -126,7 +126,7 @@ async fn presence_shows_the_metadata_that_a_connection_has_now_and_a_new_session
     };
     let shown = async |known: Option<u64>| {
         let ask = GatewayAsk::Presence { topic: "a".into(), known, timeout_ms: 10_000 };
-        match queries::answer(&bench.context.peers, ask).await {
+        match queries::answer(&bench.driver.peers, ask).await {
             GatewayAnswer::Presence { version, members: Some(members), .. } => (version, members[0].meta.clone()),
             other => panic!("{other:?}"),
         }
@@ -336,6 +336,6 @@ async fn a_subscription_right_behind_the_connect_request_counts() {
         client.expect("hello").await;
         client.expect("welcome").await;
         client.expect("ok").await;
-        assert_eq!(bench.context.table.subscriptions().of_connection(user + 1).len(), 1, "client {user}");
+        assert_eq!(bench.driver.table().subscriptions().of_connection(user + 1).len(), 1, "client {user}");
     }
 }

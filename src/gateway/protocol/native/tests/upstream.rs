@@ -108,7 +108,7 @@ async fn messages_are_posted_signed_and_in_order_and_the_client_gets_the_respons
     service.post().await.answer(403, &json!({ "error": { "code": "muted", "message": "not now" } }));
     let error = client.expect("error").await;
     assert_eq!((&error["re"], &error["code"], &error["message"]), (&json!("x"), &json!("muted"), &json!("not now")));
-    assert_eq!(bench.context.upstream.as_ref().unwrap().waiting(), 0);
+    assert_eq!(bench.driver.upstream.as_ref().unwrap().waiting(), 0);
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn a_slow_upstream_is_late_with_its_own_answers_and_nothing_else() {
     service.post().await.answer(204, &Value::Null);
     other.expect("ok").await;
     let notice = Arc::from(r#"{"type":"push"}"#);
-    bench.context.table.get(serial).unwrap().notice(&notice);
+    bench.driver.table().get(serial).unwrap().notice(crate::connection::reply::Notice::Frame(notice));
     slow.expect("push").await;
     held.answer(200, &json!({}));
     assert_eq!(slow.expect("ok").await["re"], 1);
@@ -153,17 +153,17 @@ async fn nothing_is_passed_on_of_an_exclusive_connection_that_may_not_be_served(
     client.say(r#"{"type":"send","id":2}"#).await;
     client.say(r#"{"type":"what","id":3}"#).await;
     assert_eq!(client.expect("error").await["re"], 3, "so the second one waits by now");
-    bench.context.lease.hold(bench.epoch, clock::boottime());
+    bench.driver.peers.lease.hold(bench.epoch, clock::boottime());
     first.answer(200, &json!({}));
     let refused = async {
-        while bench.context.upstream.as_ref().unwrap().waiting() > 0 {
+        while bench.driver.upstream.as_ref().unwrap().waiting() > 0 {
             tokio::task::yield_now().await;
         }
     };
     timeout(patience(), refused).await.unwrap();
     service.expect_silence().await;
     bench.lease(bench.epoch);
-    bench.context.table.wake_all();
+    bench.driver.table().wake_all();
     for id in [1, 2] {
         let error = client.expect("error").await;
         assert_eq!(
@@ -244,7 +244,7 @@ async fn the_upstream_receives_the_connect_then_the_messages_then_the_disconnect
     assert_eq!(gone.body, expected);
     // The gateway does not repeat a notice after status 400.
     gone.answer(400, &Value::Null);
-    timeout(patience(), bench.context.upstream.as_ref().unwrap().settled()).await.unwrap();
+    timeout(patience(), bench.driver.upstream.as_ref().unwrap().settled()).await.unwrap();
     service.expect_silence().await;
 }
 
@@ -262,7 +262,7 @@ async fn a_new_id_is_told_with_the_one_that_was_told_before() {
     let ids = ["type", "connection", "former"].map(|name| rebound.body[name].as_str().unwrap().to_owned());
     assert_eq!(ids, ["rebound".to_owned(), format!("c-{epoch}-{serial}"), format!("c-{}-{serial}", bench.epoch)]);
     rebound.answer(200, &Value::Null);
-    bench.context.close_all(CloseCode::Restart);
+    bench.driver.entrance.close_all(CloseCode::Restart);
     let gone = service.post().await;
     assert_eq!((&gone.body["reason"], &gone.body["code"]), (&json!("drained"), &json!(4203)));
     gone.answer(200, &Value::Null);

@@ -15,15 +15,15 @@ use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::work::Confirmation;
-use super::{Client, Step};
+use super::{Client, Connection, Socket, send};
+use crate::connection::handle::Handle;
 use crate::connection::reply::SubscriptionError;
-use crate::delivery::tail_of;
-use crate::protocol::native::task::DisconnectCause;
-use crate::protocol::pusher::frames::{self, EventFrame};
+use crate::driver::{DisconnectCause, Step};
 use crate::protocol::pusher::requests::Subscribe;
-use crate::protocol::pusher::{Pusher, authorization};
+use crate::protocol::pusher::{Pusher, authorization, frames};
 use crate::session::requests::submit;
 use crate::session::subscription::UnconfirmedSubscription;
+use crate::transport::Transport;
 use crate::transport::frames::Frames;
 
 /// Types and statuses of refused subscriptions, as soketi sends them.
@@ -117,60 +117,60 @@ impl Channels {
 }
 
 impl Client<'_> {
-    pub(super) async fn subscribe(&mut self, request: &Subscribe) -> Step {
+    pub(super) async fn subscribe(&mut self, connection: &mut Connection<'_>, request: &Subscribe) -> Step {
         let name = &request.channel;
         if self.channels.get(name).is_some() {
-            return self.send(&frames::error(None, &format!("Existing subscription to channel {name}"))).await;
+            return send(connection, &frames::error(None, &format!("Existing subscription to channel {name}"))).await;
         }
         let entered = match authorization::subscription(&self.app, &self.socket_id, self.user.as_deref(), request) {
             // Events to a user follow the sign-in.
-            Ok(_) if name.starts_with(USER_CHANNEL) => return self.send(&frames::subscribed(name, None)).await,
+            Ok(_) if name.starts_with(USER_CHANNEL) => return send(connection, &frames::subscribed(name, None)).await,
             Ok(membership) => {
                 // The application has signed the user, so terminations and bans have to find it.
                 if let Some(member) = membership.as_deref().and_then(Membership::of) {
-                    self.list_as(member.user).await?;
+                    self.list_as(connection, member.user).await?;
                 }
-                self.enter(name, membership).map_err(|why| (LIMIT_REACHED, why))
+                self.enter(&connection.handle, name, membership).map_err(|why| (LIMIT_REACHED, why))
             }
             Err(why) => Err((AUTH_ERROR, why)),
         };
         let Err((kind, why)) = entered else { return Ok(()) };
-        self.send(&frames::error(None, &why)).await?;
-        self.send(&frames::subscription_error(name, kind, &why)).await
+        send(connection, &frames::error(None, &why)).await?;
+        send(connection, &frames::subscription_error(name, kind, &why)).await
     }
 
     /// Begins an authorized subscription, unless it exceeds a limit.
-    fn enter(&mut self, name: &str, membership: Option<Arc<str>>) -> Result<(), String> {
-        let (context, topic) = (&self.pusher.context, scope::scoped(&self.app.id, name));
+    fn enter(&mut self, handle: &Arc<Handle>, name: &str, membership: Option<Arc<str>>) -> Result<(), String> {
+        let (peers, topic) = (&self.pusher.driver.peers, scope::scoped(&self.app.id, name));
         if let Some(own) = membership.as_deref().and_then(Membership::of) {
-            let (members, max) = (context.replica.members(), self.app.settings.presence_members_max);
+            let (members, max) = (peers.replica.members(), self.app.settings.presence_members_max);
             if !members.contains(&own) && members.of_channel(own.app, name).count() >= max as usize {
                 return Err(format!(
                     "The presence channel has its maximum of {max} members; see presence_members_max of the app"
                 ));
             }
         }
-        let handle = Arc::clone(&self.connection.handle);
-        let asked = UnconfirmedSubscription::asked(&context.table, handle, vec![Arc::clone(&topic)]);
+        let handle = Arc::clone(handle);
+        let asked = UnconfirmedSubscription::asked(&peers.table, handle, vec![Arc::clone(&topic)]);
         let (mut subscription, committed) = asked.map_err(|error| error.into_parts().1)?;
         // All subscribers share one copy of the name.
         let topic = subscription.added.first().cloned().unwrap_or(topic);
         if let Some(membership) = &membership {
-            context.table.subscriptions().hold(membership);
+            peers.table.subscriptions().hold(membership);
             subscription.topics.push(Arc::clone(membership));
         }
-        submit(&context.table, &context.commands, subscription);
+        submit(&peers.table, &peers.commands, subscription);
         self.subscriptions += 1;
         let (number, is_member) = (self.subscriptions, membership.is_some());
         self.work.add_subscription(Box::pin(settle(self.pusher, Arc::clone(&topic), number, is_member, committed)));
-        let phase = Phase::Pending { number, frames: Frames::default(), has_event: false };
+        let phase = Phase::Pending { number, frames: Socket::frames(), has_event: false };
         self.channels.insert(Channel { topic, membership, phase });
         Ok(())
     }
 
     /// Confirms a subscription, unless the client has ended it meanwhile.
-    pub(super) async fn confirm(&mut self, confirmation: Confirmation) -> Step {
-        self.write_queued().await?;
+    pub(super) async fn confirm(&mut self, connection: &mut Connection<'_>, confirmation: Confirmation) -> Step {
+        connection.write_queued(self).await?;
         let activate = |channel: &mut Channel| match channel.phase {
             Phase::Pending { number, .. } if number == confirmation.number => {
                 Some((std::mem::replace(&mut channel.phase, Phase::Active), channel.membership.clone()))
@@ -183,18 +183,17 @@ impl Client<'_> {
         else {
             return Ok(());
         };
-        let (pusher, name, mut out) = (self.pusher, scope::bare(topic), Frames::default());
-        pusher.context.table.subscriptions().set_settled(topic);
+        let (pusher, name, mut out) = (self.pusher, scope::bare(topic), Socket::frames());
+        pusher.driver.peers.table.subscriptions().set_settled(topic);
         out.text(&match membership.as_deref().and_then(Membership::of) {
-            Some(own) => pusher.presence.enter(topic, own, &self.connection.handle),
+            Some(own) => pusher.presence.enter(topic, own, &connection.handle),
             None => frames::subscribed(name, None),
         });
         match confirmation.cached {
             // An event since the subscription replaces the cached one.
             _ if has_event || !is_cache(name) => {}
             Some(cached) => {
-                let event = pusher.translations.of(&tail_of(&cached.message).into(), |push| EventFrame::of(push, None));
-                event.iter().for_each(|event| out.text(&event.text));
+                frames::event(&cached.message, None).into_iter().for_each(|event| out.parts(&[&event]));
                 self.channels.change(name, |channel| channel.phase = Phase::Replayed(Arc::clone(&cached.message.id)));
             }
             None => {
@@ -203,29 +202,29 @@ impl Client<'_> {
             }
         }
         out.append(waiting);
-        self.connection.write(out).await
+        connection.write(out).await
     }
 
-    pub(super) async fn unsubscribe(&mut self, name: &str) -> Step {
+    pub(super) async fn unsubscribe(&mut self, connection: &mut Connection<'_>, name: &str) -> Step {
         let Some(Channel { topic, membership, .. }) = self.channels.remove(name) else { return Ok(()) };
-        let serial = self.connection.handle.serial();
-        let subscriptions = self.pusher.context.table.subscriptions();
+        let serial = connection.handle.serial();
+        let subscriptions = self.pusher.driver.peers.table.subscriptions();
         if let Some(membership) = membership {
             self.pusher.presence.leave(&topic, serial);
             subscriptions.release(membership);
         }
         subscriptions.unsubscribe(serial, &[topic]);
         // Drops the queued changes of members, which a later subscription must not get.
-        self.write_queued().await
+        connection.write_queued(self).await
     }
 
     /// Ends all memberships. Those of a client that is about to return last for the grace.
-    pub(super) fn leave_channels(&mut self, returns: bool) {
-        let (table, mut memberships) = (Arc::clone(&self.pusher.context.table), Vec::new());
+    pub(super) fn leave_channels(&mut self, handle: &Handle, returns: bool) {
+        let (table, mut memberships) = (Arc::clone(&self.pusher.driver.peers.table), Vec::new());
         for Channel { topic, membership, .. } in
             std::mem::take(&mut self.channels).sorted.into_iter().filter(|of| of.membership.is_some())
         {
-            self.pusher.presence.leave(&topic, self.connection.handle.serial());
+            self.pusher.presence.leave(&topic, handle.serial());
             memberships.extend(membership);
         }
         let has_grace = returns && !memberships.is_empty();
@@ -234,7 +233,7 @@ impl Client<'_> {
             return release();
         }
         let grace = Duration::from_millis(self.app.settings.presence_grace_ms.into());
-        self.pusher.context.tasks.run(async move {
+        self.pusher.driver.tasks.run(async move {
             sleep(grace).await;
             release();
         });
@@ -250,13 +249,13 @@ async fn settle(
     is_member: bool,
     committed: oneshot::Receiver<Result<Revision, SubscriptionError>>,
 ) -> Result<Confirmation, DisconnectCause> {
-    let (context, failed) = (&pusher.context, || DisconnectCause::Closed(CloseCode::Overloaded.into()));
+    let (peers, failed) = (&pusher.driver.peers, || DisconnectCause::Closed(CloseCode::Overloaded.into()));
     let Ok(Ok(revision)) = committed.await else { return Err(failed()) };
-    if is_member || !context.table.subscriptions().is_settled(&topic) {
+    if is_member || !peers.table.subscriptions().is_settled(&topic) {
         sleep(VIEW_AGE_MAX).await;
     }
     if is_member {
-        context.replica.reach(revision, context.settings.registrar.register_wait).await.map_err(|_| failed())?;
+        peers.replica.reach(revision, peers.settings.registrar.register_wait).await.map_err(|_| failed())?;
     }
     let cached = match is_cache(scope::bare(&topic)) {
         true => Box::pin(cache::recall(&*pusher.backend, &topic)).await,

@@ -7,13 +7,14 @@ use switchboard_api::pusher::names::ChannelKind;
 use switchboard_directory::AppEvent;
 use switchboard_directory::scope::Membership;
 
-use super::Client;
+use super::{Client, connection_id};
+use crate::connection::handle::Handle;
 use crate::protocol::pusher::frames::EVENT_REFUSED;
 use crate::protocol::pusher::requests::ClientEvent;
 
 impl Client<'_> {
     /// Sends an event on its way. The error has the code and the message for the client.
-    pub(super) fn pass_on(&mut self, event: &ClientEvent) -> Result<(), (Option<u16>, String)> {
+    pub(super) fn forward(&mut self, handle: &Handle, event: &ClientEvent) -> Result<(), (Option<u16>, String)> {
         let (ClientEvent { name, channel, data }, pusher) = (event, self.pusher);
         let Some(membership) = self.channels.get(channel).map(|channel| channel.membership.clone()) else {
             return Err((
@@ -23,7 +24,7 @@ impl Client<'_> {
         };
         self.check(event).map_err(|why| (Some(EVENT_REFUSED), why))?;
         let sender = membership.as_deref().and_then(Membership::of).map(|member| member.user);
-        let except = Some(self.connection_id());
+        let except = Some(connection_id(handle));
         let order = ChannelEvent { channel, name, data: &payload(data), except, sender }.order(&self.app.id);
         let sending = async move {
             // The protocol has no answer to a client event.
@@ -55,7 +56,7 @@ impl Client<'_> {
                 "The data content of this event exceeds the allowed maximum ({bytes_max} bytes); see event_bytes_max of the app"
             ));
         }
-        if rate > 0 && !self.event_rate.take(rate, rate, self.pusher.context.now_ms()) {
+        if rate > 0 && !self.event_rate.take(rate, rate, self.pusher.driver.now_ms()) {
             return Err(format!(
                 "Rejected client event because of rate limiting: client_events_per_second of the app is {rate}"
             ));

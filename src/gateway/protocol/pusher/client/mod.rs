@@ -1,4 +1,4 @@
-//! Task of a client, from its registration until its connection ends.
+//! Client of the Pusher protocol: its requests, and the frames that it gets.
 
 mod channels;
 mod events;
@@ -6,33 +6,35 @@ mod output;
 mod sign_in;
 mod work;
 
-use std::future::poll_fn;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use hyper::upgrade::OnUpgrade;
+use hyper::upgrade::{OnUpgrade, Upgraded};
+use hyper_util::rt::TokioIo;
 use switchboard_api::pusher::names::socket_id;
 use switchboard_api::token_bucket::TokenBucket;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{App, ConnectionId, Per, Policy, scope};
 use switchboard_runtime::{chance, clock};
 use switchboard_wire::close::CloseCode;
-use tokio::time::Instant;
 
 use super::authorization::User;
+use super::close::Close;
 use super::requests::Request;
-use super::socket::{Close, PusherSocket};
 use super::{Pusher, frames};
-use crate::connection::close_reason::CloseReason;
-use crate::connection::handle::ClientInfo;
-use crate::driver::{self, ForeignClient, Turn};
-use crate::protocol::native::connection_limit::ConnectionPermit;
-use crate::protocol::native::task::DisconnectCause;
+use crate::connection::handle::{ClientInfo, ClientKind, Handle};
+use crate::connection::heartbeat::Liveness;
+use crate::connection::outbox::{Burst, GrantNotice, OutgoingPush};
+use crate::driver::closing::text_of;
+use crate::driver::{self, Arrival, DisconnectCause, Newcomer, Protocol, Step};
 use crate::settings::ClientLimits;
 use crate::transport::frames::Frames;
-use crate::transport::websocket::{FrameError, SocketEvent};
+use crate::transport::read_throttle::ReadThrottle;
+use crate::transport::websocket::WebSocket;
+use crate::transport::{ClientMessage, Transport};
 use channels::Channels;
-use work::Work;
+use work::{Confirmation, Work};
 
 /// Prefix of the random user id of a client that has not signed in.
 const ANONYMOUS: &str = "pusher:";
@@ -43,12 +45,14 @@ const POLICY: Policy = Policy::Multi { max: u32::MAX, per: Per::User };
 /// Bytes of a client event besides its data.
 const ENVELOPE_BYTES: usize = 4096;
 
-/// Result of a step: the error ends the connection.
-type Step = Result<(), DisconnectCause>;
+/// Socket of a client.
+pub(super) type Socket = WebSocket<ReadThrottle<TokioIo<Upgraded>>>;
 
+type Connection<'a> = driver::Connection<'a, Socket>;
+
+/// State of one client.
 struct Client<'a> {
     pusher: &'a Pusher,
-    connection: ForeignClient<'a, PusherSocket>,
     /// App as of the client's last frame.
     app: Arc<App>,
     socket_id: String,
@@ -57,31 +61,29 @@ struct Client<'a> {
     /// Number of subscriptions so far, which tells a new one from an ended one of its channel.
     subscriptions: u64,
     work: Work<'a>,
-    frame_rate: TokenBucket,
     event_rate: TokenBucket,
 }
 
+pub(super) fn socket_on(stream: Upgraded, limits: &ClientLimits) -> Socket {
+    WebSocket::new(ReadThrottle::new(TokioIo::new(stream), limits), limits)
+}
+
 /// Serves one client until its connection ends.
-pub(super) async fn serve(
-    pusher: Arc<Pusher>,
-    upgraded: OnUpgrade,
-    app: Arc<App>,
-    _permit: ConnectionPermit,
-    remote: Option<Arc<str>>,
-) {
+pub(super) async fn serve(pusher: Arc<Pusher>, upgraded: OnUpgrade, app: Arc<App>, arrival: Box<Arrival<()>>) {
     // The client may disconnect before the upgrade is complete.
     let Ok(stream) = upgraded.await else { return };
-    let mut socket = PusherSocket::new(stream, &limits_of(&app, &pusher.context.settings.clients));
-    let mut client = Client::new(&pusher, &mut socket, app, remote);
-    // Short phases are boxed, so that an idle connection keeps no memory for them.
-    let mut step = Box::pin(client.begin()).await;
-    let end = loop {
-        match step {
-            Ok(()) => step = client.step().await,
-            Err(end) => break end,
-        }
+    let mut socket = socket_on(stream, &limits_of(&app, pusher.driver.limits()));
+    let mut client = Client {
+        pusher: &pusher,
+        socket_id: String::new(),
+        user: None,
+        channels: Channels::default(),
+        subscriptions: 0,
+        work: Work::default(),
+        event_rate: TokenBucket::new(app.settings.client_events_per_second, pusher.driver.now_ms()),
+        app,
     };
-    Box::pin(client.end(end)).await;
+    driver::serve(&pusher.driver, &mut socket, &mut client, arrival).await;
 }
 
 /// Limits whose frames hold the largest client event of an app. JSON escapes a byte as up to six.
@@ -95,104 +97,106 @@ fn activity_timeout_s(limits: &ClientLimits) -> u64 {
     limits.heartbeat.as_secs().max(1)
 }
 
-/// Frames that a client may send at once. After a reconnect it sends one for each channel.
-fn frame_burst(limits: &ClientLimits) -> u32 {
-    limits.messages_burst.saturating_add(u32::try_from(limits.subscriptions_max).unwrap_or(u32::MAX))
+async fn send(connection: &mut Connection<'_>, frame: &str) -> Step {
+    let mut frames = Socket::frames();
+    frames.text(frame);
+    connection.write(frames).await
 }
 
-impl<'a> Client<'a> {
-    fn new(pusher: &'a Pusher, socket: &'a mut PusherSocket, app: Arc<App>, remote: Option<Arc<str>>) -> Self {
-        let (context, limits) = (&pusher.context, &pusher.context.settings.clients);
-        let user = scope::scoped(&app.id, &format!("{ANONYMOUS}{}", chance::nonce()));
+fn connection_id(handle: &Handle) -> ConnectionId {
+    ConnectionId { epoch: handle.grant().expect("the client is registered").epoch, serial: handle.serial() }
+}
+
+impl Protocol<Socket> for Client<'_> {
+    type Request = ();
+    type Work = Step<Confirmation>;
+
+    /// After a reconnect a client sends one frame for each channel.
+    fn frame_burst(limits: &ClientLimits) -> u32 {
+        limits.messages_burst.saturating_add(u32::try_from(limits.subscriptions_max).unwrap_or(u32::MAX))
+    }
+
+    async fn admit(&mut self, newcomer: &mut Newcomer<'_, Socket>, (): ()) -> Step<(Handle, Vec<Arc<str>>)> {
+        let (limits, remote) = (self.pusher.driver.limits(), newcomer.remote.take());
+        let user = scope::scoped(&self.app.id, &format!("{ANONYMOUS}{}", chance::nonce()));
         let who = ClientInfo { user, device: Arc::default(), remote, meta: None, connected_at_ms: clock::wall_ms() };
-        let handle = driver::handle_of(context, who, None).with_policy(POLICY);
-        let silence_max = Duration::from_secs(activity_timeout_s(limits) + 1);
-        Self {
-            pusher,
-            connection: ForeignClient::new(context, handle, socket, Instant::now(), silence_max),
-            socket_id: String::new(),
-            user: None,
-            channels: Channels::default(),
-            subscriptions: 0,
-            work: Work::default(),
-            frame_rate: TokenBucket::new(frame_burst(limits), context.now_ms()),
-            event_rate: TokenBucket::new(app.settings.client_events_per_second, context.now_ms()),
-            app,
+        let liveness = Liveness::expected(Duration::from_secs(activity_timeout_s(limits) + 1), limits.pong_timeout);
+        let handle = self.pusher.driver.handle_of(who, None).speaking(ClientKind::Pusher, liveness);
+        Ok((handle.with_policy(POLICY), Vec::new()))
+    }
+
+    async fn announce(&mut self, handle: &Arc<Handle>, _: GrantNotice, frames: &mut Frames) -> Step {
+        if self.socket_id.is_empty() {
+            self.refresh_app()?;
+            self.socket_id = socket_id(connection_id(handle));
+            frames.text(&frames::established(&self.socket_id, activity_timeout_s(self.pusher.driver.limits())));
         }
+        Ok(())
     }
 
-    /// Registers the client, and sends its first frame.
-    async fn begin(&mut self) -> Step {
-        self.connection.register(Vec::new(), None).await?;
-        self.refresh_app()?;
-        self.socket_id = socket_id(self.connection_id());
-        self.send(&frames::established(&self.socket_id, activity_timeout_s(&self.pusher.context.settings.clients)))
-            .await
+    fn add_push(&mut self, of: &Handle, push: OutgoingPush<'_>, frames: &mut Frames) -> bool {
+        self.add_event(of, push, frames).is_some()
     }
 
-    fn connection_id(&self) -> ConnectionId {
-        let handle = &self.connection.handle;
-        ConnectionId { epoch: handle.grant().expect("the client is registered").epoch, serial: handle.serial() }
+    fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
+        burst.replies.drain(..).for_each(|reply| self.add_notice(reply, frames));
+        frames.append(burst.frames.take());
+        if burst.pings.control {
+            frames.ping();
+        }
+        self.check_waiting_bytes()
     }
 
+    fn receive(
+        &mut self,
+        connection: &mut Connection<'_>,
+        message: ClientMessage,
+    ) -> impl Future<Output = Step> + Send {
+        Box::pin(async move {
+            let request = Request::read(&text_of(message, self.pusher.driver.limits())?);
+            self.refresh_app()?;
+            match request {
+                Ok(Request::Ping) => send(connection, &frames::pong()).await,
+                Ok(Request::Pong) => Ok(()),
+                Ok(Request::Subscribe(request)) => self.subscribe(connection, &request).await,
+                Ok(Request::Unsubscribe(channel)) => self.unsubscribe(connection, &channel).await,
+                Ok(Request::SignIn(request)) => self.sign_in(connection, &request).await,
+                Ok(Request::Event(event)) => match self.forward(&connection.handle, &event) {
+                    Ok(()) => Ok(()),
+                    Err((code, why)) => send(connection, &frames::error(code, &why)).await,
+                },
+                Err(why) => send(connection, &frames::error(None, &why)).await,
+            }
+        })
+    }
+
+    fn poll_work(&mut self, context: &mut Context<'_>) -> Poll<Step<Confirmation>> {
+        self.work.poll(context)
+    }
+
+    async fn complete(&mut self, connection: &mut Connection<'_>, confirmation: Step<Confirmation>) -> Step {
+        self.confirm(connection, confirmation?).await
+    }
+
+    async fn leave(&mut self, handle: &Handle, end: &DisconnectCause) {
+        // Events that wait longer are lost, like those that the client had not sent yet.
+        let _ = Deadline::after(self.pusher.driver.limits().commit_wait).limit(self.work.flush()).await;
+        self.leave_channels(handle, self.close_for(end).is_some_and(Close::expects_return));
+    }
+
+    fn farewell(&self, end: &DisconnectCause) -> Option<Frames> {
+        Some(self.close_for(end)?.add_to(Socket::frames()))
+    }
+}
+
+impl Client<'_> {
     fn refresh_app(&mut self) -> Step {
         let app = self.pusher.backend.apps().get(&self.app.id).filter(|app| app.settings.enabled).cloned();
         self.app = app.ok_or_else(|| DisconnectCause::Closed(CloseCode::Unauthorized.into()))?;
         Ok(())
     }
 
-    /// Waits for something to do, and does it.
-    async fn step(&mut self) -> Step {
-        tokio::select! {
-            turn = self.connection.next() => match turn? {
-                Turn::Received(event) => Box::pin(self.receive(event)).await,
-                Turn::Woken => self.write_queued().await,
-            },
-            confirmation = poll_fn(|cx| self.work.poll(cx)) => Box::pin(self.confirm(confirmation?)).await,
-        }
-    }
-
-    async fn receive(&mut self, event: SocketEvent) -> Step {
-        let (limits, now_ms) = (&self.pusher.context.settings.clients, self.pusher.context.now_ms());
-        let request = match event {
-            SocketEvent::Text(text) => Request::read(&text),
-            SocketEvent::Life => Ok(Request::Pong),
-            SocketEvent::Binary(_) => return Err(DisconnectCause::of(FrameError::Binary, limits)),
-            SocketEvent::Wrong(wrong) => return Err(DisconnectCause::of(wrong, limits)),
-            SocketEvent::Closed(code) => return Err(DisconnectCause::Gone(code)),
-        };
-        if !self.frame_rate.take(limits.messages_per_second, frame_burst(limits), now_ms) {
-            return Err(DisconnectCause::Closed(CloseReason::too_fast(limits)));
-        }
-        self.connection.heard();
-        self.connection.registrations().iter().for_each(|registration| registration.responded(now_ms));
-        self.refresh_app()?;
-        match request {
-            Ok(Request::Ping) => self.send(&frames::pong()).await,
-            Ok(Request::Pong) => Ok(()),
-            Ok(Request::Subscribe(request)) => self.subscribe(&request).await,
-            Ok(Request::Unsubscribe(channel)) => self.unsubscribe(&channel).await,
-            Ok(Request::SignIn(request)) => self.sign_in(&request).await,
-            Ok(Request::Event(event)) => match self.pass_on(&event) {
-                Ok(()) => Ok(()),
-                Err((code, why)) => self.send(&frames::error(code, &why)).await,
-            },
-            Err(why) => self.send(&frames::error(None, &why)).await,
-        }
-    }
-
-    async fn send(&mut self, frame: &str) -> Step {
-        let mut frames = Frames::default();
-        frames.text(frame);
-        self.connection.write(frames).await
-    }
-
-    async fn end(mut self, end: DisconnectCause) {
-        let close = Close::of(&end, self.pusher.backend.apps().get(&self.app.id).is_some());
-        // Events that wait longer are lost, like those that the client had not sent yet.
-        let _ = Deadline::after(self.pusher.context.settings.clients.commit_wait).limit(self.work.flush()).await;
-        self.leave_channels(close.is_some_and(Close::expects_return));
-        self.connection.socket().close = close;
-        self.connection.end(end).await;
+    fn close_for(&self, end: &DisconnectCause) -> Option<Close> {
+        Close::of(end, self.pusher.backend.apps().get(&self.app.id).is_some())
     }
 }

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use switchboard_api::pusher::events::VIEW_AGE_MAX;
 use switchboard_directory::{Serial, scope};
 
-use super::{Client, POLICY, Step};
+use super::{Client, Connection, POLICY, send};
 use crate::connection::handle::ClientInfo;
-use crate::driver;
+use crate::driver::Step;
 use crate::presence::users::USERS_OF_CLIENT_MAX;
-use crate::protocol::native::task::DisconnectCause;
 use crate::protocol::pusher::authorization;
 use crate::protocol::pusher::frames::{self, WATCHLIST_CUT};
 use crate::protocol::pusher::requests::SignIn;
@@ -17,46 +16,44 @@ use crate::protocol::pusher::requests::SignIn;
 impl Client<'_> {
     /// Lists the connection under a user, unless it has that name already, and returns the serial
     /// of that registration. A banned user is closed.
-    pub(super) async fn list_as(&mut self, id: &str) -> Result<Serial, DisconnectCause> {
+    pub(super) async fn list_as(&mut self, connection: &mut Connection<'_>, id: &str) -> Step<Serial> {
         let user = scope::scoped(&self.app.id, id);
-        if let Some(known) = self.connection.listed().iter().find(|listed| listed.client.user == user) {
+        if let Some(known) = connection.listed().iter().find(|listed| listed.client.user == user) {
             return Ok(known.serial());
         }
         let (channels, signed_in) = (&self.channels, self.user.as_ref().map(|user| &*user.id));
         let is_needed = |user: &str| signed_in == Some(scope::bare(user)) || channels.has_member(scope::bare(user));
-        self.connection.keep_aliases(is_needed).await;
-        let who = ClientInfo { user, ..self.connection.handle.client.clone() };
-        self.connection.list_as(driver::alias_of(&self.pusher.context, who, POLICY)).await?;
-        Ok(self.connection.listed().last().map_or(0, |alias| alias.serial()))
+        connection.keep_names(is_needed).await;
+        let who = ClientInfo { user, ..connection.handle.client.clone() };
+        Ok(connection.list_as(who, POLICY).await?.serial())
     }
 
     /// Answers when the directory lists the connection under its user. A banned user is closed.
-    pub(super) async fn sign_in(&mut self, request: &SignIn) -> Step {
+    pub(super) async fn sign_in(&mut self, connection: &mut Connection<'_>, request: &SignIn) -> Step {
         let (user, watchlist) = match authorization::sign_in(&self.app, &self.socket_id, request) {
             Ok(signed) => signed,
-            Err(why) => return self.send(&frames::error(None, &why)).await,
+            Err(why) => return send(connection, &frames::error(None, &why)).await,
         };
-        let context = &self.pusher.context;
         if self.user.as_ref().is_some_and(|known| known.id != user.id) {
-            return self.send(&frames::error(None, "The connection is signed in as another user")).await;
+            return send(connection, &frames::error(None, "The connection is signed in as another user")).await;
         }
-        let serial = self.list_as(&user.id).await?;
+        let serial = self.list_as(connection, &user.id).await?;
         if self.user.is_none() {
             // Senders that know other connections of the user have to learn of this one.
             tokio::time::sleep(VIEW_AGE_MAX).await;
         }
         self.user = Some(Box::new(user));
-        self.send(&frames::signed_in(&request.user_data)).await?;
+        send(connection, &frames::signed_in(&request.user_data)).await?;
         if watchlist.is_empty() {
             return Ok(());
         }
         let users: Vec<Arc<str>> =
             watchlist.iter().take(USERS_OF_CLIENT_MAX).map(|id| scope::scoped(&self.app.id, id)).collect();
-        let why = match context.following.follow(serial, &users) {
+        let why = match self.pusher.following.follow(serial, &users) {
             Ok(()) if users.len() == watchlist.len() => return Ok(()),
             Ok(()) => format!("The watchlist has {} users; the first {USERS_OF_CLIENT_MAX} count", watchlist.len()),
             Err(error) => error.to_string(),
         };
-        self.send(&frames::error(Some(WATCHLIST_CUT), &why)).await
+        send(connection, &frames::error(Some(WATCHLIST_CUT), &why)).await
     }
 }

@@ -9,7 +9,7 @@ use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use switchboard_wire::peer::CachedEvent;
 
-use crate::protocol::native::task::DisconnectCause;
+use crate::driver::closing::DisconnectCause;
 
 /// Maximum client events that wait behind each other.
 const EVENTS_MAX: usize = 128;

@@ -12,11 +12,11 @@ const MOMENT: Duration = Duration::from_millis(300);
 
 /// Drains the gateway as a process does that shuts down, while another gateway is available.
 fn end(bench: &Bench) -> JoinSet<bool> {
-    bench.context.replica.load_gateway(1, "gw-2", "ws://gw-2/ws");
-    let (context, deadline) = (Arc::clone(&bench.context), Deadline::after(Duration::from_secs(600)));
+    bench.driver.replica().load_gateway(1, "gw-2", "ws://gw-2/ws");
+    let (driver, deadline) = (Arc::clone(&bench.driver), Deadline::after(Duration::from_secs(600)));
     let plan = DrainPlan { rate_per_s: 0, deadline_ms: 600_000, jitter_ms: 0, redirect_to: Vec::new() };
     let mut ending = JoinSet::new();
-    ending.spawn(async move { drain::send_away_for_good(&context, &plan, deadline).await });
+    ending.spawn(async move { drain::send_away_for_good(&driver, &plan, deadline).await });
     ending
 }
 
@@ -33,7 +33,7 @@ async fn a_gateway_that_ends_waits_until_its_last_client_has_resumed_elsewhere()
     known.heard().await;
     assert_eq!(known.client.frame().await.unwrap().0, CLOSE);
     known.client.send(CLOSE, &4200_u16.to_be_bytes()).await;
-    bench.context.connection_limit.all_left().await;
+    bench.driver.entrance.connection_limit.all_left().await;
     assert!(timeout(MOMENT, ending.join_next()).await.is_err(), "its replay buffer was not fetched yet");
     let missed = bench.hand_over(&known, "gw-2", 1, 0).await;
     assert_eq!((missed.complete, missed.tails.len()), (true, 1));
@@ -63,8 +63,8 @@ async fn a_gateway_that_ends_does_not_wait_when_its_clients_have_nowhere_to_go()
         let mut ending = end(&bench);
         known.client.expect("goodbye").await;
         match loses_directory {
-            true => bench.context.lease.lose(),
-            false => bench.context.replica.load_nothing(),
+            true => bench.driver.peers.lease.lose(),
+            false => bench.driver.replica().load_nothing(),
         }
         assert_eq!(known.client.frame().await.unwrap().0, CLOSE, "loses its directory: {loses_directory}");
         drop(known);

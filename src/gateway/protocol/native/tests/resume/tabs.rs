@@ -37,7 +37,7 @@ async fn a_client_that_closes_its_socket_with_any_code_soon_leaves_its_topics() 
         known.client.send(CLOSE, payload).await;
         bench.held(0).await;
         let left = tokio::time::timeout(patience(), async {
-            while bench.context.table.subscriptions().is_wanted("room") {
+            while bench.driver.table().subscriptions().is_wanted("room") {
                 tokio::task::yield_now().await;
             }
         });
@@ -60,5 +60,5 @@ async fn a_client_that_resumes_sees_the_presence_of_its_topics_again() {
     let (mut known, welcome) = bench.come(&format!("resume={}", known.token)).await;
     assert_eq!(welcome["resumed"], true);
     assert_eq!(known.client.expect("presence").await["topic"], "room");
-    assert_eq!(bench.context.table.subscriptions().of_connection(known.serial).len(), 2);
+    assert_eq!(bench.driver.table().subscriptions().of_connection(known.serial).len(), 2);
 }

@@ -1,21 +1,10 @@
-//! WebSocket of a client, and its close codes. The code decides what the libraries do: 40xx stay
+//! Close codes. The code decides what the libraries do: 40xx stay
 //! away, 41xx reconnect after a second, 42xx reconnect at once.
 
-use std::io;
-use std::task::{Context, Poll};
-use std::time::Duration;
-
-use hyper::upgrade::Upgraded;
-use hyper_util::rt::TokioIo;
 use switchboard_wire::close::CloseCode;
 
-use crate::driver::ForeignSocket;
-use crate::protocol::native::task::DisconnectCause;
-use crate::settings::ClientLimits;
+use crate::driver::DisconnectCause;
 use crate::transport::frames::Frames;
-use crate::transport::read_throttle::ReadThrottle;
-use crate::transport::sink::FrameSink;
-use crate::transport::websocket::{SocketEvent, WebSocket};
 
 /// Reason for which the gateway closes a socket, with its code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,6 +49,14 @@ impl Close {
         matches!(self, Self::Capacity | Self::Reconnect)
     }
 
+    /// Adds the last frames. Some libraries act only on the code of an error, and never see that of
+    /// the close frame.
+    pub(super) fn add_to(self, mut frames: Frames) -> Frames {
+        frames.text(&super::frames::error(Some(self as u16).filter(|code| *code >= 4000), self.text()));
+        frames.close(self as u16, self.text());
+        frames
+    }
+
     fn text(self) -> &'static str {
         match self {
             Self::Protocol => "Protocol error",
@@ -73,50 +70,6 @@ impl Close {
             Self::Capacity => "Over capacity; reconnect in a moment",
             Self::Reconnect => "Reconnect immediately",
             Self::NoPong => "Pong reply not received",
-        }
-    }
-}
-
-/// Socket of a client.
-pub(super) struct PusherSocket {
-    socket: WebSocket<ReadThrottle<TokioIo<Upgraded>>>,
-    /// Close frame that ends the connection.
-    pub(super) close: Option<Close>,
-}
-
-impl PusherSocket {
-    pub(super) fn new(stream: Upgraded, limits: &ClientLimits) -> Self {
-        Self { socket: WebSocket::new(ReadThrottle::new(TokioIo::new(stream), limits), limits), close: None }
-    }
-}
-
-impl FrameSink for PusherSocket {
-    fn poll_write(&mut self, frames: &mut Frames, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.socket.poll_write(frames, context)
-    }
-
-    fn is_torn(&self) -> bool {
-        self.socket.is_torn()
-    }
-}
-
-impl ForeignSocket for PusherSocket {
-    type Event = SocketEvent;
-
-    const IS_PINGED: bool = true;
-
-    async fn receive(&mut self) -> SocketEvent {
-        self.socket.receive().await
-    }
-
-    async fn finish(&mut self, within: Duration) {
-        let Some(close) = self.close else { return self.socket.answer_close(within).await };
-        let mut frames = Frames::default();
-        // Some libraries act only on the code of an error, and never see that of the close frame.
-        frames.text(&super::frames::error(Some(close as u16).filter(|code| *code >= 4000), close.text()));
-        frames.close(close as u16, close.text());
-        if self.socket.write(frames, within).await.is_ok() {
-            self.socket.linger(within).await;
         }
     }
 }

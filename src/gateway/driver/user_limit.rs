@@ -17,8 +17,8 @@ use switchboard_runtime::chance;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
-use super::context::{ResumePolicy, SocketContext};
-use super::task::DisconnectCause;
+use super::Driver;
+use super::closing::DisconnectCause;
 use crate::connection::close_reason::{CloseReason, Obstacle};
 use crate::connection::handle::Handle;
 use crate::peers::queries;
@@ -40,82 +40,73 @@ enum Room {
 }
 
 /// Refusal and its cause, if dead connections may be behind this end.
-pub(crate) fn refusal(end: &DisconnectCause) -> Option<(CloseReason, Obstacle)> {
+pub(super) fn refusal(end: &DisconnectCause) -> Option<(CloseReason, Obstacle)> {
     let DisconnectCause::Closed(close_reason) = end else { return None };
     Some((close_reason.clone(), close_reason.obstacle()?))
 }
 
 /// Repeats a refused registration if a dead connection made room for it. Otherwise returns the end
 /// of the client.
-pub(crate) async fn enter_again(
-    context: &SocketContext,
+pub(super) async fn enter_again(
+    driver: &Driver,
     refused: &Arc<Handle>,
     refusal: (CloseReason, Obstacle),
-    resumes: bool,
 ) -> Result<Arc<Handle>, DisconnectCause> {
     let search = async {
         match refusal.1 {
-            Obstacle::Limit(_) => make_room(context, &refused.client.user).await,
-            Obstacle::Owner(owner) => probe_owner(context, owner).await,
+            Obstacle::Limit(_) => make_room(driver, &refused.client.user).await,
+            Obstacle::Owner(owner) => probe_owner(driver, owner).await,
         }
     };
     let room = tokio::select! {
-        () = context.table.draining.begun() => Room::Unknown,
+        () = driver.table().draining.begun() => Room::Unknown,
         room = search => room,
     };
     match (room, refusal.1) {
         (Room::Made, _) => {}
         (Room::Unknown, Obstacle::Owner(_)) => {
             let why = "a connection that may be dead holds the place; reconnect when it has timed out";
-            return Err(later(context, CloseReason::because(CloseCode::ConnectionLimit, why.to_owned())));
+            return Err(later(driver, CloseReason::because(CloseCode::ConnectionLimit, why.to_owned())));
         }
-        _ => return Err(turn_away(context, refused, refusal)),
+        _ => return Err(turn_away(driver, refused, refusal)),
     }
-    let topics = context.table.subscriptions().of_connection(refused.serial());
-    let handle = Arc::new(refused.for_retry(context.now_ms()));
-    if resumes {
+    let topics = driver.table().subscriptions().of_connection(refused.serial());
+    let handle = Arc::new(refused.for_retry(driver.now_ms()));
+    if refused.is_resuming() {
         handle.await_resumption();
     }
-    context.finish(refused, ResumePolicy::No);
-    drop(context.unregister(Arc::clone(refused), Reason::Closed).await);
-    if !context.register(&handle, topics) {
-        return Err(DisconnectCause::Closed(CloseCode::Overloaded.into()));
-    }
-    context.wheel.add(Arc::clone(&handle), context.now_ms());
+    driver.withdraw(Arc::clone(refused), Reason::Closed).await;
+    driver.register(&handle, topics)?;
     Ok(handle)
 }
 
 /// End of a refused client. The directory reports only the value of a limit, and checks the limit
 /// of the app first.
-pub(crate) fn turn_away(
-    context: &SocketContext,
-    refused: &Handle,
-    refusal: (CloseReason, Obstacle),
-) -> DisconnectCause {
+pub(super) fn turn_away(driver: &Driver, refused: &Handle, refusal: (CloseReason, Obstacle)) -> DisconnectCause {
     let (_, Obstacle::Limit(max)) = refusal else { return DisconnectCause::Closed(refusal.0) };
-    let apps = context.replica.directory().apps().follow().borrow().clone();
+    let apps = driver.replica().directory().apps().follow().borrow().clone();
     let app = scope::app_of(&refused.client.user).and_then(|id| apps.get(id));
-    let of = match refused.policy(context.settings.policy) {
+    let of = match refused.policy(driver.peers.settings.policy) {
         _ if app.is_some_and(|app| app.settings.connections_max == max) => "app",
         Policy::Multi { per: Per::Device, .. } => "device",
         _ => "user",
     };
-    later(context, CloseReason::crowded(of, max))
+    later(driver, CloseReason::crowded(of, max))
 }
 
 /// Delays the reconnect of a client until all connections that are dead now have timed out.
-fn later(context: &SocketContext, close_reason: CloseReason) -> DisconnectCause {
-    let limits = &context.settings.clients;
+fn later(driver: &Driver, close_reason: CloseReason) -> DisconnectCause {
+    let limits = driver.limits();
     let jitter_ms = u64::try_from(limits.reconnect_jitter.as_millis()).unwrap_or(u64::MAX);
     let jitter = Duration::from_millis(chance::below(jitter_ms.max(1)));
     DisconnectCause::Closed(close_reason.after(limits.heartbeat + limits.pong_timeout + UNREGISTER + jitter))
 }
 
 /// Has the gateway of a connection ping its client.
-async fn probe_owner(context: &SocketContext, owner: ConnectionId) -> Room {
-    let (peers, ask) = (&context.peers, GatewayAsk::Probe(owner));
-    let answer = match context.replica.sessions().value.into_iter().find(|(epoch, ..)| *epoch == owner.epoch) {
-        _ if context.lease.epoch() == Some(owner.epoch) => Some(queries::answer(peers, ask).await),
+async fn probe_owner(driver: &Driver, owner: ConnectionId) -> Room {
+    let (peers, ask) = (&driver.peers, GatewayAsk::Probe(owner));
+    let answer = match driver.replica().sessions().value.into_iter().find(|(epoch, ..)| *epoch == owner.epoch) {
+        _ if driver.peers.lease.epoch() == Some(owner.epoch) => Some(queries::answer(peers, ask).await),
         // A custom gateway answers for its connections with its lease.
         Some((_, session, _)) if session.addresses.peer.is_none() => return Room::Taken,
         Some((epoch, session, _)) => queries::ask(peers, epoch, &session, ask, 2 * queries::PROBE_WITHIN).await,
@@ -123,18 +114,18 @@ async fn probe_owner(context: &SocketContext, owner: ConnectionId) -> Room {
     };
     match answer {
         Some(GatewayAnswer::Probed(true)) => Room::Taken,
-        Some(GatewayAnswer::Probed(false)) => once_forgotten(context, owner).await,
+        Some(GatewayAnswer::Probed(false)) => once_forgotten(driver, owner).await,
         _ => Room::Unknown,
     }
 }
 
 /// Pings the clients of a user at this gateway.
-async fn make_room(context: &SocketContext, user: &str) -> Room {
-    let Some(epoch) = context.lease.epoch() else { return Room::Unknown };
-    let Ok(found) = context.replica.user(user).await else { return Room::Unknown };
-    let deadline = Deadline::after(context.settings.clients.pong_timeout);
+async fn make_room(driver: &Driver, user: &str) -> Room {
+    let Some(epoch) = driver.peers.lease.epoch() else { return Room::Unknown };
+    let Ok(found) = driver.replica().user(user).await else { return Room::Unknown };
+    let deadline = Deadline::after(driver.limits().pong_timeout);
     let here = found.value.iter().map(|found| found.id).filter(|id| id.epoch == epoch);
-    let handles = here.filter_map(|id| Some((id, context.table.get(id.serial)?)));
+    let handles = here.filter_map(|id| Some((id, driver.table().get(id.serial)?)));
     let mut probes: FuturesUnordered<_> =
         handles.map(|(id, handle)| async move { is_gone(&handle, deadline).await.then_some(id) }).collect();
     let mut gone = None;
@@ -146,7 +137,7 @@ async fn make_room(context: &SocketContext, user: &str) -> Room {
         }
     }
     match gone {
-        Some(id) => once_forgotten(context, id).await,
+        Some(id) => once_forgotten(driver, id).await,
         None => Room::Taken,
     }
 }
@@ -161,6 +152,6 @@ async fn is_gone(handle: &Handle, deadline: Deadline) -> bool {
     handle.is_ending()
 }
 
-async fn once_forgotten(context: &SocketContext, id: ConnectionId) -> Room {
-    if context.replica.is_forgotten(id, Deadline::after(FORGET_WITHIN)).await { Room::Made } else { Room::Unknown }
+async fn once_forgotten(driver: &Driver, id: ConnectionId) -> Room {
+    if driver.replica().is_forgotten(id, Deadline::after(FORGET_WITHIN)).await { Room::Made } else { Room::Unknown }
 }

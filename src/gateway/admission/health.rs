@@ -4,7 +4,7 @@ use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderValue, Response, header};
 
-use super::upgrade::Refusal;
+use super::refusal::Refusal;
 use crate::readiness::Readiness;
 
 /// `GET /healthz` and `GET /readyz`: whether the gateway should get clients. The answer has no

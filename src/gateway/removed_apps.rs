@@ -7,12 +7,12 @@ use switchboard_directory::{Apps, scope};
 use switchboard_wire::close::CloseCode;
 use tokio_util::sync::CancellationToken;
 
-use super::context::SocketContext;
 use crate::connection::close_reason::CloseReason;
 use crate::delivery::Sockets;
+use crate::peers::context::PeerContext;
 
 /// Closes the clients of every app that is no longer served, until `end`.
-pub(crate) async fn enforce(context: Arc<SocketContext>, sockets: Arc<Sockets>, end: CancellationToken) {
+pub(crate) async fn enforce(context: Arc<PeerContext>, sockets: Arc<Sockets>, end: CancellationToken) {
     let (mut changes, mut before) = (context.replica.directory().apps().follow(), Apps::default());
     while let Some(Ok(())) = end.run_until_cancelled(changes.changed()).await {
         let now = changes.borrow_and_update().clone();
@@ -29,7 +29,7 @@ pub(crate) async fn enforce(context: Arc<SocketContext>, sockets: Arc<Sockets>, 
             for serial in context.table.detached().end_apps(is_over) {
                 context.table.subscriptions().leave(serial);
             }
-            context.peers.event_cache.lock().retain(|id| next(id).is_some());
+            context.event_cache.lock().retain(|id| next(id).is_some());
             sockets.retain_apps(|id| next(id).is_some());
             app_metrics::retain(&telemetry::process_name("gateway", &context.settings.id), |id| next(id).is_some());
         }

@@ -1,0 +1,93 @@
+//! Further names of a client. Each is a registration of its own, and its end is the end of the
+//! client.
+
+use std::sync::Arc;
+
+use switchboard_directory::{Policy, Reason};
+use switchboard_push::view::View;
+
+use super::{Connection, DisconnectCause, Step, closing};
+use crate::connection::close_reason::CloseReason;
+use crate::connection::handle::{ClientInfo, Handle};
+use crate::session::registrar::RegistrarCommand;
+use crate::upstream;
+
+/// Close code for the upstream service when a client gives up a name.
+const NORMAL_CLOSURE: u16 = 1000;
+
+/// Aliases of a client.
+#[derive(Debug, Default)]
+pub(super) struct Aliases {
+    all: Vec<Arc<Handle>>,
+    /// Whether the directory lists only the aliases.
+    are_listed: bool,
+}
+
+impl<T> Connection<'_, T> {
+    /// All registrations of the client, the first one first.
+    pub(super) fn registrations(&self) -> impl Iterator<Item = &Arc<Handle>> {
+        [&self.handle].into_iter().chain(self.aliases.iter().flat_map(|aliases| &aliases.all))
+    }
+
+    /// Registrations that stand for the client towards services.
+    pub(crate) fn listed(&self) -> &[Arc<Handle>] {
+        match &self.aliases {
+            Some(aliases) if aliases.are_listed => &aliases.all,
+            _ => std::slice::from_ref(&self.handle),
+        }
+    }
+
+    /// Reason for which one of the registrations is closing.
+    pub(super) fn close_reason(&self) -> Option<CloseReason> {
+        self.registrations().find_map(|registration| registration.close_reason())
+    }
+
+    /// Registers a further name, and waits until the replica shows it.
+    pub(crate) async fn add_alias(&mut self, who: ClientInfo, policy: Policy) -> Step<Arc<Handle>> {
+        let (driver, alias) = (self.driver, Arc::new(self.handle.alias(who, policy)));
+        self.aliases.get_or_insert_default();
+        driver.register(&alias, Vec::new())?;
+        let notice = loop {
+            if let Some(close_reason) = alias.close_reason().or_else(|| self.close_reason()) {
+                let end = DisconnectCause::Closed(close_reason);
+                driver.withdraw(alias, closing::reason(&end)).await;
+                return Err(end);
+            }
+            match alias.take_notice() {
+                Some(notice) => break notice,
+                None => self.handle.woken().await,
+            }
+        };
+        let all = &mut self.aliases.get_or_insert_default().all;
+        all.reserve_exact(1);
+        all.push(Arc::clone(&alias));
+        // A push that finds the replica late finds the client by a linearizable read.
+        let _ = driver.replica().reach(notice.revision, driver.limits().welcome_wait).await;
+        // The wait has consumed wake-ups.
+        self.handle.wake();
+        Ok(alias)
+    }
+
+    /// Lists a client under a further name. The first one replaces its present name, so that the
+    /// client still counts once. Its subscriptions stay with the first handle, and lose no message.
+    pub(crate) async fn list_as(&mut self, who: ClientInfo, policy: Policy) -> Step<Arc<Handle>> {
+        let (upstream, alias) = (self.driver.upstream.as_ref(), self.add_alias(who, policy).await?);
+        if !std::mem::replace(&mut self.aliases.get_or_insert_default().are_listed, true) {
+            upstream::disconnected(upstream, &self.handle, Reason::Closed, || NORMAL_CLOSURE);
+            let succeed = RegistrarCommand::Succeed { former: Arc::clone(&self.handle), alias: Arc::clone(&alias) };
+            // Without a registrar the gateway is ending.
+            let _ = self.driver.peers.commands.send(succeed).await;
+        }
+        upstream::announced(upstream, &alias, None);
+        Ok(alias)
+    }
+
+    /// Unregisters the listed names after the first that are not `needed`.
+    pub(crate) async fn keep_names(&mut self, needed: impl Fn(&str) -> bool) {
+        let Some(aliases) = self.aliases.as_mut().filter(|aliases| aliases.are_listed) else { return };
+        for alias in aliases.all.extract_if(1.., |alias| !needed(&alias.client.user)).collect::<Vec<_>>() {
+            upstream::disconnected(self.driver.upstream.as_ref(), &alias, Reason::Closed, || NORMAL_CLOSURE);
+            self.driver.withdraw(alias, Reason::Closed).await;
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! End of a connection: its cause, the unregistration and the close.
+
+use futures_util::future::join_all;
+use switchboard_deadline::Deadline;
+use switchboard_directory::Reason;
+use switchboard_wire::close::{self, CloseCode};
+use tokio_tungstenite::tungstenite::Utf8Bytes;
+
+use super::{Connection, Driver, Protocol, Step};
+use crate::connection::close_reason::CloseReason;
+use crate::connection::handle::reason_of;
+use crate::connection::outbox::is_rejection;
+use crate::settings::ClientLimits;
+use crate::transport::{self, ClientMessage, FrameError, Transport};
+use crate::upstream;
+
+/// Close code for metrics and the upstream service if the client sent no close frame.
+const NO_CODE: u16 = 1006;
+
+/// Cause of the end of a client socket.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum DisconnectCause {
+    /// The gateway closes the connection.
+    Closed(CloseReason),
+    /// The gateway closes the connection in the middle of a frame, because the client does not
+    /// read.
+    Cut(CloseCode),
+    /// The client violated the WebSocket protocol.
+    Broken(ProtocolViolation),
+    /// The client disconnected, with this code if it sent a close frame.
+    Gone(Option<u16>),
+}
+
+/// Violation of the WebSocket protocol, with its close code of RFC 6455.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[repr(u16)]
+pub(crate) enum ProtocolViolation {
+    Protocol = 1002,
+    Utf8 = 1007,
+}
+
+/// Whether a client may resume after its socket was closed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ResumePolicy {
+    No,
+    Yes,
+    /// The client may resume, but it stays subscribed to its topics only for a moment.
+    WithoutTopics,
+}
+
+/// Text of a message, for a protocol that has no others.
+pub(crate) fn text_of(message: ClientMessage, limits: &ClientLimits) -> Step<Utf8Bytes> {
+    let closed = |code, why| DisconnectCause::Closed(CloseReason::because(code, why));
+    Err(match message {
+        ClientMessage::Text(text) => return Ok(text),
+        ClientMessage::Binary(_) => {
+            let why = "binary messages are not supported; frames are JSON objects in text messages";
+            closed(CloseCode::BadProtocol, why.to_owned())
+        }
+        ClientMessage::Invalid(FrameError::Protocol) => DisconnectCause::Broken(ProtocolViolation::Protocol),
+        ClientMessage::Invalid(FrameError::Utf8) => DisconnectCause::Broken(ProtocolViolation::Utf8),
+        ClientMessage::Invalid(FrameError::TooLarge) => closed(
+            CloseCode::FrameTooLarge,
+            format!("a frame of a client has at most {} bytes", limits.frame_bytes_max),
+        ),
+    })
+}
+
+impl<T: Transport> Connection<'_, T> {
+    /// Unregisters the client and closes its socket.
+    pub(super) async fn end<P: Protocol<T>>(&mut self, protocol: &mut P, end: DisconnectCause) {
+        let (driver, reason) = (self.driver, reason(&end));
+        protocol.leave(&self.handle, &end).await;
+        if let Some(code) = refusal(&end).filter(|_| self.handle.kind.is_native()) {
+            self.handle.record_rejection(code);
+        }
+        if self.is_announced {
+            for listed in self.listed() {
+                upstream::disconnected(driver.upstream.as_ref(), listed, reason, || code(&end));
+            }
+        } else if matches!(end, DisconnectCause::Closed(_) | DisconnectCause::Cut(_)) {
+            driver.meters().turned_away(turned_away(&end));
+        }
+        let (registrations, mut forgotten) = (self.registrations().cloned().collect::<Vec<_>>(), Vec::new());
+        registrations.iter().for_each(|registration| driver.finish(registration, may_return(&end)));
+        for registration in registrations {
+            forgotten.push(driver.unregister(registration, reason).await);
+        }
+        if matches!(&end, DisconnectCause::Closed(close_reason) if close_reason.waits_for_commit()) {
+            // A slower directory delays the close no further: the socket has stopped already, and other
+            // gateways rely only on that.
+            let _ = Deadline::after(driver.limits().commit_wait).limit(join_all(forgotten)).await;
+        }
+        close(driver, self.socket, protocol, &end).await;
+    }
+}
+
+/// Writes the last frames, and waits for the close by the client. All waits are limited.
+pub(super) async fn close<T: Transport>(
+    driver: &Driver,
+    socket: &mut T,
+    protocol: &mut impl Protocol<T>,
+    end: &DisconnectCause,
+) {
+    driver.meters().disconnected(code(end));
+    match protocol.farewell(end) {
+        Some(frames) => transport::finish(socket, frames, driver.limits().close_wait).await,
+        None => socket.answer_close(driver.limits().close_wait).await,
+    }
+}
+
+/// Code with which the client rejected a message and closed the socket.
+fn refusal(end: &DisconnectCause) -> Option<u16> {
+    match end {
+        DisconnectCause::Gone(code) => code.filter(|code| is_rejection(*code)),
+        _ => None,
+    }
+}
+
+/// Whether the client may resume. Clients that must not reconnect may not, with one exception: a
+/// superseded client may, because its own reconnect may have taken its place.
+fn may_return(end: &DisconnectCause) -> ResumePolicy {
+    let number = match end {
+        DisconnectCause::Gone(None) => return ResumePolicy::Yes,
+        DisconnectCause::Gone(Some(_)) if refusal(end).is_some() => return ResumePolicy::Yes,
+        DisconnectCause::Gone(Some(_)) => return ResumePolicy::WithoutTopics,
+        DisconnectCause::Broken(_) => return ResumePolicy::No,
+        DisconnectCause::Closed(close_reason) => close_reason.number(),
+        DisconnectCause::Cut(code) => code.code(),
+    };
+    match close::reconnect(number) {
+        true => ResumePolicy::Yes,
+        false if number == CloseCode::Superseded.code() => ResumePolicy::WithoutTopics,
+        false => ResumePolicy::No,
+    }
+}
+
+/// Reason that watchers see for the end of the connection.
+pub(super) fn reason(end: &DisconnectCause) -> Reason {
+    match end {
+        DisconnectCause::Closed(close_reason) => reason_of(close_reason.code),
+        DisconnectCause::Cut(code) => reason_of(*code),
+        DisconnectCause::Broken(_) | DisconnectCause::Gone(_) => Reason::Closed,
+    }
+}
+
+/// Close code for metrics and the upstream service.
+fn code(end: &DisconnectCause) -> u16 {
+    match end {
+        DisconnectCause::Closed(close_reason) => close_reason.number(),
+        DisconnectCause::Cut(code) => code.code(),
+        DisconnectCause::Broken(violation) => *violation as u16,
+        DisconnectCause::Gone(code) => code.unwrap_or(NO_CODE),
+    }
+}
+
+/// Reason for the metric of clients that were never welcomed.
+pub(super) fn turned_away(end: &DisconnectCause) -> &'static str {
+    match end {
+        DisconnectCause::Closed(close_reason) => close_reason.code.reason(),
+        DisconnectCause::Cut(code) => code.reason(),
+        DisconnectCause::Broken(_) => "bad_protocol",
+        DisconnectCause::Gone(_) => "left",
+    }
+}

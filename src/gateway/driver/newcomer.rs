@@ -1,0 +1,75 @@
+//! Client between the opening of its socket and its identification.
+
+use std::sync::Arc;
+
+use switchboard_api::token_bucket::TokenBucket;
+use switchboard_deadline::Deadline;
+use switchboard_wire::close::CloseCode;
+
+use super::{DisconnectCause, Driver, Step};
+use crate::admission::connection_limit::ConnectionPermit;
+use crate::connection::close_reason::CloseReason;
+use crate::transport::{self, ClientMessage, SocketEvent, Transport};
+
+/// Client whose socket is being opened.
+#[derive(Debug)]
+pub(crate) struct Arrival<R> {
+    pub(crate) permit: ConnectionPermit,
+    /// Address of the client, for lookups.
+    pub(crate) remote: Option<Arc<str>>,
+    /// End of the time for the identification.
+    pub(crate) deadline: Deadline,
+    pub(crate) request: R,
+}
+
+/// Client with an open socket that is not identified yet.
+#[derive(Debug)]
+pub(crate) struct Newcomer<'a, T> {
+    pub(super) driver: &'a Driver,
+    pub(super) socket: &'a mut T,
+    pub(super) rate: TokenBucket,
+    pub(super) deadline: Deadline,
+    pub(crate) remote: Option<Arc<str>>,
+}
+
+impl<T: Transport> Newcomer<'_, T> {
+    /// Waits for the next message, until the deadline or a drain.
+    pub(crate) async fn receive(&mut self) -> Step<ClientMessage> {
+        let (driver, limits) = (self.driver, self.driver.limits());
+        loop {
+            let event = tokio::select! {
+                () = driver.table().draining.begun() => Err(driver.entrance.close_reason(CloseCode::Drain)),
+                event = self.deadline.limit(self.socket.receive()) => event.map_err(|_| CloseReason::unintroduced(limits)),
+            };
+            let event = event.map_err(DisconnectCause::Closed)?;
+            if let Some(message) = message_in(event, &mut self.rate, limits.messages_burst, driver)? {
+                return Ok(message);
+            }
+        }
+    }
+
+    /// Writes a text frame.
+    pub(crate) async fn send(&mut self, text: &str) -> Step {
+        let mut frames = T::frames();
+        frames.text(text);
+        let written = transport::write_within(self.socket, frames, self.driver.limits().write_stall).await;
+        written.map_err(|_| DisconnectCause::Gone(None))
+    }
+}
+
+/// Counts an input against the rate of its client, and returns its message.
+pub(super) fn message_in(
+    event: SocketEvent,
+    rate: &mut TokenBucket,
+    burst: u32,
+    driver: &Driver,
+) -> Step<Option<ClientMessage>> {
+    match event {
+        SocketEvent::Closed(code) => Err(DisconnectCause::Gone(code)),
+        _ if !rate.take(driver.limits().messages_per_second, burst, driver.now_ms()) => {
+            Err(DisconnectCause::Closed(CloseReason::too_fast(driver.limits())))
+        }
+        SocketEvent::Life => Ok(None),
+        SocketEvent::Message(message) => Ok(Some(message)),
+    }
+}

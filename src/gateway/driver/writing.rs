@@ -1,0 +1,168 @@
+//! Writes to a client: bursts from its outboxes, the fence, and the results of pushes.
+
+use std::future::{poll_fn, ready};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::Poll;
+
+use futures_util::future::Either;
+use switchboard_deadline::Deadline;
+use switchboard_directory::Revision;
+use switchboard_push::view::View;
+
+use super::{Connection, DisconnectCause, Protocol, Step};
+use crate::connection::handle::Handle;
+use crate::connection::outbox::{Burst, InFlightPushes};
+use crate::transport::frames::Frames;
+use crate::transport::{Transport, write_steadily};
+use crate::upstream;
+
+/// Polls a future only while the client may be served. The check runs at each poll, right before
+/// any read or write, so a process that was stalled does nothing that it may no longer do. The
+/// handle is woken when the client may be served again; callers wait for that at the same time.
+/// Without a serial the gateway could not enter the subscriptions that the client asks for.
+pub(super) fn served<F: Future>(handle: &Handle, mut work: Pin<&mut F>) -> impl Future<Output = F::Output> {
+    poll_fn(move |context| match handle.serial() > 0 && handle.may_serve() {
+        true => work.as_mut().poll(context),
+        false => Poll::Pending,
+    })
+}
+
+impl<T: Transport> Connection<'_, T> {
+    /// Writes everything that is queued for the client under all of its names, and reports the
+    /// result of each push.
+    pub(crate) async fn write_queued<P: Protocol<T>>(&mut self, protocol: &mut P) -> Step {
+        let mut position = 0;
+        loop {
+            let composed = {
+                let Some(of) = self.registrations().nth(position) else { return Ok(()) };
+                let mut burst = of.take(T::FRAMING, |frames, push| protocol.add_push(of, push, frames));
+                if let Some(close_reason) = burst.close_reason {
+                    return Err(DisconnectCause::Closed(close_reason));
+                }
+                match burst.confirms() {
+                    Some(revision) => Either::Left(Box::pin(self.confirm(protocol, position, revision, burst))),
+                    None => Either::Right(ready((self.compose(protocol, &mut burst, T::frames()), burst.sent))),
+                }
+            };
+            let (frames, sent) = composed.await;
+            let written = match frames {
+                Ok(frames) => self.write(frames).await,
+                Err(end) => Err(end),
+            };
+            self.settle(position, sent, &written);
+            written?;
+            position += 1;
+        }
+    }
+
+    fn registration(&self, position: usize) -> &Arc<Handle> {
+        self.registrations().nth(position).expect("no name is given up during a write")
+    }
+
+    fn settle(&self, position: usize, sent: InFlightPushes, written: &Step) {
+        let of = self.registration(position);
+        match written {
+            Ok(()) => of.written(sent),
+            Err(DisconnectCause::Closed(_)) => of.unsent(sent),
+            // A part may have reached the client.
+            Err(_) => of.in_doubt(sent),
+        }
+    }
+
+    /// Appends a burst to frames that are already there.
+    fn compose<P: Protocol<T>>(&self, protocol: &mut P, burst: &mut Burst, mut frames: Frames) -> Step<Frames> {
+        // A replica that lagged at the welcome may have learned of a revocation since then.
+        if burst.pings.is_any() {
+            self.driver.check_token(&self.handle)?;
+        }
+        protocol.compose(burst, &mut frames).map(|()| frames)
+    }
+
+    /// Composes a burst with a grant or a subscription, once the replica has reached its revision.
+    async fn confirm<P: Protocol<T>>(
+        &mut self,
+        protocol: &mut P,
+        position: usize,
+        revision: Revision,
+        mut burst: Burst,
+    ) -> (Step<Frames>, InFlightPushes) {
+        let composed = async {
+            let (driver, mut frames) = (self.driver, T::frames());
+            if burst.grant_notice.is_some() && !self.is_announced {
+                protocol.register_aliases(self).await?;
+            }
+            // A push through this gateway that follows the welcome or the subscription should find the
+            // connection. But the client does not wait longer for a replica that lags: the push then
+            // finds the connection by a linearizable read, or its sender names a revision.
+            let _ = driver.replica().reach(revision, driver.limits().welcome_wait).await;
+            // A replica that has reached this revision knows all tokens that were revoked before. For
+            // later revocations the gateway finds the connection by its user.
+            driver.check_token(&self.handle)?;
+            let of = Arc::clone(self.registration(position));
+            if let Some(notice) = burst.grant_notice.filter(|_| self.listed().iter().any(|own| Arc::ptr_eq(own, &of))) {
+                driver.table().subscriptions().renamed(self.handle.serial());
+                upstream::announced(driver.upstream.as_ref(), &of, notice.former);
+                self.is_announced = true;
+                protocol.announce(&of, notice, &mut frames).await?;
+                if notice.is_welcome() {
+                    driver.meters().welcomed(self.began.elapsed());
+                }
+            }
+            self.compose(protocol, &mut burst, frames)
+        };
+        (composed.await, burst.sent)
+    }
+
+    /// Writes frames, in nearly all cases without waiting.
+    #[expect(clippy::manual_async_fn, reason = "the arguments of an `async fn` take up memory twice")]
+    pub(crate) fn write(&mut self, mut frames: Frames) -> impl Future<Output = Step> + Send {
+        async move {
+            let at_once = poll_fn(|context| {
+                Poll::Ready(match self.handle.may_serve() {
+                    true => self.socket.poll_write(&mut frames, context),
+                    false => Poll::Pending,
+                })
+            });
+            match at_once.await {
+                Poll::Ready(written) => written.map_err(|_| DisconnectCause::Gone(None)),
+                Poll::Pending => Box::pin(self.write_rest(frames)).await,
+            }
+        }
+    }
+
+    /// Writes frames that the socket does not accept at once. A client that accepts some bytes
+    /// within each `write_stall` is alive, however slow its network is. Once the connection is to
+    /// be closed, the write may take `close_wait` at most. It ends immediately if the close reason
+    /// forbids further writes; the client never receives the remaining bytes.
+    async fn write_rest(&mut self, frames: Frames) -> Step {
+        let (driver, limits, handle) = (self.driver, self.driver.limits(), &self.handle);
+        let registrations: Vec<_> = self.registrations().cloned().collect();
+        handle.stalled();
+        let ended = {
+            let progress = || handle.responded(driver.now_ms());
+            let writing = pin!(write_steadily(self.socket, frames, limits.write_stall, progress));
+            let mut writing = served(handle, writing);
+            loop {
+                tokio::select! {
+                    biased;
+                    written = &mut writing => {
+                        handle.unstalled();
+                        return written.map_err(|_| DisconnectCause::Gone(None));
+                    }
+                    () = handle.woken() => {}
+                }
+                let Some(close_reason) = registrations.iter().find_map(|of| of.close_reason()) else { continue };
+                if close_reason.stops_at_once() {
+                    break close_reason;
+                }
+                let written = Deadline::after(limits.close_wait).limit(writing).await;
+                handle.wake();
+                return written
+                    .map_err(|_| DisconnectCause::Cut(close_reason.code))?
+                    .map_err(|_| DisconnectCause::Gone(None));
+            }
+        };
+        Err(if self.socket.is_torn() { DisconnectCause::Cut(ended.code) } else { DisconnectCause::Closed(ended) })
+    }
+}

@@ -1,0 +1,196 @@
+//! Client of our protocol: its identification, its requests, and the frames that it gets.
+
+use std::future::ready;
+use std::sync::Arc;
+
+use futures_util::future::Either;
+use switchboard_directory::ConnectionId;
+use switchboard_wire::client::ServerFrame;
+use switchboard_wire::close::CloseCode;
+
+use super::hello::{identify, introduce};
+use super::json_frames::{self, ClientRequest, ConnectRequest};
+use super::{Native, credentials, follow, subscribe};
+use crate::connection::close_reason::CloseReason;
+use crate::connection::handle::Handle;
+use crate::connection::outbox::{Burst, GrantNotice, OutgoingPush};
+use crate::connection::reply::{Notice, Reply, UserChanges, answer_frame};
+use crate::driver::closing::{ProtocolViolation, text_of};
+use crate::driver::{self, Arrival, Connection, DisconnectCause, Newcomer, Protocol, Step};
+use crate::peers::resume::{self, ResumableClient};
+use crate::transport::frames::Frames;
+use crate::transport::{ClientMessage, Transport};
+use crate::upstream::{self, RequestAttributes};
+
+/// Facts from the request that has opened a socket.
+#[derive(Debug)]
+pub(super) struct OpeningRequest {
+    /// Attributes of the request, if an authorization service decides.
+    pub(super) attributes: Option<Box<RequestAttributes>>,
+    /// Parameters of the request. Without a user or a token, a `connect` frame has to follow.
+    pub(super) connect: ConnectRequest,
+}
+
+/// State of one client.
+struct NativeClient<'a> {
+    native: &'a Native,
+    /// Earlier connection that the client resumes.
+    resumed: Option<Box<ResumableClient>>,
+}
+
+/// Serves one client until its socket is closed.
+#[expect(clippy::manual_async_fn, reason = "the arguments of an `async fn` take up memory twice")]
+pub(super) fn serve(
+    native: Arc<Native>,
+    mut socket: impl Transport,
+    arrival: Box<Arrival<OpeningRequest>>,
+) -> impl Future<Output = ()> + Send {
+    async move {
+        driver::serve(&native.driver, &mut socket, &mut NativeClient { native: &native, resumed: None }, arrival).await;
+    }
+}
+
+impl<T: Transport> Protocol<T> for NativeClient<'_> {
+    type Request = OpeningRequest;
+    type Work = ();
+
+    async fn admit(
+        &mut self,
+        newcomer: &mut Newcomer<'_, T>,
+        request: OpeningRequest,
+    ) -> Step<(Handle, Vec<Arc<str>>)> {
+        let (Native { driver, authenticator, .. }, OpeningRequest { attributes, connect }) = (self.native, request);
+        let connect = match connect.is_identified() {
+            true => connect,
+            false => introduce(&driver.peers.settings, newcomer).await?.with(connect),
+        };
+        let authenticated = credentials::authenticate(authenticator, connect, attributes.as_deref()).await;
+        let connect = authenticated
+            .map_err(|denied| DisconnectCause::Closed(credentials::rejection(driver.meters(), &denied)))?;
+        let who = identify(&connect, newcomer.remote.take()).map_err(DisconnectCause::Closed)?;
+        let handle = driver.handle_of(who, connect.grant.as_deref());
+        if let Some(from) = &connect.resume {
+            let policy = handle.policy(driver.peers.settings.policy);
+            self.resumed = resume::look(&driver.peers, from, &handle.client.user, policy).await.map(Box::new);
+        }
+        let mut topics = subscribe::initial_topics(&handle, connect.id, connect.topics);
+        match &self.resumed {
+            Some(earlier) => {
+                handle.await_resumption();
+                topics = subscribe::restore_topics(&handle, topics, &earlier.topics);
+            }
+            None if connect.resume.is_some() => driver.meters().came_back(false),
+            None => {}
+        }
+        Ok((handle, topics))
+    }
+
+    /// For a client that resumes, also fetches the messages that it missed; they are sent next.
+    async fn announce(&mut self, handle: &Arc<Handle>, notice: GrantNotice, frames: &mut Frames) -> Step {
+        let (peers, mut is_resumed) = (&self.native.driver.peers, false);
+        if let Some(mut earlier) = self.resumed.take() {
+            let seen = std::mem::take(&mut earlier.seen);
+            let to = ConnectionId { epoch: notice.grant.epoch, serial: handle.serial() };
+            let (start, missed) = resume::fetch(peers, *earlier, &handle.client.user, to, notice.grant.granted).await;
+            is_resumed = missed.complete;
+            peers.common.meters.came_back(is_resumed);
+            handle.resume(start, missed);
+            for topic in seen.iter().filter(|topic| peers.presence.has_room(topic)) {
+                peers.presence.show(topic, handle.serial());
+            }
+        }
+        frames.text(&json_frames::announce(peers, handle, notice, is_resumed).to_json());
+        Ok(())
+    }
+
+    fn add_push(&mut self, _: &Handle, push: OutgoingPush<'_>, frames: &mut Frames) -> bool {
+        json_frames::add_push(frames, push)
+    }
+
+    fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
+        burst.replies.drain(..).for_each(|reply| add_reply(frames, reply));
+        frames.append(burst.frames.take());
+        if burst.pings.frame {
+            frames.text(&ServerFrame::Ping.to_json());
+        }
+        if burst.pings.control {
+            frames.ping();
+        }
+        if let Some(goodbye) = &burst.goodbye {
+            frames.text(&json_frames::goodbye(goodbye).to_json());
+        }
+        Ok(())
+    }
+
+    fn receive(
+        &mut self,
+        connection: &mut Connection<'_, T>,
+        message: ClientMessage,
+    ) -> impl Future<Output = Step> + Send {
+        let (native, handle) = (self.native, &connection.handle);
+        match text_of(message, native.driver.limits()).map(|text| json_frames::read(&text)) {
+            Ok(ClientRequest::Pong) => handle.ponged(),
+            Ok(ClientRequest::Ack(seq, reply)) => handle.acked(seq, reply.as_ref()),
+            // The other frames are rarer.
+            request => return Either::Left(Box::pin(async move { answer(native, connection, request?).await })),
+        }
+        Either::Right(ready(Ok(())))
+    }
+
+    fn farewell(&self, end: &DisconnectCause) -> Option<Frames> {
+        let mut frames = T::frames();
+        match end {
+            DisconnectCause::Gone(_) | DisconnectCause::Cut(_) => return None,
+            DisconnectCause::Closed(close_reason) => {
+                if !close_reason.is_goodbye_sent() {
+                    frames.text(&json_frames::goodbye(close_reason).to_json());
+                }
+                frames.close(close_reason.number(), close_reason.close_text());
+            }
+            DisconnectCause::Broken(violation) => {
+                let (word, why) = match violation {
+                    ProtocolViolation::Protocol => ("protocol_error", "the client violated the WebSocket protocol"),
+                    ProtocolViolation::Utf8 => ("invalid_utf8", "a text message is not valid UTF-8"),
+                };
+                let (code, reason, message) = (*violation as u16, word.to_owned(), Some(why.to_owned()));
+                let goodbye =
+                    ServerFrame::Goodbye { code, reason, message, reconnect: false, after_ms: 0, redirect: None };
+                frames.text(&goodbye.to_json());
+                frames.close(code, word);
+            }
+        }
+        Some(frames)
+    }
+}
+
+/// Handles a request, and writes its answer unless that follows later.
+async fn answer<T: Transport>(native: &Native, connection: &mut Connection<'_, T>, request: ClientRequest) -> Step {
+    let (driver, handle) = (&native.driver, &connection.handle);
+    let answer = match request {
+        ClientRequest::Pong | ClientRequest::Ack(..) => None,
+        ClientRequest::Answer(answer) => Some(*answer),
+        ClientRequest::Topics(request) => subscribe::take(&driver.peers, handle, request),
+        ClientRequest::Follow(request) => follow::take(&native.following, driver.replica(), handle, request),
+        ClientRequest::Send(sent) => upstream::take(driver.upstream.as_ref(), handle, *sent),
+        ClientRequest::Refresh(refresh) => credentials::refresh(&native.authenticator, handle, *refresh).await,
+        ClientRequest::Garbage(why) => {
+            return Err(DisconnectCause::Closed(CloseReason::because(CloseCode::BadProtocol, why)));
+        }
+    };
+    let mut frames = T::frames();
+    answer.into_iter().for_each(|answer| frames.text(&answer.to_json()));
+    connection.write(frames).await
+}
+
+fn add_reply(frames: &mut Frames, reply: Reply) {
+    let frame = match reply {
+        Reply::Answer(re, result) => answer_frame(re, result),
+        Reply::Notice(Notice::Frame(text)) => return frames.text(&text),
+        Reply::Notice(Notice::Users(users)) => {
+            let UserChanges { online, offline, revision } = Arc::unwrap_or_clone(users);
+            Some(ServerFrame::Users { online, offline, revision })
+        }
+        Reply::Notice(Notice::Channel(_)) => None,
+    };
+    frame.into_iter().for_each(|frame| frames.text(&frame.to_json()));
+}
