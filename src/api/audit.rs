@@ -4,64 +4,31 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::extract::{ConnectInfo, FromRequestParts, State};
+use axum::extract::{ConnectInfo, FromRequestParts};
 use axum::http::request::Parts;
-use axum::http::{Extensions, StatusCode, Uri};
+use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{AuditRecord, Directory, Revision, scope};
-use switchboard_push::view::{AtRevision, View};
+use switchboard_directory::{AuditRecord, scope};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
-use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::http::{AuditEntry, AuditList, ErrorCode, InApp};
+use switchboard_wire::http::ErrorCode;
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::oneshot;
 
-use super::access::rules::Rule;
-use super::access::{Caller, KeyPolicy, Tenant};
-use super::{Api, Backend, Error, marks};
-use crate::extract::read::Freshness;
-use crate::extract::request::{Query, Segment};
-use crate::middleware::observe::RequestId;
-use crate::telemetry;
+use crate::extract::caller::Caller;
+use crate::extract::request::{RequestId, Segment};
+use crate::extract::tenant::Tenant;
+use crate::rule::Rule;
+use crate::{Api, Backend, Error};
+use crate::{KeyPolicy, telemetry};
 
 /// Module of the log lines, for filters.
 const LOG: &str = "switchboard::audit";
 
 /// Maximum wait for the directory to store a record. After it, the caller gets the answer anyway.
 const RECORDED_WITHIN: Duration = Duration::from_secs(1);
-
-/// Interval between log lines about refused strangers, and about records that were not stored.
-const STRANGERS_EVERY: Duration = Duration::from_secs(1);
-
-/// Default number of entries per page.
-const PAGE: usize = 100;
-
-/// Requests that the audit log waits for, and their process.
-#[derive(Debug)]
-pub(super) struct AuditLog {
-    /// Name of this process in records, such as `node 2`.
-    name: Arc<str>,
-    /// Requests end here even if their callers disconnect, because they may have taken effect.
-    requests: TaskSet,
-    strangers: Arc<LogThrottle>,
-    losses: Arc<LogThrottle>,
-}
-
-impl AuditLog {
-    /// Creates the log of a process. `role` and `id` are those of [`Backend::info`].
-    pub(super) fn new(role: &str, id: &str) -> Self {
-        let role = if role == "directory" { "node" } else { role };
-        Self {
-            name: format!("{role} {id}").into(),
-            requests: TaskSet::new("requests for the audit log"),
-            strangers: Arc::new(LogThrottle::every(STRANGERS_EVERY)),
-            losses: Arc::new(LogThrottle::every(STRANGERS_EVERY)),
-        }
-    }
-}
 
 /// Object of a request for the audit log. Handlers set the name if the path does not contain it.
 #[derive(Debug, Clone, Default)]
@@ -211,61 +178,4 @@ async fn store(backend: &dyn Backend, process: &Arc<str>, record: AuditRecord, l
     if losses.is_due() {
         tracing::warn!(target: LOG, why, "the directory has not stored the last request; only this log has it");
     }
-}
-
-/// `GET /v1/audit?limit=&cursor=&key=&user=`
-pub(super) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
-    let fresh = Freshness::from_query(&query, &api.limits)?;
-    let limit = query.limit(PAGE, api.limits.page_max)?;
-    let before = query.text("cursor").map(before).transpose()?;
-    let (key, user) = (query.text("key"), query.text("user"));
-    if !api.holds_state() {
-        return api.pass_on(&uri, &fresh).await;
-    }
-    let is_wanted = |record: &AuditRecord| {
-        key.is_none_or(|key| record.key.as_deref() == Some(key))
-            && user.is_none_or(|user| *record.target == *user && record.action.starts_with("user."))
-            && (!tenant.is_named() || record.action_and_app().1 == tenant.app())
-    };
-    let look = |_: &dyn View| page(&api.state(), before, limit, is_wanted);
-    let ((entries, next_cursor), revision, shows) = fresh.read(api.backend.view(), look).await?;
-    Ok(shows.json(StatusCode::OK, &AuditList { entries, next_cursor, revision }))
-}
-
-/// One page of entries, and the cursor of the next one.
-fn page(
-    directory: &Directory,
-    before: Option<(Revision, u32)>,
-    limit: usize,
-    is_wanted: impl Fn(&AuditRecord) -> bool,
-) -> AtRevision<(Vec<InApp<AuditEntry>>, Option<String>)> {
-    let mut records = directory.audit_before(before).filter(|(_, record)| is_wanted(record));
-    let page: Vec<_> = records.by_ref().take(limit).collect();
-    let last = page.last().map(|((revision, n), _)| marks::text((*revision, Some(*n))));
-    let next_cursor = records.next().and(last);
-    let entries = page.into_iter().map(|(_, record)| entry(record)).collect();
-    AtRevision { value: (entries, next_cursor), revision: directory.revision() }
-}
-
-/// Parses a cursor into the position before which its page begins.
-fn before(cursor: &str) -> Result<(Revision, u32), Error> {
-    match marks::read(cursor) {
-        Some(((revision, Some(n)), None)) => Ok((revision, n)),
-        _ => Err(Error::bad_request(format!("cursor: {cursor:?} can't be used: pass on an unchanged next_cursor"))),
-    }
-}
-
-fn entry(record: &AuditRecord) -> InApp<AuditEntry> {
-    let (action, app) = record.action_and_app();
-    let entry = AuditEntry {
-        at: clock::rfc3339(record.at_ms),
-        key: record.key.as_deref().map(str::to_owned),
-        from: record.from.to_string(),
-        process: record.process.to_string(),
-        action: action.to_owned(),
-        target: record.target.to_string(),
-        status: record.status,
-        request_id: record.request_id.to_string(),
-    };
-    InApp::new(app, entry)
 }

@@ -14,7 +14,7 @@ use axum::routing::get;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
-use super::{Backend, no_method};
+use crate::{Backend, Error};
 
 /// Embedded files with their names below `console/`.
 macro_rules! files {
@@ -82,7 +82,7 @@ pub(super) fn routes(backend: Arc<dyn Backend>) -> Router {
         let send = move |headers: HeaderMap| async move { file(name, text, &headers) };
         routes = routes.route(&format!("/console/{name}"), get(send));
     }
-    routes.method_not_allowed_fallback(no_method)
+    routes.method_not_allowed_fallback(async |method: axum::http::Method, uri: Uri| Error::no_method(&method, &uri))
 }
 
 /// `GET /`

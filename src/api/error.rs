@@ -9,7 +9,7 @@ use switchboard_push::view::FreshnessError;
 use switchboard_wire::http::{Applied, ErrorBody, ErrorCode, ErrorDetail, OwnerBody};
 use switchboard_wire::peer::Failure;
 
-use super::answer::{JSON, X_REVISION};
+use crate::answer::{JSON, X_REVISION};
 
 /// Answer with an error.
 #[derive(Debug, Clone)]
@@ -62,10 +62,9 @@ impl Error {
         self.status == StatusCode::PAYLOAD_TOO_LARGE
     }
 
-    /// Error for a feature that this version does not have. `what` is a noun phrase with a capital
-    /// letter.
-    pub(super) fn not_offered(what: &str) -> Self {
-        Self::new(ErrorCode::NotImplemented, format!("{what} is not offered yet"))
+    /// Error for a method that a path does not have.
+    pub(super) fn no_method(method: &axum::http::Method, uri: &axum::http::Uri) -> Self {
+        Self::new(ErrorCode::MethodNotAllowed, format!("{method} is not offered on {}", uri.path()))
     }
 
     /// Replaces the default status of the error code.

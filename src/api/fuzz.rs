@@ -16,13 +16,13 @@ use switchboard_wire::http::ErrorBody;
 use tokio::runtime::{Builder, Runtime};
 use tower_service::Service;
 
-use super::testing::TestBackend;
-use super::{ApiLimits, Error, answer, marks, router};
 use crate::compat::goim;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query};
 use crate::routes::bans;
 use crate::routes::connections::Cursor;
+use crate::testing::TestBackend;
+use crate::{ApiLimits, Error, answer, marks, router};
 
 /// Above the length of any answer.
 const ANSWER_BYTES_MAX: usize = 16 << 20;

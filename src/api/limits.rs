@@ -7,7 +7,7 @@ use switchboard_directory::limits::BATCH_OPS_MAX;
 use switchboard_runtime::net::http::{Destinations, LongTargets, ServeLimits};
 use switchboard_wire::peer::FRAME_BYTES_MAX;
 
-use super::{AccessPolicy, GoimNodes, Origin};
+use crate::{AccessPolicy, GoimNodes, Origin};
 
 /// Upper limit of [`ApiLimits::push_bytes_max`]: a message travels to its gateway in one frame,
 /// together with its targets.

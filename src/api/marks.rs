@@ -7,7 +7,7 @@
 
 use switchboard_directory::{FeedPlace, Revision};
 
-use super::Error;
+use crate::Error;
 
 /// Position after a line of a revision, or after the whole revision.
 pub type Mark = (Revision, Option<u32>);

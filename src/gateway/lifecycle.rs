@@ -159,7 +159,7 @@ impl Listeners {
     fn serve(
         self,
         tasks: &mut JoinSet<()>,
-        native: Arc<Native>,
+        native: &Arc<Native>,
         (serving, pusher): (Arc<GatewayBackend>, Arc<Pusher>),
         deliveries: Arc<Deliveries>,
         me: Arc<Identity>,
@@ -182,7 +182,7 @@ impl Listeners {
         tasks.spawn(pusher::counts::keep_counting(Arc::clone(&pusher), end.clone()));
         tasks.spawn(serve(self.api, of_services, of_api, end.clone()));
         let mut of_clients =
-            native::upgrade::router(Arc::clone(&native)).merge(pusher::upgrade::router(pusher)).merge(signed);
+            native::upgrade::router(Arc::clone(native)).merge(pusher::upgrade::router(pusher)).merge(signed);
         if let Some(goim) = Goim::new(driver, &native.authenticator) {
             of_clients = of_clients.merge(goim::upgrade::router(Arc::clone(&goim)));
             if let Some(listener) = self.goim {
@@ -360,7 +360,7 @@ impl Parts {
         tasks.spawn(removed_apps::enforce(peers, Arc::clone(&deliveries.sockets), rest()));
         let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());
         let me = Arc::new(Identity { cluster, name, nonce, tls });
-        listeners.serve(&mut tasks, native, (serving, pusher), deliveries, me, &ends.rest);
+        listeners.serve(&mut tasks, &native, (serving, pusher), deliveries, me, &ends.rest);
         Self { driver, directory, keeper, tasks, ends, threads }
     }
 

@@ -130,15 +130,13 @@ async fn every_field_of_every_route_takes_at_most_eight_times_its_size() {
     assert_eq!(cluster.http.post(&api, &format!("/v1/sessions/{session}/batch"), ops).await.status, 200);
     let user = cluster.http.get(&api, "/v1/users/1").await.body;
     let connection = user["connections"][0]["id"].as_str().unwrap();
-    let mut routes = operations(&cluster.http.get(&api, "/v1/openapi.json").await.body, session, connection);
+    let routes = operations(&cluster.http.get(&api, "/v1/openapi.json").await.body, session, connection);
     assert!(routes.len() > 20 && routes.iter().map(|(.., fields)| fields.len()).sum::<usize>() > 100, "{routes:?}");
-    let of_event = ["name", "data", "channel", "channels", "socket_id", "info"].map(str::to_owned).to_vec();
-    routes.push((Method::POST, String::from("events"), of_event));
-    routes.push((Method::POST, String::from("batch_events"), vec![String::from("batch")]));
     let mut faults = Vec::new();
     for (method, path, fields) in routes {
         let send = async |body: String| {
-            let path = if path.starts_with('/') { path.clone() } else { app.signed_path_of_text(&path, &body) };
+            let path =
+                path.strip_prefix("/apps/1/").map_or(path.clone(), |route| app.signed_path_of_text(route, &body));
             let url = format!("{api}{path}");
             Client::default().request(method.clone(), &url, HeaderMap::new(), body.into(), patience()).await.ok()
         };

@@ -19,10 +19,10 @@ use crate::harness::{Cluster, Follower};
 const CASES: &str = "SWITCHBOARD_OPENAPI_CASES";
 
 /// Number of requests without this variable. Generating one takes 0.1 s; `.ci/full` sends more.
-const CASES_DEFAULT: usize = 70;
+const CASES_DEFAULT: usize = 85;
 
 /// Number of operations in the description, rounded up: each gets the same number of requests.
-const OPERATIONS: usize = 70;
+const OPERATIONS: usize = 85;
 
 /// Seed of the generated requests.
 const SEED: &str = "7";
@@ -119,10 +119,11 @@ import type { components, paths } from "./api.js";
 type Push = paths["/v1/users/{user}/push"]["post"];
 export const body: Push["requestBody"]["content"]["application/json"] = { event: "hello", data: 7 };
 export const outcome: components["schemas"]["PushAnswer"]["outcome"] = "delivered";
+export const op: components["schemas"]["OpBody"] = { op: "register", serial: 1, user: "a", meta: { a: 1 } };
+export const meta: components["schemas"]["ConnectionBody"]["meta"] = { a: 1 };
 "#;
 
 #[tokio::test]
-#[ignore = "a long run: .ci/full long"]
 async fn a_generator_makes_types_for_a_client() {
     let Some(folder) = NODE_LIBRARIES.folder().await else { return };
     let cluster = Cluster::start(1, 0).await;
@@ -131,5 +132,25 @@ async fn a_generator_makes_types_for_a_client() {
     std::fs::write(folder.join("client.ts"), PROGRAM).unwrap();
     for command in ["openapi-typescript openapi.json -o api.ts", "tsc --strict --noEmit --module nodenext client.ts"] {
         run(&format!("node_modules/.bin/{command}"), &folder).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_generated_client_for_python_calls_the_cluster() {
+    let Some(folder) = PYTHON_LIBRARIES.folder().await else { return };
+    let cluster = Cluster::start_with(1, 0, &["--callback-allow", "127.0.0.1"]).await;
+    let (api, programs) = (cluster.node(1).api(), folder.join(".venv/bin"));
+    register(&cluster, &receiver().await).await;
+    std::fs::write(cluster.file("openapi.json"), cluster.http.text(&api, "/v1/openapi.json").await).unwrap();
+    std::fs::write(cluster.file("settings.yml"), "post_hooks: []").unwrap();
+    std::fs::copy(project_file("tests/cluster/openapi/generated.py"), cluster.file("calls.py")).unwrap();
+    let flags =
+        "--path openapi.json --config settings.yml --meta none --output-path generated_client --fail-on-warning";
+    for (program, arguments) in
+        [("openapi-python-client", format!("generate {flags}")), ("python", format!("calls.py {api}"))]
+    {
+        let mut command = Command::new(programs.join(program));
+        command.args(arguments.split(' ')).current_dir(cluster.file(""));
+        run_program(&mut command, Duration::from_secs(60)).await.unwrap_or_else(|why| panic!("{program}: {why}"));
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use axum::http::header::RETRY_AFTER;
 use axum::http::{HeaderMap, StatusCode};
+use switchboard_directory::WebhookReport;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::http::{ClientError, Response};
 
@@ -68,6 +69,15 @@ fn retry_after(headers: &HeaderMap, now_ms: u64) -> Duration {
     let until = || clock::wall_ms_of_http_date(text).map(|until| Duration::from_millis(until.saturating_sub(now_ms)));
     let asked = text.parse().ok().map(Duration::from_secs).or_else(until);
     asked.unwrap_or_default().min(RETRY_AFTER_MAX)
+}
+
+/// Prefix of a webhook's error after its receiver has answered 410.
+const GONE: &str = "answered 410 ";
+
+/// Whether the receiver has ended the webhook with a 410. The answer is recorded like other errors,
+/// in a format that every release can read.
+pub fn is_over(report: &WebhookReport) -> bool {
+    report.failing.as_ref().is_some_and(|failing| failing.error.starts_with(GONE))
 }
 
 #[cfg(test)]

@@ -17,11 +17,9 @@ use switchboard_runtime::clock;
 use switchboard_runtime::net::attempts::AttemptPace;
 use tokio::time::{Instant, MissedTickBehavior};
 
-pub use answer::{ANSWER_BYTES_MAX, PostError};
+pub use answer::{ANSWER_BYTES_MAX, PostError, is_over};
 use retry_queues::{EventBatch, RetryQueues};
 pub use retry_queues::{QueueKey, Refusal, RetryPolicy};
-
-use crate::webhook_is_over;
 
 /// Interval of progress reports. A new leader repeats what was sent since the last one.
 pub const REPORT_EVERY: Duration = Duration::from_secs(1);
@@ -141,7 +139,7 @@ impl<R: Route> Courier<R> {
         let mut is_reporting = false;
         let mut report = tokio::time::interval(self.report_every);
         report.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        while !webhook_is_over(&self.recorded) {
+        while !is_over(&self.recorded) {
             let (goes_on, now) = (self.over.is_none(), Instant::now());
             if goes_on {
                 self.read_on();
@@ -260,7 +258,7 @@ impl<R: Route> Courier<R> {
         if given_up > 0 {
             self.route.note(CourierNews::Dead(given_up, &report));
         }
-        if webhook_is_over(&report) {
+        if is_over(&report) {
             self.route.note(CourierNews::Gone);
         }
         self.queues.confirm(&report);

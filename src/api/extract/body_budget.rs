@@ -9,8 +9,9 @@ use axum::http::request::Parts;
 use switchboard_deadline::Deadline;
 use switchboard_wire::http::{Applied, ErrorCode};
 
+use super::caller::Caller;
+use super::tenant::Tenant;
 use crate::Error;
-use crate::access::{Caller, Tenant};
 use crate::shares::{SharePermit, Shares};
 
 /// Size up to which a body needs no budget, so that large ones delay no usual request.

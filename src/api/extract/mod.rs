@@ -2,7 +2,9 @@
 
 pub(crate) mod body;
 pub(crate) mod body_budget;
+pub(crate) mod caller;
 pub(crate) mod read;
 pub(crate) mod request;
 pub(crate) mod strict;
+pub(crate) mod tenant;
 pub(crate) mod unknown_names;

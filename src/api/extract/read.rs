@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use axum::http::{Uri, header};
+use axum::response::{IntoResponse, Response};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Revision;
 use switchboard_push::view::{AtRevision, FreshnessError, View};
@@ -9,6 +11,7 @@ use switchboard_wire::http::ErrorCode;
 
 use super::request::{Query, not_within};
 use crate::answer::RevisionHeaders;
+use crate::{Api, ForwardedResponse, answer};
 use crate::{ApiLimits, Error};
 
 /// Required freshness of an answer.
@@ -144,5 +147,25 @@ impl Freshness {
             None => String::from("this process has not loaded the directory yet"),
         };
         Err(Error::new(ErrorCode::Unavailable, message))
+    }
+}
+
+impl Api {
+    /// Forwards a read to a directory node, if this process lacks the data.
+    pub(crate) async fn pass_on(&self, uri: &Uri, fresh: &Freshness) -> Result<Response, Error> {
+        let path = uri.path_and_query().map_or(uri.path(), |path| path.as_str());
+        match Deadline::after(fresh.within()).limit(self.backend.pass_on(path)).await {
+            Ok(Ok(ForwardedResponse { status, headers, body })) => {
+                let mut response = (status, body).into_response();
+                for name in [header::CONTENT_TYPE, answer::X_REVISION, answer::X_STALENESS, header::RETRY_AFTER] {
+                    if let Some(value) = headers.get(&name) {
+                        response.headers_mut().insert(name, value.clone());
+                    }
+                }
+                Ok(response)
+            }
+            Ok(Err(refused)) => Err(refused.into()),
+            Err(_) => Err(Error::new(ErrorCode::Timeout, "no directory node answered in time")),
+        }
     }
 }

@@ -199,3 +199,13 @@ impl Query {
         text.parse().map(|ms| Some(Duration::from_millis(ms))).map_err(|_| refused())
     }
 }
+
+/// Extension of a request: its id.
+#[derive(Debug, Clone)]
+pub(crate) struct RequestId(pub(crate) axum::http::HeaderValue);
+
+impl RequestId {
+    pub(crate) fn text(&self) -> &str {
+        self.0.to_str().expect("an id has only visible ASCII characters")
+    }
+}

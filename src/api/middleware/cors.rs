@@ -1,46 +1,16 @@
 //! CORS headers for web pages of other origins. `access/browsers` refuses the pages of origins that
 //! are not configured.
 
-use std::str::FromStr;
 use std::time::Duration;
 
-use axum::http::uri::Scheme;
-use axum::http::{HeaderName, HeaderValue, Method, Uri, header};
+use axum::http::{HeaderName, Method, header};
 use tower_http::cors::{AllowHeaders, Any, CorsLayer};
 
+use crate::Origin;
 use crate::answer::{X_REVISION, X_STALENESS};
 
 /// Time for which browsers cache the permission. Chromium limits it to this value.
 const REMEMBERED: Duration = Duration::from_secs(2 * 60 * 60);
-
-/// Origin of web pages that may call the API.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
-    /// Any page. This gives pages no additional rights, because browsers do not add credentials:
-    /// scripts send their own.
-    Any,
-    /// One origin, such as `https://app.example.com`, with its port unless it is the default.
-    One(HeaderValue),
-}
-
-impl FromStr for Origin {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        if text == "*" {
-            return Ok(Self::Any);
-        }
-        let is_origin = |uri: &Uri| {
-            let web = uri.scheme() == Some(&Scheme::HTTP) || uri.scheme() == Some(&Scheme::HTTPS);
-            web && uri.authority().is_some_and(|authority| !authority.as_str().contains('@'))
-        };
-        let given = text.parse::<Uri>().is_ok_and(|uri| is_origin(&uri)) && !text.ends_with('/');
-        let value = HeaderValue::from_str(text).ok().filter(|_| given && text.matches('/').count() == 2);
-        value.map(Self::One).ok_or_else(|| {
-            format!("{text:?} is no origin: a scheme, a host and perhaps a port, such as https://app.example.com, or *")
-        })
-    }
-}
 
 /// Creates the CORS layer; `None` without configured origins.
 pub(crate) fn layer(origins: &[Origin]) -> Option<CorsLayer> {
@@ -65,6 +35,8 @@ pub(crate) fn layer(origins: &[Origin]) -> Option<CorsLayer> {
 
 #[cfg(test)]
 mod tests {
+    use axum::http::HeaderValue;
+
     use super::*;
 
     #[test]

@@ -1,6 +1,8 @@
 //! Steps that every request passes before its handler.
 
+pub(crate) mod access;
 pub(crate) mod cors;
 pub(crate) mod observe;
 pub(crate) mod parameters;
 pub(crate) mod respell;
+pub(crate) mod unrouted;

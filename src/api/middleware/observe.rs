@@ -14,17 +14,8 @@ use tokio::time::Instant;
 use crate::answer::X_REQUEST_ID;
 use crate::error::ExceededSetting;
 use crate::extract::body_budget::BodyShare;
+use crate::extract::request::RequestId;
 use crate::{Api, telemetry};
-
-/// Extension of a request: its id.
-#[derive(Debug, Clone)]
-pub(crate) struct RequestId(HeaderValue);
-
-impl RequestId {
-    pub(crate) fn text(&self) -> &str {
-        self.0.to_str().expect("an id has only visible ASCII characters")
-    }
-}
 
 /// Label for requests without a route. Their paths are arbitrary and must not become labels.
 const NO_ROUTE: &str = "none";

@@ -10,7 +10,7 @@ use axum::http::Uri;
 use axum::http::uri::PathAndQuery;
 use tower_service::Service;
 
-use crate::compat::goim;
+use crate::rule::is_goim_path;
 
 /// Makes `routes` accept alternative spellings of their paths.
 pub(crate) fn in_every_spelling(routes: Router) -> Router {
@@ -30,7 +30,7 @@ pub(crate) fn in_every_spelling(routes: Router) -> Router {
 fn usual_spelling(uri: &Uri) -> Option<Uri> {
     let decoded = decode(uri.path());
     let mut path = format!("/{}", decoded.trim_matches('/'));
-    if goim::is_path(&path) && decoded.ends_with('/') {
+    if is_goim_path(&path) && decoded.ends_with('/') {
         path.push('/');
     }
     if path == uri.path() {

@@ -5,31 +5,15 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 use switchboard_directory::Role;
 use switchboard_directory::limits::{
-    APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, CHANNEL_BYTES_MAX, DRAIN_TARGETS_MAX,
-    KEY_PATTERNS_MAX, NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX,
-    WEBHOOK_SECRET_BYTES_MAX,
+    APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, DRAIN_TARGETS_MAX, KEY_PATTERNS_MAX,
+    NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
 };
 use switchboard_peer::lease;
 
 use crate::ApiLimits;
+use crate::route::parameter::{name, text, topic};
 use crate::routes::apps::fields;
 use crate::routes::watch;
-
-/// Text without control characters. Its length is limited in bytes, so a text of other characters
-/// than ASCII can be refused although it is short enough here.
-pub(super) fn text(bytes_min: usize, bytes_max: usize) -> Value {
-    json!({"type": "string", "minLength": bytes_min, "maxLength": bytes_max, "pattern": r"^[^\u0000-\u001f\u007f-\u009f]*$"})
-}
-
-/// Name of a topic in any app.
-pub(super) fn topic() -> Value {
-    text(1, CHANNEL_BYTES_MAX)
-}
-
-/// Name of a gateway, device or connection.
-pub(super) fn name() -> Value {
-    text(1, NAME_BYTES_MAX)
-}
 
 fn limits_of_pushes(limits: &ApiLimits) -> Vec<(&'static str, Value)> {
     vec![
@@ -107,7 +91,7 @@ fn limits_of_sessions(schema: &str) -> Vec<(&'static str, Value)> {
             ("per", json!({"enum": ["user", "device"]})),
             ("handover", json!({"enum": ["wait", "immediate"]})),
             ("max", json!({"minimum": 1})),
-            ("meta", json!({"type": "object"})),
+            ("meta", json!({"type": "object", "additionalProperties": true})),
             ("topics", json!({"maxItems": OP_TOPICS_MAX})),
         ],
         _ => Vec::new(),
@@ -141,7 +125,7 @@ fn limits_of_apps(schema: &str) -> Vec<(&'static str, Value)> {
 
 /// Possible values of the fields in an answer.
 fn values_of_answers(schema: &str) -> Vec<(&'static str, Value)> {
-    let object = json!({"type": "object"});
+    let object = json!({"type": "object", "additionalProperties": true});
     match schema {
         "UserPushed" => {
             let words =
@@ -150,7 +134,8 @@ fn values_of_answers(schema: &str) -> Vec<(&'static str, Value)> {
         }
         "KeyDetails" | "KeyCreated" => vec![("roles", json!({"items": role()}))],
         "Member" => vec![
-            ("role", json!({"enum": ["voter", "learner"]})),
+            // Without a title, generators would name the type like the schema `MemberRole`.
+            ("role", json!({"enum": ["voter", "learner"], "title": "Suffrage"})),
             ("state", json!({"enum": ["leader", "follower", "candidate", "learner", "unknown"]})),
         ],
         "Info" => vec![("role", json!({"enum": ["directory", "gateway"]}))],

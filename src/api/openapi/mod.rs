@@ -1,40 +1,24 @@
 //! OpenAPI description of the API, made from the types that the handlers read and write.
 //!
-//! [`groups`] has one entry for each operation. Its role comes from the access rules, and its
-//! schemas from the types of the bodies. Tests compare the entries with the routes, the query
-//! parameters that handlers read, and the pages in `docs/`.
+//! Each route is one operation. Tests compare the description with the query parameters that handlers
+//! read, and with the pages in `docs/`.
 
 mod failure;
-mod groups;
 mod limits;
 mod operation;
-mod parameter;
 mod schemas;
 #[cfg(test)]
 mod tests;
 
-use axum::extract::State;
-use axum::http::{StatusCode, header};
-use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value, json};
 
-use super::access::{AccessPolicy, KeyPolicy};
-use super::answer::JSON;
-use super::{Api, ApiLimits};
-use groups::GROUPS;
+use crate::route::Group;
+use crate::{AccessPolicy, ApiLimits, KeyPolicy};
 use schemas::Schemas;
 
 /// Introduction for readers of the description.
 const ABOUT: &str = "Services push messages, look up users and manage the cluster. All gateways and directory nodes \
                      offer the same API. Clients ignore unknown fields of answers, because new ones can be added.";
-
-/// `GET /v1/openapi.json`
-pub(super) async fn get(State(api): State<Api>) -> Response {
-    let text = api
-        .description
-        .get_or_init(|| serde_json::to_vec(&description(&api.limits)).expect("a JSON value has a JSON form").into());
-    (StatusCode::OK, [(header::CONTENT_TYPE, JSON)], text.clone()).into_response()
-}
 
 /// Components of the description that several operations refer to.
 struct Components<'l> {
@@ -44,17 +28,17 @@ struct Components<'l> {
 }
 
 /// Description of the API with these limits.
-fn description(limits: &ApiLimits) -> Value {
+pub(crate) fn description(groups: &[Group], limits: &ApiLimits) -> Value {
     let mut components = Components { limits, schemas: Schemas::default(), responses: Map::new() };
     let mut paths = Map::new();
-    for group in GROUPS {
-        for operation in group.operations {
+    for group in groups {
+        for operation in group.routes() {
             let path = paths.entry(operation.path).or_insert_with(|| json!({}));
             path[operation.method.to_ascii_lowercase()] = operation.describe(group.name, &mut components);
         }
     }
     let tags: Vec<Value> =
-        GROUPS.iter().map(|group| json!({"name": group.name, "description": group.description})).collect();
+        groups.iter().map(|group| json!({"name": group.name, "description": group.description})).collect();
     let Components { schemas, responses, .. } = components;
     json!({
         "openapi": "3.1.0",

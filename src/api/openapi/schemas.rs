@@ -1,30 +1,12 @@
 //! JSON schemas of bodies.
 
 use schemars::generate::SchemaSettings;
-use schemars::{JsonSchema, Schema, SchemaGenerator};
+use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use super::limits;
 use crate::ApiLimits;
-
-/// Schema of a type, to be made later.
-#[derive(Clone, Copy)]
-pub(super) struct SchemaOf {
-    make: fn(&mut SchemaGenerator) -> Schema,
-    is_request: bool,
-}
-
-impl SchemaOf {
-    /// Schema of a type that handlers read.
-    pub(super) const fn request<T: JsonSchema>() -> Self {
-        Self { make: SchemaGenerator::subschema_for::<T>, is_request: true }
-    }
-
-    /// Schema of a type that handlers write.
-    pub(super) const fn answer<T: JsonSchema>() -> Self {
-        Self { make: SchemaGenerator::subschema_for::<T>, is_request: false }
-    }
-}
+use crate::route::SchemaOf;
 
 /// Schemas that the description contains. The required fields of a type differ between requests and
 /// answers.

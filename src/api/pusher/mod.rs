@@ -9,6 +9,7 @@
 pub mod cache;
 pub mod counts;
 pub mod events;
+pub(crate) mod limits;
 pub mod names;
 pub mod signature;
 pub mod webhooks;
@@ -19,10 +20,7 @@ use switchboard_directory::{App, Apps};
 use switchboard_push::view::FreshnessError;
 
 use crate::Backend;
-pub use crate::compat::pusher::trigger::request_bytes_max;
-
-/// Paths of the health checks that users of Reverb and soketi know.
-pub const HEALTH_PATHS: [&str; 3] = ["/up", "/ready", "/accept-traffic"];
+pub use limits::request_bytes_max;
 
 /// Finds an app. `None` is exact: an app that was just made is found.
 ///

@@ -5,8 +5,10 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use switchboard_directory::Role;
 use switchboard_directory::limits::{TEXT_BYTES_MAX, is_user};
 use switchboard_directory::{Ban, Directory, Revision, scope};
 use switchboard_push::view::{AtRevision, View};
@@ -16,22 +18,45 @@ use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
 use super::control;
-use crate::access::Tenant;
 use crate::answer::RevisionHeaders;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
 /// Default number of bans per page.
 const PAGE: usize = 100;
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::All),
+        parameters: &[parameter::OF_BANS, parameter::PAGE, parameter::OF_READS],
+        answers: &[Success::json::<BanList>(200, "Page of bans, ordered by user.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/bans", |method| on(method, list)).named("listBans", "List bans")
+    },
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::User).audited("user.ban"),
+        parameters: &[parameter::USER],
+        description: "Also disconnects the user. A new ban replaces an earlier one.",
+        body: Some(Content::of::<BanBody>(r#"{"until":"2030-01-31T12:00:00Z","reason":"spam"}"#).optional()),
+        answers: &[Success::json::<BanAnswer>(200, "The new ban.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("PUT", "/v1/bans/{user}", |method| on(method, put)).named("banUser", "Ban a user")
+    },
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::User).audited("user.unban"),
+        parameters: &[parameter::USER],
+        answers: &[Success::empty(204, "The ban is lifted.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("DELETE", "/v1/bans/{user}", |method| on(method, delete)).named("unbanUser", "Lift a ban")
+    },
+];
+
 /// `PUT /v1/bans/{user}`: bans a user, or replaces an existing ban.
-pub(crate) async fn put(
-    State(api): State<Api>,
-    tenant: Tenant,
-    user: Segment,
-    request: Request,
-) -> Result<Response, Error> {
+async fn put(State(api): State<Api>, tenant: Tenant, user: Segment, request: Request) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let body: BanBody = request::json_or_default(request, &api.limits).await?;
     let wait = request::wait(body.timeout_ms, api.limits.disconnect_timeout, &api.limits)?;
@@ -74,7 +99,7 @@ fn body_of(user: &str, made: Revision, ban: &Ban) -> BannedBody {
 }
 
 /// `DELETE /v1/bans/{user}`
-pub(crate) async fn delete(State(api): State<Api>, tenant: Tenant, user: Segment) -> Result<Response, Error> {
+async fn delete(State(api): State<Api>, tenant: Tenant, user: Segment) -> Result<Response, Error> {
     let user = user.text();
     match api.ask(DirectoryRequest::Unban { user: tenant.user(user)? }).await? {
         Answer::Unbanned { existed: true, revision } => {
@@ -89,7 +114,7 @@ pub(crate) async fn delete(State(api): State<Api>, tenant: Tenant, user: Segment
 }
 
 /// `GET /v1/bans?user=&limit=&cursor=`
-pub(crate) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let after = query.text("cursor").map(after).transpose()?;

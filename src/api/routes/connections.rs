@@ -7,16 +7,21 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use axum::routing::on;
 use serde_json::value::RawValue;
+use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode};
 
 use super::topics;
-use crate::access::{Caller, Tenant};
+use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
 use crate::{Api, ApiLimits, Error};
 
 /// Default number of connections per page.
@@ -25,13 +30,26 @@ const PAGE: usize = 100;
 /// Connections examined in one step of a search.
 const STEP: usize = 1000;
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::Request),
+        parameters: &[parameter::OF_CONNECTIONS, parameter::PAGE, parameter::OF_READS],
+        answers: &[Success::json::<ConnectionList>(200, "Page of connections, ordered by ID.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/connections", |method| on(method, list)).named("listConnections", "List connections")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::Connection),
+        parameters: &[parameter::CONNECTION, parameter::OF_READS],
+        answers: &[Success::json::<ConnectionBody>(200, "The connection with its user.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("GET", "/v1/connections/{id}", |method| on(method, get))
+            .named("getConnection", "Look up a connection")
+    },
+];
+
 /// `GET /v1/connections/{id}`
-pub(crate) async fn get(
-    State(api): State<Api>,
-    tenant: Tenant,
-    connection: Segment,
-    query: Query,
-) -> Result<Response, Error> {
+async fn get(State(api): State<Api>, tenant: Tenant, connection: Segment, query: Query) -> Result<Response, Error> {
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
     let missing = || Error::new(ErrorCode::NotFound, format!("there is no connection {}", connection.text()));
     let id = connection.connection()?.ok_or_else(missing)?;
@@ -42,7 +60,7 @@ pub(crate) async fn get(
 }
 
 /// `GET /v1/connections?user=&gateway=&device=&topic=&limit=&cursor=`
-pub(crate) async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
     let wanted = ConnectionFilter::from_query(&caller.tenant, &query, &api.limits)?;
     wanted.check(&caller, query.text("topic"))?;

@@ -10,8 +10,10 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
+use switchboard_directory::Role;
 use switchboard_directory::limits::{CODE_BANNED, TEXT_BYTES_MAX, is_optional_name};
 use switchboard_directory::{
     Batch, BatchDone, ConnectionId, Disconnect, Op, OpOutcome, OpRefused, Release, Revision, Whom,
@@ -22,9 +24,11 @@ use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
 use super::batch;
-use crate::access::Tenant;
 use crate::answer::RevisionHeaders;
 use crate::extract::request::{self, Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
 /// Close codes for applications. Lower codes belong to the WebSocket protocol.
@@ -33,8 +37,38 @@ const CODES: std::ops::RangeInclusive<u16> = 4000..=4999;
 /// Maximum length of a reason in bytes: the capacity of a close frame.
 const REASON_BYTES_MAX: usize = 123;
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::Connection).audited("connection.disconnect"),
+        parameters: &[parameter::CONNECTION, parameter::OF_CLOSE],
+        answers: &[Success::empty(204, "The connection is closed, or will be.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("DELETE", "/v1/connections/{id}", |method| on(method, delete))
+            .named("disconnectConnection", "Disconnect one connection")
+    },
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::Connection).audited("connection.meta"),
+        parameters: &[parameter::CONNECTION, parameter::IF_META_VERSION],
+        body: Some(Content::of::<serde_json::Map<String, serde_json::Value>>(r#"{"page":"checkout"}"#)),
+        answers: &[Success::json::<MetaAnswer>(200, "New version of the metadata.")],
+        failures: &[failure::NOT_FOUND, failure::FENCED, failure::TIMEOUT],
+        ..Route::new("PUT", "/v1/connections/{id}/meta", |method| on(method, set_meta))
+            .named("setConnectionMeta", "Replace metadata of a connection")
+    },
+];
+
+pub(crate) const OF_USERS: &[Route] = &[Route {
+    rule: Rule::of_app(Role::Control, Reach::User).audited("user.disconnect"),
+    parameters: &[parameter::USER],
+    body: Some(Content::of::<DisconnectBody>(r#"{"code":4003,"reason":"signed out"}"#).optional()),
+    answers: &[Success::json::<DisconnectAnswer>(200, "Number of connections that are closed.")],
+    failures: &[failure::TIMEOUT],
+    ..Route::new("POST", "/v1/users/{user}/disconnect", |method| on(method, disconnect))
+        .named("disconnectUser", "Disconnect a user")
+}];
+
 /// `POST /v1/users/{user}/disconnect`
-pub(crate) async fn disconnect(
+async fn disconnect(
     State(api): State<Api>,
     tenant: Tenant,
     user: Segment,
@@ -53,7 +87,7 @@ pub(crate) async fn disconnect(
 }
 
 /// `DELETE /v1/connections/{id}`
-pub(crate) async fn delete(State(api): State<Api>, connection: Segment, query: Query) -> Result<Response, Error> {
+async fn delete(State(api): State<Api>, connection: Segment, query: Query) -> Result<Response, Error> {
     let wait = request::wait(query.parsed("timeout_ms")?, api.limits.disconnect_timeout, &api.limits)?;
     let release = release(query.parsed("code")?, query.text("reason").map(str::to_owned))?;
     let id = connection.connection()?.ok_or_else(|| missing(&connection))?;
@@ -122,7 +156,7 @@ pub(crate) async fn left(
 }
 
 /// `PUT /v1/connections/{id}/meta`
-pub(crate) async fn set_meta(State(api): State<Api>, connection: Segment, request: Request) -> Result<Response, Error> {
+async fn set_meta(State(api): State<Api>, connection: Segment, request: Request) -> Result<Response, Error> {
     let if_version = request::if_match(request.headers(), "meta_version of the connection")?;
     let body: Box<RawValue> = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     let meta = batch::object(&body).ok_or_else(|| Error::bad_request("body: not a JSON object"))?;

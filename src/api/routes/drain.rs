@@ -6,6 +6,8 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
+use switchboard_directory::Role;
 use switchboard_directory::limits::{DRAIN_TARGETS_MAX, is_name};
 use switchboard_directory::{Drain, DrainPlan, DrainRefused, Revision};
 use switchboard_wire::http::{Applied, DrainAnswer, DrainBody, ErrorCode};
@@ -14,6 +16,8 @@ use switchboard_wire::request::DirectoryRequest;
 
 use crate::answer::RevisionHeaders;
 use crate::extract::request::{self, Segment};
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::Rule;
 use crate::{Api, Error};
 
 /// Maximum deadline of a drain.
@@ -23,8 +27,29 @@ const DEADLINE_MAX_MS: u64 = 24 * 60 * 60 * 1000;
 /// clients.
 const SHOWN_WITHIN: Duration = Duration::from_millis(500);
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_cluster(Role::Control).audited("gateway.drain"),
+        parameters: &[parameter::GATEWAY],
+        description: "The gateway accepts no clients, and moves its own to other gateways.",
+        body: Some(Content::of::<DrainBody>(r#"{"rate_per_s":500,"deadline_ms":60000}"#).optional()),
+        answers: &[Success::json::<DrainAnswer>(200, "The drain has started, or has a new plan.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/gateways/{id}/drain", |method| on(method, begin))
+            .named("drainGateway", "Drain a gateway")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Control).audited("gateway.undrain"),
+        parameters: &[parameter::GATEWAY],
+        answers: &[Success::empty(204, "The gateway accepts clients again.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("DELETE", "/v1/gateways/{id}/drain", |method| on(method, end))
+            .named("undrainGateway", "End the drain of a gateway")
+    },
+];
+
 /// `POST /v1/gateways/{id}/drain`: starts a drain, or replaces its plan.
-pub(crate) async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
+async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
     let gateway = name(&id)?;
     let plan: DrainBody = request::json_or_default(request, &api.limits).await?;
     check(&gateway, &plan)?;
@@ -43,7 +68,7 @@ pub(crate) async fn begin(State(api): State<Api>, id: Segment, request: Request)
 }
 
 /// `DELETE /v1/gateways/{id}/drain`
-pub(crate) async fn end(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+async fn end(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let gateway = name(&id)?;
     let (_, revision) = ask(&api, &gateway, DirectoryRequest::Undrain { gateway: Arc::clone(&gateway) }).await?;
     Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))

@@ -7,18 +7,23 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use axum::routing::on;
 use switchboard_deadline::Deadline;
+use switchboard_directory::Role;
 use switchboard_directory::{Directory, Epoch, Session};
 use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, View};
 use switchboard_wire::http::{ErrorCode, Gateway, GatewayList, Gateways, ReconnectBackoff, Stats};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
-use crate::access::Caller;
+use super::relay::relay;
 use crate::answer::RevisionHeaders;
+use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::Query;
-use crate::{Api, Backend, Error, nodes};
+use crate::route::{Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
+use crate::{Api, Backend, Error};
 
 /// Time limit for reading the remaining leases from the leader. The rest of the answer does not
 /// depend on them.
@@ -35,8 +40,25 @@ const BACKOFF: ReconnectBackoff = ReconnectBackoff { base_ms: 500, max_ms: 30_00
 
 type SessionLoad = (Epoch, Arc<Session>, u64);
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::All),
+        parameters: &[parameter::OF_COUNTS, parameter::OF_READS],
+        answers: &[Success::json::<GatewayList>(200, "Gateways, ordered by name.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/gateways", |method| on(method, list)).named("listGateways", "List gateways")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::All),
+        parameters: &[parameter::OF_COUNTS, parameter::OF_NODE, parameter::OF_READS],
+        answers: &[Success::json::<Stats>(200, "Numbers of connections, users and topics.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/stats", |method| on(method, stats)).named("getStats", "Get totals")
+    },
+];
+
 /// `GET /v1/gateways`: the whole load of each gateway, unless the request or its key names an app.
-pub(crate) async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let is_of_app = !wants_all_apps(&caller, &query)? && caller.tenant.is_named();
     if !api.backend.view().holds_all() || (is_of_app && !api.holds_state()) {
@@ -54,10 +76,10 @@ pub(crate) async fn list(State(api): State<Api>, caller: Caller, query: Query, u
 }
 
 /// `GET /v1/stats`
-pub(crate) async fn stats(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn stats(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let is_of_app = !wants_all_apps(&caller, &query)?;
-    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+    if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
     if !api.backend.view().holds_all() {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use switchboard_directory::limits::{KEY_PATTERNS_MAX, USER_BYTES_MAX, is_user};
@@ -17,11 +18,13 @@ use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused};
 use switchboard_wire::request::DirectoryRequest;
 
 use super::members;
-use crate::access::Tenant;
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::Rule;
 use crate::{Api, Error};
 
 /// Start of the text of every key, so that people and secret scanners recognise one.
@@ -31,8 +34,33 @@ const PREFIX: &str = "swk_";
 /// revoked one is refused, as soon as this process has answered.
 const SHOWN_WITHIN: Duration = Duration::from_millis(500);
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_all_apps(Role::Admin),
+        parameters: &[parameter::OF_READS],
+        answers: &[Success::json::<KeyList<InApp<KeyDetails>>>(200, "Keys without their texts, ordered by name.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/keys", |method| on(method, list)).named("listKeys", "List keys")
+    },
+    Route {
+        rule: Rule::of_all_apps(Role::Admin).audited("key.create"),
+        description: "The response has the text of the key, which no other response shows.",
+        body: Some(Content::of::<InApp<KeyBody>>(r#"{"name":"chat","roles":["push","read"],"ttl":"90d"}"#)),
+        answers: &[Success::json::<InApp<KeyCreated>>(201, "The new key.")],
+        failures: &[failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/keys", |method| on(method, create)).named("createKey", "Create a key")
+    },
+    Route {
+        rule: Rule::of_all_apps(Role::Admin).audited("key.revoke"),
+        parameters: &[parameter::KEY],
+        answers: &[Success::empty(204, "The key is revoked.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("DELETE", "/v1/keys/{name}", |method| on(method, revoke)).named("revokeKey", "Revoke a key")
+    },
+];
+
 /// `POST /v1/keys`: creates a key. Only this answer contains its text.
-pub(crate) async fn create(
+async fn create(
     State(api): State<Api>,
     tenant: Tenant,
     target: AuditTarget,
@@ -152,7 +180,7 @@ pub(crate) fn details(key: &ApiKey) -> InApp<KeyDetails> {
 }
 
 /// `GET /v1/keys`: every process has all keys.
-pub(crate) async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Response, Error> {
+async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let now = |view: &dyn View| AtRevision { value: (), revision: view.revision() };
     let ((), revision, shows) = fresh.read(api.backend.view(), now).await?;
@@ -162,7 +190,7 @@ pub(crate) async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -
 }
 
 /// `DELETE /v1/keys/{name}`
-pub(crate) async fn revoke(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result<Response, Error> {
+async fn revoke(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result<Response, Error> {
     let name = request::name("name", name.text())?;
     match api.ask(DirectoryRequest::RemoveKey { name: tenant.stored(&name) }).await? {
         Answer::Changed(Err(ChangeRefused { kind: ChangeRefusal::NoMember, .. })) => {

@@ -5,28 +5,37 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use axum::routing::on;
+use switchboard_directory::Role;
 use switchboard_directory::{Revocation, scope};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{Applied, LogoutAnswer, LogoutBody};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
-use crate::access::Tenant;
 use crate::answer::RevisionHeaders;
 use crate::extract::request::{self, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
 /// Default time for keeping a revocation: 400 days in milliseconds, longer than nearly all tokens
 /// are valid.
 const KEPT_MS: u64 = 400 * 24 * 60 * 60 * 1000;
 
+pub(crate) const ROUTES: &[Route] = &[Route {
+    rule: Rule::of_app(Role::Control, Reach::User).audited("user.logout"),
+    parameters: &[parameter::USER],
+    body: Some(Content::of::<LogoutBody>(r#"{"issued_before":"2030-01-31T12:00:00Z"}"#).optional()),
+    answers: &[Success::json::<LogoutAnswer>(200, "The tokens are refused.")],
+    failures: &[failure::TIMEOUT],
+    ..Route::new("POST", "/v1/users/{user}/logout", |method| on(method, post))
+        .named("logOutUser", "Invalidate the tokens of a user")
+}];
+
 /// `POST /v1/users/{user}/logout`
-pub(crate) async fn post(
-    State(api): State<Api>,
-    tenant: Tenant,
-    user: Segment,
-    request: Request,
-) -> Result<Response, Error> {
+async fn post(State(api): State<Api>, tenant: Tenant, user: Segment, request: Request) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let body: LogoutBody = request::json_or_default(request, &api.limits).await?;
     let revocation = revocation(&body, clock::wall_ms())?;

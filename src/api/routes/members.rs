@@ -3,7 +3,9 @@
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use axum::routing::on;
 use switchboard_directory::Revision;
+use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_wire::http::{
     AddMemberBody, Applied, ErrorCode, LeaderAnswer, MemberAnswer, MemberRole, TransferLeaderBody,
@@ -14,10 +16,50 @@ use switchboard_wire::request::DirectoryRequest;
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
 use crate::extract::request::{self, Segment};
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::Rule;
 use crate::{Api, Error};
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("member.add"),
+        description: "The new node has to wait at its address, started with `--join`.",
+        body: Some(Content::of::<AddMemberBody>(r#"{"id":4,"peer":"10.0.0.4:7200","role":"learner"}"#)),
+        answers: &[
+            Success::json::<MemberAnswer>(200, "The node has this role."),
+            Success::json::<MemberAnswer>(202, "The node is a learner. Promote it later."),
+        ],
+        failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/cluster/members", |method| on(method, add)).named("addMember", "Add a directory node")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("member.remove"),
+        parameters: &[parameter::MEMBER],
+        answers: &[Success::json::<MemberAnswer>(200, "The node is removed.")],
+        failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("DELETE", "/v1/cluster/members/{id}", |method| on(method, remove))
+            .named("removeMember", "Remove a directory node for ever")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("member.promote"),
+        parameters: &[parameter::MEMBER],
+        answers: &[Success::json::<MemberAnswer>(200, "The node is a voter.")],
+        failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/cluster/members/{id}/promote", |method| on(method, promote))
+            .named("promoteMember", "Make a learner a voter")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("leader.transfer"),
+        body: Some(Content::of::<TransferLeaderBody>(r#"{"to":2}"#)),
+        answers: &[Success::json::<LeaderAnswer>(200, "The node leads.")],
+        failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/cluster/transfer-leader", |method| on(method, transfer_leader))
+            .named("transferLeader", "Make a voter the leader")
+    },
+];
+
 /// `POST /v1/cluster/members`
-pub(crate) async fn add(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
+async fn add(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
     let AddMemberBody { id, peer, role } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(id.to_string());
     check_id("id", id)?;
@@ -43,25 +85,21 @@ pub(crate) async fn add(State(api): State<Api>, target: AuditTarget, request: Re
 }
 
 /// `POST /v1/cluster/members/{id}/promote`
-pub(crate) async fn promote(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+async fn promote(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let id = member_id(&id)?;
     let revision = change(&api, GroupChange::Promote { id }).await?.map_err(refused)?;
     Ok(member(StatusCode::OK, id, MemberRole::Voter, revision, None))
 }
 
 /// `DELETE /v1/cluster/members/{id}`
-pub(crate) async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let id = member_id(&id)?;
     let revision = change(&api, GroupChange::Remove { id }).await?.map_err(refused)?;
     Ok(member(StatusCode::OK, id, MemberRole::Removed, revision, None))
 }
 
 /// `POST /v1/cluster/transfer-leader`
-pub(crate) async fn transfer_leader(
-    State(api): State<Api>,
-    target: AuditTarget,
-    request: Request,
-) -> Result<Response, Error> {
+async fn transfer_leader(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
     let TransferLeaderBody { to } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     target.set(to.to_string());
     check_id("to", to)?;

@@ -1,6 +1,7 @@
 //! Routes of the API, each declared beside its handler.
 
 pub(crate) mod apps;
+pub(crate) mod audit;
 pub(crate) mod bans;
 pub(crate) mod batch;
 pub(crate) mod connections;
@@ -10,9 +11,10 @@ pub(crate) mod gateways;
 pub(crate) mod keys;
 pub(crate) mod logout;
 pub(crate) mod members;
-pub(crate) mod not_implemented;
 pub(crate) mod process;
 pub(crate) mod push;
+mod relay;
+pub(crate) mod rights;
 pub(crate) mod sessions;
 pub(crate) mod state;
 pub(crate) mod sync;

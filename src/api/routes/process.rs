@@ -4,18 +4,24 @@ use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_deadline::Deadline;
+use switchboard_directory::Role;
+use switchboard_wire::http::Info;
 use switchboard_wire::http::{Applied, Cluster, ErrorCode};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
+use super::relay::relay;
 use super::watch::event_source;
 use crate::answer::{self, RevisionHeaders};
-use crate::compat::goim;
 use crate::extract::request::Query;
-use crate::{Api, Error, nodes, telemetry};
+use crate::route::{Route, Success, failure, parameter};
+use crate::rule::is_goim_path;
+use crate::rule::{Access, Reach, Rule, Tenancy};
+use crate::{Api, Error, telemetry};
 
 /// Route that stays available if the process must not answer for the cluster.
 const ABOUT_ITSELF: &str = "/v1/info";
@@ -27,7 +33,7 @@ pub(crate) async fn refuse_if_shut_out(
     next: Next,
 ) -> Result<Response, Error> {
     let path = request.uri().path();
-    if (path.starts_with("/v1/") || goim::is_path(path))
+    if (path.starts_with("/v1/") || is_goim_path(path))
         && path != ABOUT_ITSELF
         && !event_source::is_watch(&request)
         && let Some(why) = api.backend.shut_out()
@@ -54,13 +60,46 @@ pub(crate) struct Ready {
     warning: Option<String>,
 }
 
+pub(crate) const OF_CLUSTER: &[Route] = &[Route {
+    rule: Rule { reach: Reach::Nothing, ..Rule::of_cluster(Role::Read) }.for_recovery(),
+    parameters: &[parameter::OF_NODE],
+    answers: &[Success::json::<Cluster>(200, "Directory nodes as the answering process sees them.")],
+    failures: &[failure::TIMEOUT],
+    ..Route::new("GET", "/v1/cluster", |method| on(method, cluster)).named("getCluster", "List the directory nodes")
+}];
+
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_process(Access::Health).for_recovery(),
+        answers: &[Success::json::<Live>(200, "The process answers.")],
+        ..Route::new("GET", "/livez", |method| on(method, livez)).named("isLive", "Check whether the process answers")
+    },
+    Route {
+        rule: Rule::of_process(Access::Health).for_recovery(),
+        answers: &[Success::json::<Ready>(200, "The process can serve requests.")],
+        failures: &[failure::UNAVAILABLE],
+        ..Route::new("GET", "/readyz", |method| on(method, readyz))
+            .named("isReady", "Check whether the process can serve requests")
+    },
+    Route {
+        rule: Rule { tenancy: Tenancy::Cluster, ..Rule::of_process(Access::Metrics) }.for_recovery(),
+        answers: &[Success::of(&["text/plain"], "Metrics in the text format of Prometheus.")],
+        ..Route::new("GET", "/metrics", |method| on(method, metrics)).named("getMetrics", "Get metrics")
+    },
+    Route {
+        rule: Rule::of_process(Access::Role(Role::Read)).for_recovery(),
+        answers: &[Success::json::<Info>(200, "Role, name and version of the process.")],
+        ..Route::new("GET", "/v1/info", |method| on(method, info)).named("getInfo", "Describe the process")
+    },
+];
+
 /// `GET /livez`: whether the process answers.
-pub(crate) async fn livez() -> Response {
+async fn livez() -> Response {
     answer::json(StatusCode::OK, &Live { live: true })
 }
 
 /// `GET /readyz`: whether the process is ready for traffic.
-pub(crate) async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
+async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
     match api.backend.ready() {
         Ok(()) => Ok(answer::json(StatusCode::OK, &Ready { ready: true, warning: api.backend.warning() })),
         Err(why) => Err(Error::new(ErrorCode::Unavailable, why)),
@@ -68,19 +107,19 @@ pub(crate) async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
 }
 
 /// `GET /metrics`
-pub(crate) async fn metrics(State(api): State<Api>) -> Response {
+async fn metrics(State(api): State<Api>) -> Response {
     let text = telemetry::render(&api.process) + &crate::app_metrics::render(&api.process, &api.backend.apps());
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }
 
 /// `GET /v1/info`
-pub(crate) async fn info(State(api): State<Api>) -> Response {
+async fn info(State(api): State<Api>) -> Response {
     RevisionHeaders::revision(api.backend.view().revision()).json(StatusCode::OK, &api.backend.info())
 }
 
 /// `GET /v1/cluster`
-pub(crate) async fn cluster(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
-    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+async fn cluster(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+    if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
     let cluster = cluster_of(&api).await?;

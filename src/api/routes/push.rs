@@ -1,22 +1,22 @@
 //! Routes for pushes.
 
-mod users;
+pub(crate) mod users;
 
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use axum::routing::post;
+use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use switchboard_deadline::Deadline;
+use switchboard_directory::Role;
 use switchboard_directory::scope;
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, Replies, Target};
@@ -28,11 +28,15 @@ use switchboard_wire::http::{
 use switchboard_wire::peer::{Ack, KEYED_PREFIX, Message, Payload, TargetStatus};
 use tokio::time::Instant;
 
-use crate::access::{self, Caller, Tenant};
 use crate::answer::{self, RevisionHeaders};
+use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::middleware::access;
 use crate::pusher::cache;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
 use crate::{Api, ApiLimits, Error, telemetry};
 
 /// Maximum length of an `Idempotency-Key`, in bytes.
@@ -42,16 +46,64 @@ pub(crate) const KEY_BYTES_MAX: usize = 128;
 /// push. After that, the outcome is unknown.
 pub(crate) const RESOLVE: Duration = Duration::from_secs(5);
 
-/// Routes for pushes.
-pub(crate) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/v1/users/{user}/push", post(to_user))
-        .route("/v1/users:push", post(users::to_users))
-        .route("/v1/connections/{id}/push", post(to_connection))
-        .route("/v1/topics/{topic}/push", post(to_topic))
-        .route("/v1/broadcast", post(to_all))
-        .route("/v1/push:batch", post(batch))
-}
+const MESSAGE: Content = Content::of::<PushBody>(r#"{"event":"hello","data":"from a service"}"#);
+
+const ANSWERS: &[Success] = &[
+    Success::json::<PushAnswer>(200, "Result for each connection."),
+    Success::json::<PushAnswer>(202, "The message waits for the sockets, or for disconnected clients."),
+];
+
+pub(super) const FAILURES: &[failure::Failure] = &[failure::OFFLINE, failure::KEY_REUSED, failure::TIMEOUT];
+
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::User),
+        parameters: &[parameter::USER, parameter::CACHED, IDEMPOTENCY],
+        body: Some(MESSAGE),
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/v1/users/{user}/push", |method| on(method, to_user))
+            .named("pushToUser", "Push to all connections of a user")
+    },
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::Connection),
+        parameters: &[parameter::CONNECTION, parameter::CACHED, IDEMPOTENCY, parameter::IF_EPOCH],
+        body: Some(MESSAGE),
+        answers: ANSWERS,
+        failures: &[failure::OFFLINE, failure::FENCED, failure::KEY_REUSED, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/connections/{id}/push", |method| on(method, to_connection))
+            .named("pushToConnection", "Push to one connection")
+    },
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::Topic),
+        parameters: &[parameter::TOPIC, parameter::CACHED, IDEMPOTENCY],
+        body: Some(MESSAGE),
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/v1/topics/{topic}/push", |method| on(method, to_topic))
+            .named("pushToTopic", "Push to the subscribers of a topic")
+    },
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::All),
+        parameters: &[parameter::CACHED, IDEMPOTENCY],
+        body: Some(MESSAGE),
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/v1/broadcast", |method| on(method, to_all))
+            .named("pushToAll", "Push to every connection")
+    },
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::Request),
+        description: "Each item has exactly one of `user`, `connection` and `topic`. The pushes to one connection \
+                      arrive in order.",
+        parameters: &[parameter::CACHED, IDEMPOTENCY],
+        body: Some(Content::of::<PushBatch>(r#"{"items":[{"user":"alice","data":1},{"topic":"room:7","data":2}]}"#)),
+        answers: &[Success::json::<PushBatchAnswer>(200, "Result or error of each push.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("POST", "/v1/push:batch", |method| on(method, batch))
+            .named("pushBatch", "Send several pushes in order")
+    },
+];
 
 /// `POST /v1/users/{user}/push`
 async fn to_user(
@@ -403,3 +455,10 @@ pub(crate) fn message_id(headers: &HeaderMap, target: &[&str]) -> Result<Arc<str
     });
     Ok(id.into())
 }
+
+/// Key of a push that can be repeated.
+pub(crate) const IDEMPOTENCY: &[parameter::Parameter] = &[parameter::header(
+    "Idempotency-Key",
+    "A repeated push with the same key is written once.",
+    |_| serde_json::json!({"type": "string", "minLength": 1, "maxLength": KEY_BYTES_MAX}),
+)];

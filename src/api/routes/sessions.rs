@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::{delete, post, put};
+use axum::routing::on;
+use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_directory::{Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision, Serial};
 use switchboard_peer::lease;
@@ -23,20 +23,50 @@ use switchboard_wire::http::{
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
-use super::{batch, sync, webhooks};
+use super::{batch, webhooks};
 use crate::answer::{self, RevisionHeaders};
 use crate::extract::request::{self, Segment};
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::Rule;
 use crate::{Api, Error};
 
-/// Routes for custom gateways.
-pub(crate) fn routes() -> Router<Api> {
-    Router::new()
-        .route("/v1/sessions", post(open))
-        .route("/v1/sessions:sync", post(sync::post))
-        .route("/v1/sessions/{session}", delete(end))
-        .route("/v1/sessions/{session}/renew", put(renew))
-        .route("/v1/sessions/{session}/batch", post(batch))
-}
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_cluster(Role::Gateway),
+        body: Some(Content::of::<OpenSessionBody>(
+            r#"{"gateway":"gw-9","nonce":"4f1c","url":"ws://10.0.0.9:8000/ws"}"#,
+        )),
+        answers: &[Success::json::<SessionBody>(201, "The new session.")],
+        failures: &[failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/sessions", |method| on(method, open)).named("openSession", "Open a session")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Gateway),
+        parameters: &[parameter::SESSION],
+        body: Some(Content::of::<EndSessionBody>(r#"{"fenced":true}"#).optional()),
+        answers: &[Success::empty(204, "The session and its connections are removed.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("DELETE", "/v1/sessions/{session}", |method| on(method, end)).named("endSession", "End a session")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Gateway),
+        parameters: &[parameter::SESSION],
+        body: Some(Content::of::<RenewBody>(r#"{"handled_revision":905}"#).optional()),
+        answers: &[Success::json::<RenewAnswer>(200, "The lease is renewed.")],
+        failures: &[failure::CONFLICT, failure::GONE, failure::TIMEOUT],
+        ..Route::new("PUT", "/v1/sessions/{session}/renew", |method| on(method, renew))
+            .named("renewSession", "Renew the lease of a session")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Gateway),
+        parameters: &[parameter::SESSION],
+        body: Some(Content::of::<BatchBody>(r#"{"seq":1,"ops":[{"op":"register","serial":7,"user":"alice"}]}"#)),
+        answers: &[Success::json::<BatchAnswer>(200, "Result or error of each operation.")],
+        failures: &[failure::CONFLICT, failure::FENCED, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/sessions/{session}/batch", |method| on(method, batch))
+            .named("changeConnections", "Change connections of a session")
+    },
+];
 
 /// `POST /v1/sessions`
 async fn open(State(api): State<Api>, request: Request) -> Result<Response, Error> {

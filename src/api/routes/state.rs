@@ -4,22 +4,58 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use futures_util::StreamExt;
+use switchboard_directory::Role;
 use switchboard_runtime::net::http::ShutdownToken;
 use switchboard_wire::http::ErrorCode;
+use switchboard_wire::http::SnapshotTaken;
+use switchboard_wire::http::StateHash;
 use tokio_util::sync::CancellationToken;
 
+use super::relay::relay;
 use crate::answer::RevisionHeaders;
 use crate::extract::read::Freshness;
 use crate::extract::request::Query;
-use crate::{Api, Backup, Error, StateError, StateHashRequest, nodes};
+use crate::route::{Route, Success, failure, parameter};
+use crate::rule::Rule;
+use crate::{Api, Backup, Error, StateError, StateHashRequest};
 
 /// File name for browsers and `curl -OJ`.
 const CONTENT_DISPOSITION: HeaderValue = HeaderValue::from_static("attachment; filename=\"switchboard.backup\"");
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_cluster(Role::Admin),
+        description: "Only directory nodes have a state.",
+        parameters: &[parameter::OF_HASH, parameter::OF_NODE, parameter::CACHED],
+        answers: &[Success::json::<StateHash>(200, "Hash of the state of the answering node.")],
+        failures: &[failure::COMPACTED, failure::NOT_OFFERED, failure::TIMEOUT],
+        ..Route::new("GET", "/v1/cluster/hash", |method| on(method, hash))
+            .named("getStateHash", "Hash the state of a node")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("cluster.snapshot"),
+        description: "Only directory nodes have a state.",
+        answers: &[Success::json::<SnapshotTaken>(200, "The snapshot is on the disk of the answering node.")],
+        failures: &[failure::NOT_OFFERED, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/cluster/snapshot", |method| on(method, snapshot))
+            .named("takeSnapshot", "Take a snapshot")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).for_recovery(),
+        description: "Only directory nodes have a state.",
+        parameters: &[parameter::OF_NODE, parameter::OF_READS],
+        answers: &[Success::of(&["application/octet-stream"], "Backup file.")],
+        failures: &[failure::NOT_OFFERED, failure::TIMEOUT],
+        ..Route::new("GET", "/v1/cluster/backup", |method| on(method, backup))
+            .named("downloadBackup", "Download a backup")
+    },
+];
+
 /// `GET /v1/cluster/hash`
-pub(crate) async fn hash(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
-    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+async fn hash(State(api): State<Api>, query: Query, uri: Uri) -> Result<Response, Error> {
+    if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
     let fresh = Freshness::of_own_state(&query, &api.limits)?;
@@ -31,19 +67,14 @@ pub(crate) async fn hash(State(api): State<Api>, query: Query, uri: Uri) -> Resu
 }
 
 /// `POST /v1/cluster/snapshot`
-pub(crate) async fn snapshot(State(api): State<Api>) -> Result<Response, Error> {
+async fn snapshot(State(api): State<Api>) -> Result<Response, Error> {
     let taken = api.backend.snapshot().await?;
     Ok(RevisionHeaders::revision(taken.revision).json(StatusCode::OK, &taken))
 }
 
 /// `GET /v1/cluster/backup`
-pub(crate) async fn backup(
-    State(api): State<Api>,
-    query: Query,
-    uri: Uri,
-    request: Request,
-) -> Result<Response, Error> {
-    if let Some(relayed) = nodes::relay(&api, &query, &uri).await? {
+async fn backup(State(api): State<Api>, query: Query, uri: Uri, request: Request) -> Result<Response, Error> {
+    if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
     // The backup includes every change acknowledged before the request. With `consistency=cached`,

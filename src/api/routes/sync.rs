@@ -9,8 +9,10 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use axum::routing::on;
 use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
+use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
 use switchboard_push::view::View;
 use switchboard_wire::http::{Applied, BatchAnswer, ErrorCode, OpenSessionBody, RenewAnswer, SyncAnswer, SyncBody};
@@ -18,14 +20,28 @@ use switchboard_wire::http::{Applied, BatchAnswer, ErrorCode, OpenSessionBody, R
 use super::sessions::{self, SessionBatch, SessionOps};
 use crate::answer::RevisionHeaders;
 use crate::extract::request;
+use crate::route::{Content, Route, Success, failure};
+use crate::rule::Rule;
 use crate::{Api, Error};
 
 /// Longest wait for the operations. A gateway that waited longer for its answer would not know in
 /// time that its lease was renewed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 
+pub(crate) const ROUTES: &[Route] = &[Route {
+    rule: Rule::of_cluster(Role::Gateway),
+    description: "One request opens the session, renews its lease and changes connections.",
+    body: Some(Content::of::<SyncBody>(
+        r#"{"gateway":"gw-9","nonce":"4f1c","ops":[{"op":"register","serial":7,"user":"alice"}]}"#,
+    )),
+    answers: &[Success::json::<SyncAnswer>(200, "The lease is renewed.")],
+    failures: &[failure::CONFLICT, failure::TIMEOUT],
+    ..Route::new("POST", "/v1/sessions:sync", |method| on(method, post))
+        .named("syncSession", "Keep a gateway and its connections registered")
+}];
+
 /// `POST /v1/sessions:sync`
-pub(crate) async fn post(State(api): State<Api>, request: Request) -> Result<Response, Error> {
+async fn post(State(api): State<Api>, request: Request) -> Result<Response, Error> {
     let body: SyncBody = request::json(request, api.limits.batch_bytes_max, &api.limits).await?;
     let SyncBody { gateway, nonce, session, ops, seq, pending, url, deliver_url, lease_ms } = body;
     let ops_max = api.limits.batch_ops_max;

@@ -11,7 +11,9 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use axum::routing::on;
 use futures_util::future::join_all;
+use switchboard_directory::Role;
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{ConnectionId, Epoch, Session, Topic, scope};
 use switchboard_push::view::{AtRevision, LocatedConnection};
@@ -22,10 +24,13 @@ use switchboard_wire::http::{
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member, Subscribed};
 
 use super::connections::Cursor;
-use crate::access::{Caller, Tenant};
 use crate::answer::RevisionHeaders;
+use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
 use crate::{Api, Error, TopicsRequest};
 
 /// Default number of topics in a list, or of members per page.
@@ -37,8 +42,57 @@ const COUNTS_MAX: usize = 1000;
 /// Gateway with its session.
 type Gateway = (Epoch, Arc<Session>);
 
+const TOPICS: Content = Content::of::<SubscribeBody>(r#"{"topics":["room:7"]}"#);
+
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::All),
+        parameters: &[parameter::OF_TOPICS, parameter::OF_READS],
+        answers: &[Success::json::<TopicList>(200, "Topics with the most subscribers first.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/topics", |method| on(method, list)).named("listTopics", "List the largest topics")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::Topic),
+        parameters: &[parameter::TOPIC, parameter::OF_READS],
+        answers: &[Success::json::<TopicBody>(200, "The topic, also one without subscribers.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/topics/{topic}", |method| on(method, get))
+            .named("getTopic", "Count the subscribers of a topic")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::Topic),
+        parameters: &[parameter::TOPIC, parameter::PAGE, parameter::OF_READS],
+        answers: &[Success::json::<TopicMembers>(200, "Page of subscribers.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/topics/{topic}/members", |method| on(method, members))
+            .named("listTopicMembers", "List the subscribers of a topic")
+    },
+];
+
+pub(crate) const OF_USERS: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::User).audited("user.subscribe"),
+        parameters: &[parameter::USER, parameter::OF_READS],
+        body: Some(TOPICS),
+        answers: &[Success::json::<SubscribeAnswer>(200, "Number of changed connections.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("POST", "/v1/users/{user}/subscribe", |method| on(method, subscribe))
+            .named("subscribeUser", "Subscribe a user to topics")
+    },
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::User).audited("user.unsubscribe"),
+        parameters: &[parameter::USER, parameter::OF_READS],
+        body: Some(TOPICS),
+        answers: &[Success::json::<SubscribeAnswer>(200, "Number of changed connections.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("POST", "/v1/users/{user}/unsubscribe", |method| on(method, unsubscribe))
+            .named("unsubscribeUser", "End subscriptions of a user")
+    },
+];
+
 /// `GET /v1/topics?prefix=&limit=`
-pub(crate) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let prefix = query.text("prefix").unwrap_or_default();
@@ -107,12 +161,7 @@ pub(crate) async fn count(api: &Api, topics: &[Topic], gateways: &[Gateway]) -> 
 }
 
 /// `GET /v1/topics/{topic}`: also answers for a topic without subscribers.
-pub(crate) async fn get(
-    State(api): State<Api>,
-    tenant: Tenant,
-    topic: Segment,
-    query: Query,
-) -> Result<Response, Error> {
+async fn get(State(api): State<Api>, tenant: Tenant, topic: Segment, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let topic = tenant.topic(topic.text())?;
     let (gateways, revision, shows) = fresh.read(api.backend.view(), |view| view.subscribed(&topic)).await?;
@@ -133,12 +182,7 @@ pub(crate) async fn get(
 }
 
 /// `GET /v1/topics/{topic}/members?limit=&cursor=`
-pub(crate) async fn members(
-    State(api): State<Api>,
-    tenant: Tenant,
-    topic: Segment,
-    query: Query,
-) -> Result<Response, Error> {
+async fn members(State(api): State<Api>, tenant: Tenant, topic: Segment, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let topic = tenant.topic(topic.text())?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
@@ -205,7 +249,7 @@ pub(crate) async fn page(
 }
 
 /// `POST /v1/users/{user}/subscribe`
-pub(crate) async fn subscribe(
+async fn subscribe(
     State(api): State<Api>,
     caller: Caller,
     user: Segment,
@@ -216,7 +260,7 @@ pub(crate) async fn subscribe(
 }
 
 /// `POST /v1/users/{user}/unsubscribe`
-pub(crate) async fn unsubscribe(
+async fn unsubscribe(
     State(api): State<Api>,
     caller: Caller,
     user: Segment,

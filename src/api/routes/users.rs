@@ -6,25 +6,59 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use switchboard_deadline::Deadline;
+use switchboard_directory::Role;
 use switchboard_directory::{Revision, scope};
 use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{ErrorCode, HistoryBody, UserBody, UsersBody, UsersQuery};
 
 use super::connections;
-use crate::access::{Caller, Tenant};
+use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
 use crate::{Api, Backend, Error, History};
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::User),
+        parameters: &[parameter::USER, parameter::OF_READS],
+        answers: &[Success::json::<UserBody>(200, "State of the user, also of one who never connected.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/users/{user}", |method| on(method, get)).named("getUser", "Look up a user")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::User),
+        parameters: &[parameter::USER, parameter::OF_READS],
+        answers: &[Success::empty(200, "The user is online."), Success::empty(404, "The user is offline.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("HEAD", "/v1/users/{user}", |method| on(method, head))
+            .named("isUserOnline", "Check whether a user is online")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::Request),
+        parameters: &[parameter::OF_READS],
+        body: Some(Content::of::<UsersQuery>(r#"{"users":["alice","bob"]}"#)),
+        answers: &[Success::json::<UsersBody>(200, "State of each user.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("POST", "/v1/users:lookup", |method| on(method, lookup)).named("getUsers", "Look up several users")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::User),
+        parameters: &[parameter::USER, parameter::OF_READS],
+        answers: &[Success::json::<HistoryBody>(200, "Retained events of the user, the oldest first.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/users/{user}/history", |method| on(method, history))
+            .named("getUserHistory", "List the latest events of a user")
+    },
+];
+
 /// `GET /v1/users/{user}`
-pub(crate) async fn get(
-    State(api): State<Api>,
-    tenant: Tenant,
-    user: Segment,
-    query: Query,
-) -> Result<Response, Error> {
+async fn get(State(api): State<Api>, tenant: Tenant, user: Segment, query: Query) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
     let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
@@ -34,12 +68,7 @@ pub(crate) async fn get(
 }
 
 /// `HEAD /v1/users/{user}`
-pub(crate) async fn head(
-    State(api): State<Api>,
-    tenant: Tenant,
-    user: Segment,
-    query: Query,
-) -> Result<Response, Error> {
+async fn head(State(api): State<Api>, tenant: Tenant, user: Segment, query: Query) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
     let (found, _, shows) = fresh.read_found(view, view.user(&user)).await?;
@@ -48,12 +77,7 @@ pub(crate) async fn head(
 }
 
 /// `POST /v1/users:lookup`
-pub(crate) async fn lookup(
-    State(api): State<Api>,
-    caller: Caller,
-    query: Query,
-    request: Request,
-) -> Result<Response, Error> {
+async fn lookup(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
     let UsersQuery { users } = request::json(request, api.limits.lookup_bytes_max, &api.limits).await?;
     if users.len() > api.limits.lookup_users_max {
@@ -69,12 +93,7 @@ pub(crate) async fn lookup(
 }
 
 /// `GET /v1/users/{user}/history`
-pub(crate) async fn history(
-    State(api): State<Api>,
-    tenant: Tenant,
-    user: Segment,
-    query: Query,
-) -> Result<Response, Error> {
+async fn history(State(api): State<Api>, tenant: Tenant, user: Segment, query: Query) -> Result<Response, Error> {
     let user = tenant.user(user.text())?;
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let ((), revision, shows) =

@@ -11,15 +11,24 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::{Stream, StreamExt, stream};
+use serde_json::json;
+use switchboard_directory::Role;
+use switchboard_directory::limits::OFFLINE_AFTER_MS_MAX;
 use switchboard_runtime::net::http::ShutdownToken;
 use switchboard_wire::http::ErrorCode;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
-use crate::access::{self, Caller, Tenant};
+use crate::extract::caller::Caller;
 use crate::extract::request::Query;
+use crate::extract::tenant::Tenant;
+use crate::middleware::access;
+use crate::route::parameter::{Parameter, header, query, user};
+use crate::route::{Route, Success, failure};
+use crate::rule::{Reach, Rule};
 use crate::shares::SharePermit;
 use crate::{Api, Error, Feed, FeedError, FeedItem, FeedRequest, marks};
 
@@ -46,13 +55,18 @@ const OFFLINE_AFTER_MAX: Duration = Duration::from_secs(300);
 
 const NDJSON: &str = "application/x-ndjson";
 
+pub(crate) const ROUTES: &[Route] = &[Route {
+    rule: Rule::of_app(Role::Read, Reach::Request),
+    description: "Each line, or each `data` of a server-sent event, is an `Event`. With `Accept: text/event-stream` \
+                      errors are events of the stream, too.",
+    parameters: &[OF_WATCH],
+    answers: &[Success::of(&["application/x-ndjson", "text/event-stream"], "Stream of events without an end.")],
+    failures: &[failure::COMPACTED],
+    ..Route::new("GET", "/v1/watch", |method| on(method, watch)).named("watch", "Follow all changes")
+}];
+
 /// `GET /v1/watch`
-pub(crate) async fn watch(
-    State(api): State<Api>,
-    caller: Caller,
-    query: Query,
-    request: Request,
-) -> Result<Response, Error> {
+async fn watch(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
     let wanted = feed_request(&caller.tenant, &query, request.headers())?;
     check_users(&caller, &wanted)?;
     let form = StreamFormat::accepted(request.headers());
@@ -195,3 +209,25 @@ fn frames(
         Some((Ok(frame), watching))
     }))
 }
+
+/// Start and filters of a watch.
+const OF_WATCH: &[Parameter] = &[
+    query("from_revision", "Mark after which the watch starts; default: now.", |_| json!({"type": "string"})),
+    query(
+        "types",
+        "Only these types of events, separated by commas.",
+        |_| json!({"type": "string", "examples": [TYPES[..2].join(",")]}),
+    ),
+    query("user", "Only events of this user.", |_| user()),
+    query("prefix", "Only events of users whose ID starts with this text.", |_| json!({"type": "string"})),
+    query(
+        "offline_after_ms",
+        "Time that a user has to stay offline before `user.offline`.",
+        |_| json!({"type": "integer", "minimum": 0, "maximum": OFFLINE_AFTER_MS_MAX, "default": 0}),
+    ),
+    header(
+        "Last-Event-ID",
+        "Mark after which the watch starts, instead of `from_revision`.",
+        |_| json!({"type": "string"}),
+    ),
+];

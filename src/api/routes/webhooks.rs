@@ -6,16 +6,18 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+use switchboard_directory::Role;
 use switchboard_directory::limits::{
     OFFLINE_AFTER_MS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX, is_user,
 };
 use switchboard_directory::{
-    DeadLetter, Directory, FeedPlace, Registered, Revision, Secret, Webhook, WebhookRefused, WebhookReport, scope,
+    DeadLetter, Directory, FeedPlace, Registered, Revision, Secret, Webhook, WebhookRefused, scope,
 };
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::net::http::{with_headers, without_password, without_secrets};
@@ -29,22 +31,16 @@ use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
 use super::watch;
-use crate::access::Tenant;
 use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
+use crate::courier::is_over;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
 use crate::signature::Signer;
 use crate::{Api, Error, marks};
-
-/// Prefix of a webhook's error after its receiver has answered 410.
-const GONE: &str = "answered 410 ";
-
-/// Whether the receiver has ended the webhook with a 410. The answer is recorded like other errors,
-/// in a format that every release can read.
-pub fn is_over(report: &WebhookReport) -> bool {
-    report.failing.as_ref().is_some_and(|failing| failing.error.starts_with(GONE))
-}
 
 /// Body of `POST /v1/webhooks`.
 // The released `WebhookBody` can't get a field without breaking programs that construct it.
@@ -70,8 +66,50 @@ pub(crate) struct NewWebhook {
     secret: Option<String>,
 }
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::All),
+        parameters: &[parameter::OF_READS],
+        answers: &[Success::json::<WebhookList>(200, "Webhooks in the order of their registration.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/webhooks", |method| on(method, list)).named("listWebhooks", "List webhooks")
+    },
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::All).audited("webhook.create"),
+        description: "The response has the generated secret, which no other response shows.",
+        body: Some(Content::of::<NewWebhook>(r#"{"url":"https://example.com/changes","types":["user.online"]}"#)),
+        answers: &[Success::json::<WebhookAnswer>(201, "Events after `revision` are posted.")],
+        failures: &[failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/webhooks", |method| on(method, create)).named("createWebhook", "Register a webhook")
+    },
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::All),
+        parameters: &[parameter::WEBHOOK, parameter::OF_READS],
+        answers: &[Success::json::<WebhookStatus>(200, "The webhook with its progress.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("GET", "/v1/webhooks/{id}", |method| on(method, get))
+            .named("getWebhook", "Get the status of a webhook")
+    },
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::All).audited("webhook.remove"),
+        parameters: &[parameter::WEBHOOK],
+        answers: &[Success::empty(204, "The webhook is removed.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("DELETE", "/v1/webhooks/{id}", |method| on(method, delete))
+            .named("deleteWebhook", "Remove a webhook")
+    },
+    Route {
+        rule: Rule::of_app(Role::Control, Reach::All),
+        parameters: &[parameter::WEBHOOK, parameter::OF_READS],
+        answers: &[Success::json::<DeadLetters>(200, "Events that were given up, the newest first.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("GET", "/v1/webhooks/{id}/dead", |method| on(method, dead))
+            .named("listDeadLetters", "List the dead letters of a webhook")
+    },
+];
+
 /// `POST /v1/webhooks`
-pub(crate) async fn create(
+async fn create(
     State(api): State<Api>,
     tenant: Tenant,
     target: AuditTarget,
@@ -163,7 +201,7 @@ pub(crate) async fn check_destination(api: &Api, field: &str, url: &str) -> Resu
 }
 
 /// `GET /v1/webhooks`
-pub(crate) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn list(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Error> {
     let all = |directory: &Directory| {
         let known = directory.webhooks().filter(|(_, known)| known.webhook.app() == tenant.app());
         known.map(|(id, known)| status((id, known, directory.offline_after_ms(id)))).collect()
@@ -176,13 +214,7 @@ pub(crate) async fn list(State(api): State<Api>, tenant: Tenant, query: Query, u
 }
 
 /// `GET /v1/webhooks/{id}`
-pub(crate) async fn get(
-    State(api): State<Api>,
-    tenant: Tenant,
-    id: Segment,
-    query: Query,
-    uri: Uri,
-) -> Result<Response, Error> {
+async fn get(State(api): State<Api>, tenant: Tenant, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
     match one(&api, &tenant, &id, &query, &uri).await? {
         LocalOrForwarded::Here((found, _, shows)) => {
             Ok(shows.json(StatusCode::OK, &status((found.0, &found.1, found.2))))
@@ -192,13 +224,7 @@ pub(crate) async fn get(
 }
 
 /// `GET /v1/webhooks/{id}/dead`
-pub(crate) async fn dead(
-    State(api): State<Api>,
-    tenant: Tenant,
-    id: Segment,
-    query: Query,
-    uri: Uri,
-) -> Result<Response, Error> {
+async fn dead(State(api): State<Api>, tenant: Tenant, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
     match one(&api, &tenant, &id, &query, &uri).await? {
         LocalOrForwarded::Here(((_, known, _), revision, shows)) => {
             let letters = known.letters.iter().rev().map(letter).collect();
@@ -209,7 +235,7 @@ pub(crate) async fn dead(
 }
 
 /// `DELETE /v1/webhooks/{id}`
-pub(crate) async fn delete(State(api): State<Api>, tenant: Tenant, id: Segment, uri: Uri) -> Result<Response, Error> {
+async fn delete(State(api): State<Api>, tenant: Tenant, id: Segment, uri: Uri) -> Result<Response, Error> {
     let number = id.number("w-").ok_or_else(|| missing(&id).applied(Applied::No))?;
     if tenant.app().is_some() || !api.backend.apps().is_empty() {
         // The app of a webhook never changes, and no number is used again.

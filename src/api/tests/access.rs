@@ -1,7 +1,5 @@
 //! Tests of keys, roles, patterns and the audit log.
 
-use std::collections::BTreeSet;
-
 use axum::body::Body;
 use axum::extract::Request;
 use futures_util::StreamExt;
@@ -10,7 +8,9 @@ use switchboard_wire::request::DirectoryRequest;
 use tower_service::Service;
 
 use super::*;
-use crate::access::rules::{Access, RULES};
+use crate::catalog::GROUPS;
+use crate::route::Group;
+use crate::rule::Access;
 use crate::{AccessPolicy, Backend, KeyPolicy, TrustedProcess};
 
 async fn start(keys: KeyPolicy) -> Api {
@@ -44,55 +44,19 @@ impl Api {
     }
 }
 
-/// Routes in the source, as `GET /path`. Reserved routes have all methods.
-fn routes() -> BTreeSet<String> {
-    let mut found = BTreeSet::new();
-    let sources = [
-        include_str!("../lib.rs"),
-        include_str!("../routes/push.rs"),
-        include_str!("../routes/sessions.rs"),
-        include_str!("../compat/goim/mod.rs"),
-    ];
-    for source in sources {
-        for route in source.split(".route(\"").skip(1) {
-            let (path, rest) = route.split_once('"').unwrap();
-            let end = [".merge(", "\n}"].iter().filter_map(|end| rest.find(end)).min();
-            let handlers = &rest[..end.unwrap_or(rest.len())];
-            for method in ["get", "post", "put", "delete", "any", "patch"] {
-                let called = [" ", ".", "\n", "("].map(|before| format!("{before}{method}("));
-                if called.iter().any(|call| handlers.contains(call.as_str())) {
-                    found.insert(format!("{} {path}", method.to_uppercase()));
-                }
-            }
-        }
-    }
-    for reserved in include_str!("../routes/not_implemented.rs").split("(\"/").skip(1) {
-        found.insert(format!("* /{}", reserved.split_once('"').unwrap().0));
-    }
-    found
-}
-
-#[test]
-fn every_route_has_a_rule_and_every_rule_a_route() {
-    let rules: BTreeSet<String> = RULES.iter().map(|rule| format!("{} {}", rule.method, rule.path)).collect();
-    assert_eq!(rules.len(), RULES.len(), "a route has two rules");
-    let routes = routes();
-    assert!(routes.len() > 50, "{routes:?}");
-    let lacking: Vec<_> = routes.difference(&rules).collect();
-    let idle: Vec<_> = rules.difference(&routes).collect();
-    assert!(lacking.is_empty() && idle.is_empty(), "without a rule: {lacking:?}; without a route: {idle:?}");
-}
-
 #[tokio::test]
 async fn every_route_needs_its_role() {
     let api = start(KeyPolicy::Required).await;
     for role in Role::ALL {
         api.put_key(key(&role.to_string(), &[role])).await;
     }
-    for rule in RULES {
-        let method = if rule.method == "*" { "GET" } else { rule.method };
-        let mut path = path_of(rule.path);
-        if rule.path == "/v1/watch" {
+    for route in GROUPS
+        .iter()
+        .flat_map(Group::routes)
+        .filter(|route| route.rule.access != Access::Pusher && route.method != "HEAD")
+    {
+        let (method, rule, mut path) = (route.method, route.rule, path_of(route.path));
+        if route.path == "/v1/watch" {
             // A watch does not end, unless its query is refused.
             path.push_str("?types=none");
         }

@@ -26,9 +26,7 @@ async fn every_failure_has_the_one_form() {
     let head = b"POST /v1/users/a/push HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 9999999\r\n\r\n";
     let answer = api.raw(head).await;
     assert!(answer.starts_with("HTTP/1.1 413"), "a body that is asked for first is never sent: {answer}");
-    for (method, path) in [(Method::POST, "/v1/cluster/members/2/demote"), (Method::GET, "/v1/cluster/backup")] {
-        assert_eq!(api.call(method, path, &[], "").await.error(), (501, "not_implemented".into()), "{path}");
-    }
+    assert_eq!(api.get("/v1/cluster/backup").await.error(), (501, "not_implemented".into()));
 }
 
 #[tokio::test]

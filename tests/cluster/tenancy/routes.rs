@@ -12,8 +12,18 @@ use crate::harness::{Cluster, eventually, in_time};
 const OF_CLUSTER: [&str; 6] = ["/v1/cluster", "/v1/sessions", "/v1/keys", "/v1/audit", "/v1/apps", "/v1/gateways/"];
 
 /// Beginnings of the routes that need no key. Those of Pusher have signatures.
-const OPEN: [&str; 7] =
-    ["/livez", "/readyz", "/metrics", "/v1/openapi.json", "/v1/access", "/v1/cluster/members/{id}/demote", "/apps/"];
+const OPEN: [&str; 10] = [
+    "/livez",
+    "/readyz",
+    "/metrics",
+    "/v1/openapi.json",
+    "/v1/access",
+    "/apps/",
+    "/users/",
+    "/up",
+    "/ready",
+    "/accept-traffic",
+];
 
 /// Requests of one app to one process.
 struct Visit<'a> {

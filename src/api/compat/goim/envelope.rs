@@ -13,6 +13,7 @@ use serde_json::Serializer;
 use serde_json::ser::Formatter;
 use switchboard_wire::http::ErrorBody;
 
+use crate::rule::is_goim_path;
 use crate::{Error, answer};
 
 /// Content type of most answers.
@@ -119,7 +120,7 @@ fn ok<T: Serialize>(body: &Envelope<'_, T>) -> Response {
 
 /// Middleware that puts errors of the API into the envelope, if the request is for this interface.
 pub(crate) async fn enclose_errors(request: Request, next: Next) -> Response {
-    let is_for_goim = super::is_path(request.uri().path());
+    let is_for_goim = is_goim_path(request.uri().path());
     let response = next.run(request).await;
     // Answers of this interface have other content types.
     let is_error = response.status().is_client_error() || response.status().is_server_error();

@@ -5,18 +5,24 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::Uri;
 use axum::response::Response;
+use axum::routing::on;
 use schemars::JsonSchema;
 use serde::Serialize;
+use switchboard_directory::Role;
 use switchboard_directory::{Epoch, Session};
 use switchboard_push::view::View;
 use switchboard_runtime::{chance, clock};
 
-use super::GoimNodes;
+use super::envelope::Envelope;
 use super::envelope::{Refusal, done, unanswered};
 use super::online::{GatewayClients, clients};
-use crate::access::Tenant;
+use super::parameters;
+use crate::GoimNodes;
 use crate::extract::read::Freshness;
 use crate::extract::request::Query;
+use crate::extract::tenant::Tenant;
+use crate::route::{Route, Success, failure};
+use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
 /// Maximum gateways in `nodes/weighted`, as in goim.
@@ -106,9 +112,27 @@ struct ClientAddress {
     is_encrypted: bool,
 }
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::All),
+        parameters: &[parameters::OF_NODES],
+        answers: &[Success::json::<Envelope<'_, Weighted>>(200, "Addresses for a client.")],
+        failures: &[failure::UNAVAILABLE],
+        ..Route::new("GET", "/goim/nodes/weighted", |method| on(method, weighted))
+            .named("goimChooseNodes", "Choose gateways for a client")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::All),
+        answers: &[Success::json::<Envelope<'_, Option<Vec<Instance>>>>(200, "All gateways; `null` without any.")],
+        failures: &[failure::UNAVAILABLE],
+        ..Route::new("GET", "/goim/nodes/instances", |method| on(method, instances))
+            .named("goimListNodes", "List all gateways")
+    },
+];
+
 /// `GET /goim/nodes/weighted?platform=`: the answer does not depend on the platform, because a
 /// gateway announces either a name or an address.
-pub(super) async fn weighted(State(api): State<Api>, uri: Uri) -> Result<Response, Refusal> {
+async fn weighted(State(api): State<Api>, uri: Uri) -> Result<Response, Refusal> {
     let fresh = freshness(&api)?;
     if !api.backend.view().holds_all() {
         return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
@@ -123,7 +147,7 @@ pub(super) async fn weighted(State(api): State<Api>, uri: Uri) -> Result<Respons
 }
 
 /// `GET /goim/nodes/instances`
-pub(super) async fn instances(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Response, Refusal> {
+async fn instances(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Response, Refusal> {
     let fresh = freshness(&api)?;
     if !api.backend.view().holds_all() {
         return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));

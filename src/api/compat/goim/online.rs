@@ -6,9 +6,11 @@ use std::sync::Arc;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
+use switchboard_directory::Role;
 use switchboard_directory::{Epoch, Session, Topic};
 use switchboard_push::view::FreshnessError;
 use switchboard_wire::goim;
@@ -16,11 +18,16 @@ use switchboard_wire::http::TopicCount;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use super::arguments::{integer, require, text};
+use super::envelope::Envelope;
 use super::envelope::{Refusal, done, unanswered};
-use crate::access::{Caller, Tenant};
+use super::parameters;
+use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::Query;
+use crate::extract::tenant::Tenant;
+use crate::route::{Route, Success, failure};
 use crate::routes::topics;
+use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
 #[derive(Debug, Serialize, JsonSchema)]
@@ -44,8 +51,38 @@ pub(super) struct GatewayClients {
     pub(super) addresses: HashSet<Arc<str>>,
 }
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::All),
+        description: "As in goim, a negative `limit` gets the status 500.",
+        parameters: &[parameters::OF_TOP],
+        answers: &[
+            Success::json::<Envelope<'_, Vec<Top>>>(200, "The largest rooms first."),
+            Success::empty(500, "The limit is negative."),
+        ],
+        failures: &[failure::UNAVAILABLE],
+        ..Route::new("GET", "/goim/online/top", |method| on(method, top))
+            .named("goimListRooms", "List the largest rooms")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::Request),
+        parameters: &[parameters::OF_ROOMS],
+        answers: &[Success::json::<Envelope<'_, BTreeMap<String, u64>>>(200, "Number of clients in each room.")],
+        failures: &[failure::UNAVAILABLE],
+        ..Route::new("GET", "/goim/online/room", |method| on(method, room))
+            .named("goimCountRooms", "Count the clients in rooms")
+    },
+    Route {
+        rule: Rule::of_app(Role::Read, Reach::All),
+        answers: &[Success::json::<Envelope<'_, Total>>(200, "Numbers of clients and of their addresses.")],
+        failures: &[failure::UNAVAILABLE],
+        ..Route::new("GET", "/goim/online/total", |method| on(method, total))
+            .named("goimCountClients", "Count all clients")
+    },
+];
+
 /// `GET /goim/online/top?type=&limit=`
-pub(super) async fn top(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Refusal> {
+async fn top(State(api): State<Api>, tenant: Tenant, query: Query, uri: Uri) -> Result<Response, Refusal> {
     let kind = text(&query, "type");
     let limit = integer(&query, "limit", 64)?;
     require(&[("Type", !kind.is_empty()), ("Limit", limit != 0)])?;
@@ -71,7 +108,7 @@ pub(super) async fn top(State(api): State<Api>, tenant: Tenant, query: Query, ur
 }
 
 /// `GET /goim/online/room?type=&rooms=`
-pub(super) async fn room(State(api): State<Api>, caller: Caller, query: Query) -> Result<Response, Refusal> {
+async fn room(State(api): State<Api>, caller: Caller, query: Query) -> Result<Response, Refusal> {
     let kind = text(&query, "type");
     let rooms: BTreeSet<&str> = query.values("rooms").collect();
     require(&[("Type", !kind.is_empty()), ("Rooms", !rooms.is_empty())])?;
@@ -95,7 +132,7 @@ pub(super) async fn room(State(api): State<Api>, caller: Caller, query: Query) -
 }
 
 /// `GET /goim/online/total`
-pub(super) async fn total(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Response, Refusal> {
+async fn total(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Response, Refusal> {
     let fresh = freshness(&api)?;
     if !api.backend.view().holds_all() {
         return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));

@@ -9,21 +9,29 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
+use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
+use switchboard_directory::Role;
 use switchboard_push::{Order, PushRefused, PushReport, Target};
 use switchboard_wire::goim;
 use switchboard_wire::http::PushBody;
 use switchboard_wire::peer::Ack;
 
 use super::arguments::{integer, integers, require, text};
+use super::envelope::Envelope;
 use super::envelope::{Code, Refusal, done, failed};
-use crate::access::{Caller, Tenant};
+use super::parameters;
+use crate::extract::caller::Caller;
 use crate::extract::request::{self, Query};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure};
+use crate::routes::push::IDEMPOTENCY;
 use crate::routes::push::{Outcome, RESOLVE, message_id, order, within_or_timeout};
+use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
 /// Maximum wait for a view that shows every client accepted before the push. A service of goim
@@ -62,13 +70,48 @@ pub(crate) struct PushTotals {
     unknown: Vec<String>,
 }
 
+const PUSHED: &[Success] =
+    &[Success::json::<Envelope<'_, PushTotals>>(200, "`code` 0 says that the message was sent.")];
+const FAILURES: &[failure::Failure] = &[failure::KEY_REUSED, failure::UNAVAILABLE];
+
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::Request),
+        parameters: &[parameters::OF_KEYS, IDEMPOTENCY],
+        body: Some(Content::bytes()),
+        answers: PUSHED,
+        failures: FAILURES,
+        ..Route::new("POST", "/goim/push/keys", |method| on(method, to_keys)).named("goimPushToKeys", "Push to keys")
+    },
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::Request),
+        parameters: &[parameters::OF_MIDS, IDEMPOTENCY],
+        body: Some(Content::bytes()),
+        answers: PUSHED,
+        failures: FAILURES,
+        ..Route::new("POST", "/goim/push/mids", |method| on(method, to_mids)).named("goimPushToMids", "Push to mids")
+    },
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::Request),
+        parameters: &[parameters::OF_ROOM, IDEMPOTENCY],
+        body: Some(Content::bytes()),
+        answers: PUSHED,
+        failures: FAILURES,
+        ..Route::new("POST", "/goim/push/room", |method| on(method, to_room)).named("goimPushToRoom", "Push to a room")
+    },
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::All),
+        parameters: &[parameters::OF_ALL, IDEMPOTENCY],
+        body: Some(Content::bytes()),
+        answers: PUSHED,
+        failures: FAILURES,
+        ..Route::new("POST", "/goim/push/all", |method| on(method, to_all))
+            .named("goimPushToAll", "Push to all clients")
+    },
+];
+
 /// `POST /goim/push/keys?operation=&keys=`
-pub(super) async fn to_keys(
-    State(api): State<Api>,
-    caller: Caller,
-    query: Query,
-    request: Request,
-) -> Result<Response, Refusal> {
+async fn to_keys(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let keys: BTreeSet<&str> = query.values("keys").collect();
     let message = message(&api, &query, operation, &[&caller.tenant.stored("users")], request).await?;
@@ -83,12 +126,7 @@ pub(super) async fn to_keys(
 }
 
 /// `POST /goim/push/mids?operation=&mids=`
-pub(super) async fn to_mids(
-    State(api): State<Api>,
-    caller: Caller,
-    query: Query,
-    request: Request,
-) -> Result<Response, Refusal> {
+async fn to_mids(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let mids: BTreeSet<i64> = integers(&query, "mids")?.into_iter().collect();
     let message = message(&api, &query, operation, &[&caller.tenant.stored("users")], request).await?;
@@ -98,12 +136,7 @@ pub(super) async fn to_mids(
 }
 
 /// `POST /goim/push/room?operation=&type=&room=`
-pub(super) async fn to_room(
-    State(api): State<Api>,
-    caller: Caller,
-    query: Query,
-    request: Request,
-) -> Result<Response, Refusal> {
+async fn to_room(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let (kind, room) = (text(&query, "type"), text(&query, "room"));
     require(&[("Op", operation != 0), ("Type", !kind.is_empty()), ("Room", !room.is_empty())])?;
@@ -118,12 +151,7 @@ pub(super) async fn to_room(
 }
 
 /// `POST /goim/push/all?operation=&speed=`
-pub(super) async fn to_all(
-    State(api): State<Api>,
-    tenant: Tenant,
-    query: Query,
-    request: Request,
-) -> Result<Response, Refusal> {
+async fn to_all(State(api): State<Api>, tenant: Tenant, query: Query, request: Request) -> Result<Response, Refusal> {
     let operation = integer(&query, "operation", 32)?;
     let speed = integer(&query, "speed", 32)?;
     require(&[("Op", operation != 0)])?;

@@ -7,6 +7,7 @@ use axum::Json;
 use axum::extract::{MatchedPath, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
 use serde_json::{Value, json};
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::is_user;
@@ -17,13 +18,17 @@ use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::{CachedEvent, Payload};
 use switchboard_wire::request::DirectoryRequest;
 
+use super::parameters::{ANSWERS, APP, CHANNEL, FAILURES, INFO, PREFIX, SIGNATURE, USER, USER_INFO};
 use super::request::{Refusal, SignedRequest};
 use crate::Api;
 use crate::audit::AuditedRequest;
 use crate::pusher::events::text_of;
 use crate::pusher::names::{ChannelKind, is_cache};
 use crate::pusher::{cache, counts};
+use crate::route::Route;
+use crate::route::{Success, failure};
 use crate::routes::control;
+use crate::rule::{Access, Rule};
 
 type Answer = Result<Json<Value>, Refusal>;
 
@@ -81,8 +86,71 @@ pub(super) async fn describe(api: &Api, app: &App, channels: &[&str], attributes
     described
 }
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_process(Access::Pusher),
+        parameters: &[APP, SIGNATURE, PREFIX, INFO],
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("GET", "/apps/{app}/channels", |method| on(method, channels))
+            .named("pusherListChannels", "List channels")
+    },
+    Route {
+        rule: Rule::of_process(Access::Pusher),
+        parameters: &[APP, SIGNATURE, CHANNEL, INFO],
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("GET", "/apps/{app}/channels/{name}", |method| on(method, channel))
+            .named("pusherGetChannel", "Describe a channel")
+    },
+    Route {
+        rule: Rule::of_process(Access::Pusher),
+        parameters: &[APP, SIGNATURE, CHANNEL, USER_INFO],
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("GET", "/apps/{app}/channels/{name}/users", |method| on(method, users))
+            .named("pusherListUsers", "List the members of a channel")
+    },
+    Route {
+        rule: Rule::of_process(Access::Pusher),
+        parameters: &[APP, SIGNATURE],
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("GET", "/apps/{app}/connections", |method| on(method, connections))
+            .named("pusherCountConnections", "Count connections")
+    },
+    Route {
+        rule: Rule::of_process(Access::Pusher).audited("user.disconnect"),
+        parameters: &[APP, SIGNATURE, USER],
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/apps/{app}/users/{name}/terminate_connections", |method| on(method, terminate))
+            .named("pusherTerminate", "Disconnect a user")
+    },
+    Route {
+        rule: Rule::of_process(Access::Pusher).audited("user.disconnect"),
+        parameters: &[APP, SIGNATURE, USER],
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/apps/{app}/users/{name}/force_reconnect", |method| on(method, force_reconnect))
+            .named("pusherReconnect", "Make a user reconnect")
+    },
+    // The library for Python leaves the app out.
+    Route {
+        rule: Rule::of_process(Access::Pusher).audited("user.disconnect"),
+        parameters: &[SIGNATURE, USER],
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/users/{name}/terminate_connections", |method| on(method, terminate))
+            .named("pusherTerminateByKey", "Disconnect a user")
+    },
+    health_check("/up").named("pusherIsUp", "Check readiness, as with Reverb"),
+    health_check("/ready").named("pusherIsReady", "Check readiness, as with soketi"),
+    health_check("/accept-traffic").named("pusherAcceptsTraffic", "Check readiness, as with soketi"),
+];
+
 /// `GET /apps/{app}/channels`
-pub(super) async fn channels(State(api): State<Api>, request: SignedRequest) -> Answer {
+async fn channels(State(api): State<Api>, request: SignedRequest) -> Answer {
     let (prefix, attributes) = (request.query.get("filter_by_prefix"), Attributes::read(request.query.get("info"))?);
     api.backend.view().linearize().await?;
     let topics = api.backend.occupied(&scope::scoped(&request.app.id, prefix));
@@ -92,7 +160,7 @@ pub(super) async fn channels(State(api): State<Api>, request: SignedRequest) -> 
 }
 
 /// `GET /apps/{app}/channels/{name}`
-pub(super) async fn channel(State(api): State<Api>, request: SignedRequest) -> Answer {
+async fn channel(State(api): State<Api>, request: SignedRequest) -> Answer {
     let SignedRequest { app, name, query, .. } = request;
     let attributes = Attributes::read(query.get("info"))?;
     ChannelKind::of(&name)?;
@@ -113,7 +181,7 @@ fn cached(event: &CachedEvent) -> Value {
 }
 
 /// `GET /apps/{app}/channels/{name}/users`
-pub(super) async fn users(State(api): State<Api>, request: SignedRequest) -> Answer {
+async fn users(State(api): State<Api>, request: SignedRequest) -> Answer {
     if ChannelKind::of(&request.name)? != ChannelKind::Presence {
         return Err("Users can only be retrieved for presence channels".into());
     }
@@ -128,7 +196,7 @@ pub(super) async fn users(State(api): State<Api>, request: SignedRequest) -> Ans
 }
 
 /// `GET /apps/{app}/connections`
-pub(super) async fn connections(State(api): State<Api>, request: SignedRequest) -> Answer {
+async fn connections(State(api): State<Api>, request: SignedRequest) -> Answer {
     let id = &request.app.id;
     if api.holds_state() {
         api.backend.view().linearize().await?;
@@ -142,21 +210,18 @@ pub(super) async fn connections(State(api): State<Api>, request: SignedRequest) 
 }
 
 /// `POST /apps/{app}/users/{name}/terminate_connections`
-pub(super) async fn terminate(State(api): State<Api>, extensions: Extensions, request: SignedRequest) -> Response {
+async fn terminate(State(api): State<Api>, extensions: Extensions, request: SignedRequest) -> Response {
     audited(api, &extensions, request, CloseCode::Kicked).await
 }
 
 /// `POST /apps/{app}/users/{name}/force_reconnect`
-pub(super) async fn force_reconnect(
-    State(api): State<Api>,
-    extensions: Extensions,
-    request: SignedRequest,
-) -> Response {
+async fn force_reconnect(State(api): State<Api>, extensions: Extensions, request: SignedRequest) -> Response {
     audited(api, &extensions, request, CloseCode::Rebalance).await
 }
 
 async fn audited(api: Api, extensions: &Extensions, request: SignedRequest, code: CloseCode) -> Response {
-    let audited = AuditedRequest::of_app(&api, "user.disconnect", (&request.app.id, &request.name), extensions);
+    let route = extensions.get::<&Route>().expect("the router adds the route of a request of Pusher");
+    let audited = AuditedRequest::of_app(&api, route.rule.action, (&request.app.id, &request.name), extensions);
     audited.report(api.clone(), async move { disconnect(&api, &request, code).await.into_response() }).await
 }
 
@@ -179,4 +244,10 @@ pub(super) async fn health(State(api): State<Api>, path: MatchedPath) -> Respons
         Ok(()) => "OK".into_response(),
         Err(_) => (StatusCode::SERVICE_UNAVAILABLE, "Not ready; /readyz says why").into_response(),
     }
+}
+
+const fn health_check(path: &'static str) -> Route {
+    const READY: &[Success] = &[Success::of(&["text/plain", crate::route::JSON], "The process can serve requests.")];
+    let route = Route::new("GET", path, |method| on(method, health));
+    Route { rule: Rule::of_process(Access::Pusher), answers: READY, failures: &[failure::UNAVAILABLE], ..route }
 }

@@ -12,18 +12,16 @@ use switchboard_directory::{App, Apps};
 use switchboard_push::view::FreshnessError;
 use switchboard_runtime::clock;
 
-use crate::access::Tenant;
 use crate::error::shortened;
 use crate::extract::body;
+use crate::extract::tenant::Tenant;
 use crate::pusher::find_app;
+use crate::pusher::limits::BODY_BYTES_MAX;
 use crate::pusher::signature::{check_secret, is_signed};
 use crate::{Api, Error};
 
 /// Maximum distance between the time of a request and this machine's clock, in seconds.
 const SKEW_S_MAX: u64 = 600;
-
-/// Maximum size of a body. The signature covers its digest, so only a service can send that much.
-pub(super) const BODY_BYTES_MAX: usize = 16 << 20;
 
 /// Answer without success. Its body is a sentence, which the libraries show.
 #[derive(Debug)]

@@ -5,48 +5,51 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
+use axum::routing::on;
 use futures_util::future::join_all;
+use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
-use switchboard_directory::{App, AppSettings};
+use switchboard_directory::App;
 use switchboard_push::Order;
 
+use super::parameters::{ANSWERS, APP, FAILURES, SIGNATURE};
 use super::queries::{Attributes, describe};
-use super::request::{BODY_BYTES_MAX, Refusal, SignedRequest};
+use super::request::{Refusal, SignedRequest};
 use crate::extract::unknown_names::UnknownNames;
 use crate::extract::{body, strict};
 use crate::pusher::cache;
 use crate::pusher::events::{ChannelEvent, payload, publish, text_of};
+use crate::pusher::limits::{BODY_BYTES_MAX, CHANNELS_MAX};
 use crate::pusher::names::{ChannelKind, check_event, connection_of};
+use crate::route::{Content, Route};
+use crate::rule::{Access, Rule};
 use crate::{Api, app_metrics};
 
-/// Maximum channels of one event.
-const CHANNELS_MAX: usize = 100;
-
-/// Bytes of a push besides the data of its event.
-const OVERHEAD_BYTES: usize = 1024;
-
-/// Bytes that one request of a service can put into the outbox of a client: a batch, or an event
-/// for all of its channels. JSON may double the quotes in their data.
-pub fn request_bytes_max(settings: &AppSettings) -> usize {
-    let event = settings.event_bytes_max as usize + OVERHEAD_BYTES;
-    (2 * event * settings.batch_events_max as usize).min(2 * BODY_BYTES_MAX).max(event * CHANNELS_MAX)
-}
-
 /// Event as a service posts it.
-#[derive(Deserialize)]
+#[derive(Deserialize, JsonSchema)]
+#[schemars(rename = "PusherEvent")]
 struct PostedEvent {
+    /// Name of the event.
     name: String,
+    /// Text for the clients.
     data: Box<RawValue>,
+    /// Channel that gets the event.
     channel: Option<String>,
+    /// Channels that get the event; not in a batch.
     channels: Option<Vec<String>>,
+    /// Socket that does not get the event.
     socket_id: Option<String>,
+    /// Attributes of the channels for the answer, separated by commas.
     info: Option<String>,
 }
 
-#[derive(Deserialize)]
+/// Events as a service posts them together.
+#[derive(Deserialize, JsonSchema)]
+#[schemars(rename = "PusherBatch")]
 struct PostedBatch {
+    /// Events, in order.
     batch: Vec<PostedEvent>,
 }
 
@@ -93,8 +96,28 @@ impl PostedEvent {
     }
 }
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_process(Access::Pusher),
+        parameters: &[APP, SIGNATURE],
+        body: Some(Content::of::<PostedEvent>(r#"{"name":"hello","channel":"news","data":"{}"}"#)),
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/apps/{app}/events", |method| on(method, one)).named("pusherTrigger", "Send an event")
+    },
+    Route {
+        rule: Rule::of_process(Access::Pusher),
+        parameters: &[APP, SIGNATURE],
+        body: Some(Content::of::<PostedBatch>(r#"{"batch":[{"name":"hello","channel":"news","data":"{}"}]}"#)),
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/apps/{app}/batch_events", |method| on(method, batch))
+            .named("pusherTriggerBatch", "Send several events")
+    },
+];
+
 /// `POST /apps/{app}/events`
-pub(super) async fn one(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
+async fn one(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
     let event: PostedEvent = parse(&request.body)?;
     send(&api, &request.app, event.orders(&request.app, CHANNELS_MAX)?).await?;
     let attributes = event.attributes()?;
@@ -107,7 +130,7 @@ pub(super) async fn one(State(api): State<Api>, request: SignedRequest) -> Resul
 }
 
 /// `POST /apps/{app}/batch_events`. An invalid event refuses the whole batch.
-pub(super) async fn batch(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
+async fn batch(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
     let (PostedBatch { batch }, app) = (parse(&request.body)?, &request.app);
     let max = app.settings.batch_events_max;
     if !(1..=max as usize).contains(&batch.len()) {

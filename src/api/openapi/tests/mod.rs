@@ -4,38 +4,31 @@ mod pages;
 
 use std::collections::BTreeSet;
 
-use super::groups::GROUPS;
-use super::operation::Operation;
 use super::*;
-use crate::access::rules::RULES;
+use crate::catalog::GROUPS;
+use crate::route::Route;
 
-fn operations() -> impl Iterator<Item = &'static Operation> {
-    GROUPS.iter().flat_map(|group| group.operations)
+fn description(limits: &ApiLimits) -> Value {
+    super::description(GROUPS, limits)
 }
 
-/// Query parameters of an operation.
-fn query(operation: &Operation) -> BTreeSet<&'static str> {
-    let all = operation.parameters.iter().copied().flatten();
-    all.filter(|parameter| parameter.place == "query").map(|parameter| parameter.name).collect()
+fn operations() -> impl Iterator<Item = &'static Route> {
+    GROUPS.iter().flat_map(Group::routes)
+}
+
+/// Query parameters of a route.
+fn query(route: &Route) -> BTreeSet<&'static str> {
+    route.query().collect()
 }
 
 #[test]
-fn every_route_is_described_once() {
-    let described: Vec<_> = operations().map(|operation| (operation.method, operation.path)).collect();
-    let unique: BTreeSet<_> = described.iter().copied().collect();
-    assert_eq!(unique.len(), described.len(), "a route is described twice");
-    let ids: BTreeSet<_> = operations().map(|operation| operation.id).collect();
-    assert_eq!(ids.len(), described.len(), "two operations have the same ID");
-    // Another test compares the rules with the routes of the router.
-    for rule in RULES {
-        let is_described =
-            unique.iter().any(|(method, path)| *path == rule.path && [*method, "*"].contains(&rule.method));
-        assert!(is_described, "{} {} is not described", rule.method, rule.path);
-    }
-    for operation in operations() {
-        assert_eq!(operation.rule().path, operation.path);
-        let names = operation.path.matches('{').count();
-        assert_eq!(parameter::of_path(operation.path).count(), names, "{}", operation.path);
+fn each_route_has_a_name_of_its_own_and_declares_the_parameters_of_its_path() {
+    let ids: BTreeSet<_> = operations().map(|route| route.id).filter(|id| !id.is_empty()).collect();
+    assert_eq!(ids.len(), operations().count());
+    for route in operations() {
+        let in_path: Vec<_> = route.path.split('{').skip(1).filter_map(|rest| rest.split('}').next()).collect();
+        let declared = route.parameters().filter(|parameter| parameter.place == "path");
+        assert_eq!(declared.map(|parameter| parameter.name).collect::<Vec<_>>(), in_path, "{}", route.path);
     }
 }
 

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::{description, operations, query};
 use crate::ApiLimits;
-use crate::openapi::operation::Operation;
+use crate::route::Route;
 
 const APPS: &str = include_str!("../../../../docs/apps.md");
 const HTTP_API: &str = include_str!("../../../../docs/http-api.md");
@@ -61,7 +61,7 @@ fn routes(text: &str) -> Vec<(&str, &str)> {
     routes
 }
 
-fn is_of(operation: &Operation, (method, path): &(&str, &str)) -> bool {
+fn is_of(operation: &Route, (method, path): &(&str, &str)) -> bool {
     let is_path = match path.strip_suffix('…') {
         Some(start) => operation.path.starts_with(start),
         None => operation.path == *path,
@@ -76,7 +76,7 @@ fn the_page_lists_all_routes_with_their_roles() {
     let reserved = tables(HTTP_API, "Reserved routes").concat();
     let description = description(&ApiLimits::default());
     for operation in operations() {
-        let Operation { method, path, .. } = operation;
+        let Route { method, path, .. } = operation;
         if operation.answers.is_empty() {
             assert!(
                 reserved.iter().any(|row| row[0] == format!("`{path}`")),

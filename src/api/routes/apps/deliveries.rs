@@ -3,8 +3,10 @@
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use axum::routing::on;
 use schemars::JsonSchema;
 use serde::Serialize;
+use switchboard_directory::Role;
 use switchboard_directory::{AppWebhook, DeadLetter, Directory};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::http::without_password;
@@ -12,7 +14,9 @@ use switchboard_wire::http::WebhookFailing;
 
 use crate::extract::request::{Query, Segment};
 use crate::pusher::webhooks::receiver_key;
+use crate::route::{Route, Success, failure, parameter};
 use crate::routes::webhooks::{LocalOrForwarded, look};
+use crate::rule::Rule;
 use crate::{Api, Error};
 
 /// Webhooks of an app, as far as the leader sends their events.
@@ -62,8 +66,17 @@ fn letter(letter: &DeadLetter) -> AppDeadLetter {
     AppDeadLetter { event, at, attempts: letter.attempts, error: letter.error.to_string() }
 }
 
+pub(crate) const ROUTES: &[Route] = &[Route {
+    rule: Rule::of_cluster(Role::Admin),
+    parameters: &[parameter::APP_ID, parameter::OF_READS],
+    answers: &[Success::json::<AppDeliveries>(200, "Progress and dead letters of each receiver.")],
+    failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+    ..Route::new("GET", "/v1/apps/{id}/webhooks", |method| on(method, get))
+        .named("getAppWebhooks", "Show the deliveries of an app's webhooks")
+}];
+
 /// `GET /v1/apps/{id}/webhooks`
-pub(crate) async fn get(State(api): State<Api>, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
+async fn get(State(api): State<Api>, id: Segment, query: Query, uri: Uri) -> Result<Response, Error> {
     let find = |directory: &Directory| directory.outboxes().get(id.text()).cloned().unwrap_or_default();
     let (outbox, revision, headers) = match look(&api, &query, &uri, find).await? {
         LocalOrForwarded::Here(found) => found,

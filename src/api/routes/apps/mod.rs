@@ -9,6 +9,8 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use axum::routing::on;
+use switchboard_directory::Role;
 use switchboard_directory::{App, Apps, Revision};
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::clock;
@@ -21,10 +23,63 @@ use crate::answer::RevisionHeaders;
 use crate::audit::AuditTarget;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::Rule;
 use crate::{Api, Error};
 
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_cluster(Role::Admin),
+        parameters: &[parameter::OF_READS],
+        answers: &[Success::json::<AppList>(200, "Apps without their secrets, ordered by ID.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/apps", |method| on(method, list)).named("listApps", "List apps")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("app.create"),
+        description: "The response has the secret of the app, which no later response shows.",
+        body: Some(Content::of::<AppBody>(r#"{"id":"4711","client_events":true}"#).optional()),
+        answers: &[Success::json::<AppDetails>(201, "The new app.")],
+        failures: &[failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/apps", |method| on(method, create)).named("createApp", "Create an app")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin),
+        parameters: &[parameter::APP_ID, parameter::OF_READS],
+        answers: &[Success::json::<AppDetails>(200, "The app without its secret.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("GET", "/v1/apps/{id}", |method| on(method, get)).named("getApp", "Show an app")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("app.update"),
+        parameters: &[parameter::APP_ID],
+        description: "Changes the fields in the body, except for the ID and the secret.",
+        body: Some(Content::of::<AppBody>(r#"{"connections_max":5000}"#)),
+        answers: &[Success::json::<AppDetails>(200, "The changed app without its secret.")],
+        failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("PATCH", "/v1/apps/{id}", |method| on(method, update)).named("updateApp", "Change an app")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("app.remove"),
+        parameters: &[parameter::APP_ID],
+        description: "Closes the clients of the app, and removes its keys and webhooks.",
+        answers: &[Success::empty(204, "The app is removed.")],
+        failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("DELETE", "/v1/apps/{id}", |method| on(method, remove)).named("removeApp", "Remove an app")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("app.rotate"),
+        parameters: &[parameter::APP_ID],
+        body: Some(Content::of::<RotateBody>(r#"{"grace_ms":600000}"#).optional()),
+        answers: &[Success::json::<AppDetails>(200, "The app with its new secret.")],
+        failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("POST", "/v1/apps/{id}/rotate", |method| on(method, rotate))
+            .named("rotateAppSecret", "Replace the secret of an app")
+    },
+];
+
 /// `POST /v1/apps`
-pub(crate) async fn create(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
+async fn create(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
     let body: AppBody = request::json_or_default(request, &api.limits).await?;
     let app = fields::created(&body, clock::wall_ms())?;
     target.set(&*app.id);
@@ -33,21 +88,21 @@ pub(crate) async fn create(State(api): State<Api>, target: AuditTarget, request:
 }
 
 /// `GET /v1/apps`: every process has all apps.
-pub(crate) async fn list(State(api): State<Api>, query: Query) -> Result<Response, Error> {
+async fn list(State(api): State<Api>, query: Query) -> Result<Response, Error> {
     let (apps, revision, headers) = read(&api, &query).await?;
     let apps = apps.iter().map(|app| fields::details(app)).collect();
     Ok(headers.json(StatusCode::OK, &AppList { apps, revision }))
 }
 
 /// `GET /v1/apps/{id}`
-pub(crate) async fn get(State(api): State<Api>, id: Segment, query: Query) -> Result<Response, Error> {
+async fn get(State(api): State<Api>, id: Segment, query: Query) -> Result<Response, Error> {
     let (apps, revision, headers) = read(&api, &query).await?;
     let app = apps.get(id.text()).ok_or_else(|| missing(&id, revision))?;
     Ok(headers.json(StatusCode::OK, &fields::details(app)))
 }
 
 /// `PATCH /v1/apps/{id}`
-pub(crate) async fn update(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
+async fn update(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
     let body: AppBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
     let app = fields::updated(changeable(&api, &id).await?, &body)?;
     check_destinations(&api, &body).await?;
@@ -55,14 +110,14 @@ pub(crate) async fn update(State(api): State<Api>, id: Segment, request: Request
 }
 
 /// `POST /v1/apps/{id}/rotate`
-pub(crate) async fn rotate(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
+async fn rotate(State(api): State<Api>, id: Segment, request: Request) -> Result<Response, Error> {
     let body: RotateBody = request::json_or_default(request, &api.limits).await?;
     let app = fields::rotated(changeable(&api, &id).await?, &body, clock::wall_ms())?;
     Ok(answer(StatusCode::OK, &with_secret(&store(&api, app).await?)))
 }
 
 /// `DELETE /v1/apps/{id}`
-pub(crate) async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
+async fn remove(State(api): State<Api>, id: Segment) -> Result<Response, Error> {
     let app = changeable(&api, &id).await?;
     let revision = commit(&api, DirectoryRequest::RemoveApp(app.id)).await?;
     Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))

@@ -8,27 +8,40 @@ use std::time::Duration;
 use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
+use axum::routing::on;
+use switchboard_directory::Role;
 use switchboard_directory::scope;
 use switchboard_push::{Order, PushRefused, PushReport, Target};
 use switchboard_wire::http::{PushBody, UserPushed, UsersPushAnswer, UsersPushBody};
 
 use super::{Outcome, RESOLVE, check_data, message_id, order, outcome_label, within_or_timeout};
-use crate::access::{Caller, Tenant};
 use crate::answer::RevisionHeaders;
+use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::routes::push::IDEMPOTENCY;
+use crate::rule::{Reach, Rule};
 use crate::{Api, ApiLimits, Error};
 
 /// Outcome for a user that the key of the caller does not reach.
 const FORBIDDEN: &str = "forbidden";
 
+pub(crate) const ROUTES: &[Route] = &[Route {
+    rule: Rule::of_app(Role::Push, Reach::Request),
+    parameters: &[parameter::CACHED, IDEMPOTENCY],
+    body: Some(Content::of::<UsersPushBody>(
+        r#"{"users":["alice","bob"],"event":"news","data":{"title":"Doors open at 8"}}"#,
+    )),
+    answers: &[Success::json::<UsersPushAnswer>(200, "Result for each user.")],
+    failures: &[failure::KEY_REUSED, failure::TIMEOUT],
+    ..Route::new("POST", "/v1/users:push", |method| on(method, to_users))
+        .named("pushToUsers", "Push to a list of users")
+}];
+
 /// `POST /v1/users:push`
-pub(super) async fn to_users(
-    State(api): State<Api>,
-    caller: Caller,
-    query: Query,
-    request: Request,
-) -> Result<Response, Error> {
+async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
     let id = message_id(request.headers(), &[&caller.tenant.stored("users")])?;
     let bytes_max = api.limits.push_bytes_max + api.limits.lookup_bytes_max;

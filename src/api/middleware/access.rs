@@ -1,66 +1,33 @@
 //! Access to the API: who may call which route, for which users and topics.
 //!
-//! `rules` has one rule for each route. The middleware applies it before a handler runs. Handlers
+//! The middleware applies the rule of a route before its handler runs. Handlers
 //! check only the users and topics in queries and bodies, with the `Caller` of the request. Its
 //! `Tenant` turns names from outside into the stored names of one app.
 
 mod browsers;
-mod caller;
 mod connections;
-mod credentials;
-mod rights;
-pub(super) mod rules;
-mod tenant;
+pub(crate) mod credentials;
+
+use std::sync::Arc;
 
 use axum::extract::{FromRequestParts, MatchedPath, Request, State};
-use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use switchboard_directory::scope;
+use switchboard_directory::{Role, scope};
 use switchboard_wire::http::ErrorCode;
 
-pub(super) use caller::Caller;
-pub(super) use connections::check_connection;
-pub(super) use credentials::end_of_key;
-pub(crate) use rights::Rights;
-pub(super) use rights::rights;
-pub(super) use tenant::{IgnoredApp, Tenant};
+pub(crate) use connections::check_connection;
+pub(crate) use credentials::end_of_key;
 
-use super::audit::{AuditTarget, AuditedRequest};
-use super::{Api, Error};
+use super::unrouted;
+use crate::audit::{AuditTarget, AuditedRequest};
+use crate::extract::caller::Caller;
 use crate::extract::request::{self, Segment};
-use rules::{Access, Reach, Rule, RuleMissing};
-
-/// Whether requests need a key.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum KeyPolicy {
-    /// No request needs a key, and keys in requests are ignored.
-    #[default]
-    Ignored,
-    /// A request with a known key has the rights of the key, and every other request all rights.
-    /// Callers get their keys one by one under this policy.
-    Accepted,
-    /// Every request needs a valid key.
-    Required,
-}
-
-/// Policy for callers of the API.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct AccessPolicy {
-    /// Whether requests need a key.
-    pub keys: KeyPolicy,
-    /// Whether `/livez` and `/readyz` need no key.
-    pub open_health: bool,
-    /// Whether `/metrics` needs no key.
-    pub open_metrics: bool,
-}
-
-impl Default for AccessPolicy {
-    fn default() -> Self {
-        Self { keys: KeyPolicy::default(), open_health: true, open_metrics: true }
-    }
-}
+use crate::extract::tenant;
+use crate::route::RouteTable;
+use crate::rule::{Access, Reach, Rule};
+use crate::{AccessPolicy, Api, Error, KeyPolicy};
 
 /// Extension of a request that arrived over an authenticated stream between processes. Such a
 /// request has all rights: the process that sent it has checked its caller.
@@ -69,25 +36,26 @@ pub struct TrustedProcess;
 
 /// Applies the rule of the route to every request, and reports control and admin requests to the
 /// audit log.
-pub(super) async fn check(State(api): State<Api>, request: Request, next: Next) -> Response {
-    let Some(route) = request.extensions().get::<MatchedPath>().cloned() else {
+pub(crate) async fn check(
+    State((api, table)): State<(Api, Arc<RouteTable>)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Some(path) = request.extensions().get::<MatchedPath>() else {
         // Without a route, only the answer 404 follows.
         return next.run(request).await;
     };
-    let rule = match rules::find(route.as_str(), request.method()) {
-        Ok(rule) => rule,
-        Err(RuleMissing::Method) => {
-            return super::no_method(request.method().clone(), request.uri().clone()).await;
-        }
-        Err(RuleMissing::Route) => return without_rule(route.as_str()).into_response(),
+    let Some(route) = table.find(path.as_str(), request.method()) else {
+        return unrouted::no_method(&table, request.method(), request.uri());
     };
+    let rule = &route.rule;
     let (mut parts, body) = request.into_parts();
     if let Err(refused) = browsers::check(&api.limits, &parts) {
         return refused.into_response();
     }
     let is_needed =
         !rule.action.is_empty() || rule.reach == Reach::Connection || api.limits.access.keys != KeyPolicy::Ignored;
-    let segment = match rule.names_an_object() && is_needed {
+    let segment = match route.path.contains('{') && is_needed {
         true => Segment::from_request_parts(&mut parts, &()).await.ok(),
         false => None,
     };
@@ -112,18 +80,11 @@ pub(super) async fn check(State(api): State<Api>, request: Request, next: Next) 
     }
 }
 
-/// Error for a route that nobody may call, because the table of rules lacks it.
-fn without_rule(route: &str) -> Error {
-    tracing::error!(route, "the route has no access rule, so it can't be called");
-    let why = format!("{route} has no access rule, which is a defect of this version; nothing was done");
-    Error::new(ErrorCode::Unavailable, why).temporary(false).status(StatusCode::INTERNAL_SERVER_ERROR)
-}
-
 /// Finds the caller of a request by its key.
 fn identify(api: &Api, rule: &Rule, parts: &Parts) -> Result<Caller, Error> {
     let AccessPolicy { keys, open_health, open_metrics } = api.limits.access;
     let is_open = match rule.access {
-        Access::Open => true,
+        Access::Open | Access::Pusher => true,
         Access::Health => open_health,
         Access::Metrics => open_metrics,
         Access::Role(_) => false,
@@ -132,7 +93,7 @@ fn identify(api: &Api, rule: &Rule, parts: &Parts) -> Result<Caller, Error> {
         return Ok(Caller::default());
     }
     let key = credentials::key_of(&parts.headers)
-        .and_then(|text| credentials::find(&*api.backend, text, rule.serves_recovery()));
+        .and_then(|text| credentials::find(&*api.backend, text, rule.serves_recovery));
     match key {
         Ok(key) => Ok(Caller::new(key)),
         Err(_) if keys == KeyPolicy::Accepted => Ok(Caller::default()),
@@ -171,7 +132,7 @@ async fn check_reach(api: &Api, rule: &Rule, caller: &Caller, segment: Option<&S
         (Reach::User, Some(user)) => caller.check_user(user.text()),
         (Reach::Topic, Some(topic)) => caller.check_subscribers(topic.text()),
         // A lookup checks the app of its result, so a cached one needs no majority.
-        (Reach::Connection, _) if rule.method == "GET" && !caller.is_limited_to_users() => Ok(()),
+        (Reach::Connection, _) if rule.access == Access::Role(Role::Read) && !caller.is_limited_to_users() => Ok(()),
         (Reach::Connection, Some(connection)) => {
             let Some(id) = request::connection(connection.text())? else { return Ok(()) };
             if check_connection(api, caller, id).await? {

@@ -11,9 +11,9 @@ use switchboard_push::Target;
 use switchboard_push::view::FreshnessError;
 use switchboard_wire::http::{APP_HEADER, ErrorCode};
 
-use super::Caller;
-use super::rules::{Access, Rule, Tenancy};
-use crate::extract::request::{self, Query};
+use super::caller::Caller;
+use super::request::{self, Query};
+use crate::rule::{Access, Rule, Tenancy};
 use crate::{Api, Error};
 
 /// App of a request. A request that names none belongs to the default app.
@@ -30,7 +30,7 @@ impl Tenant {
     }
 
     /// App of a stored name.
-    pub(super) fn of(stored: &str) -> Self {
+    pub(crate) fn of(stored: &str) -> Self {
         Self(scope::app_of(stored).map(Arc::from))
     }
 
@@ -123,9 +123,9 @@ async fn catch_up(api: &Api) -> Result<(), Error> {
 }
 
 /// Finds the app of a request, and checks that the caller may use the route in this app.
-pub(super) async fn select(api: &Api, rule: &Rule, caller: &Caller, parts: &mut Parts) -> Result<Tenant, Error> {
+pub(crate) async fn select(api: &Api, rule: &Rule, caller: &Caller, parts: &mut Parts) -> Result<Tenant, Error> {
     let forbidden = |why: String| Err(Error::new(ErrorCode::Forbidden, why));
-    let (own, tenancy) = (&caller.tenant, rule.tenancy());
+    let (own, tenancy) = (&caller.tenant, rule.tenancy);
     match (tenancy, own.app()) {
         (Tenancy::Cluster | Tenancy::AllApps, Some(app)) => {
             return forbidden(format!("this route concerns the whole cluster, and the key belongs to the app {app}"));

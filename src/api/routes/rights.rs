@@ -3,13 +3,16 @@
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
+use axum::routing::on;
 use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_wire::http::{InApp, KeyDetails};
 
-use super::{KeyPolicy, credentials};
-use crate::routes::keys;
-use crate::{Api, Error, answer};
+use super::keys;
+use crate::middleware::access::credentials;
+use crate::route::{Route, Success, failure};
+use crate::rule::{Access, Rule};
+use crate::{Api, Error, KeyPolicy, answer};
 
 /// Rights of a caller.
 #[derive(Debug, Serialize, JsonSchema)]
@@ -28,9 +31,17 @@ enum KeyUse {
     Ignored,
 }
 
+pub(crate) const ROUTES: &[Route] = &[Route {
+    rule: Rule::of_process(Access::Open),
+    answers: &[Success::json::<Rights>(200, "Use of keys in this process, and the key of the request.")],
+    failures: &[failure::UNAUTHORIZED],
+    ..Route::new("GET", "/v1/access", |method| on(method, rights))
+        .named("getAccess", "Describe the rights of the caller")
+}];
+
 /// `GET /v1/access`: whether this process needs keys, and the key of the request. The route is
 /// open, so that a caller without a key learns that it needs one.
-pub(crate) async fn rights(State(api): State<Api>, headers: HeaderMap) -> Result<Response, Error> {
+async fn rights(State(api): State<Api>, headers: HeaderMap) -> Result<Response, Error> {
     let policy = api.limits.access.keys;
     let find = || credentials::key_of(&headers).and_then(|text| credentials::find(&*api.backend, text, true));
     let key = match policy {

@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use switchboard_directory::{ApiKey, ConnectionId, Role, scope};
 use switchboard_wire::http::ErrorCode;
 
-use super::Tenant;
+use super::tenant::Tenant;
 use crate::Error;
 use crate::pattern::Pattern;
 
@@ -25,13 +25,13 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(super) fn new(key: Arc<ApiKey>) -> Self {
+    pub(crate) fn new(key: Arc<ApiKey>) -> Self {
         let parsed = |patterns: &[Arc<str>]| patterns.iter().map(|text| Pattern::new(text)).collect();
         Self { users: parsed(&key.users), topics: parsed(&key.topics), tenant: Tenant::of(&key.name), key: Some(key) }
     }
 
     /// Caller that the middleware has found.
-    pub(super) fn of(parts: &Parts) -> Result<&Self, Error> {
+    pub(crate) fn of(parts: &Parts) -> Result<&Self, Error> {
         parts.extensions.get::<Self>().ok_or_else(|| {
             // The middleware has not seen the request. Then the request must not have all rights.
             let why = "the caller of this request was not checked, which is a defect of this version";
@@ -49,12 +49,12 @@ impl Caller {
     }
 
     /// Whether the key is limited to some users.
-    pub(super) fn is_limited_to_users(&self) -> bool {
+    pub(crate) fn is_limited_to_users(&self) -> bool {
         !self.users.is_empty()
     }
 
     /// Checks that the key has a role.
-    pub(super) fn check_role(&self, role: Role) -> Result<(), Error> {
+    pub(crate) fn check_role(&self, role: Role) -> Result<(), Error> {
         let Some(key) = &self.key else { return Ok(()) };
         if key.roles.iter().any(|has| has.includes(role)) {
             return Ok(());
@@ -79,7 +79,7 @@ impl Caller {
     }
 
     /// Checks that the key reaches the user of a connection. The error does not name the user.
-    pub(super) fn check_owner(&self, connection: ConnectionId, user: &str) -> Result<(), Error> {
+    pub(crate) fn check_owner(&self, connection: ConnectionId, user: &str) -> Result<(), Error> {
         let refused = |_| self.refused(&format!("does not reach the user of the connection {connection}"));
         self.check_user(user).map_err(refused)
     }

@@ -10,7 +10,7 @@ use switchboard_runtime::clock;
 use switchboard_wire::http::ErrorCode;
 use tokio::time::sleep;
 
-use super::Caller;
+use crate::extract::caller::Caller;
 use crate::{Backend, Error};
 
 /// Header for callers whose `Authorization` is for a proxy.
@@ -23,7 +23,7 @@ const BEARER: &[u8] = b"bearer";
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 
 /// Whether the headers have a key, valid or not.
-pub(super) fn has_key(headers: &HeaderMap) -> bool {
+pub(crate) fn has_key(headers: &HeaderMap) -> bool {
     keys_in(headers).next().is_some()
 }
 
@@ -35,7 +35,7 @@ fn keys_in(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
 }
 
 /// Text of the one key in the headers.
-pub(super) fn key_of(headers: &HeaderMap) -> Result<&str, Error> {
+pub(crate) fn key_of(headers: &HeaderMap) -> Result<&str, Error> {
     let mut keys = keys_in(headers);
     let Some(key) = keys.next() else {
         return Err(unauthorized("this request needs a key; send it as `Authorization: Bearer KEY`"));
@@ -56,7 +56,7 @@ fn bearer(value: &HeaderValue) -> Option<&[u8]> {
 
 /// Finds a valid key by its text. For a route that `serves_recovery`, a node that runs alone takes
 /// the keys on its disk.
-pub(super) fn find(backend: &dyn Backend, text: &str, serves_recovery: bool) -> Result<Arc<ApiKey>, Error> {
+pub(crate) fn find(backend: &dyn Backend, text: &str, serves_recovery: bool) -> Result<Arc<ApiKey>, Error> {
     let hash = KeyHash::of(text);
     let key = match backend.key(&hash) {
         Ok(known) => known.ok_or_else(unknown)?,

@@ -10,8 +10,7 @@ use axum::http::{HeaderMap, Method};
 use switchboard_runtime::net::http::ListenerAddress;
 use switchboard_wire::http::ErrorCode;
 
-use super::KeyPolicy;
-use crate::{ApiLimits, Error, Origin};
+use crate::{ApiLimits, Error, KeyPolicy, Origin};
 
 /// Refuses a request that a browser sends for a page of an origin that is not allowed.
 pub(super) fn check(limits: &ApiLimits, parts: &Parts) -> Result<(), Error> {

@@ -7,8 +7,8 @@ use switchboard_directory::{ConnectionId, Role};
 use switchboard_push::view::{FreshnessError, LINEARIZE_MAX, LocatedConnection, View};
 use switchboard_wire::http::{Applied, ErrorCode};
 
-use super::Caller;
-use super::rules::Access;
+use crate::extract::caller::Caller;
+use crate::rule::Access;
 use crate::{Api, Error};
 
 /// Checks that the key reaches the user of a connection. Returns `false` if the app has no

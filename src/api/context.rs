@@ -1,0 +1,143 @@
+//! State of all handlers, and their requests to the directory.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use bytes::Bytes;
+use switchboard_deadline::Deadline;
+use switchboard_directory::{Directory, KeyHash};
+use switchboard_runtime::net::LogThrottle;
+use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::http::{Applied, ErrorCode};
+use switchboard_wire::peer::{Answer, Failure};
+use switchboard_wire::request::DirectoryRequest;
+use tokio::sync::Semaphore;
+
+use crate::{ApiLimits, Backend, Error, shares, telemetry, token_bucket};
+
+/// Interval between log lines about refused strangers, and about records that were not stored.
+const STRANGERS_EVERY: Duration = Duration::from_secs(1);
+
+/// Requests that the audit log waits for, and their process.
+#[derive(Debug)]
+pub(super) struct AuditLog {
+    /// Name of this process in records, such as `node 2`.
+    pub(crate) name: Arc<str>,
+    /// Requests end here even if their callers disconnect, because they may have taken effect.
+    pub(crate) requests: TaskSet,
+    pub(crate) strangers: Arc<LogThrottle>,
+    pub(crate) losses: Arc<LogThrottle>,
+}
+
+impl AuditLog {
+    /// Creates the log of a process. `role` and `id` are those of [`Backend::info`].
+    fn new(role: &str, id: &str) -> Self {
+        let role = if role == "directory" { "node" } else { role };
+        Self {
+            name: format!("{role} {id}").into(),
+            requests: TaskSet::new("requests for the audit log"),
+            strangers: Arc::new(LogThrottle::every(STRANGERS_EVERY)),
+            losses: Arc::new(LogThrottle::every(STRANGERS_EVERY)),
+        }
+    }
+}
+
+/// State of all handlers.
+#[derive(Clone)]
+pub(crate) struct Api {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) limits: Arc<ApiLimits>,
+    /// Permits for open watches.
+    pub(crate) watches: Arc<shares::Shares>,
+    /// Permits for requests that wait for the leader.
+    pub(crate) asks: Arc<Semaphore>,
+    /// Budget for large bodies.
+    pub(crate) bodies: Arc<shares::Shares>,
+    /// Value of the label `process` in metrics.
+    pub(crate) process: Arc<str>,
+    pub(crate) rates: Arc<token_bucket::Rates<KeyHash>>,
+    /// Rates of events, by app.
+    pub(crate) event_rates: Arc<token_bucket::Rates<Arc<str>>>,
+    pub(crate) audit: Arc<AuditLog>,
+    /// Limits the log lines about failed pushes of goim's services.
+    pub(crate) goim_failures: Arc<LogThrottle>,
+    /// OpenAPI description, made at the first request.
+    pub(crate) description: Arc<OnceLock<Bytes>>,
+}
+
+impl Api {
+    pub(crate) fn new(backend: Arc<dyn Backend>, limits: ApiLimits) -> Self {
+        let info = backend.info();
+        Self {
+            backend,
+            watches: shares::Shares::within(limits.watches_max, limits.listener.connections_max / 2),
+            asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
+            bodies: shares::Shares::new(limits.bodies_bytes_max),
+            limits: Arc::new(limits),
+            process: telemetry::process_name(&info.role, &info.id),
+            rates: Arc::default(),
+            event_rates: Arc::default(),
+            audit: Arc::new(AuditLog::new(&info.role, &info.id)),
+            goim_failures: Arc::default(),
+            description: Arc::default(),
+        }
+    }
+
+    /// Sends a request to the directory. Renewals of leases need no permit.
+    pub(crate) async fn ask(&self, request: DirectoryRequest) -> Result<Answer, Error> {
+        let _place = match request {
+            DirectoryRequest::Renew { .. } => None,
+            _ => Some(self.asks.try_acquire().map_err(|_| too_many_wait())?),
+        };
+        let is_change = matches!(request, DirectoryRequest::Change(_));
+        let within = if is_change { self.limits.change_timeout } else { self.limits.ask_timeout };
+        self.answered(within, self.backend.ask(request)).await
+    }
+
+    async fn answered(
+        &self,
+        within: Duration,
+        asked: impl Future<Output = Result<Answer, Failure>>,
+    ) -> Result<Answer, Error> {
+        match Deadline::after(within).limit(asked).await {
+            Ok(Ok(answer)) => Ok(answer),
+            Ok(Err(failure)) => Err(Error::of_write(&failure).leader(self.leader_api(&failure).await)),
+            Err(_) => {
+                Err(Error::new(ErrorCode::Timeout, "no answer from the leader in time").applied(Applied::Unknown))
+            }
+        }
+    }
+
+    /// Whether this process holds the complete state. A gateway's replica is not complete.
+    pub(crate) fn holds_state(&self) -> bool {
+        self.backend.state().is_some()
+    }
+
+    /// Copy of the state, in a process that holds it.
+    pub(crate) fn state(&self) -> Directory {
+        self.backend.state().expect("a process that holds the state goes on to")
+    }
+
+    /// API address of the leader that a failure names.
+    async fn leader_api(&self, failure: &Failure) -> Option<String> {
+        let Failure::NotLeader { leader: Some((id, _)) } = failure else { return None };
+        match Deadline::after(self.limits.read_timeout).limit(self.backend.ask(DirectoryRequest::Cluster)).await {
+            Ok(Ok(Answer::Cluster(cluster))) => cluster.members.into_iter().find(|m| m.id == *id).map(|m| m.api),
+            _ => None,
+        }
+    }
+}
+
+fn too_many_wait() -> Error {
+    let why = "too many requests wait for the leader; nothing was done, try again";
+    Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond("leader_requests_max")
+}
+
+/// Error for an answer of the wrong type: the versions of the two processes are incompatible.
+pub(crate) fn unexpected(answer: &Answer) -> Error {
+    tracing::error!(?answer, "the directory sent an answer of the wrong type");
+    Error::new(
+        ErrorCode::Unavailable,
+        "the directory sent an answer of the wrong type; its version may be incompatible",
+    )
+}

@@ -1,0 +1,36 @@
+//! Answers to requests for which there is no route.
+
+use axum::http::{Method, StatusCode, Uri, header};
+use axum::response::{IntoResponse, Response};
+use switchboard_wire::http::ErrorCode;
+
+use crate::Error;
+use crate::route::RouteTable;
+use crate::rule::is_goim_path;
+
+pub(crate) fn no_path(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
+    match is_goim_path(uri.path()) {
+        true => as_goim(table, method, uri),
+        false => Error::new(ErrorCode::NotFound, format!("there is no route {}", uri.path())).into_response(),
+    }
+}
+
+pub(crate) fn no_method(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
+    if is_goim_path(uri.path()) { as_goim(table, method, uri) } else { Error::no_method(method, uri).into_response() }
+}
+
+/// Answer for another method or path, as gin gives it: a route with a slash at its end leads to the
+/// route.
+fn as_goim(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
+    let is_route = |path: &&str| table.find(path, method).is_some();
+    let Some(path) = uri.path().strip_suffix('/').filter(is_route) else {
+        return (StatusCode::NOT_FOUND, [(header::CONTENT_TYPE, "text/plain")], "404 page not found").into_response();
+    };
+    // After a 301, clients would send a POST as a GET.
+    let status = match *method {
+        Method::GET => StatusCode::MOVED_PERMANENTLY,
+        _ => StatusCode::TEMPORARY_REDIRECT,
+    };
+    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    (status, [(header::LOCATION, format!("{path}{query}"))]).into_response()
+}

@@ -1,0 +1,458 @@
+//! Tables of the imports that are allowed between the parts of each package.
+
+use crate::report;
+use crate::source::{climbs, depth, imports, part_of, read, sources};
+use crate::words::Where;
+
+/// Parts of the program that each part may import. A part stands below all parts that import it.
+/// The folders of `src/` with a Cargo.toml are packages; their manifests say what they may import.
+const ARROWS: [(&str, &[&str]); 9] = [
+    ("shutdown", &[]),
+    // Compares what nodes and gateways show, in tests.
+    ("agreement", &[]),
+    // Verbs that work on the files of a node that does not run.
+    ("cli", &["shutdown"]),
+    ("config", &[]),
+    ("roles", &["cli", "config", "shutdown"]),
+    ("command_line", &["cli", "config", "roles"]),
+    // For jepsen/fuzz and for tests.
+    ("fuzz", &["command_line", "config"]),
+    ("process_list", &["command_line"]),
+    ("main", &["command_line", "process_list"]),
+];
+
+/// Parts of `src/runtime/` that each part may import.
+const RUNTIME_ARROWS: [(&str, &[&str]); 12] = [
+    ("simulation", &[]),
+    ("clock", &["simulation"]),
+    ("threads", &["simulation"]),
+    ("chance", &[]),
+    ("lock", &[]),
+    ("task_set", &["lock"]),
+    ("expiring_map", &["chance"]),
+    ("keyed_queue", &["chance"]),
+    ("text_file", &["threads"]),
+    ("secret_file", &["text_file"]),
+    ("secrets", &["chance", "lock", "secret_file", "text_file"]),
+    ("net", &["chance", "clock", "lock", "secrets", "simulation", "text_file", "threads"]),
+];
+
+/// Parts of `src/gateway/` that each part may import.
+const GATEWAY_ARROWS: [(&str, &[&str]); 25] = [
+    ("delivery_results", &[]),
+    ("feed", &[]),
+    ("lease", &[]),
+    ("metrics", &[]),
+    ("tokens", &[]),
+    ("settings", &["tokens"]),
+    ("replica", &["metrics", "settings"]),
+    ("transport", &["settings"]),
+    ("connection", &["delivery_results", "lease", "metrics", "settings", "tokens", "transport"]),
+    ("destinations", &["replica"]),
+    ("table", &["connection"]),
+    ("upstream", &["connection", "metrics", "replica", "settings", "tokens"]),
+    ("delivery", &["connection", "delivery_results", "lease", "metrics", "replica", "settings", "table"]),
+    ("presence", &["connection", "lease", "replica", "table"]),
+    ("probe", &["lease", "replica", "table"]),
+    ("session", &["connection", "lease", "metrics", "settings", "table"]),
+    ("peers", &["connection", "delivery", "lease", "metrics", "presence", "replica", "session", "settings", "table"]),
+    ("readiness", &["lease", "replica", "session", "settings", "table"]),
+    (
+        "admission",
+        &["connection", "lease", "metrics", "peers", "readiness", "replica", "settings", "table", "tokens", "upstream"],
+    ),
+    ("backend", &["delivery", "feed", "peers", "readiness", "replica", "settings"]),
+    ("removed_apps", &["connection", "delivery", "peers"]),
+    (
+        "driver",
+        &[
+            "admission",
+            "connection",
+            "metrics",
+            "peers",
+            "replica",
+            "session",
+            "settings",
+            "table",
+            "tokens",
+            "transport",
+            "upstream",
+        ],
+    ),
+    ("drain", &["driver", "session"]),
+    (
+        "protocol",
+        &[
+            "admission",
+            "connection",
+            "driver",
+            "metrics",
+            "peers",
+            "presence",
+            "replica",
+            "session",
+            "settings",
+            "tokens",
+            "transport",
+            "upstream",
+        ],
+    ),
+    (
+        "lifecycle",
+        &[
+            "admission",
+            "backend",
+            "delivery",
+            "destinations",
+            "drain",
+            "driver",
+            "lease",
+            "metrics",
+            "peers",
+            "presence",
+            "probe",
+            "protocol",
+            "readiness",
+            "removed_apps",
+            "replica",
+            "session",
+            "settings",
+            "table",
+        ],
+    ),
+];
+
+/// Parts of `src/api/` that each part may import.
+const API_ARROWS: [(&str, &[&str]); 30] = [
+    ("answer", &[]),
+    ("app_metrics", &[]),
+    ("courier", &[]),
+    ("nodes", &[]),
+    ("pattern", &[]),
+    ("policy", &[]),
+    ("process_metrics", &[]),
+    ("rule", &[]),
+    ("shares", &[]),
+    ("signature", &[]),
+    ("spelling", &[]),
+    ("token_bucket", &[]),
+    ("backend", &["nodes"]),
+    ("error", &["answer"]),
+    ("limits", &["policy"]),
+    ("telemetry", &["process_metrics"]),
+    ("console", &["backend", "error"]),
+    ("context", &["backend", "error", "limits", "shares", "telemetry", "token_bucket"]),
+    ("marks", &["error"]),
+    ("pusher", &["app_metrics", "backend", "courier", "telemetry"]),
+    ("testing", &["backend"]),
+    ("extract", &["answer", "backend", "context", "error", "limits", "pattern", "rule", "shares", "spelling"]),
+    ("audit", &["backend", "context", "error", "extract", "policy", "rule", "telemetry"]),
+    ("route", &["context", "extract", "limits", "rule"]),
+    (
+        "middleware",
+        &[
+            "answer",
+            "audit",
+            "backend",
+            "context",
+            "error",
+            "extract",
+            "limits",
+            "policy",
+            "route",
+            "rule",
+            "spelling",
+            "telemetry",
+        ],
+    ),
+    (
+        "routes",
+        &[
+            "answer",
+            "app_metrics",
+            "audit",
+            "backend",
+            "context",
+            "courier",
+            "error",
+            "extract",
+            "limits",
+            "marks",
+            "middleware",
+            "nodes",
+            "policy",
+            "pusher",
+            "route",
+            "rule",
+            "shares",
+            "signature",
+            "spelling",
+            "telemetry",
+        ],
+    ),
+    (
+        "compat",
+        &[
+            "answer",
+            "app_metrics",
+            "audit",
+            "context",
+            "error",
+            "extract",
+            "limits",
+            "policy",
+            "pusher",
+            "route",
+            "routes",
+            "rule",
+            "spelling",
+        ],
+    ),
+    ("fuzz", &["answer", "compat", "error", "extract", "limits", "marks", "routes", "testing"]),
+    ("openapi", &["compat", "limits", "policy", "route", "routes", "rule"]),
+    ("catalog", &["answer", "compat", "context", "openapi", "route", "routes", "rule"]),
+];
+
+/// Parts of `src/node/` that each part may import.
+const NODE_ARROWS: [(&str, &[&str]); 23] = [
+    ("changes", &[]),
+    ("metrics", &[]),
+    ("log", &["changes", "metrics"]),
+    ("feed", &["changes", "log", "metrics"]),
+    ("leases", &["changes", "log"]),
+    ("webhook_secrets", &["leases", "log"]),
+    ("app_secrets", &["log"]),
+    ("gateway_versions", &["log"]),
+    ("app_upkeep", &["app_secrets", "gateway_versions", "leases", "log"]),
+    ("requests", &["app_secrets", "changes", "gateway_versions", "leases", "log", "webhook_secrets"]),
+    ("readiness", &["log", "requests"]),
+    ("streams", &["app_secrets", "changes", "leases", "log", "metrics", "requests"]),
+    ("webhooks", &["feed", "leases", "log", "webhook_secrets"]),
+    ("api", &["feed", "log", "readiness", "requests"]),
+    ("settings", &["app_upkeep", "changes", "log", "webhooks"]),
+    ("upkeep", &["leases", "log"]),
+    ("gauges", &["changes", "log"]),
+    ("destinations", &["log"]),
+    ("offline", &["changes", "log"]),
+    // For simulations, for jepsen/fuzz and for tests.
+    ("probe", &["log", "settings"]),
+    ("fuzz", &["log"]),
+    ("testing", &["changes", "feed", "log", "requests", "streams"]),
+    (
+        "assemble",
+        &[
+            "api",
+            "app_secrets",
+            "app_upkeep",
+            "changes",
+            "destinations",
+            "feed",
+            "gateway_versions",
+            "gauges",
+            "leases",
+            "log",
+            "probe",
+            "readiness",
+            "requests",
+            "settings",
+            "streams",
+            "upkeep",
+            "webhook_secrets",
+            "webhooks",
+        ],
+    ),
+];
+
+/// Parts of `src/push/` that each part may import.
+const PUSH_ARROWS: [(&str, &[&str]); 11] = [
+    ("view", &[]),
+    ("listeners", &["view"]),
+    ("key", &[]),
+    ("links", &[]),
+    ("order", &["view"]),
+    ("attempt", &["view"]),
+    ("parcel", &["order", "view"]),
+    ("deliver_url", &["attempt", "order", "view"]),
+    ("router", &["attempt", "deliver_url", "key", "links", "order", "parcel", "view"]),
+    ("broadcast", &["deliver_url", "key", "order", "router", "view"]),
+    ("detached", &["attempt", "key", "order", "router", "view"]),
+];
+
+/// Parts of `raft/` that each part may import, in the same order.
+const RAFT_ARROWS: [(&str, &[&str]); 33] = [
+    ("settings", &[]),
+    ("machine", &[]),
+    ("stream", &[]),
+    ("tasks", &[]),
+    ("runtime", &[]),
+    ("blocking", &[]),
+    ("damage", &[]),
+    ("log_throttle", &[]),
+    ("delays", &["settings"]),
+    ("counters", &["delays"]),
+    ("disk", &["settings"]),
+    ("status", &["disk", "settings"]),
+    ("entry", &["runtime", "settings"]),
+    ("layout", &["entry", "settings"]),
+    ("member_history", &["entry", "settings"]),
+    ("log", &["blocking", "counters", "damage", "disk", "entry", "layout", "settings"]),
+    ("simulation", &["blocking", "log"]),
+    ("snapshot", &["blocking", "damage", "disk", "entry", "layout", "machine", "member_history", "settings", "status"]),
+    ("apply", &["blocking", "counters", "disk", "entry", "machine", "member_history", "settings", "snapshot"]),
+    ("data_dir", &["counters", "disk", "entry", "log", "machine", "member_history", "settings", "snapshot"]),
+    ("leadership", &["apply", "entry", "settings"]),
+    ("compaction", &["apply", "counters", "settings"]),
+    ("elections", &["apply", "delays", "entry", "leadership", "log", "runtime", "settings", "tasks"]),
+    (
+        "net",
+        &[
+            "blocking",
+            "compaction",
+            "counters",
+            "disk",
+            "elections",
+            "entry",
+            "layout",
+            "log_throttle",
+            "settings",
+            "snapshot",
+            "stream",
+        ],
+    ),
+    ("propose", &["apply", "counters", "disk", "entry", "leadership", "settings"]),
+    ("reads", &["apply", "counters", "entry", "leadership", "net", "settings", "tasks"]),
+    (
+        "membership",
+        &["apply", "blocking", "data_dir", "disk", "entry", "leadership", "net", "settings", "status", "tasks"],
+    ),
+    (
+        "server",
+        &[
+            "apply",
+            "counters",
+            "entry",
+            "log",
+            "log_throttle",
+            "membership",
+            "net",
+            "reads",
+            "settings",
+            "snapshot",
+            "stream",
+            "tasks",
+        ],
+    ),
+    ("observer", &["apply", "counters", "entry", "leadership", "membership", "net", "settings", "status", "tasks"]),
+    ("offline", &["counters", "data_dir", "disk", "entry", "log", "machine", "member_history", "settings", "snapshot"]),
+    (
+        "start",
+        &[
+            "apply",
+            "blocking",
+            "compaction",
+            "counters",
+            "data_dir",
+            "disk",
+            "elections",
+            "log",
+            "machine",
+            "membership",
+            "net",
+            "settings",
+            "snapshot",
+            "stream",
+        ],
+    ),
+    (
+        "raft",
+        &[
+            "apply",
+            "compaction",
+            "counters",
+            "data_dir",
+            "disk",
+            "elections",
+            "leadership",
+            "log",
+            "machine",
+            "membership",
+            "net",
+            "observer",
+            "propose",
+            "reads",
+            "server",
+            "settings",
+            "snapshot",
+            "start",
+            "status",
+            "stream",
+            "tasks",
+        ],
+    ),
+    // For jepsen/fuzz and for tests.
+    ("fuzz", &["data_dir", "log", "net", "settings", "snapshot"]),
+];
+
+/// Table of arrows of one crate.
+struct Layers {
+    /// Folder of the crate's source. Its files and folders are the parts.
+    folder: &'static str,
+    arrows: &'static [(&'static str, &'static [&'static str])],
+    code: Where,
+}
+
+const LAYERS: [Layers; 7] = [
+    Layers { folder: "src/", arrows: &ARROWS, code: Where::All },
+    Layers { folder: "src/runtime/", arrows: &RUNTIME_ARROWS, code: Where::All },
+    // Tests of a part may use parts above it.
+    Layers { folder: "src/gateway/", arrows: &GATEWAY_ARROWS, code: Where::Shipped },
+    Layers { folder: "src/api/", arrows: &API_ARROWS, code: Where::Shipped },
+    Layers { folder: "src/node/", arrows: &NODE_ARROWS, code: Where::Shipped },
+    Layers { folder: "src/push/", arrows: &PUSH_ARROWS, code: Where::Shipped },
+    Layers { folder: "raft/src/", arrows: &RAFT_ARROWS, code: Where::Shipped },
+];
+
+#[test]
+fn arrows_point_down() {
+    report(&LAYERS.iter().flat_map(upward_imports).collect::<Vec<_>>());
+}
+
+/// Imports that the table of a crate does not allow, and entries of the table that point up.
+fn upward_imports(layers: &Layers) -> Vec<String> {
+    let Layers { folder, arrows, code } = layers;
+    let mut findings = Vec::new();
+    for (position, (part, below)) in arrows.iter().enumerate() {
+        let upward = below.iter().filter(|name| !arrows[..position].iter().any(|(lower, _)| lower == *name));
+        findings.extend(upward.map(|name| format!("the table lets {part} import {name}, which is not below it")));
+    }
+    let root = read(&format!("{folder}lib.rs"));
+    for source in sources() {
+        let is_checked = |line| *code == Where::All || !source.is_test(line);
+        let Some(part) = part_of(&source.path, folder).filter(|_| is_checked(0)) else { continue };
+        let Some((_, below)) = arrows.iter().find(|(name, _)| *name == part) else {
+            findings.push(format!("{}: {part} has no place in the table of arrows", source.path));
+            continue;
+        };
+        for (line, name) in imports(&source.code).into_iter().filter(|(line, _)| is_checked(*line)) {
+            let name = home_of(name, &root);
+            if name != part && !below.contains(&name) {
+                findings.push(format!("{}:{line}: {part} must not import {name}", source.path));
+            }
+        }
+        for (line, steps) in climbs(&source.code).into_iter().filter(|(line, _)| is_checked(*line)) {
+            if steps >= depth(&source.path, folder) + usize::from(source.is_test(line) && !source.is_test(0)) {
+                findings
+                    .push(format!("{}:{line}: name other parts by crate::, so that the arrow is seen", source.path));
+            }
+        }
+    }
+    findings
+}
+
+/// Part from which the root of a package imports a name; otherwise the name itself.
+fn home_of<'a>(name: &'a str, root: &'a str) -> &'a str {
+    let paths = root.split("use ").skip(1).filter_map(|rest| rest.split_once(';')?.0.split_once("::"));
+    let has_name = |names: &str| names.split(|c: char| !c.is_alphanumeric() && c != '_').any(|own| own == name);
+    let mut homes = paths.filter(|(_, names)| has_name(names) && !root.contains(&format!("mod {name};")));
+    homes.next().map_or(name, |(home, _)| home)
+}
