@@ -2,6 +2,7 @@
 //! names a connection.
 
 mod clients;
+mod life_cycle;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};

@@ -7,6 +7,7 @@ mod archive;
 mod command_line;
 mod requests;
 pub mod rolling;
+mod rust_paths;
 mod state;
 mod storage;
 mod tokens;
