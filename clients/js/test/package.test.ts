@@ -30,6 +30,11 @@ test('the committed build is that of the source', () => {
   assert.deepEqual(files('dist'), files('target/dist'), 'run npm run build, and commit dist/');
 });
 
+test('the package has its licence', () => {
+  const report = execFileSync('npm', ['pack', '--dry-run', '--json', '--ignore-scripts'], { encoding: 'utf8' });
+  assert.match(report, /"path": "LICENSE"/);
+});
+
 test('the package is an ES module and a CommonJS module', () => {
   const commonJs = createRequire(import.meta.url)('switchboard-client') as object;
   const names = ['Subscription', 'Switchboard', 'SwitchboardError'];
