@@ -32,6 +32,7 @@ mod lasting_faults;
 mod limits;
 mod links;
 mod logout;
+mod manual;
 mod members;
 mod odd_texts;
 mod old_gateways;

@@ -1,0 +1,45 @@
+//! Links and commands of the manual, checked by the scripts in this folder.
+
+use std::time::Duration;
+
+use switchboard_test_kit::{installed, skip, skip_unsupported};
+use tokio::process::Command;
+
+use crate::harness::packages::{NODE_LIBRARIES, project_file};
+
+/// Exit code of a script that can't run on this machine.
+const CANNOT_RUN: i32 = 77;
+
+/// Time limit of a script, above the one that it sets for itself.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(360);
+
+/// Runs a script. `leave_out` gets the reason if the script can't run.
+async fn run_script(name: &str, arguments: &[&str], leave_out: fn(&str)) {
+    let Some(python) = installed("python3") else { return };
+    let mut command = Command::new(python);
+    command.arg("-B").arg(project_file("tests/cluster/manual").join(name)).args(arguments).kill_on_drop(true);
+    let output = tokio::time::timeout(SCRIPT_TIMEOUT, command.output()).await.unwrap().unwrap();
+    let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.code() == Some(CANNOT_RUN) {
+        leave_out(text.trim());
+    } else {
+        assert!(output.status.success(), "{text}");
+    }
+}
+
+#[tokio::test]
+async fn links_and_anchors_exist_and_the_index_lists_every_page() {
+    run_script("links.py", &[], skip).await;
+}
+
+#[tokio::test]
+async fn the_readme_and_getting_started_work_as_printed() {
+    if ["unshare", "bash", "curl", "npx"].into_iter().any(|program| installed(program).is_none()) {
+        return;
+    }
+    let Some(libraries) = NODE_LIBRARIES.folder().await else { return };
+    let node_modules = libraries.join("node_modules");
+    let arguments = [env!("CARGO_BIN_EXE_switchboard"), node_modules.to_str().unwrap()];
+    // With all programs installed, only the kernel can stop the script, by refusing a namespace.
+    run_script("commands.py", &arguments, skip_unsupported).await;
+}
