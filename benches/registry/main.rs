@@ -1,5 +1,5 @@
 //! Comparison of a connection registry in Redis, as teams write it, with Switchboard. It measures
-//! the table of `docs/comparison.md`.
+//! the table of `benches/README.md`.
 //!
 //! ```sh
 //! cargo bench --bench registry [-- PART...]

@@ -23,7 +23,7 @@ pub(crate) struct Scale {
 }
 
 impl Scale {
-    /// For the figures in `docs/comparison.md`.
+    /// For the figures in `benches/README.md`.
     pub(crate) fn full() -> Self {
         Self {
             ttl_s: 30,

@@ -1,4 +1,4 @@
-//! Table of the comparison, in the form of `docs/comparison.md`.
+//! Table of the comparison, in the form of `benches/README.md`.
 
 use std::fmt::{self, Display, Formatter};
 use std::time::Duration;

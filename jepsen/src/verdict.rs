@@ -33,7 +33,7 @@ impl Verdict {
 pub struct CheckResult {
     /// Name of the checker.
     pub checker: String,
-    /// Invariants that the checker proves, by their numbers in `docs/ARCHITECTURE.md`: `I1`.
+    /// Invariants that the checker proves, as numbered in `docs/internals/architecture.md`: `I1`.
     pub invariants: Vec<String>,
     /// Verdict of the checker.
     pub verdict: Verdict,

@@ -56,7 +56,7 @@ fn document(text: &str) -> Result<Value, String> {
 /// List of apps in a document. An empty file is refused, because it would remove all fixed apps.
 fn entries(document: Value) -> Result<Vec<Value>, String> {
     if document.as_object().is_some_and(|fields| fields.keys().any(|name| name.starts_with("appManager"))) {
-        return Err(String::from("this is a file of soketi; docs/pusher.md has the names of its fields here"));
+        return Err(String::from("this is a file of soketi; docs/migrate/pusher.md has the names of its fields here"));
     }
     let list = match document {
         Value::Object(mut tables) if tables.len() == 1 => tables.remove("apps"),

@@ -1,5 +1,5 @@
-//! Global names, as in Erlang's simple_global and syn, through the Rust SDK. `docs/global-names.md`
-//! names a test for each of their functions and messages.
+//! Global names, as in Erlang's simple_global and syn, through the Rust SDK.
+//! `global_names/coverage.tsv` names a test for each row of `docs/migrate/erlang.md`.
 
 mod failures;
 mod groups;

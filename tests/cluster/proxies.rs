@@ -1,5 +1,5 @@
-//! Proxy configurations of `docs/proxies.md`, each tested with its program. A missing program is
-//! skipped with a message.
+//! Proxy configurations of `docs/operate/proxies.md`, each tested with its program. A missing
+//! program is skipped with a message.
 
 use std::fs;
 use std::net::TcpListener;
@@ -36,7 +36,7 @@ fn free_port() -> u16 {
 
 /// Reads the configuration of a program from the manual, and replaces the addresses.
 fn configuration(language: &str, cluster: &Cluster, (clients, api): (u16, u16)) -> String {
-    let manual = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/proxies.md")).unwrap();
+    let manual = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/proxies.md")).unwrap();
     let (_, rest) = manual.split_once(&format!("```{language}\n")).unwrap();
     let (text, _) = rest.split_once("```").unwrap();
     let mut text = format!("\n{text}");

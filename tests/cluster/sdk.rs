@@ -34,7 +34,7 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// Package outside of this project, whose programs are those of `docs/rust-sdk.md`.
+/// Package outside of this project, whose programs are those of `docs/reference/rust-sdk.md`.
 struct Outside {
     folder: tempfile::TempDir,
 }
@@ -53,7 +53,7 @@ impl Outside {
         std::fs::copy(root().join("Cargo.lock"), folder.path().join("Cargo.lock")).unwrap();
         let programs = folder.path().join("src/bin");
         std::fs::create_dir_all(&programs).unwrap();
-        let manual = std::fs::read_to_string(root().join("docs/rust-sdk.md")).unwrap();
+        let manual = std::fs::read_to_string(root().join("docs/reference/rust-sdk.md")).unwrap();
         let blocks = manual.split("```rust\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
         for (name, program) in ["push", "watch", "worker"].into_iter().zip(blocks) {
             std::fs::write(programs.join(format!("{name}.rs")), program).unwrap();

@@ -1,4 +1,4 @@
-//! Answers to pushes, from clients and from the worker in `docs/workers.md`.
+//! Answers to pushes, from clients and from the worker in `docs/guides/workers.md`.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -63,7 +63,7 @@ async fn the_worker_of_the_manual_owns_carts_until_it_dies_and_then_another_does
     let mut cluster = Cluster::found(1).with_defaults();
     cluster.start_all(&[], 0).await;
     let api = cluster.node(1).api();
-    let manual = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/workers.md")).unwrap();
+    let manual = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/guides/workers.md")).unwrap();
     let program = manual.split_once("```python\n").unwrap().1.split_once("```").unwrap().0;
     let file = cluster.file("worker.py");
     std::fs::write(&file, program).unwrap();

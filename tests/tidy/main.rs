@@ -197,7 +197,8 @@ fn documents_name_what_exists() {
 
 #[test]
 fn settings_and_routes_are_documented() {
-    let configuration = read("docs/CONFIGURATION.md") + &read("docs/command-line.md");
+    let settings = ["configuration", "limits", "command-line"];
+    let configuration = settings.map(|page| read(&format!("docs/reference/{page}.md"))).concat();
     let pages = files(&|path| path.starts_with("docs/") && path.ends_with(".md"));
     let manual: String = pages.iter().map(|page| read(page)).collect();
     let mut findings = Vec::new();

@@ -1,4 +1,4 @@
-//! Claims of a token, each with its checks. docs/tokens.md lists them.
+//! Claims of a token, each with its checks. docs/guides/authentication.md lists them.
 
 use std::borrow::Cow;
 use std::sync::{Arc, LazyLock};

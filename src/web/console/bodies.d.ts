@@ -1,4 +1,4 @@
-/** Bodies of the HTTP API, as far as the console reads them. docs/http-api.md describes them. */
+/** Bodies of the HTTP API, as far as the console reads them. See docs/reference/http-api.md. */
 
 export type Role = 'read' | 'push' | 'control' | 'gateway' | 'admin';
 

@@ -1,5 +1,5 @@
 //! Effects of damage, region by region. The one rule: nothing that was acknowledged before the last
-//! record is ever lost or altered in silence. `docs/storage.md` describes the regions.
+//! record is ever lost or altered in silence. `docs/internals/storage.md` describes the regions.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -119,8 +119,8 @@ async fn outcome(dir: &Path, engine: LogEngine, whole: &LogContents, what: &str)
     }
 }
 
-/// Region of a byte, in the words of `docs/storage.md`, and the allowed outcomes of a flipped bit
-/// there.
+/// Region of a byte, in the words of `docs/internals/storage.md`, and the allowed outcomes of a
+/// flipped bit there.
 fn region(engine: LogEngine, files: &Files, name: &Path, at: usize) -> (&'static str, &'static [Outcome]) {
     use Outcome::{Refused, Whole};
     let size = files[name].len();

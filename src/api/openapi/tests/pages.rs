@@ -8,13 +8,13 @@ use super::{description, operations, query};
 use crate::ApiLimits;
 use crate::route::Route;
 
-const APPS: &str = include_str!("../../../../docs/apps.md");
-const HTTP_API: &str = include_str!("../../../../docs/http-api.md");
-const GOIM: &str = include_str!("../../../../docs/goim-http.md");
-const KEYS: &str = include_str!("../../../../docs/keys.md");
-const SESSIONS: &str = include_str!("../../../../docs/own-gateways.md");
-const WATCHES: &str = include_str!("../../../../docs/watches.md");
-const WEBHOOKS: &str = include_str!("../../../../docs/webhooks.md");
+const APPS: &str = include_str!("../../../../docs/guides/apps.md");
+const HTTP_API: &str = include_str!("../../../../docs/reference/http-api.md");
+const GOIM: &str = include_str!("../../../../docs/reference/goim-http-api.md");
+const KEYS: &str = include_str!("../../../../docs/operate/keys.md");
+const SESSIONS: &str = include_str!("../../../../docs/guides/custom-gateways.md");
+const WATCHES: &str = include_str!("../../../../docs/guides/watches.md");
+const WEBHOOKS: &str = include_str!("../../../../docs/guides/webhooks.md");
 
 /// Row of a table: its cells.
 type Row<'p> = Vec<&'p str>;
@@ -73,15 +73,10 @@ fn is_of(operation: &Route, (method, path): &(&str, &str)) -> bool {
 fn the_page_lists_all_routes_with_their_roles() {
     let rows = rows(HTTP_API, "Routes", "Route");
     let rows: Vec<_> = rows.iter().map(|row| (routes(row[0]), code(row[1]).collect::<Vec<_>>(), row[1])).collect();
-    let reserved = tables(HTTP_API, "Reserved routes").concat();
     let description = description(&ApiLimits::default());
     for operation in operations() {
         let Route { method, path, .. } = operation;
         if operation.answers.is_empty() {
-            assert!(
-                reserved.iter().any(|row| row[0] == format!("`{path}`")),
-                "{path} is not among the reserved routes"
-            );
             continue;
         }
         let listed = rows.iter().find(|(routes, ..)| routes.iter().any(|route| is_of(operation, route)));

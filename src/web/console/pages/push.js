@@ -12,7 +12,7 @@ import { table } from '../table.js';
 /** @typedef {import('../bodies.js').PushResult} Result */
 /** @typedef {'user' | 'topic' | 'everybody'} Kind */
 
-/** Meaning of each result, in the words of docs/http-api.md. */
+/** Meaning of each result, in the words of docs/reference/http-api.md. */
 const MEANINGS = {
   acked: 'the client has acknowledged the message',
   written: 'the message is in the socket',

@@ -1,4 +1,4 @@
-//! Stages that create and replace credentials, by the steps of `docs/security.md`.
+//! Stages that create and replace credentials, by the steps of `docs/operate/security.md`.
 
 use std::io;
 
