@@ -3,8 +3,6 @@
 //! [`client`] is the SDK for directory nodes. Its types are in [`directory`] and [`wire`]. All
 //! other modules are internal: they can change in any release.
 
-#[cfg(test)]
-mod agreement;
 pub mod cli;
 pub mod command_line;
 pub mod config;

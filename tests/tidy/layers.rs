@@ -6,10 +6,8 @@ use crate::words::Where;
 
 /// Parts of the program that each part may import. A part stands below all parts that import it.
 /// The folders of `src/` with a Cargo.toml are packages; their manifests say what they may import.
-const ARROWS: [(&str, &[&str]); 9] = [
+const ARROWS: [(&str, &[&str]); 8] = [
     ("shutdown", &[]),
-    // Compares what nodes and gateways show, in tests.
-    ("agreement", &[]),
     // Verbs that work on the files of a node that does not run.
     ("cli", &["shutdown"]),
     ("config", &[]),
@@ -123,7 +121,7 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 25] = [
 ];
 
 /// Parts of `src/api/` that each part may import.
-const API_ARROWS: [(&str, &[&str]); 30] = [
+const API_ARROWS: [(&str, &[&str]); 31] = [
     ("answer", &[]),
     ("app_metrics", &[]),
     ("courier", &[]),
@@ -208,9 +206,13 @@ const API_ARROWS: [(&str, &[&str]); 30] = [
             "spelling",
         ],
     ),
-    ("fuzz", &["answer", "compat", "error", "extract", "limits", "marks", "routes", "testing"]),
     ("openapi", &["compat", "limits", "policy", "route", "routes", "rule"]),
     ("catalog", &["answer", "compat", "context", "openapi", "route", "routes", "rule"]),
+    (
+        "router",
+        &["backend", "catalog", "compat", "console", "context", "limits", "middleware", "route", "routes", "rule"],
+    ),
+    ("fuzz", &["answer", "compat", "error", "extract", "limits", "marks", "router", "routes", "testing"]),
 ];
 
 /// Parts of `src/node/` that each part may import.

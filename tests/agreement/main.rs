@@ -5,6 +5,8 @@
 //! install snapshots. Filtered feeds, and full and partial replicas follow these nodes, are
 //! interrupted, and continue at another node. `SWITCHBOARD_SEED=n` repeats one run.
 
+#![expect(clippy::unwrap_used, reason = "a test ends where what it believes is wrong")]
+
 mod feeds;
 mod log;
 mod replicas;
