@@ -18,7 +18,7 @@ pub(crate) type LengthFn = fn(&[u8]) -> Option<usize>;
 
 /// TCP connection of a client.
 #[derive(Debug)]
-pub(crate) struct TcpSocket<S> {
+pub(crate) struct TcpTransport<S> {
     stream: S,
     /// Bytes that were read and are no whole message yet.
     read: BytesMut,
@@ -27,7 +27,7 @@ pub(crate) struct TcpSocket<S> {
     is_torn: bool,
 }
 
-impl<S> TcpSocket<S> {
+impl<S> TcpTransport<S> {
     /// Creates the socket. `first` is a byte that was read already.
     pub(crate) fn new(stream: S, first: Option<u8>, first_length: LengthFn, limits: &ClientLimits) -> Self {
         let read = first.iter().copied().collect();
@@ -35,7 +35,7 @@ impl<S> TcpSocket<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for TcpSocket<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for TcpTransport<S> {
     const FRAMING: Framing = |bytes, kind, parts| {
         if matches!(kind, FrameKind::Text | FrameKind::Binary) {
             parts.iter().for_each(|part| bytes.extend_from_slice(part));

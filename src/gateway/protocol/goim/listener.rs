@@ -18,7 +18,7 @@ use super::{Goim, client};
 use crate::admission::connection_limit::ExceededLimit;
 use crate::driver::Arrival;
 use crate::transport::read_throttle::ReadThrottle;
-use crate::transport::tcp::TcpSocket;
+use crate::transport::tcp::TcpTransport;
 use crate::upstream::RequestAttributes;
 
 /// Accepts clients until `stop`.
@@ -50,7 +50,7 @@ async fn enter(
     goim: &Goim,
     stream: Stream,
     from: SocketAddr,
-) -> Option<(TcpSocket<ReadThrottle<Stream>>, Box<Arrival<RequestAttributes>>)> {
+) -> Option<(TcpTransport<ReadThrottle<Stream>>, Box<Arrival<RequestAttributes>>)> {
     let driver = &goim.driver;
     let limits = driver.limits();
     let deadline = Deadline::after(limits.connect_timeout);
@@ -83,7 +83,7 @@ async fn enter(
     let remote: Option<Arc<str>> = Some(address.to_string().into());
     let request = RequestAttributes::from(remote.clone());
     let arrival = Arrival { permit: permit.ok()?, remote, deadline, request };
-    Some((TcpSocket::new(ReadThrottle::new(stream, limits), first, Frame::first_length, limits), Box::new(arrival)))
+    Some((TcpTransport::new(ReadThrottle::new(stream, limits), first, Frame::first_length, limits), Box::new(arrival)))
 }
 
 /// Reads the PROXY protocol header and makes the TLS handshake, as far as the connection has them.

@@ -14,6 +14,7 @@ mod rfc6455;
 mod size;
 mod tokens;
 mod topics;
+mod transport;
 mod upstream;
 
 use std::net::SocketAddr;
