@@ -51,14 +51,11 @@ pub(crate) fn encode_entry(entry: &Entry) -> Vec<u8> {
 
 /// Decodes an entry that [`encode_entry`] of this or another release wrote.
 pub(crate) fn decode_entry(data: &[u8]) -> Result<Entry, String> {
-    match data {
-        [FORM_3..=FORM_8, entry @ ..] => postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})")),
-        [form, ..] => {
-            let Formats { oldest, newest, .. } = FORMATS;
-            Err(format!("has format {form}, this release reads formats {oldest} to {newest}"))
-        }
-        [] => Err("is empty".to_owned()),
+    let (Formats { oldest, newest, .. }, (form, entry)) = (FORMATS, data.split_first().ok_or("is empty")?);
+    if !(oldest..=newest).contains(form) {
+        return Err(format!("has format {form}, this release reads formats {oldest} to {newest}"));
     }
+    postcard::from_bytes(entry).map_err(|e| format!("can't be read ({e})"))
 }
 
 /// Decodes the reply of the state machine to an entry.
