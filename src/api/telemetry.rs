@@ -141,7 +141,7 @@ const METRICS_HELP: &[(Kind, &str, &str)] = {
         (Counter, "switchboard_upstream_requests_total", "Requests to the upstream, sent or not, by type and result."),
         (Histogram, "switchboard_upstream_request_duration_seconds", "Time for an answer of the upstream, by type."),
         (Gauge, "switchboard_upstream_waiting", "Requests that wait for the upstream."),
-        (Counter, "switchboard_cache_lookups_total", "Look-ups in the replica, by result."),
+        (Counter, "switchboard_cache_lookups_total", "Lookups in the replica, by result."),
         (Gauge, "switchboard_cache_staleness_seconds", "Maximum age of the replica."),
         (Gauge, "switchboard_cache_users", "Users that the replica holds, online or not."),
         (Counter, "switchboard_push_requests_total", "Pushes by route and outcome."),

@@ -52,7 +52,7 @@ export class Directory {
       const row = this.#rows.get(connection.id) ?? this.#add(connection);
       this.#rows.delete(connection.id);
       row.classList.add('dead');
-      const text = `gone after ${duration(after)}; a registry with a time-out of 30 s lists it until ${end.toLocaleTimeString()}`;
+      const text = `gone after ${duration(after)}; a registry with a timeout of 30 s lists it until ${end.toLocaleTimeString()}`;
       const note = create('tr', { class: 'note' }, create('td', { colspan: '3' }, text));
       row.after(note);
       setTimeout(() => {

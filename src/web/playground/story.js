@@ -119,7 +119,7 @@ export class Story {
     const users = names(connections.map(({ user }) => user));
     const entries = connections.length > 1 ? 'entries' : 'entry';
     const effect = users
-      ? `the ${entries} of ${users} left every look-up at once. “Offline” is a fact at revision ${String(revision)}, not a guess.`
+      ? `the ${entries} of ${users} left every lookup at once. “Offline” is a fact at revision ${String(revision)}, not a guess.`
       : 'nobody was connected there.';
     this.#tell(`${cause}: ${effect}`, after);
     this.directory.bury(connections, after);

@@ -9,7 +9,7 @@ import { table } from '../table.js';
 /** @typedef {import('../bodies.js').Key} Key */
 
 const ROLES = {
-  read: 'look-ups, watches and the state of the cluster',
+  read: 'lookups, watches and the state of the cluster',
   push: 'pushes',
   control: 'disconnects, bans, drains and webhooks',
   gateway: 'custom gateways',

@@ -90,10 +90,10 @@ await shows('#alice .ours', 'delivered through gw-2');
 await picture('healthy');
 
 await press('gw-1', 'Kill');
-await shows('#story', /The directory noticed: the entry of Alice left every look-up/);
+await shows('#story', /The directory noticed: the entry of Alice left every lookup/);
 await shows('#story', 'Alice is back, on gw-2.');
 await bothOn('gw-2');
-await shows('#directory .note', 'a registry with a time-out of 30 s lists it until');
+await shows('#directory .note', 'a registry with a timeout of 30 s lists it until');
 await picture('killed');
 await startAgain('gw-1');
 
@@ -108,7 +108,7 @@ await startAgain('gw-2');
 
 await press('gw-1', 'Freeze');
 await shows('#gateway-gw-1 .pill', 'frozen');
-await shows('#story', /The lease ran out: the entries of Alice and Bob left every look-up/);
+await shows('#story', /The lease ran out: the entries of Alice and Bob left every lookup/);
 await bothOn('gw-2');
 await picture('frozen');
 await startAgain('gw-1');
