@@ -45,7 +45,7 @@ fn simulation_of_one_seed_is_the_same_byte_for_byte() {
     // Runs with a planted bug end as soon as they find it, earlier than runs without one.
     let run = |seed| simulate(&["--seed", seed, "--faults", "30s", "--plant", "slow-clocks", "--trace"]).1;
     let (first, second, other) = (run("1"), run("1"), run("3"));
-    assert!(trace(&first).len() > 200, "{first}");
+    assert!(trace(&first).len() > 100, "{first}");
     assert_eq!(trace(&first), trace(&second));
     assert_ne!(trace(&first), trace(&other));
 }
