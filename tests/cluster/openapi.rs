@@ -140,17 +140,18 @@ async fn a_generated_client_for_python_calls_the_cluster() {
     let Some(folder) = PYTHON_LIBRARIES.folder().await else { return };
     let cluster = Cluster::start_with(1, 0, &["--callback-allow", "127.0.0.1"]).await;
     let (api, programs) = (cluster.node(1).api(), folder.join(".venv/bin"));
-    register(&cluster, &receiver().await).await;
     std::fs::write(cluster.file("openapi.json"), cluster.http.text(&api, "/v1/openapi.json").await).unwrap();
     std::fs::write(cluster.file("settings.yml"), "post_hooks: []").unwrap();
     std::fs::copy(project_file("tests/cluster/openapi/generated.py"), cluster.file("calls.py")).unwrap();
     let flags =
         "--path openapi.json --config settings.yml --meta none --output-path generated_client --fail-on-warning";
-    for (program, arguments) in
-        [("openapi-python-client", format!("generate {flags}")), ("python", format!("calls.py {api}"))]
-    {
+    let run = async |program: &str, arguments: String| {
         let mut command = Command::new(programs.join(program));
         command.args(arguments.split(' ')).current_dir(cluster.file(""));
         run_program(&mut command, Duration::from_secs(60)).await.unwrap_or_else(|why| panic!("{program}: {why}"));
-    }
+    };
+    run("openapi-python-client", format!("generate {flags}")).await;
+    // Only now, because the generator can take longer than the lease.
+    register(&cluster, &receiver().await).await;
+    run("python", format!("calls.py {api}")).await;
 }

@@ -201,7 +201,7 @@ fn settings_and_routes_are_documented() {
     let configuration = settings.map(|page| read(&format!("docs/reference/{page}.md"))).concat();
     let pages = files(&|path| path.starts_with("docs/") && path.ends_with(".md"));
     let manual: String = pages.iter().map(|page| read(page)).collect();
-    let mut findings = Vec::new();
+    let (mut findings, mut routes) = (Vec::new(), 0);
     for source in sources().iter().filter(|source| source.path.starts_with("src/")) {
         for name in quoted_after(&source.text.replace("target_env", ""), "env = \"") {
             if !configuration.contains(&format!("`{name}`")) {
@@ -209,16 +209,16 @@ fn settings_and_routes_are_documented() {
             }
         }
         if source.path.starts_with("src/api/") && !source.is_test(0) {
-            for route in
-                quoted_after(&source.text, ".route(\"").into_iter().chain(quoted_after(&source.text, "        (\"/"))
-            {
-                let route = route.trim_start_matches('/');
-                if !route.is_empty() && !manual.contains(route) {
-                    findings.push(format!("{}: /{route} is in no page under docs/", source.path));
+            // The path is the second text of a declaration.
+            for route in source.text.split("Route::new(").skip(1).filter_map(|rest| rest.split('"').nth(3)) {
+                routes += 1;
+                if !manual.contains(route) {
+                    findings.push(format!("{}: {route} is in no page under docs/", source.path));
                 }
             }
         }
     }
+    assert!(routes > 50, "only {routes} declarations of routes were found");
     report(&findings);
 }
 

@@ -65,7 +65,7 @@ pub(crate) fn sources() -> &'static [Source] {
         for source in &mut sources {
             let path = format!("/{}", source.path);
             let in_folder = path.contains("/tests/") || path.contains("/benches/");
-            if in_folder || of_tests.iter().any(|module| is_of(&source.path, module)) {
+            if in_folder || path.ends_with("/testing.rs") || of_tests.iter().any(|module| is_of(&source.path, module)) {
                 source.tests = vec![(0, usize::MAX)];
             }
         }

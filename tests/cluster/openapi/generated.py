@@ -10,9 +10,9 @@ models = import_module("generated_client.models")
 client = package.Client(base_url=sys.argv[1], httpx_args={"trust_env": False})
 
 
-def call(operation: str, *path: str, **others: Any) -> Any:
+def call(name: str, *path: str, **others: Any) -> Any:
     """Returns the parsed answer of an operation."""
-    return import_module(f"generated_client.api.{operation}").sync(*path, client=client, **others)
+    return import_module(f"generated_client.api.{name}").sync(*path, client=client, **others)
 
 
 assert [member.role for member in call("cluster.get_cluster").members] == ["voter"]
