@@ -1,16 +1,20 @@
-//! CPU time of pushes in this build, beside another build: an earlier release, or one with another
-//! allocator.
+//! CPU time of pushes and fan-out in this build, beside another build: an earlier release, or one
+//! with another allocator.
 
 use std::path::PathBuf;
 
-use super::processes::{Cluster, Process};
-use super::push::Receivers;
+use super::gateways::{Audience, BURST};
+use super::processes::Cluster;
+use super::push::{BATCH, Receivers};
 use super::table::{Table, Target, median};
 
 /// Variable with the path of the other program.
 const PEER_VARIABLE: &str = "SWITCHBOARD_PEER";
 
-const ROUNDS: usize = 3;
+const ROUNDS: usize = 9;
+
+/// Subscribers at the gateway of each build.
+const LISTENERS: usize = 5000;
 
 pub(crate) async fn run(table: &mut Table) {
     let Some(peer) = std::env::var_os(PEER_VARIABLE).map(PathBuf::from) else {
@@ -20,16 +24,33 @@ pub(crate) async fn run(table: &mut Table) {
     let cluster = Cluster::start().await;
     let own = [cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await];
     let other = [cluster.gateway_of(peer.clone(), 3, "3s", &[]).await, cluster.gateway_of(peer, 4, "3s", &[]).await];
-    let (mut own_us, mut other_us) = (Vec::new(), Vec::new());
-    // Both take turns, so that other load on the machine affects both.
-    for _ in 0..ROUNDS {
-        own_us.push(cpu_us(&own).await);
-        other_us.push(cpu_us(&other).await);
-    }
-    let other = Some(("the other build", median(&other_us).0));
-    table.line("CPU time of a push, 100 in a request", "us", Target::None, median(&own_us).0, other);
+    let builds = [&own, &other];
+    let pushes = in_turns(async |build| {
+        let [entrance, exit] = builds[build];
+        let receivers = Receivers::gather(entrance, exit).await;
+        [receivers.cpu_us([entrance, exit], 1).await, receivers.cpu_us([entrance, exit], BATCH).await]
+    });
+    report(table, ["CPU time of a push, 1 in a request", "... 100 in a request"], &pushes.await);
+    let audiences =
+        [Audience::gather(&own[1], "room-a", LISTENERS).await, Audience::gather(&other[1], "room-b", LISTENERS).await];
+    let frames =
+        in_turns(async |build| [audiences[build].cpu_us(20, 1).await, audiences[build].cpu_us(8, BURST).await]);
+    report(table, ["CPU time of a frame to a topic, 1 message at a time", "... 50 at a time"], &frames.await);
 }
 
-async fn cpu_us([entrance, exit]: &[Process; 2]) -> f64 {
-    Receivers::gather(entrance, exit).await.cpu_us([entrance, exit]).await
+/// Measures two things with both builds. The builds take turns, so that other load on the machine
+/// affects both. Returns the rounds of each build.
+async fn in_turns(measure: impl AsyncFn(usize) -> [f64; 2]) -> [Vec<[f64; 2]>; 2] {
+    let mut rounds = [Vec::new(), Vec::new()];
+    for build in [0, 1, 1, 0].into_iter().cycle().take(2 * ROUNDS) {
+        rounds[build].push(measure(build).await);
+    }
+    rounds
+}
+
+fn report(table: &mut Table, names: [&str; 2], rounds: &[Vec<[f64; 2]>; 2]) {
+    for (position, name) in names.into_iter().enumerate() {
+        let of = |build: usize| median(&rounds[build].iter().map(|round| round[position]).collect::<Vec<_>>()).0;
+        table.line(name, "us", Target::None, of(0), Some(("the other build", of(1))));
+    }
 }

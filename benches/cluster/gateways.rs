@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::crowd::{Crowd, Pace};
-use super::processes::{Cluster, load, own_cpu};
+use super::processes::{Cluster, Process, load, own_cpu};
 use super::push::deliver;
 use super::table::{Table, Target};
 
@@ -19,7 +19,7 @@ const ARRIVING: usize = 256;
 /// Number of messages that are sent one by one, number of bursts, and messages per burst.
 const MESSAGES: usize = 100;
 const BURSTS: usize = 20;
-const BURST: usize = 50;
+pub(crate) const BURST: usize = 50;
 
 fn users(prefix: &str, count: usize, more: &str) -> Vec<String> {
     (0..count).map(|n| format!("user={prefix}-{n:05}{more}")).collect()
@@ -63,32 +63,18 @@ pub(crate) async fn arrivals(table: &mut Table) {
 pub(crate) async fn fanout(table: &mut Table) {
     let cluster = Cluster::start().await;
     let gateway = cluster.gateway(1, "3s").await;
-    let crowd = Crowd::gather(&gateway.clients, users("fan", LISTENERS, "&topics=room"), Pace::AtOnce(ARRIVING)).await;
-    let item = format!("{{\"topic\":\"room\",\"data\":\"{:x>126}\",\"ack\":\"written\",\"timeout_ms\":10000}}", "");
-    let one = format!("{{\"data\":\"{:x>126}\",\"ack\":\"written\",\"timeout_ms\":10000}}", "");
-    let burst = format!("{{\"items\":[{}]}}", vec![item; BURST].join(","));
-    let mut stream = super::floors::connect(&gateway.api).await;
+    let audience = Audience::gather(&gateway, "room", LISTENERS).await;
     let mut figures = Vec::new();
-    let mut spread = async |what: &str, path: &str, body: &str, times: usize, messages: usize, target: f64| {
-        let frames = messages * LISTENERS;
-        for _ in 0..times / 10 + 1 {
-            deliver(&mut stream, &gateway.api, path, body, messages).await;
-            crowd.hear(frames as u64).await;
-        }
-        let (began, cpu) = (Instant::now(), gateway.cpu());
-        for _ in 0..times {
-            deliver(&mut stream, &gateway.api, path, body, messages).await;
-            crowd.hear(frames as u64).await;
-        }
-        let (cpu, all) = (gateway.cpu() - cpu, (times * frames) as f64);
-        let rate = all / began.elapsed().as_secs_f64();
-        println!("  {what}: {rate:.0} frames/s, {:.2} us CPU each; load {}", cpu * 1e6 / all, load());
-        figures.push((format!("{what}, frames per second and core"), target, all / cpu));
-    };
-    spread("topic of 10,000, one message at a time", "/v1/topics/room/push", &one, MESSAGES, 1, 100_000.0).await;
-    let in_burst = "... 50 messages at a time";
-    spread(in_burst, "/v1/push:batch", &burst, BURSTS, BURST, 1_000_000.0).await;
-    drop((crowd, gateway));
+    for (what, times, messages, target) in [
+        ("topic of 10,000, one message at a time", MESSAGES, 1, 100_000.0),
+        ("... 50 messages at a time", BURSTS, BURST, 1_000_000.0),
+    ] {
+        audience.cpu_us(times / 10 + 1, messages).await;
+        let per_core = 1e6 / audience.cpu_us(times, messages).await;
+        figures.push((format!("{what}, frames per second and core"), target, per_core));
+    }
+    drop(audience);
+    drop(gateway);
     for ((what, target, measured), burst) in figures.into_iter().zip([1, BURST as u8]) {
         let address = format!("{}:9000", cluster.host(99));
         let floor = super::bare::frames_a_core(&address, users("bare", LISTENERS, ""), burst, BURSTS).await;
@@ -99,5 +85,41 @@ pub(crate) async fn fanout(table: &mut Table) {
             measured,
             Some(("a loop of writes to as many sockets", floor)),
         );
+    }
+}
+
+/// Subscribers of a topic at one gateway.
+pub(crate) struct Audience<'a> {
+    gateway: &'a Process,
+    topic: &'a str,
+    crowd: Crowd,
+}
+
+impl<'a> Audience<'a> {
+    pub(crate) async fn gather(gateway: &'a Process, topic: &'a str, count: usize) -> Self {
+        let queries = users(topic, count, &format!("&topics={topic}"));
+        Self { gateway, topic, crowd: Crowd::gather(&gateway.clients, queries, Pace::AtOnce(ARRIVING)).await }
+    }
+
+    /// Sends `times` requests with this number of messages each. Returns the CPU time of the
+    /// gateway for each frame, in microseconds.
+    pub(crate) async fn cpu_us(&self, times: usize, messages: usize) -> f64 {
+        let Self { gateway, topic, crowd } = self;
+        let fields = format!("\"data\":\"{:x>126}\",\"ack\":\"written\",\"timeout_ms\":10000", "");
+        let items = vec![format!("{{\"topic\":\"{topic}\",{fields}}}"); messages].join(",");
+        let (path, body) = match messages {
+            1 => (format!("/v1/topics/{topic}/push"), format!("{{{fields}}}")),
+            _ => ("/v1/push:batch".to_owned(), format!("{{\"items\":[{items}]}}")),
+        };
+        let (mut stream, frames) = (super::floors::connect(&gateway.api).await, messages * crowd.len());
+        let (began, cpu) = (Instant::now(), gateway.cpu());
+        for _ in 0..times {
+            deliver(&mut stream, &gateway.api, &path, &body, messages).await;
+            crowd.hear(frames as u64).await;
+        }
+        let all = (times * frames) as f64;
+        let (rate, cpu_us) = (all / began.elapsed().as_secs_f64(), (gateway.cpu() - cpu) * 1e6 / all);
+        println!("  {times} times {messages} to a topic: {rate:.0} frames/s, {cpu_us:.2} us CPU each; load {}", load());
+        cpu_us
     }
 }

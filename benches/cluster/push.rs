@@ -32,7 +32,7 @@ const WARM_UP: Duration = Duration::from_secs(2);
 const FLOOD: Duration = Duration::from_secs(4);
 
 /// Pushes per batch.
-const BATCH: usize = 100;
+pub(crate) const BATCH: usize = 100;
 
 /// Part of the answer to a push that reached all its receivers.
 pub(crate) const DELIVERED: &str = "\"outcome\":\"delivered\"";
@@ -71,8 +71,8 @@ impl Receivers {
 
     /// Sends pushes in batches from the first gateway to clients at the second one. Returns the CPU
     /// time of both for each push, in microseconds.
-    pub(crate) async fn cpu_us(&self, gateways: [&Process; 2]) -> f64 {
-        1e6 / flood(gateways, &self.clock, &self.next, BATCH).await.1
+    pub(crate) async fn cpu_us(&self, gateways: [&Process; 2], batch: usize) -> f64 {
+        1e6 / flood(gateways, &self.clock, &self.next, batch).await.1
     }
 
     /// Sends `rate` pushes per second, and returns the 99th percentile of their durations.
