@@ -7,8 +7,8 @@
 //! Folders, in the order in which a client passes them:
 //!
 //! - `transport`: WebSocket and TCP; `admission`: origin, limits, credentials, redirects
-//! - `protocol`: our own one, goim and Pusher, as adapters of the `driver`, which has the life cycle
-//!   of every connection
+//! - `protocol`: our own one, goim and Pusher, as adapters of the `driver`, which has the life
+//!   cycle of every connection
 //! - `connection`: the state of one client: outbox, heartbeat, time-outs, replay buffer, close
 //!   reason
 //! - `table`: all connections and their topics; draining and detached clients

@@ -1,5 +1,6 @@
-//! Check of query parameters, and the warnings about [unknown names](crate::extract::unknown_names). The
-//! interface of goim has parameters of its own, and ignores others as goim does.
+//! Check of query parameters, and the warnings about [unknown
+//! names](crate::extract::unknown_names). The interface of goim has parameters of its own, and
+//! ignores others as goim does.
 
 use std::sync::Arc;
 

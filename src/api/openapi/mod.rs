@@ -1,7 +1,7 @@
 //! OpenAPI description of the API, made from the types that the handlers read and write.
 //!
-//! Each route is one operation. Tests compare the description with the query parameters that handlers
-//! read, and with the pages in `docs/`.
+//! Each route is one operation. Tests compare the description with the query parameters that
+//! handlers read, and with the pages in `docs/`.
 
 mod failure;
 mod limits;

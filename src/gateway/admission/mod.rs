@@ -119,9 +119,9 @@ impl Entrance {
         })
     }
 
-    /// Refusal of a client whose address has reached its connection limit. If several clients behind a
-    /// proxy seem to share the address, the message says why, because the limit is meant for each
-    /// client address.
+    /// Refusal of a client whose address has reached its connection limit. If several clients
+    /// behind a proxy seem to share the address, the message says why, because the limit is meant
+    /// for each client address.
     fn address_full(&self, headers: &HeaderMap, address: IpAddr) -> Refusal {
         let mut why = String::from("this address has reached its connection limit");
         if let Some(unheard) = self.settings.proxies.unheard(address, headers) {

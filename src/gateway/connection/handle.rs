@@ -451,7 +451,8 @@ impl Handle {
     }
 
     /// Takes what is due to be written. While the client may not be served, that is at most a close
-    /// reason. `encode` adds a push to the frames, and returns `false` if the client does not want it.
+    /// reason. `encode` adds a push to the frames, and returns `false` if the client does not want
+    /// it.
     pub(crate) fn take(&self, framing: Framing, encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool) -> Burst {
         let mut outbox = self.outbox();
         if !outbox.is_ending() && !self.serves(&outbox) {

@@ -30,8 +30,8 @@ impl HeartbeatTiming {
 pub(crate) enum Liveness {
     /// It answers the pings of the gateway.
     Pinged,
-    /// It sends signs of life by itself. After a silence it gets a control ping, and time to answer.
-    /// That time also covers a sign of life that waits in the socket of a stalled process.
+    /// It sends signs of life by itself. After a silence it gets a control ping, and time to
+    /// answer. That time also covers a sign of life that waits in the socket of a stalled process.
     Expected { silence_ms: u32, answer_ms: u32 },
     /// It is an alias, and lives as long as its client.
     Unchecked,

@@ -87,8 +87,8 @@ impl<T: Transport> Connection<'_, T> {
             forgotten.push(driver.unregister(registration, reason).await);
         }
         if matches!(&end, DisconnectCause::Closed(close_reason) if close_reason.waits_for_commit()) {
-            // A slower directory delays the close no further: the socket has stopped already, and other
-            // gateways rely only on that.
+            // A slower directory delays the close no further: the socket has stopped already, and
+            // other gateways rely only on that.
             let _ = Deadline::after(driver.limits().commit_wait).limit(join_all(forgotten)).await;
         }
         close(driver, self.socket, protocol, &end).await;

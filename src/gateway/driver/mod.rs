@@ -161,8 +161,8 @@ impl Driver {
         if handle.is_alias() {
             return;
         }
-        // Other protocols have no `goodbye`: the close itself tells the client to reconnect. The least
-        // delay lets the socket take what is queued.
+        // Other protocols have no `goodbye`: the close itself tells the client to reconnect. The
+        // least delay lets the socket take what is queued.
         let grace = if handle.kind.is_native() { self.limits().drain_grace } else { Duration::from_millis(1) };
         let grace = close_reason.after + grace;
         let close_ms = self.now_ms().saturating_add(u64::try_from(grace.as_millis()).unwrap_or(u64::MAX));

@@ -92,12 +92,12 @@ impl<T: Transport> Connection<'_, T> {
             if burst.grant_notice.is_some() && !self.is_announced {
                 protocol.register_aliases(self).await?;
             }
-            // A push through this gateway that follows the welcome or the subscription should find the
-            // connection. But the client does not wait longer for a replica that lags: the push then
-            // finds the connection by a linearizable read, or its sender names a revision.
+            // A push through this gateway that follows the welcome or the subscription should find
+            // the connection. But the client does not wait longer for a replica that lags: the push
+            // then finds the connection by a linearizable read, or its sender names a revision.
             let _ = driver.replica().reach(revision, driver.limits().welcome_wait).await;
-            // A replica that has reached this revision knows all tokens that were revoked before. For
-            // later revocations the gateway finds the connection by its user.
+            // A replica that has reached this revision knows all tokens that were revoked before.
+            // For later revocations the gateway finds the connection by its user.
             driver.check_token(&self.handle)?;
             let of = Arc::clone(self.registration(position));
             if let Some(notice) = burst.grant_notice.filter(|_| self.listed().iter().any(|own| Arc::ptr_eq(own, &of))) {

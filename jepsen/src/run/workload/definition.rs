@@ -14,7 +14,8 @@ pub struct Workload {
     pub name: &'static str,
     /// Description for the verb `list`.
     pub about: &'static str,
-    /// Invariants that the workload proves, by their numbers in `docs/internals/architecture.md`: `I1`.
+    /// Invariants that the workload proves, by their numbers in `docs/internals/architecture.md`:
+    /// `I1`.
     pub proves: &'static [&'static str],
     /// Function that adds the requirements of the workload to a plan.
     pub plan: fn(&mut Plan),

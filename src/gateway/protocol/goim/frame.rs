@@ -88,8 +88,8 @@ impl Frame {
         Ok(Self { body: message.split_to(body_bytes), ..frame })
     }
 
-    /// Length of the first frame of a stream; `None` if the rest of it is missing. An invalid header
-    /// counts as a frame, which [`Self::in_message`] refuses.
+    /// Length of the first frame of a stream; `None` if the rest of it is missing. An invalid
+    /// header counts as a frame, which [`Self::in_message`] refuses.
     pub(super) fn first_length(stream: &[u8]) -> Option<usize> {
         let length =
             HEADER_BYTES + Header::take(&mut stream.get(..HEADER_BYTES)?).map_or(0, |header| header.body_bytes);

@@ -14,15 +14,15 @@ use crate::protocol::pusher::frames;
 use crate::transport::frames::Frames;
 
 impl Client<'_> {
-    /// Adds a push to the frames, or to those of its pending subscription. `None` if the client does
-    /// not get it.
+    /// Adds a push to the frames, or to those of its pending subscription. `None` if the client
+    /// does not get it.
     pub(super) fn add_event(&mut self, of: &Handle, push: OutgoingPush<'_>, out: &mut Frames) -> Option<()> {
         let publication = push.publication?;
         let own;
         let message = &publication.message;
         let event = if of.is_alias() {
-            // The libraries ignore channels to which a service has subscribed their user, and events to
-            // a user who has not signed in.
+            // The libraries ignore channels to which a service has subscribed their user, and
+            // events to a user who has not signed in.
             let user = self
                 .user
                 .as_ref()
