@@ -1,8 +1,8 @@
-//! The service's only access to sockets, time, randomness, threads and memory, and the containers
-//! that several parts share.
+//! The service's only access to sockets, time, randomness and threads, and the containers that
+//! several parts share.
 //!
 //! - [`net`]: listeners, connections and HTTP
-//! - [`clock`], [`chance`], [`threads`], [`memory`]: time, random numbers, threads, memory
+//! - [`clock`], [`chance`], [`threads`]: time, random numbers, threads
 //! - [`secrets`]: the shared secrets of a cluster
 //! - [`expiring_map`], [`keyed_queue`], [`lock`], [`task_set`]: a map whose entries expire, queues
 //!   that take turns, a mutex without poison, tasks that end with their owner
