@@ -242,35 +242,30 @@ impl Supervisor {
             self.ended().await?;
         }
         let has_ended = || format!("gateway {} is not running", self.order.id);
+        // Read first: another thread can see the effects of the action before this one goes on.
+        let began = Instant::now();
         match (action, &mut self.process) {
             (ProcessAction::Kill, Some(process)) => {
                 process.child.start_kill().map_err(|error| error.to_string())?;
                 // The supervisor notes the end of the process when its pipe closes.
                 self.show(ProcessState::Ended);
-                Ok(Instant::now())
             }
             (ProcessAction::Freeze, Some(process)) => {
                 process.signal(Signal::STOP).map_err(|error| error.to_string())?;
-                let frozen = Instant::now();
-                self.thaw_at = Some(frozen + FREEZE_MAX);
+                self.thaw_at = Some(began + FREEZE_MAX);
                 self.show(ProcessState::Frozen);
-                Ok(frozen)
             }
-            (ProcessAction::Kill | ProcessAction::Freeze, None) => Err(has_ended()),
-            (ProcessAction::Start, Some(_)) => {
-                self.thaw();
-                Ok(Instant::now())
-            }
+            (ProcessAction::Kill | ProcessAction::Freeze, None) => return Err(has_ended()),
+            (ProcessAction::Start, Some(_)) => self.thaw(),
             (ProcessAction::Start, None) => {
-                let started = Instant::now();
                 let mut process = RunningProcess::spawn(&self.order).map_err(|error| error.to_string())?;
                 process.listening().await?;
                 self.process = Some(process);
                 self.status.send_modify(|status| status.obstacle = Some(starting(&self.order.id)));
                 self.show(ProcessState::Running);
-                Ok(started)
             }
         }
+        Ok(began)
     }
 
     /// Lets a frozen process continue.

@@ -52,7 +52,7 @@ export class Chat {
     const title = create('h2', { id: `${user}-title` }, nameOf(user));
     byId(user).replaceChildren(create('header', {}, title, this.status), this.presence, this.log, form);
 
-    const options = { user, meta: { name: nameOf(user) }, minReconnectDelay: 200, timeout: 3000 };
+    const options = { user, meta: { name: nameOf(user) }, minReconnectDelay: 200 };
     const Socket = class extends WebSocket {
       /**
        * @param {string} url

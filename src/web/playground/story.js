@@ -4,7 +4,7 @@ import { nameOf, USERS } from './chat.js';
 import { byId, create, duration } from './element.js';
 
 /** @import { Action, Change } from './live.js' */
-/** @import { Figures, Traffic } from './traffic.js' */
+/** @import { Traffic } from './traffic.js' */
 /** @import { Directory } from './directory.js' */
 
 /** Sentences on the page. Older ones are removed. */
@@ -12,9 +12,6 @@ const SENTENCES_MAX = 12;
 
 /** Changes that wait for their action. */
 const CHANGES_MAX = 50;
-
-/** Time after a drain in which the last messages arrive, in milliseconds. */
-const SETTLE = 700;
 
 /**
  * First sentence after a button was pressed.
@@ -47,13 +44,13 @@ class Incident {
 
   /**
    * @param {Action} action
-   * @param {Figures} figures
+   * @param {ReturnType<Traffic['count']>} count
    */
-  constructor({ action, at, connections }, figures) {
+  constructor({ action, at, connections }, count) {
     this.action = action;
     this.at = at;
     this.connections = connections;
-    this.figures = figures;
+    this.count = count;
     this.away = new Set(USERS.filter((user) => connections.some((connection) => connection.user === user)));
   }
 }
@@ -77,7 +74,7 @@ export class Story {
   began(action) {
     const { gateway, at } = action;
     const before = this.#incidents.get(gateway);
-    const incident = new Incident(action, this.traffic.figures());
+    const incident = new Incident(action, this.traffic.count());
     // Without another gateway, they come back only now.
     if (before && action.action === 'start') incident.away = before.away;
     this.#incidents.set(gateway, incident);
@@ -138,12 +135,9 @@ export class Story {
     }
     this.#tell(`${nameOf(user)} has moved to ${gateway}, and was online all the time.`, after);
     if (incident.away.size) return;
-    setTimeout(() => {
-      const { arrived, undelivered, lost } = this.traffic.figures();
-      const missing = undelivered + lost - incident.figures.undelivered - incident.figures.lost;
-      const count = arrived - incident.figures.arrived;
-      if (count) this.#tell(`${String(count)} messages arrived during the move, ${missing ? String(missing) : 'none'} was lost.`);
-    }, SETTLE);
+    void incident.count().then(({ arrived, missing }) => {
+      this.#tell(`${String(arrived)} messages arrived during the move, ${missing ? String(missing) : 'none'} was lost.`);
+    });
   }
 
   /**

@@ -17,13 +17,16 @@ const PAUSE = 100;
 /** Messages from one user to the other, one at a time. */
 class Flow {
   arrived = 0;
-  lost = 0;
+  /** @type {Set<number>} */
+  lost = new Set();
   /** @type {Set<number>} */
   undelivered = new Set();
   #number = 0;
   #isWaiting = false;
   /** Number of the latest message that has arrived. */
   #latest = 0;
+  /** Callers of `flowing`, each with the number of the last message before the call. @type {[number, () => void][]} */
+  #waiters = [];
 
   /**
    * @param {string} from
@@ -41,9 +44,31 @@ class Flow {
     const number = (this.#number += 1);
     const { outcome } = await send({ from: this.from, to: this.to, text: '', number }).catch(() => ({ outcome: 'unknown' }));
     if (this.#latest === number) this.arrived += 1;
-    else if (outcome === 'delivered' || outcome === 'partial') this.lost += 1;
+    else if (outcome === 'delivered' || outcome === 'partial') this.lost.add(number);
     else this.undelivered.add(number);
     this.#isWaiting = false;
+    const due = this.#waiters.filter(([last]) => last < this.#latest);
+    this.#waiters = this.#waiters.filter((waiter) => !due.includes(waiter));
+    for (const [, resolve] of due) resolve();
+  }
+
+  /**
+   * Waits for the arrival of a message that is sent from now on. Messages keep their order, so no
+   * earlier one is on its way then.
+   * @returns {Promise<void>}
+   */
+  flowing() {
+    return new Promise((resolve) => this.#waiters.push([this.#number, resolve]));
+  }
+
+  /** Returns a function that counts the messages from now on. */
+  count() {
+    const before = this.#number;
+    return () => {
+      const sent = this.#number - before - Number(this.#isWaiting);
+      const missing = [...this.lost, ...this.undelivered].filter((number) => number > before).length;
+      return { arrived: sent - missing, missing };
+    };
   }
 
   /** @param {number} number */
@@ -75,6 +100,16 @@ export class Traffic {
     this.#flows.find((flow) => flow.to === to)?.note(number);
   }
 
+  /** Returns a function that counts the messages from now on, as soon as new ones arrive again. */
+  count() {
+    const counts = this.#flows.map((flow) => flow.count());
+    return async () => {
+      await Promise.all(this.#flows.map((flow) => flow.flowing()));
+      const all = counts.map((count) => count());
+      return all.reduce((a, b) => ({ arrived: a.arrived + b.arrived, missing: a.missing + b.missing }));
+    };
+  }
+
   /** @returns {Figures} */
   figures() {
     /** @param {(flow: Flow) => number} count */
@@ -82,7 +117,7 @@ export class Traffic {
     return {
       arrived: sum((flow) => flow.arrived),
       undelivered: sum((flow) => flow.undelivered.size),
-      lost: sum((flow) => flow.lost),
+      lost: sum((flow) => flow.lost.size),
     };
   }
 }
