@@ -11,19 +11,15 @@ use switchboard_wire::peer::Failure;
 
 use crate::answer::{JSON, X_REVISION};
 
-/// Answer with an error.
+/// Answer with an error. The response keeps it as an extension, for the middleware.
 #[derive(Debug, Clone)]
 pub(super) struct Error {
     status: StatusCode,
     body: Box<ErrorBody>,
     revision: Option<Revision>,
     /// Name of the setting whose limit was exceeded, for the metric.
-    limit: Option<&'static str>,
+    pub(super) limit: Option<&'static str>,
 }
-
-/// Extension of an answer: the limit that its request exceeded.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct ExceededSetting(pub(super) &'static str);
 
 impl Error {
     pub(super) fn new(code: ErrorCode, message: impl Into<String>) -> Self {
@@ -236,9 +232,7 @@ impl IntoResponse for Error {
         if let Some(revision) = self.revision {
             response.headers_mut().insert(X_REVISION, revision.into());
         }
-        if let Some(limit) = self.limit {
-            response.extensions_mut().insert(ExceededSetting(limit));
-        }
+        response.extensions_mut().insert(self);
         response
     }
 }

@@ -12,10 +12,9 @@ use switchboard_runtime::chance;
 use tokio::time::Instant;
 
 use crate::answer::X_REQUEST_ID;
-use crate::error::ExceededSetting;
 use crate::extract::body_budget::BodyShare;
 use crate::extract::request::RequestId;
-use crate::{Api, telemetry};
+use crate::{Api, Error, telemetry};
 
 /// Label for requests without a route. Their paths are arbitrary and must not become labels.
 const NO_ROUTE: &str = "none";
@@ -41,7 +40,7 @@ pub(crate) async fn observe(State(api): State<Api>, mut request: Request, next: 
     let route = route.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);
     let status = response.status().as_u16();
     telemetry::http_request(&api.process, route, status, began.elapsed());
-    if let Some(ExceededSetting(limit)) = response.extensions().get() {
+    if let Some(Error { limit: Some(limit), .. }) = response.extensions().get() {
         telemetry::limit_exceeded(&api.process, limit);
     }
     tracing::debug!(%method, path, route, status, took = ?began.elapsed(), from = ?from, request_id = ?id, "request");

@@ -1,9 +1,7 @@
 //! Push frames. Each consists of a head for one connection, and a tail that all receivers share.
 //!
-//! The text of the message also contains the state of earlier delivery attempts. So this state
-//! moves with the client, also through gateways of older releases.
-
-use std::borrow::Cow;
+//! Between gateways a tail travels as its text, which also has the number of the attempt. So this
+//! number moves with the client, also through gateways of older releases.
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
@@ -14,12 +12,38 @@ pub const DROPPED_EVENT: &str = "switchboard.dropped";
 
 /// Shared part of a push, encoded once for all receivers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "TransferredTail")]
 pub struct PushTail {
     text: Box<str>,
     /// Position in the text where the id ends.
     id_end: u16,
     /// Set for a broadcast: revision that its sender knew.
     resolved: Option<Revision>,
+    #[serde(skip)]
+    labels: Labels,
+}
+
+/// Fields of the text that a gateway needs as values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+struct Labels {
+    topic: Option<Box<str>>,
+    event: Option<Box<str>>,
+    /// Absent in the first attempt.
+    attempt: Option<u32>,
+}
+
+/// Tail from another gateway.
+#[derive(Deserialize)]
+struct TransferredTail {
+    text: Box<str>,
+    id_end: u16,
+    resolved: Option<Revision>,
+}
+
+impl From<TransferredTail> for PushTail {
+    fn from(TransferredTail { text, id_end, resolved }: TransferredTail) -> Self {
+        Self { labels: serde_json::from_str(&format!("{{{text}")).unwrap_or_default(), text, id_end, resolved }
+    }
 }
 
 /// Text before the id.
@@ -28,22 +52,8 @@ const BEFORE_ID: &str = "\"id\":\"";
 /// Text between the id and the rest.
 const AFTER_ID: &str = "\",";
 
-/// Text before the number of the attempt, which follows the id from the second attempt on.
-const BEFORE_ATTEMPT: &str = "\"attempt\":";
-
 /// Maximum length of a topic or event that a replacement for a rejected message repeats, in bytes.
 const NAME_BYTES_MAX: usize = 128;
-
-/// Names in the text of a message.
-#[derive(Deserialize)]
-struct Names<'a> {
-    #[serde(borrow)]
-    id: Cow<'a, str>,
-    #[serde(borrow, default)]
-    topic: Option<Cow<'a, str>>,
-    #[serde(borrow, default)]
-    event: Option<Cow<'a, str>>,
-}
 
 impl PushTail {
     /// Encodes the shared part. `data` is `("data", JSON text)` or `("data_b64", JSON string)`, and
@@ -66,7 +76,8 @@ impl PushTail {
         tail.push_str("\":");
         tail.push_str(data.1);
         tail.push('}');
-        Self { text: tail.into(), id_end, resolved: None }
+        let labels = Labels { topic: topic.map(Box::from), event: event.map(Box::from), attempt: None };
+        Self { text: tail.into(), id_end, resolved: None, labels }
     }
 
     /// Marks the message as a broadcast whose sender knew this revision. To keep a broadcast for
@@ -104,46 +115,35 @@ impl PushTail {
 
     /// Number of this attempt to send the message to its client, from 1.
     pub fn attempt(&self) -> u32 {
-        let number = self.after_id().and_then(|(_, rest)| rest.strip_prefix(BEFORE_ATTEMPT)?.split(',').next());
-        number.and_then(|number| number.parse().ok()).unwrap_or(1)
+        self.labels.attempt.unwrap_or(1)
     }
 
     /// The same message for the next attempt. `None` if the text has no place for the number.
     pub fn next_attempt(&self) -> Option<Self> {
-        let (before, rest) = self.after_id()?;
-        let rest = match rest.strip_prefix(BEFORE_ATTEMPT) {
-            Some(number) => number.split_once(',')?.1,
-            None => rest,
-        };
-        let text = format!("{before}{BEFORE_ATTEMPT}{},{rest}", self.attempt() + 1);
-        Some(Self { text: text.into(), ..*self })
+        let after_id = usize::from(self.id_end) + AFTER_ID.len();
+        let (before, rest) = self.text.split_at_checked(after_id).filter(|_| self.id_end > 0)?;
+        let rest = if self.labels.attempt.is_some() { rest.split_once(',')?.1 } else { rest };
+        let attempt = self.attempt().saturating_add(1);
+        let labels = Labels { attempt: Some(attempt), ..self.labels.clone() };
+        Some(Self { text: format!("{before}\"attempt\":{attempt},{rest}").into(), labels, ..*self })
     }
 
     /// Replacement for this message after the client closed the connection over it with this code.
     /// `None` if this message is such a replacement itself.
     pub fn dropped(&self, close_code: u16) -> Option<Self> {
-        let text = format!("{{{}", self.text);
-        let Names { id, topic, event } = serde_json::from_str(&text).ok()?;
         let mut data = json!({ "bytes": self.bytes(), "close_code": close_code });
-        for (name, value) in [("topic", &topic), ("event", &event)] {
+        for (name, value) in [("topic", &self.labels.topic), ("event", &self.labels.event)] {
             if let Some(value) = value.as_ref().filter(|value| value.len() <= NAME_BYTES_MAX) {
                 data[name] = json!(value);
             }
         }
-        let data = data.to_string();
-        let notice = Self::new(&id, None, Some(DROPPED_EVENT), ("data", &data), false);
+        let notice = Self::new(self.id(), None, Some(DROPPED_EVENT), ("data", &data.to_string()), false);
         (!self.is_notice()).then_some(Self { resolved: self.resolved, ..notice })
     }
 
     /// Whether this message replaces a rejected one.
     pub fn is_notice(&self) -> bool {
-        let event = || format!("\"event\":\"{DROPPED_EVENT}\"");
-        self.after_id().is_some_and(|(_, rest)| rest.starts_with(&event()))
-    }
-
-    /// Text up to the end of the id, and the rest.
-    fn after_id(&self) -> Option<(&str, &str)> {
-        self.text.split_at_checked(usize::from(self.id_end) + AFTER_ID.len()).filter(|_| self.id_end > 0)
+        self.labels.topic.is_none() && self.labels.event.as_deref() == Some(DROPPED_EVENT)
     }
 }
 
@@ -224,5 +224,14 @@ mod tests {
         let bytes = message.next_attempt().unwrap().bytes();
         assert_eq!(value["data"], json!({"topic": "room", "event": "e\"", "bytes": bytes, "close_code": 1009}));
         assert_eq!(notice.dropped(1003), None);
+        assert_eq!(notice.next_attempt().unwrap().dropped(1003), None);
+    }
+
+    #[test]
+    fn a_tail_is_the_same_at_another_gateway() {
+        let first = PushTail::new("m-1", Some("r\"é"), Some("e"), ("data", r#"{"attempt":7}"#), true).shared(7);
+        for tail in [first.next_attempt().unwrap(), first.dropped(1009).unwrap(), first] {
+            assert_eq!(serde_json::from_value::<PushTail>(serde_json::to_value(&tail).unwrap()).unwrap(), tail);
+        }
     }
 }

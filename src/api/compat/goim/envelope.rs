@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 
-use axum::body::to_bytes;
 use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::Next;
@@ -13,17 +12,14 @@ use serde_json::Serializer;
 use serde_json::ser::Formatter;
 use switchboard_wire::http::ErrorBody;
 
+use crate::Error;
 use crate::rule::is_goim_path;
-use crate::{Error, answer};
 
 /// Content type of most answers.
 pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
 
 /// Content type of refused arguments. goim does not set one, and Go detects plain text.
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
-
-/// Above the length of any error of the API.
-const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// Value of the field `code`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -122,14 +118,8 @@ fn ok<T: Serialize>(body: &Envelope<'_, T>) -> Response {
 pub(crate) async fn enclose_errors(request: Request, next: Next) -> Response {
     let is_for_goim = is_goim_path(request.uri().path());
     let response = next.run(request).await;
-    // Answers of this interface have other content types.
-    let is_error = response.status().is_client_error() || response.status().is_server_error();
-    if !is_for_goim || !is_error || response.headers().get(header::CONTENT_TYPE) != Some(&answer::JSON) {
-        return response;
-    }
-    let (mut parts, body) = response.into_parts();
-    let body = to_bytes(body, ERROR_BYTES_MAX).await.expect("an error is short and in memory");
-    let error: ErrorBody = serde_json::from_slice(&body).expect("an error has the one form");
+    let Some(error) = response.extensions().get::<Error>().filter(|_| is_for_goim) else { return response };
+    let (error, mut parts) = (error.clone().into_body(), response.into_parts().0);
     let code = if parts.status.is_client_error() { Code::RequestError } else { Code::ServerError };
     parts.headers.insert(header::CONTENT_TYPE, JSON);
     parts.headers.remove(header::CONTENT_LENGTH);
