@@ -1,5 +1,6 @@
 //! State of all handlers, and their requests to the directory.
 
+use std::ops::Deref;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -42,9 +43,19 @@ impl AuditLog {
     }
 }
 
-/// State of all handlers.
+/// State of all handlers. Each middleware clones it for each request.
 #[derive(Clone)]
-pub(crate) struct Api {
+pub(crate) struct Api(Arc<ApiState>);
+
+impl Deref for Api {
+    type Target = ApiState;
+
+    fn deref(&self) -> &ApiState {
+        &self.0
+    }
+}
+
+pub(crate) struct ApiState {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) limits: Arc<ApiLimits>,
     /// Permits for open watches.
@@ -62,13 +73,13 @@ pub(crate) struct Api {
     /// Limits the log lines about failed pushes of goim's services.
     pub(crate) goim_failures: Arc<LogThrottle>,
     /// OpenAPI description, made at the first request.
-    pub(crate) description: Arc<OnceLock<Bytes>>,
+    pub(crate) description: OnceLock<Bytes>,
 }
 
 impl Api {
     pub(crate) fn new(backend: Arc<dyn Backend>, limits: ApiLimits) -> Self {
         let info = backend.info();
-        Self {
+        Self(Arc::new(ApiState {
             backend,
             watches: shares::Shares::within(limits.watches_max, limits.listener.connections_max / 2),
             asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
@@ -79,8 +90,8 @@ impl Api {
             event_rates: Arc::default(),
             audit: Arc::new(AuditLog::new(&info.role, &info.id)),
             goim_failures: Arc::default(),
-            description: Arc::default(),
-        }
+            description: OnceLock::new(),
+        }))
     }
 
     /// Sends a request to the directory. Renewals of leases need no permit.
