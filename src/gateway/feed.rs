@@ -1,6 +1,7 @@
 //! Feeds and histories of changes, served by a directory node: the replica of a gateway has no
 //! past.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
@@ -30,22 +31,12 @@ const IDLE: Duration = Duration::from_secs(10);
 /// Longest wait for the list of nodes.
 const FIND: Duration = Duration::from_secs(2);
 
-/// Error if there is no node to ask.
-const NOBODY: &str = "no directory node can be reached";
-
 /// Largest error body that is read, in bytes.
 const ERROR_BYTES: usize = 4 << 10;
 
 /// Opens a feed at the first directory node that serves it.
 pub(super) async fn open(directory: &Directory, http: &NodeClients, request: &FeedRequest) -> Result<Feed, FeedError> {
-    let mut why = String::from(NOBODY);
-    for api in nodes(directory, http).await {
-        match open_at(&api, request).await {
-            Err(FeedError::Unavailable(refused)) => why = refused,
-            settled => return settled,
-        }
-    }
-    Err(FeedError::Unavailable(why))
+    first_answer(directory, http, |api| open_at(api, request)).await
 }
 
 /// Gets the history of a user from the first directory node that has reached `revision`.
@@ -55,14 +46,7 @@ pub(super) async fn history(
     user: &str,
     revision: Revision,
 ) -> Result<History, FeedError> {
-    let mut why = String::from(NOBODY);
-    for api in nodes(directory, http).await {
-        match history_at(&api, user, revision).await {
-            Err(FeedError::Unavailable(refused)) => why = refused,
-            settled => return settled,
-        }
-    }
-    Err(FeedError::Unavailable(why))
+    first_answer(directory, http, |api| history_at(api, user, revision)).await
 }
 
 /// Forwards a read to the first directory node that answers it.
@@ -71,22 +55,18 @@ pub(super) async fn pass_on(
     http: &NodeClients,
     path: &str,
 ) -> Result<ForwardedResponse, FeedError> {
-    let mut why = String::from(NOBODY);
-    for NodeApi { url, http } in nodes(directory, http).await {
-        match http.request(Method::GET, &format!("{url}{path}"), HeaderMap::new(), Bytes::new(), READ).await {
-            // Another node may be able to answer.
-            Ok(answer) if answer.status == StatusCode::SERVICE_UNAVAILABLE => {
-                why = format!("the directory node at {url} answered {}", answer.status);
-            }
-            Ok(Response { status, headers, body }) => return Ok(ForwardedResponse { status, headers, body }),
-            Err(error) => why = error.to_string(),
-        }
-    }
-    Err(FeedError::Unavailable(why))
+    first_answer(directory, http, |api| async move { get(&api, path, READ).await }).await
 }
 
-/// Ways to the APIs of the directory nodes, beginning at a random node.
-async fn nodes(directory: &Directory, http: &NodeClients) -> Vec<NodeApi> {
+/// Asks the directory nodes in turn, beginning at a random one, until one is available.
+async fn first_answer<T, F>(
+    directory: &Directory,
+    http: &NodeClients,
+    ask: impl Fn(NodeApi) -> F,
+) -> Result<T, FeedError>
+where
+    F: Future<Output = Result<T, FeedError>>,
+{
     let mut members = match directory.ask(DirectoryRequest::Cluster, FIND).await {
         Ok(Answer::Cluster(cluster)) => cluster.members,
         _ => Vec::new(),
@@ -95,40 +75,57 @@ async fn nodes(directory: &Directory, http: &NodeClients) -> Vec<NodeApi> {
         let first = usize::try_from(chance::below(members.len() as u64)).unwrap_or(0);
         members.rotate_left(first);
     }
-    members.iter().flat_map(|member| http.of(member)).collect()
+    let mut why = String::from("no directory node can be reached");
+    for api in members.iter().flat_map(|member| http.of(member)).collect::<Vec<_>>() {
+        let url = api.url.clone();
+        match ask(api).await {
+            Err(FeedError::Unavailable(refused)) => why = format!("the directory node at {url}: {refused}"),
+            settled => return settled,
+        }
+    }
+    Err(FeedError::Unavailable(why))
 }
 
-async fn history_at(api: &NodeApi, user: &str, revision: Revision) -> Result<History, FeedError> {
-    let NodeApi { url, http } = api;
+fn unavailable(why: impl Display) -> FeedError {
+    FeedError::Unavailable(why.to_string())
+}
+
+async fn get(NodeApi { url, http }: &NodeApi, path: &str, within: Duration) -> Result<ForwardedResponse, FeedError> {
+    let answer = http.request(Method::GET, &format!("{url}{path}"), HeaderMap::new(), Bytes::new(), within).await;
+    match answer.map_err(unavailable)? {
+        Response { status: status @ StatusCode::SERVICE_UNAVAILABLE, .. } => {
+            Err(unavailable(format!("it answered {status}")))
+        }
+        Response { status, headers, body } => Ok(ForwardedResponse { status, headers, body }),
+    }
+}
+
+async fn history_at(api: NodeApi, user: &str, revision: Revision) -> Result<History, FeedError> {
     // The node has to show everything that this process has shown. That also makes the answer as
     // fresh as the request demands.
     let knobs = format!("consistency=cached&min_revision={revision}&timeout_ms={}", BEGIN.as_millis());
     let (app, user) = scope::split(user);
     let app = app.map(|app| format!("&app={app}")).unwrap_or_default();
     let path = format!("/v1/users/{}/history?{knobs}{app}", utf8_percent_encode(user, NON_ALPHANUMERIC));
-    let unavailable = |why: String| FeedError::Unavailable(format!("the directory node at {url}: {why}"));
-    let answer = http.request(Method::GET, &format!("{url}{path}"), HeaderMap::new(), Bytes::new(), BEGIN).await;
-    let answer = answer.map_err(|error| unavailable(error.to_string()))?;
+    let answer = get(&api, &path, BEGIN).await?;
     if answer.status != StatusCode::OK {
         return Err(unavailable(format!("it answered {}", answer.status)));
     }
-    let body: HistoryBody = serde_json::from_slice(&answer.body).map_err(|error| unavailable(error.to_string()))?;
+    let body: HistoryBody = serde_json::from_slice(&answer.body).map_err(unavailable)?;
     let lines = body.events.into_iter().map(|line| Bytes::from(String::from(Box::<str>::from(line)))).collect();
     Ok(History { lines, oldest_revision: body.oldest_revision })
 }
 
-async fn open_at(NodeApi { url: node, http }: &NodeApi, request: &FeedRequest) -> Result<Feed, FeedError> {
+async fn open_at(NodeApi { url: node, http }: NodeApi, request: &FeedRequest) -> Result<Feed, FeedError> {
     let url = format!("{node}/v1/watch{}", query(request));
     let mut headers = HeaderMap::new();
     headers.insert(header::ACCEPT, HeaderValue::from_static("application/x-ndjson"));
-    let unavailable = |why: String| FeedError::Unavailable(format!("the directory node at {node}: {why}"));
-    let answer = http.stream(&url, headers, BEGIN, IDLE).await.map_err(|error| unavailable(error.to_string()))?;
+    let answer = http.stream(&url, headers, BEGIN, IDLE).await.map_err(unavailable)?;
     match answer.status {
         StatusCode::OK => Ok(lines(answer)),
         StatusCode::GONE => {
-            let body = answer.rest(ERROR_BYTES).await.map_err(|error| unavailable(error.to_string()))?;
-            let refused: Option<CompactedBody> = serde_json::from_slice(&body).ok();
-            let refused = refused.ok_or_else(|| unavailable(String::from("an answer that can't be read")))?;
+            let body = answer.rest(ERROR_BYTES).await.map_err(unavailable)?;
+            let refused: CompactedBody = serde_json::from_slice(&body).map_err(unavailable)?;
             let oldest = refused.oldest_revision;
             Err(match (refused.revision, request.from) {
                 (Some(now), Some((asked, _))) => FeedError::Ahead { asked, now, oldest },
