@@ -1,6 +1,7 @@
 //! Certificate authority of a cluster, and the certificates that it issues.
 //!
-//! All keys are ECDSA keys on the curve P-256, which every TLS library accepts.
+//! All keys are ECDSA keys on the curve P-256, which every TLS library accepts. x509-cert builds
+//! the certificates, because rcgen can't name an issuer that has an attribute twice.
 
 use std::fmt;
 use std::net::IpAddr;
@@ -100,18 +101,18 @@ impl fmt::Debug for IssuedCertificate {
 impl Authority {
     /// Derives the authority from a key. Every process that has the key gets the same authority.
     pub fn derived(key: &DerivedKey) -> Self {
-        Self::of_key(&usable(*key), Lifetime::Unlimited)
+        Self::of_key(AUTHORITY, &usable(*key), Lifetime::Unlimited)
     }
 
     /// Creates an authority with a random key.
     pub fn create(lifetime: Lifetime) -> Self {
-        Self::of_key(&random_key(), lifetime)
+        Self::of_key(AUTHORITY, &random_key(), lifetime)
     }
 
-    fn of_key(key: &SecretKey, lifetime: Lifetime) -> Self {
+    fn of_key(subject: &str, key: &SecretKey, lifetime: Lifetime) -> Self {
         let key = SigningKey::from(key);
         let public = SubjectPublicKeyInfoOwned::from_key(*key.verifying_key()).expect("the key has a public part");
-        let subject = Name::from_str(AUTHORITY).expect("the constant is a name");
+        let subject = Name::from_str(subject).expect("the constant is a name");
         let builder =
             CertificateBuilder::new(Profile::Root, serial(), validity(lifetime), subject, public, &key).expect(SIGNS);
         let certificate = builder.build::<DerSignature>().expect(SIGNS);
@@ -332,5 +333,12 @@ mod tests {
         for host in ["", "büro.example", "a b", "a,b"] {
             assert!(matches!(authority.issue(&order(&[host], &[])), Err(AuthorityError::Name(_))), "{host}");
         }
+    }
+
+    #[test]
+    fn an_authority_of_the_operator_keeps_its_name_in_what_it_issues() {
+        let subject = "CN=Chat,DC=example,DC=org";
+        let issued = Authority::of_key(subject, &random_key(), Lifetime::Unlimited).issue(&order(&["a"], &[]));
+        assert_eq!(issued.unwrap().certificate.tbs_certificate.issuer.to_string(), subject);
     }
 }
