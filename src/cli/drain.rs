@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::http::Method;
 use bytes::Bytes;
 use clap::Args;
+use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{DrainAnswer, DrainBody, Gateways};
 use tokio::time::{Instant, sleep};
 
@@ -48,7 +49,6 @@ pub struct DrainArgs {
 
 /// Drains a gateway, and waits until its clients have left.
 pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let body = DrainBody {
         rate_per_s: args.rate,
         deadline_ms: millis(args.deadline),

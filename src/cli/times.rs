@@ -31,7 +31,7 @@ pub(super) fn moment(text: &str) -> Result<String, String> {
 
 /// Time after this duration from now, as RFC 3339 text.
 pub(super) fn from_now(time: Duration) -> String {
-    clock::rfc3339(clock::wall_ms().saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
+    clock::rfc3339(clock::wall_ms().saturating_add(clock::millis(time)))
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Ses
 use switchboard_peer::Directory;
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, Router};
+use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Info, cluster_id};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk};
 use switchboard_wire::request::DirectoryRequest;
@@ -59,7 +60,7 @@ impl Backend for GatewayBackend {
             cluster_id: self.directory.cluster_id().map(cluster_id),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             nonce: self.nonce.to_string(),
-            uptime_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            uptime_ms: millis(self.started.elapsed()),
         }
     }
 

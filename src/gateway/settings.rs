@@ -14,6 +14,7 @@ use switchboard_api::pattern::Pattern;
 use switchboard_directory::limits::is_name;
 use switchboard_directory::{DrainPlan, Policy};
 use switchboard_peer::lease::LEASES;
+use switchboard_runtime::clock::millis;
 use switchboard_runtime::net::http::Proxies;
 use switchboard_runtime::net::tls::PeerTls;
 use switchboard_wire::peer::DEFAULT_CLUSTER;
@@ -439,7 +440,6 @@ impl Settings {
     /// Drain plan for this number of clients when the process is told to stop. They reconnect early
     /// enough for the deadline, and a few clients are spread over a shorter time than many.
     pub(super) fn drain_plan(&self, clients: usize) -> DrainPlan {
-        let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let spread = RETURN_EVERY.saturating_mul(u32::try_from(clients).unwrap_or(u32::MAX));
         DrainPlan {
             rate_per_s: self.drain_rate,

@@ -171,7 +171,7 @@ impl Upkeep {
 
     /// Removes the audit records that are older than the configured time.
     async fn forget_audit(&self) {
-        let keep_ms = u64::try_from(self.audit_keep.as_millis()).unwrap_or(u64::MAX);
+        let keep_ms = clock::millis(self.audit_keep);
         while self.leads() {
             let over = audit_over(&self.state.read(), clock::wall_ms().saturating_sub(keep_ms));
             let Some(before) = over else { break };

@@ -8,6 +8,7 @@ use arc_swap::ArcSwapOption;
 use switchboard_directory::DrainPlan;
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
+use switchboard_runtime::clock::millis;
 use switchboard_wire::close::CloseCode;
 
 use crate::connection::close_reason::CloseReason;
@@ -51,7 +52,7 @@ impl Redirects {
     /// Close reason with a random delay below `jitter` and one of the `urls` to reconnect to, in
     /// turn.
     pub(crate) fn close_reason(&self, code: CloseCode, jitter: Duration, urls: &[Arc<str>]) -> CloseReason {
-        let jitter = u64::try_from(jitter.as_millis()).unwrap_or(u64::MAX);
+        let jitter = millis(jitter);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(urls.len());
         let close_reason = CloseReason::from(code).after(Duration::from_millis(chance::below(jitter)));
         close_reason.to(turn.map(|turn| Arc::clone(&urls[turn])))

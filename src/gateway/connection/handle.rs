@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 use switchboard_directory::limits::CODE_SUPERSEDED;
 use switchboard_directory::{Epoch, Policy, Reason, Register, Release, Revision, Serial};
+use switchboard_runtime::clock::millis;
 use switchboard_wire::close::CloseCode;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -89,7 +90,6 @@ pub(crate) struct ConnectionContext {
 
 impl ConnectionContext {
     pub(crate) fn new(settings: &Settings, lease: &Arc<Lease>, meters: GatewayMetrics) -> Self {
-        let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let clients = &settings.clients;
         Self {
             started: Instant::now(),
@@ -130,7 +130,7 @@ impl ConnectionContext {
 
     /// Milliseconds since the gateway started.
     pub(crate) fn now_ms(&self) -> u64 {
-        u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX)
+        millis(self.started.elapsed())
     }
 
     /// Number of clients that wait until another connection gives up its place.

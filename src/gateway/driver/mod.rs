@@ -165,7 +165,7 @@ impl Driver {
         // least delay lets the socket take what is queued.
         let grace = if handle.kind.is_native() { self.limits().drain_grace } else { Duration::from_millis(1) };
         let grace = close_reason.after + grace;
-        let close_ms = self.now_ms().saturating_add(u64::try_from(grace.as_millis()).unwrap_or(u64::MAX));
+        let close_ms = self.now_ms().saturating_add(clock::millis(grace));
         if handle.grant().is_none() {
             handle.close(close_reason);
             return;

@@ -14,6 +14,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Per, Policy, Reason, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::chance;
+use switchboard_runtime::clock::millis;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
@@ -97,7 +98,7 @@ pub(super) fn turn_away(driver: &Driver, refused: &Handle, refusal: (CloseReason
 /// Delays the reconnect of a client until all connections that are dead now have timed out.
 fn later(driver: &Driver, close_reason: CloseReason) -> DisconnectCause {
     let limits = driver.limits();
-    let jitter_ms = u64::try_from(limits.reconnect_jitter.as_millis()).unwrap_or(u64::MAX);
+    let jitter_ms = millis(limits.reconnect_jitter);
     let jitter = Duration::from_millis(chance::below(jitter_ms.max(1)));
     DisconnectCause::Closed(close_reason.after(limits.heartbeat + limits.pong_timeout + UNREGISTER + jitter))
 }

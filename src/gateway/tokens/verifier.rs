@@ -293,7 +293,7 @@ impl Verifier {
     fn grant(&self, mut claims: Claims, now_ms: u64) -> Result<Grant, TokenError> {
         self.check_issuer(&claims)?;
         self.check_audience(&claims)?;
-        let leeway_ms = u64::try_from(self.settings.leeway.as_millis()).unwrap_or(u64::MAX);
+        let leeway_ms = clock::millis(self.settings.leeway);
         let early_ms = claims.not_before_ms()?.unwrap_or(0).saturating_sub(now_ms.saturating_add(leeway_ms));
         if early_ms > 0 {
             return Err(if early_ms <= SOON_MS { TokenError::ValidSoon } else { TokenError::NotYetValid });

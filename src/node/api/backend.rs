@@ -13,6 +13,7 @@ use switchboard_peer as client;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Local, Order, PushRefused, PushReport, QueryLinks, Router};
 use switchboard_raft::Space;
+use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
 use switchboard_wire::peer::{
     Answer, Deliver, Delivery, Failure, GatewayAnswer, GatewayAsk, Reached, TargetStatus, Targets, Whereabouts,
@@ -92,7 +93,7 @@ impl Backend for NodeBackend {
     }
 
     fn info(&self) -> Info {
-        let uptime_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let uptime_ms = millis(self.started.elapsed());
         let cluster_id = self.requests.raft.status().cluster_id.map(cluster_id);
         Info { uptime_ms, cluster_id, ..self.info.clone() }
     }

@@ -149,7 +149,7 @@ impl Feeds {
     /// Mark after which users may have left whose `user.offline` this reader had not received at
     /// `mark`.
     fn first_absence(&self, request: &FeedRequest, mark: Mark) -> Mark {
-        let grace_ms = u64::try_from(request.offline_after.as_millis()).unwrap_or(u64::MAX);
+        let grace_ms = clock::millis(request.offline_after);
         match (request.from, request.settled) {
             (None, _) => mark,
             _ if grace_ms == 0 => mark,

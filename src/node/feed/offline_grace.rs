@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use switchboard_runtime::clock::millis;
 use tokio::time::Instant;
 
 #[cfg(test)]
@@ -68,7 +69,7 @@ impl Absences {
 
     /// Takes the first absence, if it outlasted the grace before a change at `at_ms`.
     pub(super) fn over_before(&mut self, at_ms: u64) -> Option<(FeedPlace, Absence)> {
-        let grace_ms = u64::try_from(self.grace.as_millis()).unwrap_or(u64::MAX);
+        let grace_ms = millis(self.grace);
         self.take_if(|absence| absence.at_ms.saturating_add(grace_ms) <= at_ms)
     }
 

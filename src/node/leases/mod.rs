@@ -26,6 +26,7 @@ use std::time::Duration;
 use switchboard_directory::{Directory, Epoch, Revision};
 use switchboard_peer::lease::stall_grace;
 use switchboard_raft::{Leadership, Raft};
+use switchboard_runtime::clock::millis;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -237,7 +238,7 @@ impl Leases {
             return Err(Failure::NotLeader { leader: None });
         }
         let now = Instant::now();
-        let left = |lease: &Lease| u64::try_from((lease.deadline - now).as_millis()).unwrap_or(u64::MAX);
+        let left = |lease: &Lease| millis(lease.deadline - now);
         Ok(table.leases.iter().map(|(epoch, lease)| (*epoch, left(lease))).collect())
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use switchboard_directory::{App, ConnectionId, scope};
+use switchboard_runtime::clock::millis;
 use switchboard_wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame, push_frame};
 use switchboard_wire::close;
 
@@ -62,7 +63,7 @@ pub(crate) fn goodbye(close_reason: &CloseReason) -> ServerFrame {
         reason: close_reason.reason().to_owned(),
         message: close_reason.message().map(str::to_owned),
         reconnect: close::reconnect(close_reason.number()),
-        after_ms: u64::try_from(close_reason.after.as_millis()).unwrap_or(u64::MAX),
+        after_ms: millis(close_reason.after),
         redirect: close_reason.redirect().map(|url| url.to_string()),
     }
 }
@@ -221,7 +222,6 @@ pub(super) fn read_connect(frame_text: &str) -> Option<ConnectRequest> {
 }
 
 fn times(limits: &ClientLimits) -> (u64, u64) {
-    let millis = |time: std::time::Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     (millis(limits.heartbeat), millis(limits.pong_timeout))
 }
 
