@@ -55,7 +55,7 @@ enum LogFormatArg {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    Dev(DevArgs),
+    Dev(Box<DevArgs>),
     Directory(Box<DirectoryArgs>),
     Gateway(Box<GatewayArgs>),
     /// Check or print the configuration without starting anything
@@ -64,7 +64,7 @@ enum Verb {
     /// Print a manual page, or write all of them into a directory
     Man(ManArgs),
     #[command(flatten)]
-    Client(ClientVerb),
+    Client(Box<ClientVerb>),
 }
 
 #[derive(Debug, Subcommand)]
@@ -141,7 +141,7 @@ pub async fn run(arguments: Vec<OsString>) -> ExitCode {
         tracing::warn!("{}", names.rename(&advice));
     }
     let done = match command_line.verb {
-        Verb::Dev(args) => roles::dev(args).await,
+        Verb::Dev(args) => roles::dev(*args).await,
         Verb::Directory(args) => roles::directory(*args).await,
         Verb::Gateway(args) => roles::gateway(*args).await,
         Verb::Config(ConfigVerb::Check(args)) => check(args, &of_file, file.as_ref()).await,

@@ -5,11 +5,15 @@ use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use switchboard_client::lease;
-use switchboard_gateway::{ClientLimits, GoimSettings, Policy, Settings};
+use switchboard_gateway::{GoimSettings, Policy, Settings};
 use switchboard_node as node;
 
 use super::ConfigError;
+use super::limits::{ClientLimitArgs, ServiceLimitArgs};
+use super::origins::CorsArgs;
+use super::pings::PingArgs;
 use super::policy::PolicyArgs;
+use super::resume::ResumeArgs;
 use super::tokens::TokenArgs;
 use super::units::{duration, time_text};
 use super::upstream::UpstreamArgs;
@@ -66,6 +70,26 @@ pub struct DevArgs {
     /// ports
     #[arg(long, value_enum, env = "SWITCHBOARD_PORTS", default_value_t)]
     pub ports: Ports,
+
+    /// Heartbeat of clients.
+    #[command(flatten)]
+    pub pings: PingArgs,
+
+    /// Web pages that may call the API.
+    #[command(flatten)]
+    pub cors: CorsArgs,
+
+    /// Resumption of interrupted connections.
+    #[command(flatten)]
+    pub resume: ResumeArgs,
+
+    /// Limits of clients.
+    #[command(flatten)]
+    pub client_limits: ClientLimitArgs,
+
+    /// Limits of services.
+    #[command(flatten)]
+    pub service_limits: ServiceLimitArgs,
 }
 
 /// Ports of a development cluster.
@@ -87,6 +111,14 @@ impl DevArgs {
         super::apps::read(self.apps_file.as_deref())
     }
 
+    /// Checks the settings of the API, which nodes and gateways share.
+    ///
+    /// # Errors
+    /// The first invalid setting, with the reason.
+    pub fn api(&self) -> Result<node::ApiLimits, ConfigError> {
+        self.service_limits.limits(self.cors.cors_origins.clone())
+    }
+
     /// Checks the settings, and returns those that all gateways share.
     ///
     /// # Errors
@@ -95,16 +127,17 @@ impl DevArgs {
         self.check()?;
         let (tokens, origins) = (self.tokens.settings().await?, self.tokens.origins()?);
         let upstream = self.upstream.settings(tokens.is_some())?;
+        let (mut clients, peers) = self.client_limits.limits(&self.service_limits)?;
+        self.pings.put(&mut clients)?;
+        self.resume.put(&mut clients)?;
         // All gateways end together, and clients on loopback connect fast.
-        let clients = ClientLimits {
-            reconnect_jitter: Duration::ZERO,
-            drain_grace: Duration::from_millis(500),
-            ..ClientLimits::default()
-        };
+        (clients.reconnect_jitter, clients.drain_grace) = (Duration::ZERO, Duration::from_millis(500));
         Ok(Settings {
             lease: self.lease,
             policy: self.policy.policy(),
             clients,
+            peers,
+            api: self.api()?,
             tokens,
             origins,
             goim: self.goim.then(GoimSettings::default),
@@ -174,6 +207,19 @@ mod tests {
         let read = Line::parse_from(["dev"]).args.gateways().await.unwrap();
         let defaults = Settings { clients: read.clients.clone(), ..Settings::default() };
         assert_eq!(format!("{read:?}"), format!("{defaults:?}"));
+    }
+
+    #[tokio::test]
+    async fn it_takes_the_settings_of_an_application_and_checks_them() {
+        let gateways = async |flags: &str| Line::parse_from(flags.split(' ')).args.gateways().await;
+        let flags = "dev --resume-window 60s --ping 2s --subscriptions-max 3 --idempotency-memory 4s --cors-origins *";
+        let Settings { clients, peers, api, .. } = gateways(flags).await.unwrap();
+        assert_eq!((clients.resume_window.as_secs(), clients.heartbeat.as_secs()), (60, 2));
+        assert_eq!((clients.subscriptions_max, peers.remembered_for.as_secs(), api.cors_origins.len()), (3, 4, 1));
+        for flag in ["--resume-window 1h", "--ping 1ms", "--subscriptions-max 0", "--push-items-max 0"] {
+            let refused = gateways(&format!("dev {flag}")).await.unwrap_err().0;
+            assert!(refused.starts_with(flag.split(' ').next().unwrap()), "{refused}");
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::Args;
 use switchboard_client::lease;
 use switchboard_directory::{ApiKey, KeyHash, Role};
-use switchboard_node::{LogEngine, Origin, Settings};
+use switchboard_node::{LogEngine, Settings};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::secret_file::read_secret;
@@ -17,7 +17,7 @@ use switchboard_runtime::secrets::SECRET_CHARS_MIN;
 
 use super::goim_nodes::GoimNodesArgs;
 use super::limits::{HEADING, ServiceLimitArgs, number, within};
-use super::origins::cors_origin;
+use super::origins::CorsArgs;
 use super::security::SecurityArgs;
 use super::units::{duration, member, range, range_text, size, size_text, time_text};
 use super::{ConfigError, check_advertised, check_loopback};
@@ -118,10 +118,9 @@ pub struct DirectoryArgs {
     #[arg(long, value_name = "TIME", env = "SWITCHBOARD_WEBHOOK_DEAD_AFTER", default_value = time_text(Settings::default().webhook_dead_after), value_parser = duration)]
     pub webhook_dead_after: Duration,
 
-    /// Origins of web pages that may call the API, such as `https://app.example.com`. `*` allows
-    /// any
-    #[arg(long, value_name = "ORIGIN,…", env = "SWITCHBOARD_CORS_ORIGINS", value_delimiter = ',', value_parser = cors_origin)]
-    pub cors_origins: Vec<Origin>,
+    /// Web pages that may call the API.
+    #[command(flatten)]
+    pub cors: CorsArgs,
 
     /// File with the text of the first key for services, which may do everything. A key that was
     /// revoked does not come back
@@ -233,7 +232,7 @@ impl DirectoryArgs {
         }
         within("proposals-max", self.proposals_max, 64..=1_000_000, number)?;
         let security = self.security.load(PeerName::node(self.id), self.insecure)?;
-        let mut api = security.protect(self.service_limits.limits(self.cors_origins)?);
+        let mut api = security.protect(self.service_limits.limits(self.cors.cors_origins)?);
         api.goim = self.goim.nodes()?;
         within("audit-keep", self.audit_keep, AUDIT_KEEP_RANGE, time_text)?;
         let first_key = self.first_key_file.as_deref().map(first_key).transpose()?;

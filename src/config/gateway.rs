@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
-use switchboard_gateway::{ClientLimits, HEALTH_PATHS, Origin, ReplicaMode, Settings};
+use switchboard_gateway::{ClientLimits, HEALTH_PATHS, ReplicaMode, Settings};
 use switchboard_runtime::net::http::{Network, Proxies};
 use switchboard_runtime::net::tls::PeerName;
 
 use super::goim::GoimArgs;
 use super::limits::{ClientLimitArgs, ServiceLimitArgs};
-use super::origins::cors_origin;
+use super::origins::CorsArgs;
+use super::pings::PingArgs;
 use super::policy::PolicyArgs;
 use super::resume::ResumeArgs;
 use super::security::SecurityArgs;
@@ -85,13 +86,9 @@ pub struct GatewayArgs {
     #[command(flatten)]
     pub upstream: UpstreamArgs,
 
-    /// Interval between pings to a client
-    #[arg(long, value_name = "TIME", env = "SWITCHBOARD_PING", default_value = time_text(ClientLimits::default().heartbeat), value_parser = duration)]
-    pub ping: Duration,
-
-    /// Additional time for an answer. A client that is silent for --ping plus this time is closed
-    #[arg(long, value_name = "TIME", env = "SWITCHBOARD_PONG_TIMEOUT", default_value = time_text(ClientLimits::default().pong_timeout), value_parser = duration)]
-    pub pong_timeout: Duration,
+    /// Heartbeat of clients.
+    #[command(flatten)]
+    pub pings: PingArgs,
 
     /// Time for clients to leave when the gateway shuts down
     #[arg(long, value_name = "TIME", env = "SWITCHBOARD_DRAIN", default_value = time_text(Settings::default().drain), value_parser = duration)]
@@ -124,10 +121,9 @@ pub struct GatewayArgs {
     #[arg(long, env = "SWITCHBOARD_PROXY_PROTOCOL")]
     pub proxy_protocol: bool,
 
-    /// Origins of web pages that may call the API, such as `https://app.example.com`. `*` allows
-    /// any
-    #[arg(long, value_name = "ORIGIN,…", env = "SWITCHBOARD_CORS_ORIGINS", value_delimiter = ',', value_parser = cors_origin)]
-    pub cors_origins: Vec<Origin>,
+    /// Web pages that may call the API.
+    #[command(flatten)]
+    pub cors: CorsArgs,
 
     /// Port announced to clients of goim for the TCP listeners of all gateways, if not that of
     /// --listen-goim. 0: there are none
@@ -165,31 +161,21 @@ pub struct GatewayArgs {
 }
 
 impl GatewayArgs {
-    fn check_pings(&self) -> Result<(), ConfigError> {
-        if self.ping >= Duration::from_secs(1) && self.pong_timeout >= Duration::from_secs(1) {
-            return Ok(());
-        }
-        let (ping, pong) = (time_text(self.ping), time_text(self.pong_timeout));
-        Err(ConfigError(format!(
-            "--ping and --pong-timeout are at least 1s, not {ping} and {pong}: a slow network needs as much"
-        )))
-    }
-
     /// Checks the settings, also against each other.
     ///
     /// # Errors
     /// The first invalid setting, with the reason.
     pub async fn settings(mut self) -> Result<Settings, ConfigError> {
         addresses::of_gateway(&mut self)?;
-        self.check_pings()?;
         if self.proxy_protocol && self.trusted_proxies.is_empty() {
             return Err(ConfigError(String::from(
                 "--proxy-protocol needs --trusted-proxies, such as 10.0.0.0/8: only their headers are accepted",
             )));
         }
         let security = self.security.load(PeerName::gateway(&self.id), self.insecure)?;
-        let mut api = security.protect(self.service_limits.limits(self.cors_origins)?);
+        let mut api = security.protect(self.service_limits.limits(self.cors.cors_origins)?);
         let (mut clients, peers) = self.client_limits.limits(&self.service_limits)?;
+        self.pings.put(&mut clients)?;
         self.resume.put(&mut clients)?;
         let tokens = self.tokens.settings().await?;
         let upstream = self.upstream.settings(tokens.is_some())?;
@@ -234,13 +220,7 @@ impl GatewayArgs {
             api,
             peers,
             tls: security.peers,
-            clients: ClientLimits {
-                heartbeat: self.ping,
-                pong_timeout: self.pong_timeout,
-                reconnect_jitter: self.drain_jitter,
-                drain_grace: self.drain_grace,
-                ..clients
-            },
+            clients: ClientLimits { reconnect_jitter: self.drain_jitter, drain_grace: self.drain_grace, ..clients },
             ..Settings::default()
         };
         settings.check().map_err(|error| ConfigError(error.to_string()))?;

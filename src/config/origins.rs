@@ -1,6 +1,7 @@
 //! Parsing of web page origins. Capital letters and default ports are normalised.
 
 use axum::http::HeaderValue;
+use clap::Args;
 use switchboard_api::pattern::Pattern;
 use switchboard_gateway::Origin;
 
@@ -9,8 +10,17 @@ use super::ConfigError;
 /// Origin of local pages, as some browsers inside apps send it. Others send `null`.
 const FILE: &str = "file://";
 
+/// Setting for web pages that call the API, the same for every role.
+#[derive(Debug, Clone, Args)]
+pub struct CorsArgs {
+    /// Origins of web pages that may call the API, such as `https://app.example.com`. `*` allows
+    /// any
+    #[arg(long, value_name = "ORIGIN,…", env = "SWITCHBOARD_CORS_ORIGINS", value_delimiter = ',', value_parser = cors_origin)]
+    pub cors_origins: Vec<Origin>,
+}
+
 /// Parses an origin that may call an API, into the form that browsers send and compare exactly.
-pub(super) fn cors_origin(text: &str) -> Result<Origin, String> {
+fn cors_origin(text: &str) -> Result<Origin, String> {
     let origin = as_sent(text);
     if origin == FILE { Ok(Origin::One(HeaderValue::from_static(FILE))) } else { origin.parse() }
 }

@@ -11,6 +11,7 @@ mod playground;
 mod supervisor;
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::Path;
 use std::time::Duration;
 
@@ -119,6 +120,7 @@ async fn start_nodes(
             listen_peer: peer.address().to_string(),
             peers: peers.clone(),
             apps: apps.clone(),
+            api: args.api()?,
             ..node::Settings::default()
         };
         if let Some(credentials) = credentials {
@@ -156,7 +158,15 @@ fn address(args: &DevArgs, port: u16) -> String {
 }
 
 async fn bind(args: &DevArgs, port: u16) -> Result<Listener, CommandError> {
-    Listener::bind(&address(args, port)).await.map_err(failed)
+    Listener::bind(&address(args, port)).await.map_err(|error| listen_error(&error))
+}
+
+/// Error of a listener, with the remedy if its port is busy.
+fn listen_error(error: &io::Error) -> CommandError {
+    if error.kind() == io::ErrorKind::AddrInUse {
+        return failed(format!("{error}; end the program that has this port, or take free ports with --ports auto"));
+    }
+    failed(error)
 }
 
 /// Waits for the gateways to end, then stops the nodes. A failed node, or a second signal, ends
@@ -219,5 +229,19 @@ fn readiness(nodes: &[Node], gateways: Vec<GatewayHandle>) -> impl Fn() -> Resul
             return Err(String::from("its apps are not stored yet"));
         }
         gateways.iter().try_for_each(GatewayHandle::check)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_error_for_a_busy_port_names_the_remedy() {
+        let busy = Listener::bind("127.0.0.1:0").await.unwrap();
+        let address = busy.address().to_string();
+        let message = listen_error(&Listener::bind(&address).await.unwrap_err()).message;
+        assert!(message.contains(&address) && message.contains("--ports auto"), "{message}");
+        assert!(!listen_error(&io::ErrorKind::PermissionDenied.into()).message.contains("--ports"));
     }
 }

@@ -38,6 +38,24 @@ async fn a_visitor_sees_each_failure_and_loses_no_message_in_a_drain() {
     assert_eq!(dev.ended().await, 0, "{}", dev.log());
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nodes_and_gateways_have_the_settings_of_an_application() {
+    let data = tempfile::tempdir().unwrap();
+    let flags = "--directories 1 --gateways 1 --ping 7s --push-bytes-max 1KiB --cors-origins http://localhost:5173";
+    let dev = start(&data.path().join("dev.log"), &flags.split(' ').collect::<Vec<_>>()).await;
+    let address = |role: &str, which: &str| dev.ready()[role][0][which].as_str().unwrap().to_owned();
+    let mut client = Socket::try_open_at(&address("gateways", "clients"), "/ws?user=alice").await.unwrap();
+    client.welcome().await;
+    assert_eq!(client.greeting["heartbeat_ms"], 7000);
+    let (http, large) = (Http::default(), json!({ "data": "x".repeat(2000) }));
+    for role in ["directories", "gateways"] {
+        let (api, origin) = (format!("http://{}", address(role, "api")), [("origin", "http://localhost:5173")]);
+        let answer = http.send(Method::POST, &api, "/v1/users/alice/push", &origin, Some(&large)).await.unwrap();
+        assert_eq!(answer.status, 413, "{role}: {}", answer.body);
+        assert_eq!(answer.headers["access-control-allow-origin"], origin[0].1, "{role}");
+    }
+}
+
 /// Processes of the gateways, which are children of `dev`.
 fn children(dev: &Process) -> Vec<u32> {
     let tasks = std::fs::read_dir(format!("/proc/{}/task", dev.pid())).unwrap().map(Result::unwrap);

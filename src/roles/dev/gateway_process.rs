@@ -18,7 +18,7 @@ use tokio::net::unix::pipe;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::CLUSTER;
+use super::{CLUSTER, listen_error};
 use crate::cli::CommandError;
 use crate::config::DevArgs;
 use crate::roles::dev_credentials::DevCredentials;
@@ -113,7 +113,11 @@ async fn serve(args: &DevArgs, order: GatewayOrder, shutdown: &Shutdown) -> Resu
     let signals = Shutdown { kill: CancellationToken::new(), ..shutdown.clone() };
     let mut tasks = housekeeping(&signals);
     let settings = settings(args, order).await?;
-    let gateway = Gateway::start(settings, shutdown.stop.clone(), shutdown.kill.clone()).await.map_err(failed)?;
+    let started = Gateway::start(settings, shutdown.stop.clone(), shutdown.kill.clone()).await;
+    let gateway = started.map_err(|error| match error {
+        gateway::StartError::Listen(error) => listen_error(&error),
+        gateway::StartError::Setting(why) => failed(why),
+    })?;
     let [clients, api, peer] = [gateway.clients, gateway.api, gateway.peer].map(|address| address.to_string());
     GatewayReport::Listening(GatewayListeners { clients, api, peer }).print();
     tasks.spawn(report_readiness(gateway.readiness()));
