@@ -11,7 +11,7 @@ use futures_util::Stream;
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope};
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{Order, PushRefused, PushReport};
+use switchboard_push::{Order, PushRefused, PushReport, PushTally};
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk};
 use switchboard_wire::request::DirectoryRequest;
@@ -76,6 +76,9 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Delivers pushes in order, and returns a result for each.
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>>;
+
+    /// Results of the recent pushes of this process.
+    fn pushes(&self) -> &PushTally;
 
     /// Opens a feed of changes.
     fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>>;

@@ -10,8 +10,8 @@ use crate::compat::{goim, pusher};
 use crate::route::Group;
 use crate::route::{Route, Success};
 use crate::routes::{
-    apps, audit, bans, connections, control, drain, gateways, keys, logout, members, process, push, rights, sessions,
-    state, sync, topics, users, watch, webhooks,
+    apps, audit, bans, connections, control, drain, gateways, keys, logout, members, process, push, push_stats, rights,
+    sessions, state, sync, topics, user_topics, users, watch, webhooks,
 };
 use crate::rule::{Access, Rule};
 use crate::{Api, openapi};
@@ -22,7 +22,14 @@ pub(crate) const GROUPS: &[Group] = &[
     Group {
         name: "Users",
         description: "Lookups, disconnects and bans of users",
-        routes: &[users::ROUTES, topics::OF_USERS, control::OF_USERS, logout::ROUTES, bans::ROUTES],
+        routes: &[
+            users::ROUTES,
+            user_topics::ROUTES,
+            topics::OF_USERS,
+            control::OF_USERS,
+            logout::ROUTES,
+            bans::ROUTES,
+        ],
     },
     Group { name: "Connections", description: "Single connections", routes: &[connections::ROUTES, control::ROUTES] },
     Group { name: "Topics", description: "Topics and their subscribers", routes: &[topics::ROUTES] },
@@ -37,7 +44,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group {
         name: "Cluster",
         description: "Directory nodes, snapshots and backups",
-        routes: &[process::OF_CLUSTER, members::ROUTES, state::ROUTES],
+        routes: &[process::OF_CLUSTER, push_stats::ROUTES, members::ROUTES, state::ROUTES],
     },
     Group {
         name: "Apps",

@@ -68,6 +68,7 @@ pub(super) struct TestBackend {
     pub(super) told: Mutex<BackendOverrides>,
     /// All pushes.
     pub(super) pushed: Mutex<Vec<Order>>,
+    tally: switchboard_push::PushTally,
     /// All requests to gateways.
     pub(super) asked: Mutex<Vec<(String, GatewayAsk)>>,
     /// All requests for feeds.
@@ -98,6 +99,7 @@ impl TestBackend {
             view,
             told: Mutex::default(),
             pushed: Mutex::default(),
+            tally: switchboard_push::PushTally::default(),
             asked: Mutex::default(),
             feeds: Mutex::default(),
             lines: Mutex::default(),
@@ -482,6 +484,10 @@ impl Backend for TestBackend {
 
     fn push(&self, order: Order) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
         Box::pin(ready(self.resolve(&order)))
+    }
+
+    fn pushes(&self) -> &switchboard_push::PushTally {
+        &self.tally
     }
 
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {

@@ -9,7 +9,7 @@ use switchboard_api::{Backend, Feed, FeedError, FeedRequest, ForwardedResponse, 
 use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Session};
 use switchboard_peer::Directory;
 use switchboard_push::view::View;
-use switchboard_push::{Order, PushRefused, PushReport, Router};
+use switchboard_push::{Order, PushRefused, PushReport, PushTally, Router};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Info, cluster_id};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk};
@@ -125,11 +125,15 @@ impl Backend for GatewayBackend {
     }
 
     fn push(&self, order: Order) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
-        Box::pin(self.router.push(order))
+        Box::pin(self.pushes().push(&self.router, order))
     }
 
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
-        Box::pin(self.router.push_many(orders))
+        Box::pin(self.pushes().push_many(&self.router, orders))
+    }
+
+    fn pushes(&self) -> &PushTally {
+        &self.peers.pushes
     }
 
     fn ask_gateway<'a>(

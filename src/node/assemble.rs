@@ -11,7 +11,7 @@ use switchboard_api::pusher::webhooks::WebhookPoster;
 use switchboard_api::telemetry;
 use switchboard_peer as client;
 use switchboard_peer::streams::Identity;
-use switchboard_push::{Links, QueryLinks, Router};
+use switchboard_push::{Links, PushTally, QueryLinks, Router};
 use switchboard_raft::Raft;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::{Listener, http};
@@ -327,6 +327,7 @@ impl Components {
             feeds,
             router: Router::new(Arc::clone(&view), Arc::new(NoSockets), links, self.to_callers(), process),
             view,
+            pushes: PushTally::default(),
             readiness: self.readiness.clone(),
             asks,
             hashes,

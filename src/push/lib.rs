@@ -9,6 +9,7 @@
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
 //! - `deliver_url` reaches custom gateways by HTTP
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
+//! - [`PushTally`] counts the results of recent pushes
 //! - [`view`] is the read access to the directory, from memory
 
 mod attempt;
@@ -21,6 +22,7 @@ pub mod listeners;
 mod order;
 mod parcel;
 mod router;
+mod tally;
 #[cfg(test)]
 mod tests;
 pub mod view;
@@ -28,3 +30,4 @@ pub mod view;
 pub use links::{Links, QueryLinks};
 pub use order::{BroadcastTotals, Order, PushRefused, PushReport, Replies, Target, TargetResult};
 pub use router::{Local, Router};
+pub use tally::PushTally;

@@ -108,6 +108,11 @@ pub enum GatewayAsk {
     },
     /// Pings the client of a connection. Since version 9.
     Probe(ConnectionId),
+    /// Reads the results of the pushes that the gateway took. Since version 10.
+    PushStats,
+    /// Counts the subscribers of each topic among these connections. Answered with `Most`. Since
+    /// version 10.
+    TopicsOf(Vec<ConnectionId>),
 }
 
 impl GatewayAsk {
@@ -117,6 +122,7 @@ impl GatewayAsk {
         match self {
             Self::Cache { .. } => super::versions::APPS,
             Self::Probe(_) => super::versions::PROBES,
+            Self::PushStats | Self::TopicsOf(_) => super::versions::REPORTS,
             _ => 0,
         }
     }
@@ -196,6 +202,8 @@ pub enum GatewayAnswer {
     Cached(Option<CachedEvent>),
     /// To `Probe`: whether the client has responded.
     Probed(bool),
+    /// To `PushStats`.
+    PushStats(super::http::PushStats),
 }
 
 /// Messages that a client missed while it was detached.

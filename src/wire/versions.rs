@@ -16,5 +16,8 @@ pub const CONFIRMED_WATCHES: u8 = 8;
 /// First version in which a gateway probes a client for another gateway.
 pub const PROBES: u8 = 9;
 
+/// First version in which a gateway reports the results of its pushes, and the topics of a user.
+pub const REPORTS: u8 = 10;
+
 /// First version in which gateways pass on the answers of clients to a message.
 pub const REPLIES: u8 = 5;

@@ -29,6 +29,9 @@ impl<S: Send + Sync> FromRequestParts<S> for Segment {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
         let segment: Result<Path<String>, PathRejection> = Path::from_request_parts(parts, state).await;
         match segment {
+            // Browsers and proxies remove the segments `.` and `..`, also encoded ones. A tab
+            // protects them, and is part of no name.
+            Ok(Path(text)) if matches!(&*text, ".\t" | "..\t") => Ok(Self(text.trim_end().to_owned())),
             Ok(Path(text)) => Ok(Self(text)),
             Err(rejection) => Err(Error::bad_request(format!("path: {}", rejection.body_text()))),
         }

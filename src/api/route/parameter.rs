@@ -137,6 +137,7 @@ pub(crate) const OF_BANS: &[Parameter] = &[query("user", "Only the ban of this u
 /// Filters of a list of connections.
 pub(crate) const OF_CONNECTIONS: &[Parameter] = &[
     query("user", "Only connections of this user.", |_| user()),
+    query("search", "Only users whose ID begins with this text, in upper or lower case.", |_| user()),
     query("gateway", "Only connections of this gateway.", |_| name()),
     query("device", "Only connections of this device.", |_| name()),
     query("topic", "Only subscribers of this topic.", |_| topic()),

@@ -59,7 +59,7 @@ async fn get(State(api): State<Api>, tenant: Tenant, connection: Segment, query:
     Ok(shows.json(StatusCode::OK, &body_with_user(&found)))
 }
 
-/// `GET /v1/connections?user=&gateway=&device=&topic=&limit=&cursor=`
+/// `GET /v1/connections?user=&search=&gateway=&device=&topic=&limit=&cursor=`
 async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
     let (fresh, view) = (Freshness::from_query(&query, &api.limits)?, api.backend.view());
     let wanted = ConnectionFilter::from_query(&caller.tenant, &query, &api.limits)?;
@@ -129,6 +129,8 @@ fn meta(text: Option<&str>) -> Box<RawValue> {
 struct ConnectionFilter {
     tenant: Tenant,
     user: Option<Arc<str>>,
+    /// Start of the user id, as [`folded`] returns it.
+    search: Option<String>,
     gateway: Option<String>,
     device: Option<String>,
     after: Option<ConnectionId>,
@@ -146,6 +148,7 @@ impl ConnectionFilter {
         Ok(Self {
             tenant: tenant.clone(),
             user: query.text("user").map(|user| tenant.user(user)).transpose()?,
+            search: query.text("search").map(|start| folded(start).collect()),
             gateway: query.text("gateway").map(str::to_owned),
             device: query.text("device").map(str::to_owned),
             after: query.parsed::<Cursor>("cursor")?.map(|cursor| cursor.0),
@@ -167,6 +170,7 @@ impl ConnectionFilter {
     fn matches(&self, found: &LocatedConnection) -> bool {
         self.tenant.owns(&found.connection.user)
             && self.user.as_deref().is_none_or(|user| *found.connection.user == *user)
+            && self.search.as_deref().is_none_or(|start| begins_with(scope::bare(&found.connection.user), start))
             && self.gateway.as_deref().is_none_or(|gateway| *found.session.gateway == *gateway)
             && self.device.as_deref().is_none_or(|device| *found.connection.device == *device)
     }
@@ -208,7 +212,8 @@ impl ConnectionFilter {
         let (mut found, mut scanned) = (Vec::new(), 0);
         // One connection more than the page holds shows whether there is a next page. Without
         // filters, that takes one step.
-        let is_unfiltered = only.is_none() && self.device.is_none() && self.tenant.app().is_none();
+        let is_unfiltered =
+            only.is_none() && self.search.is_none() && self.device.is_none() && self.tenant.app().is_none();
         let step = if is_unfiltered { self.limit + 1 } else { STEP };
         let next = loop {
             let AtRevision { value, revision } = view.scan(after, step);
@@ -237,6 +242,17 @@ impl ConnectionFilter {
         };
         AtRevision { value: Page { found, next }, revision: first.unwrap_or_else(|| view.revision()) }
     }
+}
+
+/// Characters of a text in lower case, without the spaces at its start.
+fn folded(text: &str) -> impl Iterator<Item = char> {
+    text.trim_start().chars().flat_map(char::to_lowercase)
+}
+
+/// Whether the folded form of a user id has this start.
+fn begins_with(user: &str, start: &str) -> bool {
+    let mut user = folded(user);
+    start.chars().all(|wanted| user.next() == Some(wanted))
 }
 
 /// Cursor of a list: the next page begins after this connection. Opaque to callers.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use switchboard_push::QueryLinks;
+use switchboard_push::{PushTally, QueryLinks};
 use switchboard_runtime::lock::Lock;
 use tokio::sync::mpsc;
 
@@ -30,6 +30,8 @@ pub(crate) struct PeerContext {
     /// Issues and checks resume tokens.
     pub(crate) resume_key: ResumeTokenKey,
     pub(crate) event_cache: Lock<EventCache>,
+    /// Results of the pushes that this gateway took.
+    pub(crate) pushes: PushTally,
     /// Queries to other gateways.
     pub(crate) links: QueryLinks,
     pub(crate) commands: mpsc::Sender<RegistrarCommand>,
@@ -47,6 +49,7 @@ impl PeerContext {
         let presence =
             Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), links.clone()));
         let (event_cache, resume_key) = (Lock::default(), ResumeTokenKey::default());
-        Self { settings, common, table, lease, replica, presence, resume_key, event_cache, links, commands }
+        let pushes = PushTally::default();
+        Self { settings, common, table, lease, replica, presence, resume_key, event_cache, pushes, links, commands }
     }
 }

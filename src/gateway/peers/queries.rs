@@ -1,7 +1,7 @@
 //! Queries of other processes about the connections and topics of this gateway.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
@@ -103,7 +103,23 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             resume::look_into(&context.table, serial, &user, known_at, &messages);
             GatewayAnswer::Noted
         }
+        GatewayAsk::PushStats => GatewayAnswer::PushStats(
+            context.pushes.stats(&*context.replica, &format!("gateway {}", context.settings.id)),
+        ),
+        GatewayAsk::TopicsOf(connections) => GatewayAnswer::Most(topics_of(context, &connections)),
     }
+}
+
+/// Topics of some connections, each with the number of its subscribers among them.
+fn topics_of(context: &PeerContext, connections: &[ConnectionId]) -> Vec<(Arc<str>, u64)> {
+    let is_here = |id: &&ConnectionId| context.table.get(id.serial).is_some_and(|handle| handle.belongs_to(id.epoch));
+    let mut counts = BTreeMap::new();
+    for topic in
+        connections.iter().filter(is_here).flat_map(|id| context.table.subscriptions().of_connection(id.serial))
+    {
+        *counts.entry(topic).or_default() += 1;
+    }
+    most(counts.into_iter().collect(), TOPICS_MAX)
 }
 
 /// Topics with their numbers of subscribers, the largest first, then by name.

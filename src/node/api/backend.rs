@@ -11,7 +11,7 @@ use switchboard_api::{
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
 use switchboard_peer as client;
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{Local, Order, PushRefused, PushReport, QueryLinks, Router};
+use switchboard_push::{Local, Order, PushRefused, PushReport, PushTally, QueryLinks, Router};
 use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
@@ -45,6 +45,7 @@ pub(crate) struct NodeBackend {
     pub(crate) others: client::Directory,
     pub(crate) nodes: NodeClients,
     pub(crate) router: Router<NodeView, NoSockets>,
+    pub(crate) pushes: PushTally,
     /// Queries to gateways.
     pub(crate) asks: QueryLinks,
     pub(crate) feeds: Arc<Feeds>,
@@ -153,11 +154,15 @@ impl Backend for NodeBackend {
     }
 
     fn push(&self, order: Order) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
-        Box::pin(self.router.push(order))
+        Box::pin(self.pushes.push(&self.router, order))
     }
 
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
-        Box::pin(self.router.push_many(orders))
+        Box::pin(self.pushes.push_many(&self.router, orders))
+    }
+
+    fn pushes(&self) -> &PushTally {
+        &self.pushes
     }
 
     fn feed(&self, request: FeedRequest) -> BoxFuture<'_, Result<Feed, FeedError>> {

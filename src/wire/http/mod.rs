@@ -13,6 +13,7 @@ mod keys;
 mod logout;
 mod lookup;
 mod push;
+mod push_stats;
 mod sessions;
 mod state;
 #[cfg(feature = "directory")]
@@ -47,6 +48,7 @@ pub use push::{
     PushAnswer, PushBatch, PushBatchAnswer, PushBody, PushItem, PushOutcome, PushResult, PushTarget, UserPushed,
     UsersPushAnswer, UsersPushBody,
 };
+pub use push_stats::{FailingGateway, PushCounts, PushStats};
 pub use sessions::{
     BatchAnswer, DeliverAnswer, DeliverBody, DeliverManyAnswer, DeliverResult, EndSessionBody, OpAnswer,
     OpenSessionBody, ReleaseBody, ReleaseRequest, RenewAnswer, RenewBody, SessionBody,

@@ -61,6 +61,7 @@ impl Visit<'_> {
             "/v1/users/{user}",
             "/v1/connections",
             "/v1/connections?user={user}",
+            "/v1/connections?search=ALI",
             "/v1/connections?topic={topic}",
             "/v1/connections?gateway=gw-1&limit=1",
         ] {
@@ -77,6 +78,7 @@ impl Visit<'_> {
             ("/v1/connections/{id}", "/user", json!("alice")),
             ("/v1/topics?prefix=live", "/topics/0/connections", json!(1)),
             ("/v1/topics/{topic}", "/connections", json!(1)),
+            ("/v1/users/{user}/topics", "/topics", json!([{ "topic": "live://1", "connections": 1 }])),
             ("/v1/stats", "/connections", json!(1)),
             ("/v1/stats", "/users", json!(1)),
             ("/v1/stats", "/topics", json!(1)),

@@ -1,0 +1,173 @@
+//! Results of the pushes that this process took in the last minutes, for the console.
+//!
+//! A successful push costs one atomic update and one atomic read. The lock is needed only by
+//! pushes that fail, and by pushes that may concern a failing gateway.
+
+mod failures;
+mod series;
+
+use std::sync::Arc;
+
+use futures_util::FutureExt;
+use switchboard_runtime::clock;
+use switchboard_wire::http::{PushCounts, PushStats};
+use switchboard_wire::peer::{Ack, TargetStatus};
+
+use crate::order::{Order, PushRefused, PushReport, Target};
+use crate::router::{Local, Router};
+use crate::view::View;
+use failures::Failures;
+use series::{INTERVAL_MS, INTERVALS, Series};
+
+/// Result of a push.
+type Pushed = Result<PushReport, PushRefused>;
+
+/// Gateway at which a push failed, with the reason.
+type Fault = (Arc<str>, TargetStatus);
+
+/// Numbers of recent pushes by result, and the gateways at which they fail.
+#[derive(Debug, Default)]
+pub struct PushTally {
+    delivered: Series,
+    offline: Series,
+    missed: Series,
+    failed: Series,
+    unavailable: Series,
+    failures: Failures,
+}
+
+impl PushTally {
+    /// As [`Router::push`], and counts the result.
+    ///
+    /// # Errors
+    /// Those of the router.
+    pub async fn push<V: View, L: Local>(&self, router: &Router<V, L>, order: Order) -> Pushed {
+        let (target, ack) = (order.target.clone(), order.message.ack);
+        let pushed = router.push(order).await;
+        self.count(&*router.view, &target, ack, &pushed, clock::wall_ms());
+        pushed
+    }
+
+    /// As [`Router::push_many`], and counts the results.
+    pub async fn push_many<V: View, L: Local>(&self, router: &Router<V, L>, orders: Vec<Order>) -> Vec<Pushed> {
+        let targets: Vec<_> = orders.iter().map(|order| (order.target.clone(), order.message.ack)).collect();
+        let results = router.push_many(orders).await;
+        let now_ms = clock::wall_ms();
+        for ((target, ack), pushed) in targets.iter().zip(&results) {
+            self.count(&*router.view, target, *ack, pushed, now_ms);
+        }
+        results
+    }
+
+    /// Results of this process, whose name is `process`.
+    pub fn stats(&self, view: &dyn View, process: &str) -> PushStats {
+        let now_ms = clock::wall_ms();
+        let counts = |back| PushCounts {
+            delivered: self.delivered.get(now_ms, back),
+            offline: self.offline.get(now_ms, back),
+            missed: self.missed.get(now_ms, back),
+            failed: self.failed.get(now_ms, back),
+            unavailable: self.unavailable.get(now_ms, back),
+        };
+        let sessions = view.sessions().value;
+        let epochs = sessions.iter().map(|(epoch, session, _)| (&*session.gateway, *epoch)).collect();
+        PushStats {
+            interval_ms: INTERVAL_MS,
+            intervals: (0..INTERVALS).rev().map(counts).collect(),
+            failing: self.failures.list(&epochs, process, now_ms),
+            ..PushStats::default()
+        }
+    }
+
+    fn count(&self, view: &dyn View, target: &Target, ack: Ack, pushed: &Pushed, now_ms: u64) {
+        let faults = faults(view, target, pushed);
+        if let Ok(report) = pushed
+            && self.failures.has_any(now_ms)
+        {
+            self.note_recoveries(view, target, report, &faults);
+        }
+        let series = match pushed {
+            _ if !faults.is_empty() => {
+                self.failures.add(faults, view.revision(), now_ms);
+                &self.failed
+            }
+            Ok(report) if is_missed(report, ack) => &self.missed,
+            Ok(_) => &self.delivered,
+            Err(PushRefused::Offline { .. } | PushRefused::Fenced { .. }) => &self.offline,
+            Err(PushRefused::Unavailable(_)) => &self.unavailable,
+            Err(PushRefused::Timeout | PushRefused::Unreached { .. }) => &self.failed,
+            // These refusals concern the request, and say nothing about its receivers.
+            Err(PushRefused::Busy { .. } | PushRefused::KeyReused { .. }) => return,
+        };
+        series.add(now_ms);
+    }
+
+    /// Ends the failures of the gateways that answered a push.
+    fn note_recoveries(&self, view: &dyn View, target: &Target, report: &PushReport, faults: &[Fault]) {
+        let answered = match report.spread {
+            // The report of a broadcast names only some of its connections.
+            Some(_) => gateways_of(view, target),
+            None => {
+                // A silent gateway and a silent client both have the status `timeout`.
+                let results = report.results.iter().filter(|result| result.status != TargetStatus::Timeout);
+                results.map(|result| Arc::clone(&result.gateway)).collect()
+            }
+        };
+        let is_sound = |gateway: &&Arc<str>| faults.binary_search_by(|(other, _)| other.cmp(gateway)).is_err();
+        answered.iter().filter(is_sound).for_each(|gateway| self.failures.end(gateway));
+    }
+}
+
+/// Gateways at which a push failed, each once and ordered by name.
+fn faults(view: &dyn View, target: &Target, pushed: &Pushed) -> Vec<Fault> {
+    let unreachable = |gateway: &Arc<str>| (Arc::clone(gateway), TargetStatus::Unreachable);
+    let mut faults: Vec<Fault> = match pushed {
+        Ok(report) => {
+            let results = report.results.iter();
+            let failed =
+                results.filter(|result| matches!(result.status, TargetStatus::Unreachable | TargetStatus::Fenced));
+            let unanswered = report.spread.iter().flat_map(|spread| &spread.unanswered).map(unreachable);
+            failed.map(|result| (Arc::clone(&result.gateway), result.status)).chain(unanswered).collect()
+        }
+        Err(PushRefused::Unreached { gateways, .. }) => gateways.iter().map(unreachable).collect(),
+        Err(PushRefused::Timeout) => {
+            gateways_of(view, target).into_iter().map(|gateway| (gateway, TargetStatus::Timeout)).collect()
+        }
+        Err(_) => Vec::new(),
+    };
+    faults.sort_by(|one, other| one.0.cmp(&other.0));
+    faults.dedup_by(|one, other| one.0 == other.0);
+    faults
+}
+
+/// Names of the gateways with receivers, as far as they are in memory.
+fn gateways_of(view: &dyn View, target: &Target) -> Vec<Arc<str>> {
+    let sessions: Vec<_> = match target {
+        Target::User(user) => {
+            let found = view.user(user).now_or_never().and_then(Result::ok);
+            found.into_iter().flat_map(|at| at.value).map(|found| found.session).collect()
+        }
+        Target::Connection(id) => {
+            let sessions = view.sessions().value.into_iter();
+            sessions.filter(|(epoch, ..)| *epoch == id.epoch).map(|(_, session, _)| session).collect()
+        }
+        Target::Topic(topic) => view.subscribed(topic).value.into_iter().map(|(_, session)| session).collect(),
+        Target::All => {
+            let sessions = view.sessions().value.into_iter();
+            sessions.filter(|(.., count)| *count > 0 || !view.holds_all()).map(|(_, session, _)| session).collect()
+        }
+    };
+    sessions.iter().map(|session| Arc::clone(&session.gateway)).collect()
+}
+
+/// Whether a push had receivers, and none of them has the message or can still get it.
+fn is_missed(report: &PushReport, ack: Ack) -> bool {
+    let has_it = |status| match status {
+        TargetStatus::Written => ack != Ack::Client,
+        status => matches!(status, TargetStatus::Acked | TargetStatus::Queued),
+    };
+    match &report.spread {
+        Some(spread) => spread.failed > 0 && spread.delivered + spread.queued == 0,
+        None => !report.results.is_empty() && !report.results.iter().any(|result| has_it(result.status)),
+    }
+}

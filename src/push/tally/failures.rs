@@ -1,0 +1,136 @@
+//! Gateways at which the latest push of this process failed.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use switchboard_directory::{Epoch, Revision};
+use switchboard_runtime::lock::Lock;
+use switchboard_wire::http::FailingGateway;
+use switchboard_wire::peer::TargetStatus;
+
+use super::Fault;
+use super::series::{INTERVAL_MS, INTERVALS};
+
+/// Time after which a failure is forgotten.
+const KEPT_MS: u64 = INTERVALS * INTERVAL_MS;
+
+/// Maximum gateways. Pushes that fail at further ones are counted without a name.
+const GATEWAYS_MAX: usize = 1024;
+
+/// Failures by name of the gateway.
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    by_gateway: Lock<BTreeMap<Arc<str>, Failure>>,
+    /// Time at which all failures are forgotten; 0 without any. Pushes read it without the lock.
+    until_ms: AtomicU64,
+    /// Bloom filter of the names, so that pushes to most other gateways need no lock.
+    names: AtomicU64,
+}
+
+/// Pushes that failed in a row at one gateway.
+#[derive(Debug)]
+struct Failure {
+    pushes: u64,
+    status: TargetStatus,
+    at_ms: u64,
+    /// Revision at the latest failure. A session with a higher epoch began after the failure.
+    revision: Revision,
+}
+
+impl Failures {
+    pub(super) fn has_any(&self, now_ms: u64) -> bool {
+        now_ms < self.until_ms.load(Ordering::Relaxed)
+    }
+
+    /// Records the faults of one push.
+    pub(super) fn add(&self, faults: Vec<Fault>, revision: Revision, now_ms: u64) {
+        let mut all = self.by_gateway.lock();
+        if all.len() >= GATEWAYS_MAX {
+            all.retain(|_, failure| failure.is_recent(now_ms));
+        }
+        for (gateway, status) in faults {
+            let before = all.get(&gateway);
+            if before.is_some() || all.len() < GATEWAYS_MAX {
+                let pushes = 1 + before.filter(|failure| failure.is_recent(now_ms)).map_or(0, |failure| failure.pushes);
+                self.names.fetch_or(bit(&gateway), Ordering::Relaxed);
+                all.insert(gateway, Failure { pushes, status, at_ms: now_ms, revision });
+            }
+        }
+        self.until_ms.store(now_ms + KEPT_MS, Ordering::Relaxed);
+    }
+
+    /// Forgets the failure of a gateway that has answered.
+    pub(super) fn end(&self, gateway: &str) {
+        if self.names.load(Ordering::Relaxed) & bit(gateway) == 0 {
+            return;
+        }
+        let mut all = self.by_gateway.lock();
+        if all.remove(gateway).is_some() {
+            self.names.store(all.keys().fold(0, |names, name| names | bit(name)), Ordering::Relaxed);
+            if all.is_empty() {
+                self.until_ms.store(0, Ordering::Relaxed);
+            }
+        }
+    }
+
+    /// Recent failures of the sessions that still live. `epochs` has these by name.
+    pub(super) fn list(&self, epochs: &BTreeMap<&str, Epoch>, process: &str, now_ms: u64) -> Vec<FailingGateway> {
+        let all = self.by_gateway.lock();
+        let current = all.iter().filter(|&(gateway, failure)| {
+            failure.is_recent(now_ms) && epochs.get(&**gateway).is_some_and(|epoch| *epoch <= failure.revision)
+        });
+        let body = |(gateway, failure): (&Arc<str>, &Failure)| FailingGateway {
+            gateway: gateway.to_string(),
+            pushes: failure.pushes,
+            status: failure.status,
+            age_ms: now_ms.saturating_sub(failure.at_ms),
+            process: process.to_owned(),
+        };
+        current.map(body).collect()
+    }
+}
+
+impl Failure {
+    fn is_recent(&self, now_ms: u64) -> bool {
+        now_ms < self.at_ms + KEPT_MS
+    }
+}
+
+/// Bit of a name in the Bloom filter.
+fn bit(name: &str) -> u64 {
+    1 << (name.bytes().fold(0_u32, |hash, byte| hash.wrapping_mul(31).wrapping_add(byte.into())) % u64::BITS)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn fail(failures: &Failures, gateway: &str, now_ms: u64) {
+        failures.add(vec![(gateway.into(), TargetStatus::Unreachable)], 10, now_ms);
+    }
+
+    #[test]
+    fn a_failure_ends_with_an_answer_with_its_session_or_with_time() {
+        let failures = Failures::default();
+        for gateway in ["answers", "stays", "stays", "ended", "restarted"] {
+            fail(&failures, gateway, 1000);
+        }
+        failures.end("answers");
+        let epochs = BTreeMap::from([("answers", 3), ("stays", 10), ("restarted", 11)]);
+        let listed = failures.list(&epochs, "node 1", 1500);
+        let listed: Vec<_> = listed.iter().map(|one| (&*one.gateway, one.pushes, one.age_ms)).collect();
+        assert_eq!(listed, [("stays", 2, 500)]);
+        assert!(failures.has_any(1500) && !failures.has_any(1000 + KEPT_MS));
+        assert_eq!(failures.list(&epochs, "node 1", 1000 + KEPT_MS), []);
+    }
+
+    #[test]
+    fn names_are_limited_and_old_ones_make_room() {
+        let failures = Failures::default();
+        (0..GATEWAYS_MAX + 9).for_each(|number| fail(&failures, &format!("gw-{number}"), 0));
+        assert_eq!(failures.by_gateway.lock().len(), GATEWAYS_MAX);
+        fail(&failures, "late", KEPT_MS);
+        assert_eq!(failures.list(&BTreeMap::from([("late", 1)]), "node 1", KEPT_MS).len(), 1);
+    }
+}
