@@ -3,8 +3,8 @@ import { createServer } from 'node:http';
 import { randomUUID } from 'node:crypto';
 import { json } from 'node:stream/consumers';
 import { setTimeout as sleep } from 'node:timers/promises';
+import { Registry } from 'switchboard-service';
 import { WebSocketServer } from 'ws';
-import { Registry } from './registry.js';
 
 const {
   SWITCHBOARD_API = 'http://127.0.0.1:8101',
@@ -42,12 +42,12 @@ await new Promise((resolve) => server.listen(Number(PORT), HOST, () => resolve(u
 const address = /** @type {import('node:net').AddressInfo} */ (server.address());
 const base = `${HOST}:${address.port}`;
 const registry = new Registry({
-  apis: SWITCHBOARD_API.split(',').map((api) => api.trim()),
+  apis: SWITCHBOARD_API,
   key: SWITCHBOARD_KEY,
   gateway: NAME,
   deliverUrl: `http://${base}${deliverPath}`,
   leaseMs: Number(LEASE_MS),
-  drain: sendAway,
+  onDrain: sendAway,
 });
 
 let stopping = false;
@@ -68,12 +68,12 @@ sockets.on('connection', async (socket, request) => {
     socket.close(1008, 'user: missing or too long');
     return;
   }
+  /** @type {import('switchboard-service').Client} */
   const client = {
-    push: (/** @type {import('./registry.js').Message} */ message) =>
-      new Promise((/** @type {(written: boolean) => void} */ resolve) => {
-        socket.send(JSON.stringify(message), (error) => resolve(!error));
-      }),
-    close: (/** @type {number} */ code, /** @type {string} */ reason) => socket.close(code, reason),
+    push: (message) => new Promise((resolve) => socket.send(JSON.stringify(message), (error) => resolve(!error))),
+    close: (code, reason) => socket.close(code, reason),
+    // The client then loads its state again.
+    missed: () => socket.send(JSON.stringify({ from: NAME, missed: true })),
   };
   const connection = registry.register(user, client, { policy: 'newest_wins' });
   socket.on('close', () => registry.unregister(connection));

@@ -1,0 +1,164 @@
+/** Requests to one process after another, until one has an answer or the deadline passes. */
+import { validateHeaderValue } from 'node:http';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Endpoint } from './endpoint.js';
+import { SwitchboardError, isTransient } from './errors.js';
+
+/** First and longest pause after all processes have failed. */
+const PAUSE_MS = { first: 50, max: 2000 };
+
+/**
+ * @typedef {object} ClusterSettings
+ * @property {string | readonly string[]} apis URLs of some processes: a list, or a text with commas
+ * @property {string} [key] key, if the cluster has keys
+ * @property {string} [app] app, if the key does not select one
+ * @property {string | Buffer} [ca] certificate authorities in PEM, in place of the usual ones
+ * @property {number} [deadlineMs] time for all attempts of a call; default 10,000
+ * @property {number} [attemptMs] time for one attempt; default 4,000
+ */
+
+/**
+ * @typedef {object} CallOptions
+ * @property {number} [deadlineMs] time for all attempts of this call
+ * @property {AbortSignal} [signal] ends the call with the reason of the signal
+ */
+
+/**
+ * Request that is safe to repeat. `waitMs` is the time that it asks the cluster to wait.
+ * @typedef {import('./endpoint.js').Request & CallOptions & { waitMs?: number }} Call
+ */
+
+/** HTTP APIs of one cluster. */
+export class Cluster {
+  #endpoints;
+  #headers;
+  #deadlineMs;
+  #attemptMs;
+  /** Index of the endpoint for the next request. It stays until that endpoint fails. */
+  #preferred = 0;
+
+  /** @param {ClusterSettings} settings */
+  constructor({ apis, key, app, ca, deadlineMs = 10_000, attemptMs = 4000 }) {
+    const addresses = (typeof apis === 'string' ? apis.split(',') : apis).map((api) => api.trim()).filter(Boolean);
+    if (addresses.length === 0) throw new TypeError('apis: at least one URL is needed');
+    this.#endpoints = addresses.map((address) => new Endpoint(address, ca));
+    this.#headers = {
+      'Content-Type': 'application/json',
+      // This header leaves `Authorization` to the credentials of a proxy in the URL.
+      ...(key ? { 'X-API-Key': key.trim() } : {}),
+      ...(app === undefined ? {} : { 'Switchboard-App': app }),
+    };
+    for (const [name, value] of Object.entries(this.#headers)) validateHeaderValue(name, value);
+    this.#deadlineMs = deadlineMs;
+    this.#attemptMs = attemptMs;
+  }
+
+  /**
+   * Repeats a request until a process answers or refuses it.
+   * @param {Call} call
+   * @returns {Promise<{ answer: any, lost: boolean }>} `lost`: an earlier attempt may have taken effect
+   */
+  async call(call) {
+    const { waitMs = 0, deadlineMs = this.#deadlineMs, signal } = call;
+    const deadline = performance.now() + deadlineMs + waitMs;
+    const left = () => deadline - performance.now();
+    const failures = new Failures();
+    for (let round = 0; ; round++) {
+      for (const endpoint of this.#inTurn()) {
+        try {
+          const answer = await this.#send(endpoint, call, Math.max(1, Math.min(left(), this.#attemptMs + waitMs)));
+          return { answer, lost: failures.lost };
+        } catch (error) {
+          failures.add(endpoint.name, error);
+        }
+        if (left() <= 0) throw failures.summary();
+      }
+      const pauseMs = Math.max(backoff(round), failures.retryAfterMs);
+      if (pauseMs >= left()) throw failures.summary();
+      await pause(pauseMs, signal);
+      failures.retryAfterMs = 0;
+    }
+  }
+
+  /**
+   * Sends a request once. After a failure, the next request goes to another process.
+   * @param {import('./endpoint.js').Request} request
+   */
+  attempt(request) {
+    return this.#send(/** @type {Endpoint} */ (this.#endpoints[this.#preferred]), request, this.#attemptMs);
+  }
+
+  /** Sends the next request to another process. */
+  rotate() {
+    this.#preferred = (this.#preferred + 1) % this.#endpoints.length;
+  }
+
+  close() {
+    for (const endpoint of this.#endpoints) endpoint.close();
+  }
+
+  #inTurn() {
+    return [...this.#endpoints.slice(this.#preferred), ...this.#endpoints.slice(0, this.#preferred)];
+  }
+
+  /**
+   * @param {Endpoint} endpoint
+   * @param {import('./endpoint.js').Request} request
+   * @param {number} withinMs
+   */
+  async #send(endpoint, request, withinMs) {
+    try {
+      return await endpoint.send({ ...request, headers: { ...this.#headers, ...request.headers } }, withinMs);
+    } catch (error) {
+      if (isTransient(error) && this.#endpoints[this.#preferred] === endpoint) this.rotate();
+      throw error;
+    }
+  }
+}
+
+/** Failed attempts of one call. */
+class Failures {
+  /** Whether an attempt may have taken effect. */
+  lost = false;
+  retryAfterMs = 0;
+  /** @type {Map<string, string>} */
+  #reasons = new Map();
+
+  /**
+   * Notes a failure, and throws if another attempt is of no use.
+   * @param {string} name
+   * @param {unknown} error
+   */
+  add(name, error) {
+    if (!(error instanceof SwitchboardError)) throw error;
+    this.#reasons.set(name, `${name}: ${error.message}`);
+    // After a lost response, not even `offline` proves that the request had no effect.
+    if (!isTransient(error)) throw this.lost ? this.summary() : error;
+    this.lost ||= error.code === 'unknown';
+    this.retryAfterMs = Math.max(this.retryAfterMs, error.retryAfterMs ?? 0);
+  }
+
+  summary() {
+    const reasons = [...this.#reasons.values()].join('; ');
+    const details = { retryAfterMs: this.retryAfterMs || undefined };
+    if (this.lost) return new SwitchboardError('unknown', `${reasons}; the request may have taken effect`, details);
+    return new SwitchboardError('unavailable', reasons, details);
+  }
+}
+
+/**
+ * Pause after a number of earlier failures, with jitter.
+ * @param {number} failures
+ */
+export function backoff(failures) {
+  return Math.min(PAUSE_MS.first * 2 ** failures, PAUSE_MS.max) * (0.5 + Math.random() / 2);
+}
+
+/**
+ * Waits, or throws the reason of the signal.
+ * @param {number} ms
+ * @param {AbortSignal} [signal]
+ */
+export async function pause(ms, signal) {
+  await sleep(ms, undefined, { signal }).catch(() => signal?.throwIfAborted());
+}

@@ -1,0 +1,116 @@
+/**
+ * One request to one process. It uses `node:http`, because `fetch` resolves the user `..` in a
+ * path, takes no certificate authority, and hides whether a failed request was sent.
+ */
+import http from 'node:http';
+import https from 'node:https';
+import { text } from 'node:stream/consumers';
+import { SwitchboardError, errorBody, errorOf } from './errors.js';
+
+/** Lifetime of an idle connection. Reusing one that the peer has dropped loses a response. */
+const IDLE_MS = 5000;
+
+/** Maximum silence of a stream, which has a line at least every 10 s. */
+const SILENCE_MS = 20_000;
+
+/**
+ * @typedef {object} Request
+ * @property {string} path with its query
+ * @property {string} [method]
+ * @property {Buffer} [body]
+ * @property {Record<string, string>} [headers]
+ * @property {boolean} [changes] whether the request can have an effect
+ * @property {boolean} [streams] whether the result is the open response instead of its JSON
+ * @property {AbortSignal} [signal]
+ */
+
+/** HTTP API of one process, with a pool of connections. */
+export class Endpoint {
+  #url;
+  #protocol;
+  #agent;
+
+  /**
+   * @param {string} address
+   * @param {string | Buffer | undefined} ca
+   */
+  constructor(address, ca) {
+    if (!/^https?:\/\//i.test(address)) throw new TypeError('apis: each begins with http:// or https://');
+    this.#url = new URL(address);
+    this.#protocol = this.#url.protocol === 'https:' ? https : http;
+    this.#agent = new this.#protocol.Agent({ keepAlive: true, timeout: IDLE_MS, ca });
+    /** Address without credentials, for messages. */
+    this.name = this.#url.origin;
+  }
+
+  /**
+   * Sends a request, and returns the result of a successful response.
+   * @param {Request} request
+   * @param {number} withinMs
+   * @returns {Promise<any>}
+   */
+  async send({ path, method, body, headers, changes = false, streams, signal }, withinMs) {
+    signal?.throwIfAborted();
+    const options = { method, headers, agent: this.#agent, path: this.#url.pathname.replace(/\/$/, '') + path };
+    const request = this.#protocol.request(this.#url, options);
+    const wasConnected = trackConnection(request);
+    let isLate = false;
+    const abort = () => request.destroy();
+    const timer = setTimeout(() => ((isLate = true), abort()), withinMs);
+    signal?.addEventListener('abort', abort);
+    try {
+      /** @type {http.IncomingMessage} */
+      const response = await new Promise((resolve, reject) => request.on('response', resolve).on('error', reject).end(body));
+      if (!streams || response.statusCode !== 200) return await read(response, changes);
+      request.setTimeout(SILENCE_MS, abort);
+      return response;
+    } catch (error) {
+      signal?.throwIfAborted();
+      if (error instanceof SwitchboardError) throw error;
+      const why = isLate ? `no response within ${Math.round(withinMs)} ms` : describe(error);
+      throw new SwitchboardError(changes && wasConnected() ? 'unknown' : 'unavailable', why);
+    } finally {
+      clearTimeout(timer);
+      signal?.removeEventListener('abort', abort);
+    }
+  }
+
+  close() {
+    this.#agent.destroy();
+  }
+}
+
+/**
+ * Returns a test whether the request had a connection, and so may have reached the process.
+ * @param {http.ClientRequest} request
+ */
+function trackConnection(request) {
+  let isConnected = false;
+  request.once('socket', (socket) => {
+    if (socket.connecting) socket.once('encrypted' in socket ? 'secureConnect' : 'connect', () => (isConnected = true));
+    else isConnected = true;
+  });
+  return () => isConnected;
+}
+
+/**
+ * @param {http.IncomingMessage} response
+ * @param {boolean} changes
+ */
+async function read(response, changes) {
+  const { statusCode: status = 0, headers } = response;
+  const body = await text(response);
+  if (status === 204) return {};
+  if (status >= 200 && status < 300) return JSON.parse(body);
+  const retryAfterMs = Number(headers['retry-after']) * 1000 || undefined;
+  throw errorOf(errorBody(status, body), changes, { status, retryAfterMs });
+}
+
+/**
+ * Text of an error. That of a name with several addresses has only a code.
+ * @param {unknown} error
+ */
+function describe(error) {
+  const { message, code } = /** @type {NodeJS.ErrnoException} */ (error);
+  return message || String(code);
+}

@@ -1,0 +1,82 @@
+/** Error of the library, and its origin in a response. */
+
+/** Maximum length of a foreign response in a message, in characters. */
+const EXCERPT_MAX = 200;
+
+/** Codes with which a process fails any request for now. */
+const PASSING = ['unavailable', 'timeout', 'rate_limited'];
+
+/** Codes for responses that are not from Switchboard, but from a proxy. */
+const FOREIGN_CODES = new Map([
+  [401, 'unauthorized'],
+  [403, 'forbidden'],
+  [404, 'not_found'],
+  [413, 'too_large'],
+  [429, 'rate_limited'],
+]);
+
+/** Failure of a request, or of the check of a signature. */
+export class SwitchboardError extends Error {
+  /** @override */
+  name = 'SwitchboardError';
+
+  /**
+   * @param {string} code
+   * @param {string} message
+   * @param {{ status?: number, retryAfterMs?: number, body?: Record<string, any> }} [details]
+   */
+  constructor(code, message, { status, retryAfterMs, body = {} } = {}) {
+    super(message);
+    /**
+     * `unavailable`: the request had no effect, and may succeed later. `unknown`: it may have taken
+     * effect. `signature`: a webhook request is not genuine. Otherwise the code of the HTTP API.
+     */
+    this.code = code;
+    /** HTTP status of a refusal. */
+    this.status = status;
+    /** Pause that the cluster asks for. */
+    this.retryAfterMs = retryAfterMs;
+    /** Body of a refusal. */
+    this.body = body;
+  }
+}
+
+/**
+ * Error in the format of the API, from a response or from an item of a batch.
+ * @param {any} body
+ * @param {boolean} changes whether the request can have an effect
+ * @param {{ status?: number, retryAfterMs?: number }} [head]
+ */
+export function errorOf(body, changes, head) {
+  const { code, message, applied } = body.error;
+  const mayHaveApplied = applied ? applied === 'unknown' : changes && code === 'timeout';
+  const ownCode = mayHaveApplied ? 'unknown' : PASSING.includes(code) ? 'unavailable' : code;
+  return new SwitchboardError(ownCode, message, { ...head, body });
+}
+
+/**
+ * Body of an error in the format of the API, whoever sent the response.
+ * @param {number} status
+ * @param {string} text
+ */
+export function errorBody(status, text) {
+  try {
+    const body = JSON.parse(text);
+    if (typeof body.error.code === 'string') return body;
+  } catch {
+    // Not the format of the API.
+  }
+  // A proxy that answers 5xx may have passed the request on.
+  const code = FOREIGN_CODES.get(status) ?? (status >= 500 ? 'timeout' : 'bad_request');
+  const excerpt = JSON.stringify(text.slice(0, EXCERPT_MAX));
+  return { error: { code, message: `status ${status}, not from Switchboard: ${excerpt}` } };
+}
+
+/**
+ * Whether another attempt, at this process or another, can succeed.
+ * @param {unknown} error
+ * @returns {error is SwitchboardError & { code: 'unavailable' | 'unknown' }}
+ */
+export function isTransient(error) {
+  return error instanceof SwitchboardError && (error.code === 'unavailable' || error.code === 'unknown');
+}

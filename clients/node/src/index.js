@@ -1,0 +1,33 @@
+/** Public names of the package. */
+
+export { SwitchboardError } from './errors.js';
+export { Registry } from './registry.js';
+export { Service } from './service.js';
+export { TokenSigner, escapePattern } from './tokens.js';
+export { Watch } from './watch.js';
+export { WebhookVerifier } from './webhooks.js';
+
+/**
+ * @typedef {import('./cluster.js').CallOptions} CallOptions
+ * @typedef {import('./cluster.js').ClusterSettings} ClusterSettings
+ * @typedef {import('./events.js').Change} Change
+ * @typedef {import('./events.js').ChangeType} ChangeType
+ * @typedef {import('./events.js').Compacted} Compacted
+ * @typedef {import('./pushes.js').BatchItem} BatchItem
+ * @typedef {import('./pushes.js').Push} Push
+ * @typedef {import('./pushes.js').PushOptions} PushOptions
+ * @typedef {import('./pushes.js').PushResult} PushResult
+ * @typedef {import('./pushes.js').Refused} Refused
+ * @typedef {import('./pushes.js').UserResult} UserResult
+ * @typedef {import('./deliveries.js').Client} Client
+ * @typedef {import('./deliveries.js').Message} Message
+ * @typedef {import('./registry.js').RegisterOptions} RegisterOptions
+ * @typedef {import('./registry.js').Registration} Registration
+ * @typedef {import('./service.js').Connection} Connection
+ * @typedef {import('./service.js').ReadOptions} ReadOptions
+ * @typedef {import('./service.js').Topic} Topic
+ * @typedef {import('./service.js').User} User
+ * @typedef {import('./tokens.js').Rights} Rights
+ * @typedef {import('./watch.js').WatchEvent} WatchEvent
+ * @typedef {import('./watch.js').WatchOptions} WatchOptions
+ */

@@ -1,0 +1,149 @@
+/** Bodies and results of pushes. */
+import { SwitchboardError, errorOf, isTransient } from './errors.js';
+
+/**
+ * @typedef {object} Push
+ * @property {unknown} data any JSON value, or a `Uint8Array` for binary data
+ * @property {string} [event] name of the message
+ * @property {'none' | 'written' | 'client'} [ack] condition for `delivered`; default `written`
+ * @property {number} [timeoutMs] maximum wait for `ack`; default 2,000
+ * @property {number} [ttlMs] how long the message waits for disconnected clients
+ * @property {readonly string[]} [devices] only these devices
+ * @property {readonly string[]} [except] not these connections
+ * @property {number} [ratePerS] connections per second, for a topic or everybody with `ack` `none`
+ */
+
+/** @typedef {Push & ({ user: string } | { connection: string } | { topic: string })} BatchItem */
+
+/**
+ * `idempotencyKey` lets the application repeat the call; by default each call has a random one.
+ * @typedef {import('./service.js').ReadOptions & { idempotencyKey?: string }} PushOptions
+ */
+
+/**
+ * The message went out. `delivered`, `partial`, `failed`: it reached all, some or none of the
+ * connections. `accepted`: it waits for sockets or disconnected clients. `stale`: nothing failed,
+ * but the cluster had no majority, so the message may have missed new clients.
+ * @typedef {object} Sent
+ * @property {'delivered' | 'partial' | 'failed' | 'accepted' | 'stale'} outcome
+ * @property {string} id ID of the message
+ * @property {number} delivered connections that got the message
+ * @property {number} failed connections that did not get it, or not in time
+ * @property {number} queued disconnected clients that get it if they resume
+ * @property {number} revision
+ */
+
+/**
+ * @typedef {object} Receipt
+ * @property {string} connection
+ * @property {string} gateway
+ * @property {number} epoch
+ * @property {'acked' | 'written' | 'queued' | 'gone' | 'fenced' | 'slow' | 'refused' | 'unreachable' | 'timeout'} status
+ * @property {unknown} [reply] answer of the client, with `ack` `client`
+ */
+
+/**
+ * Nobody was connected. This is exact.
+ * @typedef {object} Offline
+ * @property {'offline'} outcome
+ * @property {number} queued disconnected clients that still get the message if they resume
+ * @property {number} asOfRevision
+ */
+
+/**
+ * No result before the deadline. `unavailable`: nothing was sent. `unknown`: the message may have
+ * arrived. Neither says anything about who is connected.
+ * @typedef {object} Unsettled
+ * @property {'unavailable' | 'unknown'} outcome
+ * @property {SwitchboardError} error
+ * @property {string} idempotencyKey key with which the call can be repeated
+ */
+
+/**
+ * The cluster refused this part of a request.
+ * @typedef {object} Refused
+ * @property {'refused'} outcome
+ * @property {SwitchboardError} error
+ */
+
+/** @typedef {(Sent & { results: Receipt[], unanswered: string[] }) | Offline | Unsettled} PushResult */
+
+/** @typedef {Sent | Offline | Unsettled | Refused} UserResult */
+
+/**
+ * Call that a result belongs to. `lost`: an earlier attempt may have delivered the message.
+ * @typedef {{ idempotencyKey: string, lost: boolean }} Attempts
+ */
+
+/** @param {Push} push */
+export function pushBody({ data, event, ack, timeoutMs, ttlMs, devices, except, ratePerS }) {
+  const payload = data instanceof Uint8Array ? { data_b64: Buffer.from(data).toString('base64') } : { data };
+  return { ...payload, event, ack, devices, except, timeout_ms: timeoutMs, ttl_ms: ttlMs, rate_per_s: ratePerS };
+}
+
+/**
+ * Result of a response with a report.
+ * @param {any} answer
+ * @param {Attempts} attempts
+ * @returns {PushResult}
+ */
+export function pushResult(answer, attempts) {
+  const result = sent(answer, attempts);
+  return 'error' in result ? result : { ...result, results: answer.results, unanswered: answer.unanswered ?? [] };
+}
+
+/**
+ * Result of an item of a batch.
+ * @param {any} answer
+ * @param {Attempts} attempts
+ * @returns {PushResult | Refused}
+ */
+export function itemResult(answer, attempts) {
+  return answer.error ? errorResult(errorOf(answer, true), attempts) : pushResult(answer, attempts);
+}
+
+/**
+ * Result for one user of a list.
+ * @param {any} entry
+ * @param {any} answer
+ * @param {Attempts} attempts
+ * @returns {UserResult}
+ */
+export function userResult(entry, { id, revision, stale }, attempts) {
+  const code = entry.outcome;
+  if (['delivered', 'partial', 'failed', 'accepted'].includes(code)) return sent({ id, revision, stale, ...entry }, attempts);
+  return errorResult(errorOf({ ...entry, error: { code, message: `the result for this user is ${code}` } }, true), attempts);
+}
+
+/**
+ * @param {SwitchboardError} error
+ * @param {Attempts} attempts
+ * @returns {Offline | Unsettled | Refused}
+ */
+export function errorResult(error, { idempotencyKey, lost }) {
+  const { code, body } = error;
+  if (lost) return unknown(error.message, idempotencyKey);
+  if (code === 'offline') return { outcome: 'offline', queued: body.queued ?? 0, asOfRevision: body.as_of_revision };
+  return isTransient(error) ? { outcome: error.code, error, idempotencyKey } : { outcome: 'refused', error };
+}
+
+/**
+ * @param {any} answer
+ * @param {Attempts} attempts
+ * @returns {Sent | Unsettled}
+ */
+function sent({ id, outcome, delivered = 0, failed = 0, queued = 0, revision, stale }, { idempotencyKey, lost }) {
+  if (lost && outcome === 'failed') return unknown('no connection was reached', idempotencyKey);
+  const isStale = stale && (outcome === 'delivered' || outcome === 'accepted');
+  return { outcome: isStale ? 'stale' : outcome, id, delivered, failed, queued, revision };
+}
+
+/**
+ * @param {string} latest result of the last attempt
+ * @param {string} idempotencyKey
+ * @returns {Unsettled}
+ */
+function unknown(latest, idempotencyKey) {
+  const error = new SwitchboardError('unknown', `${latest}; an earlier attempt may have delivered the message`);
+  return { outcome: 'unknown', error, idempotencyKey };
+}

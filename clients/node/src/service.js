@@ -1,0 +1,342 @@
+/** Client of the HTTP API: pushes, lookups, control of users, and watches. */
+import { randomUUID } from 'node:crypto';
+import { Cluster } from './cluster.js';
+import { camelCased, json, query, segment } from './encoding.js';
+import { SwitchboardError } from './errors.js';
+import { errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
+import { Watch } from './watch.js';
+
+/**
+ * @import { CallOptions, ClusterSettings } from './cluster.js'
+ * @import { Attempts, BatchItem, Offline, Push, PushOptions, PushResult, Refused, Unsettled, UserResult } from './pushes.js'
+ * @import { WatchOptions } from './watch.js'
+ */
+
+/**
+ * @typedef {object} Freshness
+ * @property {'linearizable' | 'cached'} [consistency] `cached` answers from the memory of a process
+ * @property {number} [minRevision] waits for at least this revision
+ * @property {number} [maxStaleMs] refuses a cached view that may be older
+ */
+
+/** @typedef {CallOptions & Freshness} ReadOptions */
+
+/**
+ * @typedef {object} Connection
+ * @property {string} id
+ * @property {string} user
+ * @property {string} gateway
+ * @property {number} epoch revision at which the gateway's session was granted
+ * @property {number} granted revision at which the connection was granted
+ * @property {string | null} device
+ * @property {string} connectedAt time in RFC 3339
+ * @property {string | null} remote IP address of the client
+ * @property {Record<string, unknown>} meta
+ * @property {number} metaVersion
+ */
+
+/**
+ * @typedef {object} User
+ * @property {string} user
+ * @property {boolean} online
+ * @property {Connection[]} connections
+ * @property {string | null} lastSeen end of the last connection, while that event is retained
+ * @property {number} revision
+ */
+
+/**
+ * @typedef {object} Topic
+ * @property {string} topic
+ * @property {number} connections number of subscribers
+ * @property {string[]} gateways
+ * @property {boolean} atLeast whether there may be more subscribers
+ * @property {number} revision
+ */
+
+/**
+ * @typedef {object} TopicMembers
+ * @property {{ user: string, connection: string }[]} members
+ * @property {string[]} unknown gateways that have subscribers and can't name them
+ */
+
+/**
+ * @typedef {object} SubscriptionResult
+ * @property {number} connections connections that were changed
+ * @property {{ connection: string, code: string, message: string, temporary: boolean }[]} refused
+ * @property {string[]} unanswered gateways that may or may not have made the change
+ * @property {number} revision
+ */
+
+/**
+ * @typedef {object} Disconnect
+ * @property {number} [code] close code, 4000 to 4999; default 4003
+ * @property {string} [reason] text for the client
+ * @property {readonly string[]} [devices] only these devices
+ * @property {readonly string[]} [except] not these connections
+ * @property {number} [timeoutMs] maximum wait until the connections are gone; default 2,000
+ */
+
+/** Members of a topic in one request. */
+const PAGE = 1000;
+
+/** Client of one cluster and app. Keep one for the whole process. */
+export class Service {
+  #cluster;
+
+  /** @param {ClusterSettings} settings */
+  constructor(settings) {
+    this.#cluster = new Cluster(settings);
+  }
+
+  /**
+   * Pushes to all connections of a user.
+   * @param {string} user
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   */
+  async pushToUser(user, push, options) {
+    return this.#pushOne(`/v1/users/${segment(user)}/push`, push, options);
+  }
+
+  /**
+   * Pushes to one connection.
+   * @param {string} connection
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   */
+  async pushToConnection(connection, push, options) {
+    return this.#pushOne(`/v1/connections/${segment(connection)}/push`, push, options);
+  }
+
+  /**
+   * Pushes to the subscribers of a topic.
+   * @param {string} topic
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   */
+  async pushToTopic(topic, push, options) {
+    return this.#pushOne(`/v1/topics/${segment(topic)}/push`, push, options);
+  }
+
+  /**
+   * Pushes to every connection.
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   */
+  async broadcast(push, options) {
+    return this.#pushOne('/v1/broadcast', push, options);
+  }
+
+  /**
+   * Pushes one message to up to 10,000 users.
+   * @param {readonly string[]} users
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   * @returns {Promise<Map<string, UserResult>>}
+   */
+  async pushToUsers(users, push, options) {
+    const pushed = await this.#push('/v1/users:push', { users, ...pushBody(push) }, push.timeoutMs, options);
+    if ('outcome' in pushed) return new Map(users.map((user) => [user, pushed]));
+    const { answer } = pushed;
+    return new Map(answer.results.map((/** @type {any} */ entry) => [entry.user, userResult(entry, answer, pushed)]));
+  }
+
+  /**
+   * Sends up to 1,000 messages in order, and returns a result for each.
+   * @param {readonly BatchItem[]} items
+   * @param {PushOptions} [options]
+   * @returns {Promise<(PushResult | Refused)[]>}
+   */
+  async pushBatch(items, options) {
+    const body = (/** @type {Push & { user?: string, connection?: string, topic?: string }} */ item) =>
+      ({ user: item.user, connection: item.connection, topic: item.topic, ...pushBody(item) });
+    const waitMs = items.reduce((longest, { timeoutMs = 0 }) => Math.max(longest, timeoutMs), 0);
+    const pushed = await this.#push('/v1/push:batch', { items: items.map(body) }, waitMs, options);
+    if ('outcome' in pushed) return items.map(() => pushed);
+    return pushed.answer.results.map((/** @type {any} */ answer) => itemResult(answer, pushed));
+  }
+
+  /**
+   * Looks up a user.
+   * @param {string} user
+   * @param {ReadOptions} [options]
+   * @returns {Promise<User>}
+   */
+  async user(user, options) {
+    return userOf(await this.#read(`/v1/users/${segment(user)}`, options));
+  }
+
+  /**
+   * Looks up at most 10,000 users at one revision.
+   * @param {readonly string[]} users
+   * @param {ReadOptions} [options]
+   * @returns {Promise<Map<string, User>>}
+   */
+  async users(users, options) {
+    const { users: found, revision } = await this.#read('/v1/users:lookup', options, { body: { users } });
+    return new Map(users.map((user) => [user, userOf({ ...found[user], revision })]));
+  }
+
+  /**
+   * Looks up a connection.
+   * @param {string} id
+   * @param {ReadOptions} [options]
+   * @returns {Promise<Connection | undefined>}
+   */
+  async connection(id, options) {
+    try {
+      return camelCased(await this.#read(`/v1/connections/${segment(id)}`, options));
+    } catch (error) {
+      if (error instanceof SwitchboardError && 'as_of_revision' in error.body) return undefined;
+      throw error;
+    }
+  }
+
+  /**
+   * Counts the subscribers of a topic.
+   * @param {string} topic
+   * @param {ReadOptions} [options]
+   * @returns {Promise<Topic>}
+   */
+  async topic(topic, options) {
+    return camelCased(await this.#read(`/v1/topics/${segment(topic)}`, options));
+  }
+
+  /**
+   * Lists all subscribers of a topic. Each page of 1,000 has its own deadline.
+   * @param {string} topic
+   * @param {ReadOptions} [options]
+   * @returns {Promise<TopicMembers>}
+   */
+  async members(topic, options) {
+    const [members, unknown] = [/** @type {TopicMembers['members']} */ ([]), new Set()];
+    /** @type {string | undefined} */
+    let cursor;
+    do {
+      const page = await this.#read(`/v1/topics/${segment(topic)}/members`, options, { parameters: { limit: PAGE, cursor } });
+      members.push(...page.members);
+      for (const gateway of page.unknown) unknown.add(gateway);
+      cursor = page.next_cursor;
+    } while (cursor);
+    return { members, unknown: [...unknown] };
+  }
+
+  /**
+   * Subscribes the current connections of a user to topics.
+   * @param {string} user
+   * @param {readonly string[]} topics
+   * @param {CallOptions} [options]
+   * @returns {Promise<SubscriptionResult>}
+   */
+  async subscribe(user, topics, options) {
+    return { refused: [], unanswered: [], ...(await this.#control(user, 'subscribe', { topics }, options)) };
+  }
+
+  /**
+   * Ends subscriptions of the current connections of a user.
+   * @param {string} user
+   * @param {readonly string[]} topics
+   * @param {CallOptions} [options]
+   * @returns {Promise<SubscriptionResult>}
+   */
+  async unsubscribe(user, topics, options) {
+    return { refused: [], unanswered: [], ...(await this.#control(user, 'unsubscribe', { topics }, options)) };
+  }
+
+  /**
+   * Closes the connections of a user. `pending` lists those that were not gone in time.
+   * @param {string} user
+   * @param {Disconnect & CallOptions} [options]
+   * @returns {Promise<{ disconnected: number, pending: string[], revision: number }>}
+   */
+  async disconnect(user, options = {}) {
+    const { code, reason, devices, except, timeoutMs } = options;
+    return this.#control(user, 'disconnect', { code, reason, devices, except, timeout_ms: timeoutMs }, options, timeoutMs);
+  }
+
+  /**
+   * Starts a watch. Without `after`, it has every change after this call returns.
+   * @param {WatchOptions} [options]
+   */
+  async watch(options = {}) {
+    // The lookup names a user that a key with patterns may see.
+    const after = options.after ?? (await this.user(options.user || options.prefix || '-')).revision;
+    return new Watch(this.#cluster, `${after}`, options);
+  }
+
+  /** Closes the connections to the cluster. Idle ones do not keep a process alive anyway. */
+  close() {
+    this.#cluster.close();
+  }
+
+  /**
+   * @param {string} path
+   * @param {Push} push
+   * @param {PushOptions | undefined} options
+   * @returns {Promise<PushResult>}
+   */
+  async #pushOne(path, push, options) {
+    const pushed = await this.#push(path, pushBody(push), push.timeoutMs, options);
+    return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
+  }
+
+  /**
+   * Sends all attempts of a push with one key. Throws if the cluster refuses the request.
+   * @param {string} path
+   * @param {object} body
+   * @param {number | undefined} waitMs
+   * @param {PushOptions} [options]
+   * @returns {Promise<(Attempts & { answer: any }) | Offline | Unsettled>}
+   */
+  async #push(path, body, waitMs, options = {}) {
+    const { idempotencyKey = randomUUID(), deadlineMs, signal } = options;
+    // Node writes a header as Latin-1, and other callers of the API write UTF-8.
+    const headers = { 'Idempotency-Key': Buffer.from(idempotencyKey).toString('latin1') };
+    const request = { method: 'POST', path: path + query(freshness(options)), body: json(body), headers };
+    try {
+      return { ...(await this.#cluster.call({ ...request, changes: true, waitMs, deadlineMs, signal })), idempotencyKey };
+    } catch (error) {
+      if (!(error instanceof SwitchboardError)) throw error;
+      const result = errorResult(error, { idempotencyKey, lost: false });
+      if (result.outcome === 'refused') throw error;
+      return result;
+    }
+  }
+
+  /**
+   * @param {string} path
+   * @param {ReadOptions} [options]
+   * @param {{ body?: object, parameters?: Record<string, string | number | undefined> }} [more]
+   */
+  async #read(path, options = {}, { body, parameters } = {}) {
+    const { deadlineMs, signal } = options;
+    const request = { path: path + query({ ...freshness(options), ...parameters }), deadlineMs, signal };
+    return (await this.#cluster.call(body ? { ...request, method: 'POST', body: json(body) } : request)).answer;
+  }
+
+  /**
+   * @param {string} user
+   * @param {string} verb
+   * @param {object} body
+   * @param {CallOptions} [options]
+   * @param {number} [waitMs]
+   */
+  async #control(user, verb, body, { deadlineMs, signal } = {}, waitMs = 0) {
+    const request = { method: 'POST', path: `/v1/users/${segment(user)}/${verb}`, body: json(body), changes: true };
+    return (await this.#cluster.call({ ...request, waitMs, deadlineMs, signal })).answer;
+  }
+}
+
+/** @param {Freshness} options */
+function freshness({ consistency, minRevision, maxStaleMs }) {
+  return { consistency, min_revision: minRevision, max_stale_ms: maxStaleMs };
+}
+
+/**
+ * @param {any} body
+ * @returns {User}
+ */
+function userOf(body) {
+  const connections = body.connections.map((/** @type {object} */ one) => ({ ...camelCased(one), user: body.user }));
+  return { ...camelCased(body), connections };
+}

@@ -1,0 +1,121 @@
+/** Tokens for clients, as JWTs. */
+import { KeyObject, createHmac, createPrivateKey, createSecretKey, sign } from 'node:crypto';
+
+/** Shortest secret that a gateway accepts. */
+const SECRET_BYTES_MIN = 32;
+
+/** Algorithms by the type or the curve of a key, each with its hash. */
+const ALGORITHMS = new Map([
+  ['secret', { alg: 'HS256', hash: 'sha256' }],
+  ['rsa', { alg: 'RS256', hash: 'sha256' }],
+  ['prime256v1', { alg: 'ES256', hash: 'sha256' }],
+  ['secp384r1', { alg: 'ES384', hash: 'sha384' }],
+  ['ed25519', { alg: 'EdDSA', hash: null }],
+]);
+
+/**
+ * @typedef {object} SignerSettings
+ * @property {string | Buffer} [secret] secret that the gateways share
+ * @property {string | Buffer | KeyObject} [privateKey] RSA, P-256, P-384 or Ed25519 key in PEM, instead
+ * @property {string} [keyId] `kid` of the key in a key set
+ * @property {string} [app]
+ * @property {string} [audience]
+ * @property {string} [issuer]
+ */
+
+/**
+ * @typedef {object} Rights
+ * @property {number} [ttlMs] lifetime of the token; default 1 hour
+ * @property {readonly string[]} [topics] topics with which the connection starts
+ * @property {readonly string[]} [subscribe] patterns of topics to which the client can subscribe
+ * @property {readonly string[]} [follow] patterns of users whom the client can follow
+ * @property {string} [device]
+ * @property {Record<string, unknown>} [meta] metadata that lookups show
+ * @property {'multi' | 'newest_wins' | 'oldest_wins'} [policy]
+ * @property {'user' | 'device'} [per]
+ * @property {'wait' | 'immediate'} [handover]
+ * @property {number} [max] connections of the user, with the policy `multi`
+ */
+
+/** Issuer of tokens. It needs no connection to the cluster. */
+export class TokenSigner {
+  #key;
+  #hash;
+  #header;
+  #claims;
+
+  /** @param {SignerSettings} settings */
+  constructor({ secret, privateKey, keyId, app, audience, issuer }) {
+    this.#key = keyOf(secret, privateKey);
+    const kind = this.#key.asymmetricKeyDetails?.namedCurve ?? this.#key.asymmetricKeyType ?? this.#key.type;
+    const algorithm = ALGORITHMS.get(kind);
+    if (!algorithm) throw new TypeError(`privateKey: gateways accept no key of the type ${kind}`);
+    this.#hash = algorithm.hash;
+    this.#header = encode({ alg: algorithm.alg, typ: 'JWT', kid: keyId });
+    this.#claims = { app, aud: audience, iss: issuer };
+  }
+
+  /**
+   * Token with which a user connects.
+   * @param {string} user
+   * @param {Rights} [rights]
+   */
+  connection(user, { ttlMs = 3_600_000, topics, subscribe, follow, device, meta, policy, per, handover, max } = {}) {
+    return this.#sign(user, ttlMs, { topics, subscribe, follow, device, meta, policy, per, handover, max });
+  }
+
+  /**
+   * Token with which a connected user subscribes to exactly this topic.
+   * @param {string} user
+   * @param {string} topic
+   * @param {{ ttlMs?: number }} [options] lifetime of the token; default 5 minutes
+   */
+  subscription(user, topic, { ttlMs = 300_000 } = {}) {
+    return this.#sign(user, ttlMs, { subscribe: [escapePattern(topic)] });
+  }
+
+  /**
+   * @param {string} user
+   * @param {number} ttlMs
+   * @param {object} rights
+   */
+  #sign(user, ttlMs, rights) {
+    if (user === '' || user === undefined || user === null) throw new TypeError('user: missing or empty');
+    // JSON writes other numbers as null.
+    if (!Number.isFinite(ttlMs)) throw new TypeError('ttlMs: not a finite number');
+    const now = Date.now();
+    // With its fraction, `iat` tells a login from a logout in the same second.
+    const times = { iat: now / 1000, exp: Math.ceil((now + ttlMs) / 1000) };
+    const signed = `${this.#header}.${encode({ sub: user, ...times, ...this.#claims, ...rights })}`;
+    const signature =
+      this.#key.type === 'secret'
+        ? createHmac('sha256', this.#key).update(signed).digest()
+        : sign(this.#hash, Buffer.from(signed), { key: this.#key, dsaEncoding: 'ieee-p1363' });
+    return `${signed}.${signature.toString('base64url')}`;
+  }
+}
+
+/**
+ * Pattern that matches exactly this text. Use it for every name that goes into a pattern.
+ * @param {string} text
+ */
+export function escapePattern(text) {
+  if (text.includes('{user}')) throw new TypeError('no pattern matches the text {user} itself');
+  return text.replace(/[\\*]/g, '\\$&');
+}
+
+/**
+ * @param {SignerSettings['secret']} secret
+ * @param {SignerSettings['privateKey']} privateKey
+ */
+function keyOf(secret, privateKey) {
+  if (privateKey && !secret) return privateKey instanceof KeyObject ? privateKey : createPrivateKey(privateKey);
+  if (privateKey || !secret) throw new TypeError('secret, privateKey: exactly one of them is needed');
+  if (Buffer.byteLength(secret) < SECRET_BYTES_MIN) throw new TypeError(`secret: at least ${SECRET_BYTES_MIN} bytes`);
+  return createSecretKey(Buffer.from(secret));
+}
+
+/** @param {object} part */
+function encode(part) {
+  return Buffer.from(JSON.stringify(part)).toString('base64url');
+}

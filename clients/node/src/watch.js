@@ -1,0 +1,114 @@
+/** Stream of changes that resumes from its mark, at any process. */
+import { backoff, pause } from './cluster.js';
+import { camelCased, query } from './encoding.js';
+import { SwitchboardError, isTransient } from './errors.js';
+
+/**
+ * @typedef {object} WatchOptions
+ * @property {string | number} [after] mark or revision after which the watch starts; default: now
+ * @property {readonly import('./events.js').ChangeType[]} [types] only these types
+ * @property {string} [user] only this user
+ * @property {string} [prefix] only users whose ID starts with this text
+ * @property {number} [offlineAfterMs] grace period for `user.offline`
+ */
+
+/** @typedef {(import('./events.js').Change | import('./events.js').Compacted) & { mark: string }} WatchEvent */
+
+/** Changes of the cluster, each once and in order. Read them with `for await`. */
+export class Watch {
+  #cluster;
+  #filters;
+  #mark;
+  #closing = new AbortController();
+  /** @type {import('node:http').IncomingMessage | undefined} */
+  #stream;
+
+  /**
+   * Use `Service.watch`.
+   * @param {import('./cluster.js').Cluster} cluster
+   * @param {string} mark
+   * @param {WatchOptions} options
+   */
+  constructor(cluster, mark, { types, user, prefix, offlineAfterMs }) {
+    this.#cluster = cluster;
+    this.#mark = mark;
+    this.#filters = { types: types?.join(','), user, prefix, offline_after_ms: offlineAfterMs };
+  }
+
+  /** Position after the last event. It also advances while the filters hide all changes. */
+  get mark() {
+    return this.#mark;
+  }
+
+  /** Ends the loop that reads this watch. */
+  close() {
+    this.#closing.abort();
+    this.#stream?.destroy();
+  }
+
+  /**
+   * Throws if the cluster refuses the watch. An outage only delays the next event.
+   * @returns {AsyncGenerator<WatchEvent, void>}
+   */
+  async *[Symbol.asyncIterator]() {
+    const { signal } = this.#closing;
+    for (let failures = 0; !signal.aborted; failures++) {
+      const mark = this.#mark;
+      try {
+        await pause(failures === 0 ? 0 : backoff(failures - 1), signal);
+        yield* this.#follow(signal);
+      } catch (error) {
+        if (signal.aborted) return;
+        if (error instanceof SwitchboardError && error.code === 'compacted') yield this.#skip(error.body.oldest_revision);
+        else if (!isTransient(error)) throw error;
+      }
+      if (this.#mark !== mark) failures = 0;
+    }
+  }
+
+  /**
+   * Events of one stream.
+   * @param {AbortSignal} signal
+   * @returns {AsyncGenerator<WatchEvent, void>}
+   */
+  async *#follow(signal) {
+    const path = `/v1/watch${query({ from_revision: this.#mark, ...this.#filters })}`;
+    const { answer } = await this.#cluster.call({ path, headers: { Accept: 'application/x-ndjson' }, streams: true, signal });
+    this.#stream = answer;
+    if (signal.aborted) answer.destroy();
+    for await (const line of lines(answer)) {
+      if (signal.aborted) return;
+      const event = camelCased(JSON.parse(line));
+      const isProgress = event.type === 'progress';
+      this.#mark = event.mark ?? (isProgress ? `${event.revision}` : `${event.revision}.${event.n}`);
+      if (!isProgress) yield { ...event, mark: this.#mark };
+    }
+    this.#cluster.rotate();
+  }
+
+  /**
+   * @param {number} oldestRevision
+   * @returns {WatchEvent}
+   */
+  #skip(oldestRevision) {
+    this.#mark = `${oldestRevision}`;
+    return { type: 'compacted', oldestRevision, mark: this.#mark };
+  }
+}
+
+/**
+ * Complete lines with content, until the stream ends or breaks.
+ * @param {import('node:http').IncomingMessage} stream
+ */
+async function* lines(stream) {
+  let rest = '';
+  try {
+    for await (const chunk of stream.setEncoding('utf8')) {
+      const parts = `${rest}${chunk}`.split('\n');
+      rest = parts.pop() ?? '';
+      yield* parts.filter(Boolean);
+    }
+  } catch {
+    // The next stream begins after the last complete line.
+  }
+}
