@@ -1,6 +1,6 @@
 /**
- * Build of `dist/`: ES module, CommonJS module, and types for both. An argument names another
- * folder.
+ * Build of `dist/`: the client and its hooks as ES and CommonJS modules, with types. An argument
+ * names another folder.
  */
 
 import { execFileSync } from 'node:child_process';
@@ -34,12 +34,24 @@ const commonJs = module.replace(/export\{(.*)\};\s*$/, (_, /** @type {string} */
 );
 writeFileSync(join(dist, 'switchboard.cjs'), `"use strict";${commonJs}\n`);
 
+// The hooks import only types from the client, so an application has one copy of it.
+for (const [format, name] of /** @type {const} */ ([['esm', 'react.js'], ['cjs', 'react.cjs']])) {
+  buildSync({
+    absWorkingDir: folder,
+    entryPoints: ['src/react.ts'],
+    minify: true,
+    format,
+    target: 'es2022',
+    outfile: join(dist, name),
+  });
+}
+
 const compiler = join(folder, 'node_modules/typescript/bin/tsc');
 const project = join(folder, 'tsconfig.build.json');
 execFileSync(process.execPath, [compiler, '-p', project, '--outDir', types], { stdio: 'inherit' });
 
 /** Modules that the public types refer to. */
-const PUBLIC = ['client', 'emitter', 'errors', 'index', 'subscription', 'types'];
+const PUBLIC = ['client', 'emitter', 'errors', 'index', 'react', 'subscription', 'types'];
 
 // In CommonJS projects TypeScript reads only declarations that end with .cts.
 for (const file of readdirSync(types)) {

@@ -1,6 +1,6 @@
 /** Acknowledgement of pushes. */
 
-import { ACK_PAUSE_MS, REPLY_WAIT_MS } from './limits.js';
+import { ACK_PAUSE_MS, RECEIPT_PAUSE_MS, RECEIPT_PUSHES, REPLY_WAIT_MS } from './limits.js';
 import type { Link } from './link.js';
 import { after } from './timers.js';
 
@@ -15,6 +15,8 @@ export interface PushStream {
   _link: Link;
   /** Expects an acknowledgement. The returned function gives it, with a reply or without. */
   _expectAck(seq: number): (reply?: unknown) => void;
+  /** Acknowledges a stream now and then, so that the gateway can free its replay buffer. */
+  _received(link: Link, seq: number): void;
 }
 
 interface Unacked {
@@ -29,6 +31,9 @@ export function createPushStream(link: Link): PushStream {
   /** Push that is acknowledged when the pause is over. */
   let due = 0;
   let isPausing = false;
+  /** Number of pushes since the last receipt, and its time. */
+  let unconfirmed = 0;
+  let confirmedAt = Date.now();
 
   const settle = (push: Unacked, reply?: unknown): void => {
     if (push._isDone) return;
@@ -70,6 +75,15 @@ export function createPushStream(link: Link): PushStream {
       return (reply) => {
         settle(push, reply);
       };
+    },
+    _received(from, seq) {
+      unconfirmed += 1;
+      const isDue = unconfirmed >= RECEIPT_PUSHES && Math.abs(Date.now() - confirmedAt) >= RECEIPT_PAUSE_MS;
+      // A draining gateway has to keep all pushes after the number that the next gateway was given.
+      if (!isDue || unacked.length || from._goodbye) return;
+      from._write({ type: 'ack', seq });
+      unconfirmed = 0;
+      confirmedAt = Date.now();
     },
   };
   return stream;

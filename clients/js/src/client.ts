@@ -1,53 +1,64 @@
 /** Client of a Switchboard cluster. */
 
-import type { PushStream } from './acks.js';
 import { type Connector, createConnector } from './connector.js';
+import { createCredentials, type Credentials } from './credentials.js';
 import { Emitter } from './emitter.js';
-import { checkUrl, onWake } from './environment.js';
-import { connectionLost, SwitchboardError } from './errors.js';
-import { IDS_MAX } from './limits.js';
+import { checkUrl, onPageHide, onWake } from './environment.js';
+import { connectionLost, disconnected, SwitchboardError } from './errors.js';
 import { type Link, refusal } from './link.js';
 import type { Frame, PushFrame, WelcomeFrame } from './protocol.js';
 import { createRegistrations, type Registration, type Registrations } from './registrations.js';
-import { Subscription } from './subscription.js';
+import { createSession, type Session } from './session.js';
+import { createStore, type Store } from './storage.js';
+import type { Subscription } from './subscription.js';
 import { after, nothing } from './timers.js';
-import type { ClientEvents, ClosedEvent, ConnectedEvent, Options, Push, State } from './types.js';
+import type { Delivery, Topic } from './topic.js';
+import { createTopics, type Topics } from './topics.js';
+import type { ClientEvents, ClosedEvent, ConnectedEvent, Identity, Options, Push } from './types.js';
+import type { State, SubscribeOptions } from './types.js';
 
 const DISCONNECTED = 'disconnected';
 
 export class Switchboard extends Emitter<ClientEvents> {
   private _state: State = DISCONNECTED;
+  private _identity: Identity;
+  private _session: Session;
   private readonly _options: Options;
   private readonly _timeoutMs: number;
+  private readonly _credentials: Credentials;
   private readonly _connector: Connector;
-  private readonly _topics: Registrations<Subscription>;
+  private readonly _store: Store | undefined;
+  private readonly _topics: Topics;
   private readonly _users: Registrations<Registration>;
+  /** Handles of the option `topics`. The first `subscribe` of each topic takes its place. */
+  private readonly _initial = new Map<string, Subscription>();
   /** Last `connected` event. */
   private _connected!: ConnectedEvent;
+  /** Whether the last `connect` frame had a resume token. */
+  private _isResuming = false;
   /** Calls of `ready` that wait. */
   private readonly _waiting = new Set<() => void>();
   private _ignoreWake = nothing;
-  /** Resume token, and the pushes that the client has received. */
-  private _resume: { _token: string; _pushes: PushStream } | undefined;
-  /** IDs of the last pushes. */
-  private readonly _ids = new Set<string>();
+  private _ignorePageHide = nothing;
 
   /** Creates a client, which connects after `connect()`. Several URLs name several gateways. */
   constructor(url: string | readonly string[], options: Options = {}) {
     super();
     const urls = [url].flat().map(checkUrl);
-    const { topics = [], timeout = 10_000 } = options;
-    this._options = options;
+    if (!urls.length) throw new TypeError('no gateway URL');
+    const { topics = [], timeout = 10_000, presenceGrace = 5000 } = options;
+    const renew = options.getToken && (() => this.refresh());
+    this._identity = this._options = options;
     this._timeoutMs = timeout;
-    this._topics = createRegistrations(timeout, 'subscribe', 'topics', (subscription, error) => {
-      if (!error) subscription._begin(this._connected.resumed);
-      else if (!subscription._refuse(error)) this._failed(error);
-    });
-    this._users = createRegistrations(timeout, 'follow', 'users', (_, error) => {
+    this._store = createStore(urls, options);
+    this._session = createSession(this._store, true);
+    this._credentials = createCredentials(options, timeout);
+    this._connector = createConnector(urls, options, timeout, this._credentials, this);
+    this._topics = createTopics(timeout, presenceGrace, renew, this);
+    this._users = createRegistrations(timeout, 'follow', 'users', renew, (_, error) => {
       if (error) this._failed(error);
     });
-    for (const topic of topics) this.subscribe(topic);
-    this._connector = createConnector(urls, options, timeout, this);
+    for (const topic of topics) this._initial.set(topic, this.subscribe(topic));
   }
 
   get state(): State {
@@ -60,15 +71,45 @@ export class Switchboard extends Emitter<ClientEvents> {
     this._ignoreWake = onWake(() => {
       this.probe();
     });
+    this._saveAtPageHide();
     this._connector._start();
     this._lost('connecting', { code: 0, reason: 'connect called' });
   }
 
-  /** Closes the connection. Subscriptions continue with the next `connect()`. */
+  /** Closes the connection. The next `connect()` calls `getToken`, and continues subscriptions. */
   disconnect(): void {
     if (this._state === DISCONNECTED) return;
     this._connector._stop();
     this._lost(DISCONNECTED, { code: 0, reason: 'disconnect called' });
+  }
+
+  /**
+   * Disconnects, and forgets the user: token, resume state, subscriptions and followed users. The
+   * next `connect()` uses this identity, or calls `getToken`.
+   */
+  reset(identity: Identity = {}): void {
+    const wasRunning = this._state !== DISCONNECTED;
+    const event = { code: 0, reason: 'reset called' };
+    this._connector._stop();
+    this._lost(DISCONNECTED, event, true);
+    this._identity = identity;
+    this._credentials._use(identity.token);
+    this._session = createSession(this._store);
+    this._store?._clear();
+    this._users._items.clear();
+    this._users._held.clear();
+    this._topics._reset();
+    if (wasRunning) this._emit(DISCONNECTED, event);
+  }
+
+  /**
+   * Replaces the token and its rights by this token of the same user, or by one of `getToken`. The
+   * connection and its subscriptions stay.
+   */
+  async refresh(token?: string): Promise<void> {
+    if (this._state !== DISCONNECTED) await this._connector._refresh(token);
+    else if (token) this._credentials._use(token);
+    else this._credentials._expire();
   }
 
   /** Waits until the client is connected. */
@@ -77,9 +118,8 @@ export class Switchboard extends Emitter<ClientEvents> {
       const settle = (): void => {
         stop();
         this._waiting.delete(settle);
-        const isLate = this._state === 'connecting';
         if (this._state === 'connected') resolve();
-        else reject(new SwitchboardError(isLate ? 'timeout' : 'disconnected', 'not connected', isLate));
+        else reject(this._state === DISCONNECTED ? disconnected() : new SwitchboardError('timeout', 'not connected', true));
       };
       const stop = after(timeout, settle);
       if (this._state === 'connecting') this._waiting.add(settle);
@@ -98,23 +138,17 @@ export class Switchboard extends Emitter<ClientEvents> {
     return answer.data;
   }
 
-  /** Subscribes to a topic. Returns the existing subscription, if there is one. */
-  subscribe(topic: string, { presence = false } = {}): Subscription {
-    const { _items: items } = this._topics;
-    let subscription = items.get(topic);
-    if (!subscription) {
-      subscription = new Subscription(topic, () => {
-        items.delete(topic);
-        this._topics._update();
-      });
-      items.set(topic, subscription);
-    }
-    if (presence && !subscription._hasPresence) {
-      subscription._hasPresence = true;
-      subscription._asked = undefined;
-    }
-    this._topics._update();
-    return subscription;
+  /** Subscribes to a topic. Each call returns a handle of its own. */
+  subscribe(topic: string, options: SubscribeOptions = {}): Subscription {
+    const handle = this._topics._subscribe(topic, options);
+    this._initial.get(topic)?.unsubscribe();
+    this._initial.delete(topic);
+    return handle;
+  }
+
+  /** Leaves a topic, and ends all its handles. */
+  unsubscribe(topic: string): void {
+    this._topics._unsubscribe(topic);
   }
 
   /** Reports the online state of these users in `users` events. */
@@ -139,9 +173,18 @@ export class Switchboard extends Emitter<ClientEvents> {
 
   /** @internal */
   _greeting(): object {
-    const { user, device, meta } = this._options;
-    const resume = this._resume && { token: this._resume._token, seq: this._resume._pushes._seq };
-    return { user, device, meta, resume, topics: [...this._topics._items.keys()] };
+    const { user, meta } = this._identity;
+    const { device, heartbeat } = this._options;
+    const topics = this._topics._greeting();
+    const resume = this._session._position(user ?? this._credentials._claims().sub, topics);
+    this._isResuming = !!resume;
+    return { user, device, meta, resume, topics, heartbeat_ms: heartbeat && Math.ceil(heartbeat), topic_events: true };
+  }
+
+  /** @internal */
+  _isClaimed(topic: string): boolean {
+    const names = [this._credentials._claims().topics].flat();
+    return names.some((name) => typeof name === 'string' && name.split('{user}').join(this._connected.user) === topic);
   }
 
   /** @internal */
@@ -152,28 +195,27 @@ export class Switchboard extends Emitter<ClientEvents> {
   /** @internal */
   _lost(state: State, event: ClosedEvent, isQuiet?: unknown): void {
     this._state = state;
-    for (const subscription of this._topics._items.values()) subscription.state = 'subscribing';
-    this._topics._use();
+    this._topics._lost();
     this._users._use();
     if (state === DISCONNECTED) {
       this._ignoreWake();
+      this._ignorePageHide();
       for (const settle of this._waiting) settle();
     }
     if (!isQuiet) this._emit(state as 'connecting', event);
   }
 
   /** @internal */
-  _welcomed(link: Link, { resume, ...event }: WelcomeFrame): void {
-    if (event.resumed && this._resume) {
-      link._pushes = this._resume._pushes;
-      link._pushes._link = link;
-    }
-    this._resume = resume ? { _token: resume, _pushes: link._pushes } : undefined;
+  _welcomed(link: Link, frame: WelcomeFrame): void {
+    const arrival = this._session._welcomed(link, frame);
+    const event = { ...frame, resumed: arrival.resumed, missed: arrival.missed };
+    delete event.resume;
     this._state = 'connected';
-    this._topics._use(link);
+    this._connected = event;
+    this._saveAtPageHide();
     this._users._use(link);
     for (const settle of this._waiting) settle();
-    this._connected = event;
+    this._topics._welcomed(link, arrival, this._isResuming && frame.missed !== undefined);
     this._emit('connected', event);
   }
 
@@ -184,54 +226,55 @@ export class Switchboard extends Emitter<ClientEvents> {
     } else if (link !== this._connector._link) {
       // After a move, the old connection has nothing else to say.
     } else if (frame.type === 'presence') {
-      this._topics._items.get(frame.topic)?._show(frame);
+      this._topics._show(frame);
+    } else if (frame.type === 'subscribed' || frame.type === 'unsubscribed') {
+      this._topics._decide(frame);
     } else if (frame.type === 'users') {
       this._emit('users', frame);
     } else if (frame.type === 'error') {
       this._failed(refusal(frame));
     } else if (frame.type === 'rebound') {
       // The gateway had lost its session, and the client missed pushes meanwhile.
-      this._connected = { ...this._connected, ...frame, resumed: false };
+      this._connected = { ...this._connected, ...frame, resumed: false, missed: true };
       this._emit('connected', this._connected);
-      for (const subscription of this._topics._items.values()) {
-        if (subscription.state === 'subscribed') subscription._begin(false);
-      }
+      this._topics._rebound();
     }
   }
 
-  /**
-   * Returns whether a push is new. Two connections may deliver the same push with the same number,
-   * or after a failed resume with another number and the same ID.
-   */
-  private _isNew({ _pushes: pushes }: Link, { seq, id }: PushFrame): boolean {
-    if (seq <= pushes._seq) return false;
-    pushes._seq = seq;
-    if (this._ids.has(id)) return false;
-    this._ids.add(id);
-    const [oldest = ''] = this._ids;
-    if (this._ids.size > IDS_MAX) this._ids.delete(oldest);
-    return true;
-  }
-
-  private _push(link: Link, frame: PushFrame): void {
-    const { seq, id, event, topic = '', data_b64: base64 } = frame;
-    const isNew = this._isNew(link, frame) && !this._topics._isLeaving(topic);
-    const acknowledge = frame.ack ? link._pushes._expectAck(seq) : nothing;
+  /** @internal */
+  _deliver([{ seq, id, event, topic, data, data_b64: base64 }, acknowledge]: Delivery, subscribed?: Topic): void {
     const push: Push = {
       id,
       event,
-      data: base64 ? Uint8Array.from(atob(base64), (char) => char.charCodeAt(0)) : frame.data,
-      topic: frame.topic,
+      data: base64 === undefined ? data : Uint8Array.from(atob(base64), (char) => char.charCodeAt(0)),
+      topic,
       seq,
-      reply: (data) => {
-        acknowledge(data ?? null);
+      reply: (answer) => {
+        acknowledge(answer ?? null);
       },
     };
-    const subscription = this._topics._items.get(topic);
-    const results = isNew ? [...this._emit('push', push), ...(subscription?._emit('push', push) ?? [])] : [];
+    const results = [...this._emit('push', push), ...(subscribed?._emit('push', push) ?? [])];
     // A listener that returns a promise may reply later.
     void Promise.all(results).finally(() => {
       acknowledge();
+    });
+  }
+
+  private _push(link: Link, frame: PushFrame): void {
+    const acknowledge = frame.ack ? link._pushes._expectAck(frame.seq) : nothing;
+    if (this._session._isNew(link, frame)) this._topics._push([frame, acknowledge]);
+    else acknowledge();
+    link._pushes._received(link, frame.seq);
+  }
+
+  /** The listener is added anew, so that those of the application can still send messages. */
+  private _saveAtPageHide(): void {
+    this._ignorePageHide();
+    if (!this._store) return;
+    this._ignorePageHide = onPageHide(() => {
+      this._session._save(this._topics._saved());
+      this._connector._suspend();
+      this._lost('connecting', { code: 0, reason: 'page hidden' }, true);
     });
   }
 }

@@ -1,9 +1,10 @@
 /** Choice of gateways, reconnects, and moves between gateways. */
 
-import { createCredentials } from './credentials.js';
+import type { Credentials } from './credentials.js';
 import { SwitchboardError, toError } from './errors.js';
-import { BACKOFF_FACTOR, PATIENCE_MAX, RETIRE_MS, STABLE_MS, STALE_ATTEMPT_MS } from './limits.js';
+import * as limits from './limits.js';
 import { type Ending, type Link, openLink } from './link.js';
+import type { Network } from './liveness.js';
 import * as protocol from './protocol.js';
 import { after, nothing } from './timers.js';
 import type { Options } from './types.js';
@@ -24,6 +25,10 @@ export interface Connector {
   _start(): void;
   /** Closes all connections. */
   _stop(): void;
+  /** Closes all connections in order to resume, here or in the next page. */
+  _suspend(): void;
+  /** Replaces the token, also on the open connection. After a failure the old one stays in use. */
+  _refresh(token?: string): Promise<void>;
   /** Checks the connection, or connects now if there is none. */
   _probe(): void;
 }
@@ -32,10 +37,11 @@ export function createConnector(
   urls: readonly string[],
   options: Options,
   timeoutMs: number,
+  credentials: Credentials,
   owner: ConnectorOwner,
 ): Connector {
   const { minReconnectDelay = 500, maxReconnectDelay = 20_000 } = options;
-  const credentials = createCredentials(options);
+  const network: Network = { _patience: 1, _latencyMs: 0 };
   /** Position in the list of URLs. */
   let turn = Math.floor(Math.random() * urls.length);
   /** URLs that a gateway has named. They are tried first. */
@@ -43,7 +49,13 @@ export function createConnector(
   /** Parameter `app`, which the URLs from gateways lack. */
   const app = /[?&](app=[^&]*)/.exec(urls[0] ?? '')?.[1];
   /** Connection attempt, from the request for a token until `welcome`. */
-  let attempt: { _since: number; _link?: Link } | undefined;
+  let attempt: { _since: number; _link?: Link; _greeting?: { token: string | undefined } } | undefined;
+  /** Connection in use, if its gateway does not answer. An attempt looks for another gateway. */
+  let suspect: Link | undefined;
+  /** URL that the next attempt skips. */
+  let silentUrl = '';
+  /** Number of stops. A listener of the application may stop the client at any event. */
+  let stops = 0;
   /** End of a connection during a move. It is reported only if the move fails. */
   let unreported: Ending | undefined;
   /** Connections that were replaced, and are read until the gateway closes them. */
@@ -54,13 +66,13 @@ export function createConnector(
   let notBefore = 0;
   let failures = 0;
   let welcomedAt = 0;
-  /** Multiplier of heartbeat time-outs. It grows while a slow network delays messages. */
-  let patience = 1;
+  let lostAt = 0;
+  let user = '';
 
   /** Ends the current attempt, or the wait for the next one. */
   const abandon = (): void => {
     stopAttempt();
-    attempt?._link?._close();
+    attempt?._link?._close(protocol.WILL_RESUME);
     attempt = undefined;
   };
 
@@ -72,25 +84,35 @@ export function createConnector(
 
   /** Reconnects with full jitter, unless the gateway has chosen the time. */
   const reconnect = (afterMs: number, isUrgent?: boolean): void => {
-    const backoffMs = Math.min(maxReconnectDelay, minReconnectDelay * BACKOFF_FACTOR ** failures);
+    const windowMs = lostAt + limits.RESUME_WINDOW_MS - Date.now();
+    const inWindowMs = windowMs > 0 ? Math.max(windowMs / 2, minReconnectDelay) : Infinity;
+    const backoffMs = Math.min(maxReconnectDelay, inWindowMs, minReconnectDelay * limits.BACKOFF_FACTOR ** failures);
     const jitterMs = isUrgent && !failures ? 0 : Math.random() * backoffMs;
     failures += 1;
     dialIn(afterMs + jitterMs);
     notBefore -= jitterMs;
   };
 
-  const stop = (): void => {
+  const closeAll = (code?: number): void => {
+    stops += 1;
     abandon();
     stopRefresh();
-    for (const link of [...old, connector._link]) link?._close();
+    for (const link of [...old, connector._link]) link?._close(code);
     old.clear();
-    connector._link = unreported = undefined;
+    connector._link = unreported = suspect = undefined;
+  };
+
+  const stop = (): void => {
+    closeAll();
+    // The next connection may be that of another login.
+    credentials._expire();
   };
 
   const failed = (error: SwitchboardError): void => {
     if (unreported) owner._lost('connecting', unreported);
     unreported = undefined;
-    owner._failed(error);
+    // The application still has its connection.
+    if (!suspect) owner._failed(error);
   };
 
   const giveUp = (ending: Ending): void => {
@@ -98,56 +120,93 @@ export function createConnector(
     owner._lost('disconnected', ending);
   };
 
-  const dial = async (): Promise<void> => {
-    const current: typeof attempt = { _since: Date.now() };
-    attempt = current;
-    const fail = (error: SwitchboardError): void => {
-      if (attempt !== current) return;
-      if (error.code === 'unauthorized') {
-        giveUp({ code: protocol.UNAUTHORIZED, reason: error.message });
-        return;
-      }
+  const fail = (error: SwitchboardError): void => {
+    if (error.code === 'unauthorized') {
+      giveUp({ code: protocol.UNAUTHORIZED, reason: error.message });
+    } else {
+      reconnect(0, !!suspect);
       failed(error);
-      reconnect(0);
-    };
-    stopAttempt = after(timeoutMs, () => {
+    }
+  };
+
+  const limitAttempt = (limitMs: number): void => {
+    stopAttempt();
+    stopAttempt = after(limitMs, () => {
       fail(new SwitchboardError('timeout', 'no connection in time', true));
     });
+  };
+
+  const nextUrl = (): string => {
+    const hint = hints.shift();
+    if (hint) return app ? hint + (hint.includes('?') ? '&' : '?') + app : hint;
+    if (urls[turn % urls.length] === silentUrl) turn += 1;
+    silentUrl = '';
+    return urls[turn++ % urls.length] ?? '';
+  };
+
+  const dial = async (): Promise<void> => {
+    const current: typeof attempt = { _since: Date.now() };
+    const helloMs = Math.max(limits.HELLO_MS, 2 * network._latencyMs) * 2 ** failures;
+    attempt = current;
+    limitAttempt(suspect ? Math.min(helloMs, timeoutMs) : timeoutMs);
     try {
       await credentials._prepare();
       if (attempt !== current) return;
       const { WebSocket = (globalThis as Partial<typeof globalThis>).WebSocket } = options;
       if (!WebSocket) throw new Error('the option WebSocket is missing');
-      let hint = hints.shift();
-      if (hint && app) hint += (hint.includes('?') ? '&' : '?') + app;
-      current._link = openLink(WebSocket, hint ?? urls[turn++ % urls.length] ?? '', {
-        _received: received,
-        _ended: ended,
-      });
+      current._link = openLink(WebSocket, nextUrl(), network, { _received: received, _ended: ended, _suspect: suspected });
     } catch (thrown) {
-      fail(toError(thrown, 'connection_failed'));
+      if (attempt === current) fail(toError(thrown, 'connection_failed'));
     }
   };
 
+  const suspected = (link: Link, isSuspect: boolean): void => {
+    // After `goodbye` a move is under way.
+    if (link._goodbye) return;
+    suspect = isSuspect ? link : undefined;
+    silentUrl = suspect?._url ?? '';
+    failures = 0;
+    if (isSuspect) dialIn((Math.random() * minReconnectDelay) / 2);
+    else abandon();
+  };
+
+  const greet = (link: Link): void => {
+    // The network works, so the silence is that of the old connection.
+    if (suspect) {
+      limitAttempt(timeoutMs);
+      suspect._giveUp();
+    }
+    if (attempt?._link !== link) return;
+    attempt._greeting = { token: credentials._token };
+    link._write({ type: 'connect', id: 0, ...attempt._greeting, ...owner._greeting() });
+  };
+
   const welcomed = (link: Link, frame: protocol.WelcomeFrame): void => {
+    const { _token: token } = credentials;
+    // The token was replaced after the `connect` frame.
+    if (token !== attempt?._greeting?.token) link._write({ type: 'refresh', token });
     stopAttempt();
     attempt = unreported = undefined;
     if (connector._link) {
       old.add(connector._link);
-      connector._link._retire(RETIRE_MS);
+      connector._link._retire(limits.RETIRE_MS);
     }
+    if (frame.user !== user) {
+      for (const former of old) former._close();
+      old.clear();
+    }
+    user = frame.user;
     connector._link = link;
     hints = [];
     welcomedAt = Date.now();
     credentials._isUsed = true;
-    link._watch(frame.heartbeat_ms, frame.timeout_ms, patience);
     scheduleRefresh();
     owner._welcomed(link, frame);
   };
 
   const received = (link: Link, frame: protocol.Frame): void => {
     if (frame.type === 'hello') {
-      link._write({ type: 'connect', id: 0, token: credentials._token, ...owner._greeting() });
+      greet(link);
     } else if (frame.type === 'welcome') {
       welcomed(link, frame);
     } else if (frame.type === 'goodbye') {
@@ -162,9 +221,10 @@ export function createConnector(
       // The `connect` frame was refused. After `welcome` this is about topics, which are requested
       // again, and then have errors of their own.
       if (link === attempt?._link) giveUp({ code: protocol.BAD_PROTOCOL, reason: frame.message });
+    } else if (frame.type === 'ping') {
+      // A `pong` would free pushes that the next gateway is about to fetch.
+      if (!attempt?._greeting) link._write({ type: 'pong' });
     } else {
-      if (frame.type === 'ping') link._write({ type: 'pong' });
-      if (frame.type === 'ping' || frame.type === 'push') patience = 1;
       owner._received(link, frame);
     }
   };
@@ -177,6 +237,7 @@ export function createConnector(
     const wasServing = link === connector._link;
     // The next attempt has begun or is scheduled.
     const isMoving = wasServing && link._goodbye?.code === protocol.DRAIN;
+    const isReplaced = link === suspect && code === protocol.NO_PONG;
     const isRefused = code === protocol.UNAUTHORIZED || code === protocol.TOKEN_EXPIRED;
     const mayHelp = isRefused && credentials._refused();
     const isRejected = goodbye ? !goodbye.reconnect : code >= 4000 && code < protocol.WITH_BACKOFF;
@@ -188,18 +249,23 @@ export function createConnector(
       giveUp(why);
       return;
     }
+    const stopsBefore = stops;
     if (wasServing) {
-      connector._link = undefined;
+      connector._link = suspect = undefined;
+      lostAt = Date.now();
       stopRefresh();
-      if (code === protocol.NO_PONG) patience = Math.min(patience * 2, PATIENCE_MAX);
-      if (Date.now() - welcomedAt > STABLE_MS) failures = 0;
+      if (code === protocol.NO_PONG) {
+        network._patience = Math.min(network._patience * 2, limits.PATIENCE_MAX);
+        if (!isReplaced) silentUrl = link._url;
+      }
+      if (Date.now() - welcomedAt > limits.STABLE_MS) failures = 0;
       // A gateway that drains closes the old socket right before the new one gets `welcome`.
       if (isMoving && attempt) unreported = why;
       owner._lost('connecting', why, unreported);
     } else {
       failed(new SwitchboardError('connection_failed', why.reason, true));
     }
-    if (isMoving) return;
+    if (isMoving || isReplaced || stops !== stopsBefore) return;
     hints = goodbye?.redirect ? [goodbye.redirect] : (ending._gateways ?? hints);
     reconnect(goodbye?.after_ms ?? ending._afterMs ?? 0, code >= protocol.AT_ONCE && code < protocol.OF_SERVICES);
   };
@@ -207,19 +273,18 @@ export function createConnector(
   const scheduleRefresh = (): void => {
     stopRefresh();
     const delayMs = credentials._renewIn();
-    if (delayMs) stopRefresh = after(delayMs, () => void refresh());
+    const report = (thrown: unknown): void => {
+      if (connector._link) owner._failed(toError(thrown, 'token'));
+    };
+    if (delayMs) stopRefresh = after(delayMs, () => void refresh().catch(report));
   };
 
-  /** Replaces the token on the open connection. If that fails, the current one stays in use. */
-  const refresh = async (): Promise<void> => {
+  const refresh = async (given?: string): Promise<void> => {
     try {
-      const token = await credentials._renew();
-      await connector._link?._request({ type: 'refresh', token }, timeoutMs);
-      credentials._token = token;
-    } catch (thrown) {
-      owner._failed(toError(thrown, 'token'));
+      await credentials._renew((token) => connector._link?._request({ type: 'refresh', token }, timeoutMs), given);
+    } finally {
+      if (connector._link) scheduleRefresh();
     }
-    if (connector._link) scheduleRefresh();
   };
 
   const connector: Connector = {
@@ -229,10 +294,16 @@ export function createConnector(
       dialIn(0);
     },
     _stop: stop,
+    _suspend() {
+      closeAll(protocol.WILL_RESUME);
+      dialIn(limits.HIDDEN_MS);
+      notBefore = 0;
+    },
+    _refresh: refresh,
     _probe() {
       if (connector._link) {
         connector._link._probe();
-      } else if (!attempt || Date.now() - attempt._since > STALE_ATTEMPT_MS) {
+      } else if (!attempt || Date.now() - attempt._since > limits.STALE_ATTEMPT_MS) {
         failures = 0;
         const waitMs = attempt ? 0 : notBefore - Date.now();
         dialIn(Math.max(waitMs, Math.random() * minReconnectDelay));

@@ -2,7 +2,7 @@
 
 import { after } from './timers.js';
 
-type Listener<Value> = (value: Value) => unknown;
+export type Listener<Value> = (value: Value) => unknown;
 
 /** Source of events with one value each. */
 export class Emitter<Events extends object> {
@@ -27,13 +27,20 @@ export class Emitter<Events extends object> {
     return this;
   }
 
+  /** @internal */
+  _listenersOf<Name extends keyof Events>(event: Name): Listener<Events[Name]>[] {
+    return [...(this._listeners[event]?.keys() ?? [])];
+  }
+
   /**
-   * Calls the listeners of an event and returns their results.
+   * Calls the listeners of an event that are not in `called`, adds them, and returns their results.
    * @internal
    */
-  _emit<Name extends keyof Events>(event: Name, value: Events[Name]): unknown[] {
+  _emit<Name extends keyof Events>(event: Name, value: Events[Name], called?: Set<unknown>): unknown[] {
     return [...(this._listeners[event] ?? [])].map(([listener, once]) => {
-      if (once) this.off(event, listener);
+      if (once) this._listeners[event]?.delete(listener);
+      if (called?.has(listener)) return undefined;
+      called?.add(listener);
       try {
         return listener(value);
       } catch (error) {

@@ -22,8 +22,17 @@ export function onWake(wake: () => void): () => void {
   };
 }
 
+/** Calls `leave` when the page goes away, after the present listeners. Returns the end of this. */
+export function onPageHide(leave: () => void): () => void {
+  const scope = globalThis as unknown as Partial<Window>;
+  scope.addEventListener?.('pagehide', leave);
+  return () => scope.removeEventListener?.('pagehide', leave);
+}
+
 /** Returns the WebSocket URL of a gateway. The path `/ws` is added if there is none. */
-export function checkUrl(url: string): string {
+export function checkUrl(given: string): string {
+  const { location } = globalThis as unknown as Partial<Window>;
+  const url = location && /^\.{0,2}\//.test(given) ? new URL(given, location.href).href : given;
   const [, host, path = '', query = ''] = /^(?:ws|http)(s?:\/\/[^/?#]+)([^?#]*)(\?[^#]*)?$/i.exec(url) ?? [];
   if (!host || /[?&](user|token|device|topics)=/.test(query)) {
     // The message does not show the URL, because that may have a token.

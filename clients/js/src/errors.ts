@@ -24,3 +24,8 @@ export function toError(thrown: unknown, code: string): SwitchboardError {
 export function connectionLost(): SwitchboardError {
   return new SwitchboardError('connection_lost', 'connection lost', true);
 }
+
+/** Error of a call that needs a connection, while the client does not try to get one. */
+export function disconnected(): SwitchboardError {
+  return new SwitchboardError('disconnected', 'not connected');
+}

@@ -18,11 +18,42 @@ export const PATIENCE_MAX = 16;
 /** Pause between two checks of the heartbeat, at most. */
 export const WATCH_MS = 5000;
 
+/** Number of pushes from which they count as a steady stream. */
+export const STREAM_PUSHES = 3;
+
+/** Longest pause within a steady stream. After it the client probes the gateway. */
+export const STREAM_GAP_MS = 1500;
+
+/** Lateness of a `ping` after which the client probes the gateway. */
+export const PING_SLACK_MS = 500;
+
+/** Shortest wait for the answer to a probe before the client looks for another gateway. */
+export const ANSWER_MS = 2500;
+
+/** Shortest wait for `hello` of that other gateway. A load balancer may pick the frozen one. */
+export const HELLO_MS = 1000;
+
+/** Default resume window of gateways. Reconnect delays do not jump over its end. */
+export const RESUME_WINDOW_MS = 30_000;
+
+/** Time in which a reloaded page can subscribe to its former topics without a gap. */
+export const RESTORE_MS = 10_000;
+
+/** Number of pushes that wait for such a subscription. */
+export const BACKLOG_MAX = 10_000;
+
+/** Pause after `pagehide` before a page that is still running connects again. */
+export const HIDDEN_MS = 2000;
+
 /** Lateness of a timer that shows that the page or the machine was asleep. */
 export const ASLEEP_MS = 3000;
 
 /** Minimum pause between acknowledgements. A gateway limits the frames of a client. */
 export const ACK_PAUSE_MS = 25;
+
+/** Number of pushes, and shortest time, between acknowledgements that no service waits for. */
+export const RECEIPT_PUSHES = 16;
+export const RECEIPT_PAUSE_MS = 1000;
 
 /** Longest time for which a missing reply delays the acknowledgements of later pushes. */
 export const REPLY_WAIT_MS = 1500;
@@ -36,5 +67,5 @@ export const RENEW_MIN_MS = 5000;
 /** Longest delay that a timer has. */
 export const TIMER_MAX_MS = 2147483647;
 
-/** Number of message IDs that are remembered. It exceeds the replay buffer of a gateway. */
+/** Number of message IDs that are remembered. Only pushes around a reconnect can come twice. */
 export const IDS_MAX = 512;

@@ -1,11 +1,15 @@
-/** One WebSocket: frames, requests and signs of life. */
+/** One WebSocket: frames and requests. */
 
 import { createPushStream, type PushStream } from './acks.js';
 import { connectionLost, SwitchboardError } from './errors.js';
-import { ASLEEP_MS, WATCH_MS } from './limits.js';
-import { type ErrorFrame, type Frame, type GoodbyeFrame, NO_PONG, type OkFrame } from './protocol.js';
+import { type Liveness, measure, type Network, watchLiveness } from './liveness.js';
+import type { ErrorFrame, Frame, GoodbyeFrame, OkFrame } from './protocol.js';
+import { NO_PONG, WILL_RESUME } from './protocol.js';
 import { after, nothing } from './timers.js';
 import type { WebSocketConstructor } from './types.js';
+
+/** Request that a gateway answers at once, and that changes nothing. */
+export const PROBE = { type: 'unsubscribe', topics: ['switchboard.probe'] };
 
 interface SocketEvent {
   data: string;
@@ -24,7 +28,7 @@ interface Refusal {
 interface Socket {
   readyState: number;
   send(data: string): void;
-  close(): void;
+  close(code?: number): void;
   terminate?(): void;
   onmessage: (event: SocketEvent) => void;
   onerror: (event: SocketEvent) => void;
@@ -43,28 +47,28 @@ export interface Ending {
 }
 
 export interface Link {
+  _url: string;
   _pushes: PushStream;
   _goodbye?: GoodbyeFrame;
   /** Sends a frame. Returns whether the connection is open. */
   _write(frame: object): boolean;
   /** Sends a request and waits for its answer. */
   _request(frame: object, timeoutMs: number): Promise<OkFrame>;
-  /**
-   * Watches the heartbeat of the gateway. `patience` multiplies all times: on a slow network a
-   * large message arrives long after the one before.
-   */
-  _watch(heartbeatMs: number, timeoutMs: number, patience: number): void;
   /** Asks the gateway for a sign of life, and ends the connection if there is none. */
   _probe(): void;
   /** Reads until the gateway closes the connection, and closes it after this time. */
   _retire(limitMs: number): void;
+  /** Ends the connection, because the gateway does not answer. */
+  _giveUp(): void;
   /** Closes the connection without a report. */
-  _close(): void;
+  _close(code?: number): void;
 }
 
 export interface LinkOwner {
   _received(link: Link, frame: Frame): void;
   _ended(link: Link, ending: Ending): void;
+  /** The gateway has not answered a probe, or has shown a sign of life after that. */
+  _suspect(link: Link, isSuspect: boolean): void;
 }
 
 /** Converts an error of the gateway. */
@@ -73,64 +77,55 @@ export function refusal({ code, message, temporary }: ErrorFrame): SwitchboardEr
 }
 
 /** Opens a connection. */
-export function openLink(WebSocket: WebSocketConstructor, url: string, owner: LinkOwner): Link {
+export function openLink(WebSocket: WebSocketConstructor, url: string, network: Network, owner: LinkOwner): Link {
   const requests = new Map<number, (answer: OkFrame | SwitchboardError) => void>();
   let isOver = false;
   let lastId = 0;
   let trouble = '';
   let frameBytesMax = 65_536;
-  let silenceMs = 0;
-  let patienceMs = WATCH_MS;
-  let watch: ReturnType<typeof setInterval> | undefined;
+  let isGreeted = false;
+  let liveness: Liveness | undefined;
   let stopTimer = nothing;
-  let isProbing = false;
+  const openedAt = Date.now();
   const socket = new WebSocket(url, 'switchboard.v1') as unknown as Socket;
 
-  const end = (ending?: Ending): void => {
+  const end = (ending?: Ending, code?: number): void => {
     if (isOver) return;
     isOver = true;
-    clearInterval(watch);
+    liveness?._stop();
     stopTimer();
     for (const settle of requests.values()) settle(connectionLost());
     if (ending?.code === NO_PONG && socket.terminate) socket.terminate();
-    else socket.close();
+    else socket.close(code);
     if (ending) owner._ended(link, ending);
   };
 
-  /** Waits for the answer to a probe. */
-  const awaitAnswer = (isRepeated?: boolean): void => {
-    const askedAt = Date.now();
-    stopTimer();
-    stopTimer = after(patienceMs, () => {
-      // If the timer is late, the answer may wait behind it.
-      if (Date.now() - askedAt > patienceMs + ASLEEP_MS && !isRepeated) awaitAnswer(true);
-      else end({ code: NO_PONG, reason: 'no_pong' });
-    });
-  };
-
-  const probe = (): void => {
-    if (isProbing) return;
-    isProbing = true;
-    // The answer comes at once and changes nothing.
-    link._write({ type: 'unsubscribe', id: 0, topics: ['switchboard.probe'] });
-    awaitAnswer();
+  const giveUp = (): void => {
+    end({ code: NO_PONG, reason: 'no_pong' }, WILL_RESUME);
   };
 
   const receive = (frame: Frame): void => {
-    silenceMs = 0;
-    if (isProbing) {
-      // Other messages may come from a buffer that was filled before the connection was lost.
-      isProbing = !('re' in frame && frame.re === 0);
-      if (isProbing) awaitAnswer();
-      else stopTimer();
+    isGreeted = true;
+    liveness?._heard(frame);
+    if (frame.type === 'hello') {
+      frameBytesMax = frame.frame_bytes_max;
+      measure(network, Date.now() - openedAt);
+    } else if (frame.type === 'welcome') {
+      liveness = watchLiveness(frame, network, {
+        _ask: () => link._write({ ...PROBE, id: 0 }),
+        _suspect(isSuspect) {
+          owner._suspect(link, isSuspect);
+        },
+        _giveUp: giveUp,
+      });
     }
-    if (frame.type === 'hello') frameBytesMax = frame.frame_bytes_max;
     const settle = 're' in frame && requests.get(frame.re ?? 0);
     if (settle) settle(frame.type === 'ok' ? frame : refusal(frame));
-    else if (!isOver) owner._received(link, frame);
+    else owner._received(link, frame);
   };
 
   const link: Link = {
+    _url: url,
     _pushes: undefined as unknown as PushStream,
     _write(frame) {
       const text = JSON.stringify(frame);
@@ -156,33 +151,26 @@ export function openLink(WebSocket: WebSocketConstructor, url: string, owner: Li
         });
         requests.set(id, settle);
       }),
-    _watch(heartbeatMs, timeoutMs, patience) {
-      const pauseMs = Math.min(heartbeatMs / 4, WATCH_MS);
-      let checkedAt = Date.now();
-      patienceMs = (timeoutMs / 2) * patience;
-      watch = setInterval(() => {
-        const passedMs = Date.now() - checkedAt;
-        checkedAt += passedMs;
-        silenceMs += pauseMs;
-        if (passedMs > pauseMs + ASLEEP_MS || silenceMs > (heartbeatMs + timeoutMs / 4) * patience) probe();
-      }, pauseMs);
-    },
-    _probe: probe,
+    _probe: () => liveness?._probe(),
     _retire(limitMs) {
-      clearInterval(watch);
-      stopTimer();
-      isProbing = false;
+      liveness?._stop();
+      liveness = undefined;
       stopTimer = after(limitMs, end);
     },
-    _close: end,
+    _giveUp: giveUp,
+    _close(code) {
+      end(undefined, code);
+    },
   };
   link._pushes = createPushStream(link);
 
   socket.onmessage = ({ data }) => {
-    receive(JSON.parse(data) as Frame);
+    if (!isOver) receive(JSON.parse(data) as Frame);
   };
   socket.onerror = ({ message }) => {
     trouble = message ?? '';
+    // The WebSocket of Node 22 has no `close` event after a failed handshake.
+    if (!isGreeted) end({ code: 1006, reason: trouble || 'connection failed' });
   };
   socket.onclose = ({ code, reason }) => {
     end({ code, reason: reason || trouble || 'connection lost' });

@@ -21,6 +21,8 @@ export interface WelcomeFrame {
   revision: number;
   resume?: string | null;
   resumed: boolean;
+  /** Absent from gateways that do not report the decisions of services either. */
+  missed?: boolean;
   heartbeat_ms: number;
   timeout_ms: number;
 }
@@ -43,6 +45,12 @@ export interface PresenceFrame {
   joins?: Record<string, Member>;
   leaves?: Record<string, Member>;
   count?: number;
+}
+
+/** Decision of a service about the topics of this client. */
+export interface TopicsFrame {
+  type: 'subscribed' | 'unsubscribed';
+  topics: string[];
 }
 
 export interface OkFrame {
@@ -68,6 +76,7 @@ export type Frame =
   | WelcomeFrame
   | PushFrame
   | PresenceFrame
+  | TopicsFrame
   | OkFrame
   | ErrorFrame
   | GoodbyeFrame;
@@ -79,6 +88,9 @@ export const CONNECT_TIMEOUT = 4008;
 export const NO_PONG = 4108;
 export const DRAIN = 4200;
 export const TOKEN_EXPIRED = 4202;
+
+/** Close code of a client that is going to resume. */
+export const WILL_RESUME = 4200;
 
 /** First close code after which a client reconnects, with backoff. */
 export const WITH_BACKOFF = 4100;

@@ -3,18 +3,29 @@
 import { type SwitchboardError, toError } from './errors.js';
 import { RETRY_MS } from './limits.js';
 import type { Link } from './link.js';
-import { after, nothing } from './timers.js';
+import { after, nothing, soon } from './timers.js';
 
 /** Topic or user that the application wants. */
 export interface Registration {
-  /** Connection on which it was requested. */
-  _asked?: Link | undefined;
-  _hasPresence?: boolean;
+  /** Last request. Its identity tells it from earlier requests on the same connection. */
+  _asked?: { _link: Link } | undefined;
+  _hasPresence?: boolean | undefined;
+  /** Returns the token of this item; after a refusal another one. */
+  _authorize?: ((isRefused: boolean) => Promise<string | undefined>) | undefined;
+  /** Whether a gateway has ever accepted the item. */
+  _isConfirmed?: boolean;
+  /** Whether the item was out of effect since its last confirmation. */
+  _hasGap?: boolean;
 }
+
+/** Renewal of the token of the connection, if the application can provide a new token. */
+export type Renewal = (() => Promise<void>) | undefined;
 
 /** Changing set of names that the gateway is told of, across connections. */
 export interface Registrations<Item> {
   _items: Map<string, Item>;
+  /** Names that the gateway may have. */
+  _held: Set<string>;
   /** Changes the connection. */
   _use(link?: Link): void;
   /** Requests all changes together, after the current task. */
@@ -28,20 +39,26 @@ export function createRegistrations<Item extends Registration>(
   timeoutMs: number,
   verb: 'subscribe' | 'follow',
   field: 'topics' | 'users',
+  renew: Renewal,
   settled: (item: Item, error?: SwitchboardError) => void,
 ): Registrations<Item> {
+  type Batch = [string, Item][];
+  type Asked = NonNullable<Registration['_asked']>;
   const items = new Map<string, Item>();
-  /** Names that the gateway may have. */
   const held = new Set<string>();
   let current: Link | undefined;
   let isDue = false;
 
   const isLeaving = (name: string): boolean => held.has(name) && !items.has(name);
 
+  /** Returns the items that still wait for this request. The next connection asks again. */
+  const pending = (asked: Asked, batch: Batch): Batch =>
+    batch.filter(([name, item]) => asked._link === current && items.get(name) === item && item._asked === asked);
+
   const update = (): void => {
     if (isDue) return;
     isDue = true;
-    void Promise.resolve().then(() => {
+    soon(() => {
       isDue = false;
       if (current) send(current);
     });
@@ -54,45 +71,67 @@ export function createRegistrations<Item extends Registration>(
         for (const name of leaving) if (isLeaving(name)) held.delete(name);
       }, nothing);
     }
-    for (const presence of [undefined, true]) {
-      const due = [...items].filter(([, item]) => item._asked !== link && item._hasPresence === presence);
-      for (const [name, item] of due) {
-        item._asked = link;
-        held.add(name);
-      }
-      if (due.length) void add(link, due, presence);
+    const asked = { _link: link };
+    // An item with a token has a request of its own.
+    const batches = new Map<unknown, Batch>();
+    for (const [name, item] of items) {
+      if (item._asked?._link === link) continue;
+      const kind = item._authorize ? item : item._hasPresence;
+      item._asked = asked;
+      held.add(name);
+      batches.set(kind, [...(batches.get(kind) ?? []), [name, item]]);
+    }
+    for (const batch of batches.values()) void add(asked, batch);
+  };
+
+  /** Sends one request, and returns its error. With `isRefused`, a new token comes first. */
+  const request = async (asked: Asked, batch: Batch, isRefused: boolean): Promise<SwitchboardError | undefined> => {
+    const { _authorize: authorize, _hasPresence: presence } = batch[0]?.[1] ?? ({} as Registration);
+    try {
+      if (isRefused && !authorize) await renew?.();
+      const token = authorize && (await authorize(isRefused));
+      const names = pending(asked, batch).map(([name]) => name);
+      if (names.length) await asked._link._request({ type: verb, [field]: names, presence, token }, timeoutMs);
+      return undefined;
+    } catch (thrown) {
+      return toError(thrown, 'error');
     }
   };
 
-  const add = async (link: Link, due: [string, Item][], presence?: boolean): Promise<void> => {
-    let error: SwitchboardError | undefined;
-    try {
-      await link._request({ type: verb, [field]: due.map(([name]) => name), presence }, timeoutMs);
-    } catch (thrown) {
-      error = toError(thrown, 'error');
+  const add = async (asked: Asked, batch: Batch, isRenewed = false): Promise<void> => {
+    const hasToken = batch[0]?.[1]._authorize;
+    let error = await request(asked, batch, false);
+    const isRefused = error?.code === 'forbidden' || error?.code === 'unauthorized';
+    if (isRefused && !isRenewed && (hasToken ?? renew) && pending(asked, batch).length) {
+      for (const [, item] of batch) item._hasGap = true;
+      const second = await request(asked, batch, true);
+      // After a final failure, the first refusal names the cause.
+      if (!second || second.temporary) error = second;
     }
-    // The next connection asks again.
-    if (link !== current) return;
-    if (error && !error.temporary && due.length > 1) {
+    if (error && !error.temporary && batch.length > 1) {
       // A gateway accepts all names of a request or none. Halves find the wrong ones.
-      await add(link, due.splice(due.length >> 1), presence);
-      await add(link, due, presence);
+      await add(asked, batch.splice(batch.length >> 1), isRenewed || isRefused);
+      await add(asked, batch, isRenewed || isRefused);
       return;
     }
-    for (const [name, item] of due) {
-      if (items.get(name) !== item || item._asked !== link) continue;
-      if (error?.temporary) {
-        item._asked = undefined;
-        after(RETRY_MS * Math.random(), update);
-      } else if (error) {
-        items.delete(name);
-      }
-      settled(item, error);
+    for (const entry of batch) if (pending(asked, [entry]).length) settle(entry, error);
+  };
+
+  const settle = ([name, item]: [string, Item], error?: SwitchboardError): void => {
+    if (error?.temporary) {
+      item._asked = undefined;
+      after(RETRY_MS * Math.random(), update);
+    } else if (error) {
+      items.delete(name);
+      // Taking back a refused request would end a subscription that a service has made.
+      if (!item._isConfirmed) held.delete(name);
     }
+    settled(item, error);
   };
 
   return {
     _items: items,
+    _held: held,
     _use(link) {
       current = link;
       update();

@@ -1,70 +1,62 @@
-/** Subscription to one topic. */
+/** Handle of one call of `subscribe`. */
 
-import { Emitter } from './emitter.js';
-import type { SwitchboardError } from './errors.js';
-import type { Link } from './link.js';
-import type { PresenceFrame } from './protocol.js';
-import type { Member, SubscriptionEvents } from './types.js';
+import { Emitter, type Listener } from './emitter.js';
+import type { Topic } from './topic.js';
+import type { Member, SubscriptionEvents, SubscriptionState } from './types.js';
 
 export class Subscription extends Emitter<SubscriptionEvents> {
   readonly topic: string;
-  state: 'subscribing' | 'subscribed' | 'unsubscribed' = 'subscribing';
   /** Subscribers by connection, if the subscription has `presence`. Empty above 1,000. */
-  readonly presence: ReadonlyMap<string, Member> = new Map<string, Member>();
-  /** @internal */
-  _hasPresence?: boolean;
-  /** @internal */
-  _asked?: Link | undefined;
-  /** @internal */
-  readonly _leave: () => void;
-
-  /** @internal */
-  constructor(topic: string, leave: () => void) {
-    super();
-    this.topic = topic;
-    this._leave = leave;
-  }
-
-  /** Ends the subscription. */
-  unsubscribe(): void {
-    this._end('unsubscribe called');
-  }
-
-  /** @internal */
-  _begin(resumed: boolean): void {
-    this.state = 'subscribed';
-    this._emit('subscribed', { resumed });
-  }
-
+  readonly presence: ReadonlyMap<string, Member>;
+  /** Subscribers by user. A user stays for `presenceGrace` after the last connection. */
+  readonly members: ReadonlyMap<string, Member>;
   /**
-   * Reports an error. Returns whether somebody listens to the errors of this subscription.
+   * Number of the first confirmation of the topic that this handle has seen.
    * @internal
    */
-  _refuse(error: SwitchboardError): boolean {
-    const isHeard = this._emit('error', error).length > 0;
-    if (!error.temporary) this._end(error.message);
-    return isHeard;
-  }
+  readonly _since: number;
+  /** @internal */
+  readonly _shared: Topic;
+  /** @internal */
+  _isReleased = false;
 
   /** @internal */
-  _end(reason: string): void {
+  constructor(shared: Topic) {
+    super();
+    this.topic = shared._name;
+    this.presence = shared._presence._connections;
+    this.members = shared._presence._members;
+    this._since = shared._confirmations + (shared._state === 'subscribed' ? 0 : 1);
+    this._shared = shared;
+  }
+
+  get state(): SubscriptionState {
+    return this._isReleased ? 'unsubscribed' : this._shared._state;
+  }
+
+  /** Ends this handle. The client leaves the topic with its last handle. */
+  unsubscribe(): void {
     if (this.state === 'unsubscribed') return;
-    this.state = 'unsubscribed';
-    this._leave();
-    this._emit('unsubscribed', { reason });
+    this._isReleased = true;
+    this._shared._release(this);
+    this._emit('unsubscribed', { reason: 'unsubscribe called' });
+  }
+
+  /** Removes a listener, also if another handle of the topic has it, or all of this handle. */
+  override off<Name extends keyof SubscriptionEvents>(event: Name, listener?: Listener<SubscriptionEvents[Name]>): this {
+    const has = (handle: Subscription) => listener && handle._listenersOf(event).includes(listener);
+    const other = has(this) || this._isReleased ? undefined : [...this._shared._listening].find(has);
+    other?.off(event, listener);
+    return super.off(event, listener);
   }
 
   /** @internal */
-  _show({ state, joins = {}, leaves = {}, count }: PresenceFrame): void {
-    const members = this.presence as Map<string, Member>;
-    if (state) {
-      const isNew = ([id, member]: [string, Member]) => JSON.stringify(members.get(id)) !== JSON.stringify(member);
-      joins = Object.fromEntries(Object.entries(state).filter(isNew));
-      leaves = Object.fromEntries([...members].filter(([id]) => !state[id]));
-    }
-    if (count) members.clear();
-    for (const id in leaves) members.delete(id);
-    for (const [id, member] of Object.entries(joins)) members.set(id, member);
-    this._emit('presence', { joins, leaves, count: count ?? members.size });
+  override _add<Name extends keyof SubscriptionEvents>(
+    event: Name,
+    listener: Listener<SubscriptionEvents[Name]>,
+    once?: boolean,
+  ): this {
+    if (!this._isReleased) this._shared._listening.add(this);
+    return super._add(event, listener, once);
   }
 }

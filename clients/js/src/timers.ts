@@ -8,4 +8,9 @@ export function after(delayMs: number, action: () => void): () => void {
   };
 }
 
+/** Calls `action` after the current task. */
+export function soon(action: () => void): void {
+  void Promise.resolve().then(action);
+}
+
 export const nothing = (): void => undefined;

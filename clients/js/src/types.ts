@@ -17,20 +17,45 @@ export interface Member {
 
 export type State = 'disconnected' | 'connecting' | 'connected';
 
-export interface Options {
+export type SubscriptionState = 'subscribing' | 'subscribed' | 'unsubscribed';
+
+/** Function that returns a new token, or `null` if the user gets none. */
+export type TokenSource = () => string | null | Promise<string | null>;
+
+/** Options that belong to a user. */
+export interface Identity {
   /** User ID. With a token, the token names the user. */
   user?: string;
   token?: string;
+  /** Data about this client, which lookups and presence show. */
+  meta?: Record<string, unknown>;
+}
+
+/** Place for the resume state, such as `sessionStorage`. */
+export interface ResumeStorage {
+  getItem(key: string): string | null;
+  setItem(key: string, value: string): void;
+  removeItem(key: string): void;
+}
+
+export interface Options extends Identity {
   /**
-   * Returns a new token: before the first connection without `token`, before the current one
-   * expires, and after a gateway has refused it. `null` means that the user may not connect.
+   * Returns a new token: before the first connection without `token`, after `disconnect()`, before
+   * the current one expires, and after a refusal. `null` means that the user may not connect.
    */
-  getToken?: () => string | null | Promise<string | null>;
+  getToken?: TokenSource;
   device?: string;
   /** Topics of the first subscriptions. */
   topics?: readonly string[];
-  /** Data about this client, which lookups and presence show. */
-  meta?: Record<string, unknown>;
+  /** Heartbeat to ask the gateway for, in milliseconds, from 1,000; default: that of the gateway. */
+  heartbeat?: number;
+  /** Time for which `members` keeps a user without a connection, in milliseconds; default 5,000. */
+  presenceGrace?: number;
+  /**
+   * Place for the resume state between two pages; `null` for none. By default `sessionStorage` is
+   * used, and only after a reload.
+   */
+  storage?: ResumeStorage | null;
   /** Longest delay before the first reconnect, in milliseconds; default 500. */
   minReconnectDelay?: number;
   /** Longest delay before any reconnect, in milliseconds; default 20,000. */
@@ -39,6 +64,15 @@ export interface Options {
   timeout?: number;
   /** Constructor of WebSockets; default: the global one. */
   WebSocket?: WebSocketConstructor;
+}
+
+export interface SubscribeOptions {
+  /** Whether the subscription shows the subscribers of the topic. */
+  presence?: boolean | undefined;
+  /** Token of the same user that allows this topic. */
+  token?: string | undefined;
+  /** Returns such a token: before the first request without `token`, and after a refusal. */
+  getToken?: ((topic: string) => ReturnType<TokenSource>) | undefined;
 }
 
 /** Message from a service. */
@@ -53,12 +87,21 @@ export interface Push {
   reply: (data: unknown) => void;
 }
 
-export interface ConnectedEvent {
+/** Relation of a connection or subscription to the pushes before it. */
+export interface Continuity {
+  /**
+   * Whether the listeners have got every push since the last such event. Otherwise, and so at the
+   * first event, the application loads the state that it shows.
+   */
+  resumed: boolean;
+  /** Whether pushes may have been lost since an earlier connection, also one before a reload. */
+  missed: boolean;
+}
+
+export interface ConnectedEvent extends Continuity {
   connection: string;
   user: string;
   gateway: string;
-  /** Whether no push was missed. Otherwise the application reloads the state that it shows. */
-  resumed: boolean;
   revision: number;
 }
 
@@ -74,6 +117,10 @@ export interface ClientEvents {
   disconnected: ClosedEvent;
   error: SwitchboardError;
   push: Push;
+  /** A service has subscribed the client to a topic. */
+  subscribed: { topic: string };
+  /** A service has unsubscribed the client, or a subscription by a service is lost. */
+  unsubscribed: { topic: string };
   /** Online state of followed users. */
   users: { online: string[]; offline: string[]; revision: number };
 }
@@ -87,11 +134,18 @@ export interface PresenceEvent {
   count: number;
 }
 
+/** Change of the users in a topic. Both lists are empty if only the data of a member changed. */
+export interface MembersEvent {
+  joins: Member[];
+  leaves: Member[];
+}
+
 export interface SubscriptionEvents {
-  /** The subscription is in effect. Without `resumed`, pushes may have been missed before. */
-  subscribed: { resumed: boolean };
+  /** The subscription is in effect. */
+  subscribed: Continuity;
   unsubscribed: { reason: string };
   push: Push;
   presence: PresenceEvent;
+  members: MembersEvent;
   error: SwitchboardError;
 }

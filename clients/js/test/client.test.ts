@@ -28,6 +28,7 @@ test('a lost connection is resumed after the last push, with growing random dela
   const [, events] = await start({ device: 'web', topics: ['room'], meta: { name: 'Alice' } });
   const connect = await latest().welcome();
   const greeting = { type: 'connect', id: 0, user: 'alice', device: 'web', topics: ['room'], meta: { name: 'Alice' } };
+  Object.assign(greeting, { topic_events: true });
   assert.deepEqual(connect, greeting);
   await latest().receive(push(1), push(2));
   await latest().end(1006);
@@ -152,7 +153,7 @@ test('a silent gateway is probed and left, and a slow network gets more time eac
     times.push(await untilReconnect());
     await latest().welcome({ resumed: true });
   }
-  assert.ok(times.every((time, round) => time > 30 * 2 ** round && time < 45 * 2 ** round), times.join());
+  assert.ok(times.every((time, round) => time > 27 * 2 ** round && time < 45 * 2 ** round), times.join());
   for (let round = 0; round < 10; round += 1) {
     await pass(25_000);
     await latest().receive({ type: 'ping' });

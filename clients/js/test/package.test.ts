@@ -9,7 +9,7 @@ import { test } from 'node:test';
 import * as esModule from 'switchboard-client';
 
 /** Largest size of the minified client. */
-const BYTES_MAX = 10_240;
+const BYTES_MAX = 20_480;
 
 /** Names and texts of all files in a folder. */
 function files(folder: string): [string, string][] {

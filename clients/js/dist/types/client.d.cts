@@ -1,30 +1,46 @@
 /** Client of a Switchboard cluster. */
 import { Emitter } from './emitter.cjs';
-import { Subscription } from './subscription.cjs';
-import type { ClientEvents, Options, State } from './types.cjs';
+import type { Subscription } from './subscription.cjs';
+import type { ClientEvents, Identity, Options } from './types.cjs';
+import type { State, SubscribeOptions } from './types.cjs';
 export declare class Switchboard extends Emitter<ClientEvents> {
     private _state;
+    private _identity;
+    private _session;
     private readonly _options;
     private readonly _timeoutMs;
+    private readonly _credentials;
     private readonly _connector;
+    private readonly _store;
     private readonly _topics;
     private readonly _users;
+    /** Handles of the option `topics`. The first `subscribe` of each topic takes its place. */
+    private readonly _initial;
     /** Last `connected` event. */
     private _connected;
+    /** Whether the last `connect` frame had a resume token. */
+    private _isResuming;
     /** Calls of `ready` that wait. */
     private readonly _waiting;
     private _ignoreWake;
-    /** Resume token, and the pushes that the client has received. */
-    private _resume;
-    /** IDs of the last pushes. */
-    private readonly _ids;
+    private _ignorePageHide;
     /** Creates a client, which connects after `connect()`. Several URLs name several gateways. */
     constructor(url: string | readonly string[], options?: Options);
     get state(): State;
     /** Connects, and stays connected until `disconnect()` or a final refusal. */
     connect(): void;
-    /** Closes the connection. Subscriptions continue with the next `connect()`. */
+    /** Closes the connection. The next `connect()` calls `getToken`, and continues subscriptions. */
     disconnect(): void;
+    /**
+     * Disconnects, and forgets the user: token, resume state, subscriptions and followed users. The
+     * next `connect()` uses this identity, or calls `getToken`.
+     */
+    reset(identity?: Identity): void;
+    /**
+     * Replaces the token and its rights by this token of the same user, or by one of `getToken`. The
+     * connection and its subscriptions stay.
+     */
+    refresh(token?: string): Promise<void>;
     /** Waits until the client is connected. */
     ready(timeout?: number): Promise<void>;
     /**
@@ -32,10 +48,10 @@ export declare class Switchboard extends Emitter<ClientEvents> {
      * sent once: after `connection_lost` or `timeout`, the service may have received it.
      */
     send(event: string, data?: unknown): Promise<unknown>;
-    /** Subscribes to a topic. Returns the existing subscription, if there is one. */
-    subscribe(topic: string, { presence }?: {
-        presence?: boolean | undefined;
-    }): Subscription;
+    /** Subscribes to a topic. Each call returns a handle of its own. */
+    subscribe(topic: string, options?: SubscribeOptions): Subscription;
+    /** Leaves a topic, and ends all its handles. */
+    unsubscribe(topic: string): void;
     /** Reports the online state of these users in `users` events. */
     follow(users: readonly string[]): void;
     unfollow(users: readonly string[]): void;
@@ -44,10 +60,7 @@ export declare class Switchboard extends Emitter<ClientEvents> {
      * documentation for React Native.
      */
     probe(): void;
-    /**
-     * Returns whether a push is new. Two connections may deliver the same push with the same number,
-     * or after a failed resume with another number and the same ID.
-     */
-    private _isNew;
     private _push;
+    /** The listener is added anew, so that those of the application can still send messages. */
+    private _saveAtPageHide;
 }

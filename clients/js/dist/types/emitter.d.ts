@@ -1,5 +1,5 @@
 /** Typed event emitter. */
-type Listener<Value> = (value: Value) => unknown;
+export type Listener<Value> = (value: Value) => unknown;
 /** Source of events with one value each. */
 export declare class Emitter<Events extends object> {
     /** Listeners of each event, and whether they are called only once. */
@@ -11,4 +11,3 @@ export declare class Emitter<Events extends object> {
     /** Removes a listener, or all listeners of the event. */
     off<Name extends keyof Events>(event: Name, listener?: Listener<Events[Name]>): this;
 }
-export {};

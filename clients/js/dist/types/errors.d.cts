@@ -11,3 +11,5 @@ export declare class SwitchboardError extends Error {
 export declare function toError(thrown: unknown, code: string): SwitchboardError;
 /** Error of a request whose connection ended before the answer. */
 export declare function connectionLost(): SwitchboardError;
+/** Error of a call that needs a connection, while the client does not try to get one. */
+export declare function disconnected(): SwitchboardError;

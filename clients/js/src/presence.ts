@@ -1,0 +1,87 @@
+/** Subscribers of a topic, by connection and by user. */
+
+import type { PresenceFrame } from './protocol.js';
+import { after } from './timers.js';
+import type { Member, MembersEvent, PresenceEvent } from './types.js';
+
+export interface Presence {
+  _connections: Map<string, Member>;
+  _members: Map<string, Member>;
+  /** Number of connections, once the gateway has named it. */
+  _count?: number;
+  _apply(frame: PresenceFrame): void;
+  /** Ends the timers. */
+  _stop(): void;
+}
+
+export interface PresenceOwner {
+  _emit(event: 'presence', value: PresenceEvent): unknown;
+  _emit(event: 'members', value: MembersEvent): unknown;
+}
+
+const differ = (one: unknown, other: unknown): boolean => JSON.stringify(one) !== JSON.stringify(other);
+
+/** A user stays a member for `graceMs` after the last connection, so that a reload does not show. */
+export function createPresence(graceMs: number, owner: PresenceOwner): Presence {
+  const connections = new Map<string, Member>();
+  const members = new Map<string, Member>();
+  /** Members without a connection, and the ends of their timers. */
+  const absent = new Map<string, () => void>();
+
+  const stop = (): void => {
+    for (const stopTimer of absent.values()) stopTimer();
+    absent.clear();
+  };
+
+  const leaveLater = (member: Member): void => {
+    const leave = (): void => {
+      absent.delete(member.user);
+      members.delete(member.user);
+      owner._emit('members', { joins: [], leaves: [member] });
+    };
+    absent.set(member.user, after(graceMs, leave));
+  };
+
+  /** Derives the members from the connections. Returns the change, if there is one. */
+  const updateMembers = (): MembersEvent | undefined => {
+    const present = new Map([...connections.values()].map((member) => [member.user, member]));
+    const joins = [...present.values()].filter(({ user }) => !members.has(user));
+    let isChanged = false;
+    for (const [user, member] of present) {
+      isChanged ||= member !== members.get(user) && differ(member, members.get(user));
+      members.set(user, member);
+      absent.get(user)?.();
+      absent.delete(user);
+    }
+    for (const [user, member] of members) if (!present.has(user) && !absent.has(user)) leaveLater(member);
+    return isChanged ? { joins, leaves: [] } : undefined;
+  };
+
+  /** Forgets all subscribers, because the gateway only counts them. They have not left. */
+  const clear = (): MembersEvent | undefined => {
+    const { size } = members;
+    stop();
+    connections.clear();
+    members.clear();
+    return size ? { joins: [], leaves: [] } : undefined;
+  };
+
+  const presence: Presence = {
+    _connections: connections,
+    _members: members,
+    _apply({ state, joins = {}, leaves = {}, count }) {
+      if (state) {
+        joins = Object.fromEntries(Object.entries(state).filter(([id, member]) => differ(connections.get(id), member)));
+        leaves = Object.fromEntries([...connections].filter(([id]) => !state[id]));
+      }
+      for (const id in leaves) connections.delete(id);
+      for (const [id, member] of Object.entries(joins)) connections.set(id, member);
+      const change = count ? clear() : updateMembers();
+      presence._count = count ?? connections.size;
+      owner._emit('presence', { joins, leaves, count: presence._count });
+      if (change) owner._emit('members', change);
+    },
+    _stop: stop,
+  };
+  return presence;
+}

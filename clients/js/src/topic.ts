@@ -1,0 +1,113 @@
+/** Subscription to one topic, which all its handles share. */
+
+import { fetchToken } from './credentials.js';
+import type { Link } from './link.js';
+import { createPresence, type Presence } from './presence.js';
+import type { PushFrame } from './protocol.js';
+import type { Registration } from './registrations.js';
+import { Subscription } from './subscription.js';
+import { soon } from './timers.js';
+import type { SubscribeOptions, SubscriptionEvents, SubscriptionState } from './types.js';
+
+/** Push on its way to the listeners. */
+export type Delivery = [frame: PushFrame, acknowledge: (reply?: unknown) => void];
+
+export class Topic implements Registration {
+  readonly _name: string;
+  readonly _presence: Presence;
+  /** Handles with listeners. Others are only counted, so that a dropped one takes no memory. */
+  readonly _listening = new Set<Subscription>();
+  _handles = 0;
+  _state: SubscriptionState = 'subscribing';
+  _confirmations = 0;
+  /** Pushes that came after a reload, before the page subscribed. */
+  _backlog: Delivery[] = [];
+  _asked: Registration['_asked'];
+  _authorize: Registration['_authorize'];
+  _hasPresence: boolean | undefined;
+  _isConfirmed = false;
+  _hasGap = false;
+  /** Connection of the last confirmation. */
+  _confirmedBy: Link | undefined;
+  private readonly _leave: () => void;
+
+  constructor(name: string, graceMs: number, leave: () => void) {
+    this._name = name;
+    this._presence = createPresence(graceMs, this);
+    this._leave = leave;
+  }
+
+  /** Creates a handle. */
+  _open({ presence, token, getToken }: SubscribeOptions, timeoutMs: number): Subscription {
+    if (presence && !this._hasPresence) {
+      this._hasPresence = true;
+      this._asked = undefined;
+    }
+    if (token ?? getToken) {
+      if (!this._authorize && this._state !== 'subscribed') this._asked = undefined;
+      this._authorize = async (isRefused) => {
+        if (getToken && (isRefused || !token)) token = await fetchToken(() => getToken(this._name), timeoutMs);
+        // A resumed connection has the right of a token that has expired meanwhile.
+        return isRefused && !getToken ? undefined : token;
+      };
+    }
+    const handle = new Subscription(this);
+    this._handles += 1;
+    soon(() => {
+      this._introduce(handle);
+    });
+    return handle;
+  }
+
+  /** The topic outlives its last handle by the current task, in which React subscribes again. */
+  _release(handle: Subscription): void {
+    this._listening.delete(handle);
+    this._handles -= 1;
+    soon(() => {
+      if (!this._handles) this._end('unsubscribe called');
+    });
+  }
+
+  /** Calls the listeners of all handles, each function once, and returns their results. */
+  _emit<Name extends keyof SubscriptionEvents>(event: Name, value: SubscriptionEvents[Name]): unknown[] {
+    const called = new Set();
+    return [...this._listening].flatMap((handle) => (handle._isReleased ? [] : handle._emit(event, value, called)));
+  }
+
+  /** Reports that pushes arrive from now on. */
+  _begin(): void {
+    const missed = this._isConfirmed && this._hasGap;
+    const called = new Set();
+    this._state = 'subscribed';
+    this._confirmations += 1;
+    this._isConfirmed = true;
+    this._hasGap = false;
+    for (const handle of [...this._listening]) {
+      const resumed = !missed && handle._since < this._confirmations;
+      if (handle.state === 'subscribed') handle._emit('subscribed', { resumed, missed }, called);
+    }
+  }
+
+  /** Ends all handles. */
+  _end(reason: string): void {
+    if (this._state === 'unsubscribed') return;
+    this._state = 'unsubscribed';
+    this._presence._stop();
+    this._leave();
+    this._emit('unsubscribed', { reason });
+  }
+
+  /** Tells a new handle what happened before it. Listeners of older handles know that. */
+  private _introduce(handle: Subscription): void {
+    const { _connections: connections, _members: members, _count: count } = this._presence;
+    const others = [...this._listening].filter((other) => other !== handle);
+    const tell = <Name extends keyof SubscriptionEvents>(event: Name, value: SubscriptionEvents[Name]): void => {
+      if (handle.state === 'unsubscribed') return;
+      handle._emit(event, value, new Set(others.flatMap((other) => other._listenersOf(event))));
+    };
+    if (!this._listening.has(handle)) return;
+    if (handle._since <= this._confirmations) tell('subscribed', { resumed: false, missed: false });
+    if (count !== undefined) tell('presence', { joins: Object.fromEntries(connections), leaves: {}, count });
+    if (members.size) tell('members', { joins: [...members.values()], leaves: [] });
+  }
+}

@@ -1,0 +1,230 @@
+/** Topics of a client: those of the application, of services, and of the page before a reload. */
+
+import type { SwitchboardError } from './errors.js';
+import { BACKLOG_MAX, RESTORE_MS } from './limits.js';
+import { type Link, PROBE } from './link.js';
+import type { PresenceFrame, TopicsFrame } from './protocol.js';
+import { createRegistrations, type Renewal } from './registrations.js';
+import type { Arrival } from './session.js';
+import type { SavedTopic } from './storage.js';
+import type { Subscription } from './subscription.js';
+import { after, nothing, soon } from './timers.js';
+import { type Delivery, Topic } from './topic.js';
+import type { SubscribeOptions } from './types.js';
+
+export interface Topics {
+  _subscribe(name: string, options: SubscribeOptions): Subscription;
+  _unsubscribe(name: string): void;
+  /** Returns the topics for the `connect` frame. */
+  _greeting(): string[];
+  /** With `awaitsDecisions`, the gateway is going to repeat the decisions of services. */
+  _welcomed(link: Link, arrival: Arrival, awaitsDecisions: boolean): void;
+  _lost(): void;
+  /** Reports a gap on an open connection. */
+  _rebound(): void;
+  _push(delivery: Delivery): void;
+  _show(frame: PresenceFrame): void;
+  /** Applies the decision of a service. */
+  _decide(frame: TopicsFrame): void;
+  _saved(): SavedTopic[];
+  /** Ends all subscriptions, and forgets everything. */
+  _reset(): void;
+}
+
+export interface TopicsOwner {
+  _deliver(delivery: Delivery, topic?: Topic): void;
+  _emit(event: TopicsFrame['type'], value: { topic: string }): unknown;
+  _failed(error: SwitchboardError): void;
+  /** Whether each connection starts with this topic, by its token. */
+  _isClaimed(name: string): boolean;
+}
+
+export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal, owner: TopicsOwner): Topics {
+  const registrations = createRegistrations<Topic>(timeoutMs, 'subscribe', 'topics', renew, settled);
+  const { _items: wanted, _held: held } = registrations;
+  /** Topics of the page before the reload that this page has not asked for yet. */
+  const parked = new Map<string, Topic>();
+  /** Last decision of a service about each topic. */
+  const decisions = new Map<string, TopicsFrame['type']>();
+  /** Decisions that the new gateway has not repeated yet. */
+  let unrepeated = new Set<string>();
+  /** Topics that were confirmed when the client asked to resume. Later ones may have a gap. */
+  let covered = new Set<Topic>();
+  /** Topics that were parked in vain. Their next subscription has missed pushes. */
+  const expired = new Set<string>();
+  /** Whether the page was reloaded a moment ago, and its former topics are unknown. */
+  let hasLostAll = false;
+  let stopParking = nothing;
+  let current: Link | undefined;
+
+  const all = (): Topic[] => [...wanted.values(), ...parked.values()];
+
+  function settled(topic: Topic, error?: SwitchboardError): void {
+    if (error) {
+      if (!topic._emit('error', error).length) owner._failed(error);
+      if (!error.temporary) topic._end(error.message);
+    } else if (topic._confirmedBy !== current || topic._hasGap) {
+      if (decisions.get(topic._name) === 'unsubscribed') decisions.delete(topic._name);
+      topic._confirmedBy = current;
+      topic._begin();
+    }
+  }
+
+  const create = (name: string): Topic => {
+    const topic: Topic = new Topic(name, graceMs, () => {
+      for (const [, acknowledge] of topic._backlog.splice(0)) acknowledge();
+      for (const topics of [wanted, parked]) if (topics.get(name) === topic) topics.delete(name);
+      if (registrations._isLeaving(name)) decisions.delete(name);
+      registrations._update();
+    });
+    topic._isConfirmed = topic._hasGap = expired.delete(name) || hasLostAll;
+    return topic;
+  };
+
+  const flush = (topic: Topic): void => {
+    for (let next; topic._handles && (next = topic._backlog.shift()); ) owner._deliver(next, topic);
+  };
+
+  /** Leaves a parked topic, unless the client has it without asking. */
+  const unpark = (topic: Topic): void => {
+    const { _name: name } = topic;
+    const isGiven = decisions.get(name) === 'subscribed' || owner._isClaimed(name);
+    const backlog = isGiven ? topic._backlog.splice(0) : [];
+    expired.add(name);
+    if (!isGiven) held.add(name);
+    topic._end('not subscribed again');
+    for (const delivery of backlog) owner._deliver(delivery);
+  };
+
+  const restore = (restored: SavedTopic[] | null): void => {
+    hasLostAll = !restored;
+    for (const topic of wanted.values()) topic._isConfirmed = hasLostAll;
+    for (const [name, hasGap, backlog] of restored ?? []) {
+      const topic = wanted.get(name) ?? create(name);
+      if (!wanted.has(name)) parked.set(name, topic);
+      covered.add(topic);
+      topic._isConfirmed = true;
+      topic._hasGap = hasGap;
+      topic._backlog = backlog.map((frame) => [frame, nothing]);
+      soon(() => {
+        flush(topic);
+      });
+    }
+    stopParking = after(RESTORE_MS, () => {
+      hasLostAll = false;
+      for (const topic of [...parked.values()]) unpark(topic);
+    });
+  };
+
+  /** Forgets what belongs to the user. */
+  const forget = (): void => {
+    stopParking();
+    hasLostAll = false;
+    expired.clear();
+    for (const topic of [...parked.values()]) topic._end('reset');
+    for (const name of held) if (!wanted.has(name)) held.delete(name);
+    decisions.clear();
+  };
+
+  /** Subscribes again. An earlier request would override a service that has unsubscribed. */
+  const afterDecisions = (link: Link): void => {
+    if (link !== current) return;
+    registrations._use(link);
+    for (const topic of unrepeated) {
+      const wasGiven = decisions.get(topic) === 'subscribed';
+      decisions.delete(topic);
+      if (wasGiven) owner._emit('unsubscribed', { topic });
+    }
+  };
+
+  const revoke = (topic: Topic | undefined, name: string): void => {
+    // A request that is on its way joins the topic again, and has to be taken back.
+    const isAsking = topic?._asked?._link === current && topic?._confirmedBy !== current;
+    if (!isAsking) held.delete(name);
+    topic?._end('unsubscribed by a service');
+  };
+
+  return {
+    _subscribe(name, options) {
+      const topic = wanted.get(name) ?? parked.get(name) ?? create(name);
+      parked.delete(name);
+      wanted.set(name, topic);
+      const handle = topic._open(options, timeoutMs);
+      registrations._update();
+      soon(() => {
+        flush(topic);
+      });
+      return handle;
+    },
+    _unsubscribe(name) {
+      held.add(name);
+      (wanted.get(name) ?? parked.get(name) ?? create(name))._end('unsubscribe called');
+    },
+    _greeting() {
+      covered = new Set(all().filter((topic) => topic._isConfirmed));
+      for (const name of wanted.keys()) held.add(name);
+      return [...wanted.values()].filter((topic) => !topic._authorize).map((topic) => topic._name);
+    },
+    _welcomed(link, { missed, _isOtherUser: isOtherUser, _restored: restored }, awaitsDecisions) {
+      if (isOtherUser) forget();
+      if (restored !== undefined) restore(restored);
+      for (const topic of all()) topic._hasGap ||= missed || !covered.has(topic);
+      current = link;
+      unrepeated = new Set(decisions.keys());
+      const proceed = (): void => {
+        afterDecisions(link);
+      };
+      registrations._use();
+      if (awaitsDecisions) link._request(PROBE, timeoutMs).then(proceed, proceed);
+      else soon(proceed);
+    },
+    _lost() {
+      current = undefined;
+      registrations._use();
+      for (const topic of wanted.values()) topic._state = 'subscribing';
+    },
+    _rebound() {
+      for (const topic of all()) {
+        topic._hasGap = true;
+        if (topic._state === 'subscribed') topic._begin();
+      }
+    },
+    _push(delivery) {
+      const [{ topic: name = '' }, acknowledge] = delivery;
+      const [topic, waiting] = [wanted.get(name), parked.get(name)];
+      if (waiting) {
+        if (waiting._backlog.push(delivery) > BACKLOG_MAX) unpark(waiting);
+      } else if (topic?._backlog.length) {
+        topic._backlog.push(delivery);
+      } else if (topic ? topic._handles : !registrations._isLeaving(name)) {
+        owner._deliver(delivery, topic);
+      } else {
+        acknowledge();
+      }
+    },
+    _show(frame) {
+      (wanted.get(frame.topic) ?? parked.get(frame.topic))?._presence._apply(frame);
+    },
+    _decide({ type, topics: names }) {
+      for (const name of names) {
+        const topic = wanted.get(name) ?? parked.get(name);
+        unrepeated.delete(name);
+        // A request of the application that is not answered yet is newer than the decision.
+        if (type === 'subscribed' ? registrations._isLeaving(name) : topic && !topic._confirmations && !covered.has(topic)) continue;
+        const isNews = decisions.get(name) !== type;
+        if (type === 'unsubscribed') revoke(topic, name);
+        decisions.set(name, type);
+        if (isNews) owner._emit(type, { topic: name });
+      }
+    },
+    _saved: () =>
+      all()
+        .filter((topic) => topic._isConfirmed || held.has(topic._name))
+        .map((topic) => [topic._name, topic._hasGap || !topic._isConfirmed, topic._backlog.map(([frame]) => frame)]),
+    _reset() {
+      forget();
+      held.clear();
+      for (const topic of all()) topic._end('reset called');
+    },
+  };
+}
