@@ -29,12 +29,13 @@ const PAGE: &str = include_str!("../web/console/index.html");
 /// Client for browsers, which the page uses as a test client.
 const CLIENT: (&str, &str) = ("switchboard.js", include_str!("../../clients/js/dist/switchboard.js"));
 
-const FILES: [(&str, &str); 28] = files![
+const FILES: [(&str, &str); 32] = files![
     "access.js",
     "api.js",
     "app.js",
     "client.js",
     "confirm.js",
+    "curves.js",
     "dom.js",
     "format.js",
     "health.js",
@@ -43,6 +44,7 @@ const FILES: [(&str, &str); 28] = files![
     "losses.js",
     "marks.js",
     "pages/api.js",
+    "pages/apps.js",
     "pages/audit.js",
     "pages/bans.js",
     "pages/changes.js",
@@ -56,6 +58,8 @@ const FILES: [(&str, &str); 28] = files![
     "pages/user.js",
     "pages/users.js",
     "pages/webhooks.js",
+    "pushes.js",
+    "secret.js",
     "style.css",
     "table.js",
 ];

@@ -30,6 +30,9 @@ export function reachesAll() {
 /** Whether the key may see what all apps share. */
 export const reachesCluster = () => access.key?.app === undefined;
 
+/** Use of keys in the process behind this page. */
+export const keyPolicy = () => access.keys;
+
 /** The key, or `null` if the cluster needs none. */
 export const current = () => access.key;
 

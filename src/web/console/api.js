@@ -35,8 +35,13 @@ export const key = {
   set: (text) => (text === '' ? sessionStorage.removeItem(KEY) : sessionStorage.setItem(KEY, text)),
 };
 
+/** Sends `changed` when an app was created, changed or removed. */
+export const appEvents = new EventTarget();
+
 /** Selected app, kept until the tab is closed; empty for the app of the key. */
 export const app = {
+  /** Whether the user can select among apps. */
+  isChoice: false,
   get: () => sessionStorage.getItem(APP) ?? '',
   /** @param {string} id */
   set: (id) => (id === '' ? sessionStorage.removeItem(APP) : sessionStorage.setItem(APP, id)),
@@ -45,7 +50,7 @@ export const app = {
 /** @param {Record<string, string>} [more] */
 function headers(more = {}) {
   const [text, id] = [key.get(), app.get()];
-  return { ...more, ...(text && { Authorization: `Bearer ${text}` }), ...(id && { 'Switchboard-App': id }) };
+  return { ...(text && { Authorization: `Bearer ${text}` }), ...(id && { 'Switchboard-App': id }), ...more };
 }
 
 /**
@@ -152,7 +157,7 @@ function withQuery(path, parameter) {
 /**
  * Sends a change, and returns its answer.
  *
- * @param {'POST' | 'PUT' | 'DELETE'} method
+ * @param {'POST' | 'PUT' | 'PATCH' | 'DELETE'} method
  * @param {string} path
  * @param {unknown} [body]
  * @returns {Promise<any>}
@@ -169,7 +174,14 @@ export async function change(method, path, body) {
  * @param {...(string | number)} names
  */
 export function path(parts, ...names) {
-  return parts
-    .map((part, index) => part + (index < names.length ? encodeURIComponent(names[index] ?? '') : ''))
-    .join('');
+  return parts.map((part, index) => part + (index < names.length ? segment(String(names[index])) : '')).join('');
+}
+
+/**
+ * Name as a part of a path. Browsers remove `.` and `..`, so the API takes these with a tab.
+ *
+ * @param {string} name
+ */
+function segment(name) {
+  return encodeURIComponent(name === '.' || name === '..' ? `${name}\t` : name);
 }

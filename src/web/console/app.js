@@ -1,9 +1,10 @@
 /** Start of the console: sign-in, frame and navigation. */
 import * as access from './access.js';
-import { ApiError, app, cached, get, key, keyEvents } from './api.js';
+import { ApiError, app, appEvents, cached, get, key, keyEvents } from './api.js';
 import { resultRegion } from './confirm.js';
 import { address, failure, field, fill, h, name, plain } from './dom.js';
 import { page as reference } from './pages/api.js';
+import { page as apps } from './pages/apps.js';
 import { page as audit } from './pages/audit.js';
 import { page as bans } from './pages/bans.js';
 import { page as changes } from './pages/changes.js';
@@ -61,10 +62,14 @@ const PLACES = [
   { path: 'push', label: 'Push', page: push, role: 'push' },
   { path: 'bans', label: 'Bans', page: bans, role: 'control', needsAll: true },
   { path: 'webhooks', label: 'Webhooks', page: webhooks, role: 'control', needsAll: true },
+  { path: 'apps', label: 'Apps', page: apps, role: 'admin', needsAll: true, isShared: true },
   { path: 'keys', label: 'Keys', page: keys, role: 'admin', needsAll: true, isShared: true },
   { path: 'audit', label: 'Audit log', page: audit, role: 'admin', needsAll: true, isShared: true },
   { path: 'api', label: 'API', page: reference, role: null },
 ];
+
+/** Characters of a heading that fit a phone. */
+const HEADING = 48;
 
 const navigation = h('nav', { 'aria-label': 'Pages', id: 'pages' });
 const menu = h(
@@ -74,6 +79,7 @@ const menu = h(
 );
 const main = h('main', { id: 'content', tabindex: -1 });
 const cluster = h('p', { class: 'cluster' });
+const appChoice = h('div', { class: 'find' });
 
 function toggle() {
   menu.setAttribute('aria-expanded', String(menu.getAttribute('aria-expanded') === 'false'));
@@ -105,9 +111,18 @@ function show() {
   );
   document.title = `${plain(title)} – Switchboard`;
   main.className = first === '' ? 'overview' : '';
-  main.replaceChildren(h('h1', {}, name(title)), ...content.map((child) => h('div', { class: 'part' }, child)));
+  main.replaceChildren(heading(title), ...content.map((child) => h('div', { class: 'part' }, child)));
   menu.setAttribute('aria-expanded', 'false');
   window.scrollTo(0, 0);
+}
+
+/**
+ * Heading of a page. A long one is cut off until it has the focus.
+ *
+ * @param {string} title
+ */
+function heading(title) {
+  return h('h1', { class: title.length > HEADING && 'long', tabindex: title.length > HEADING && 0 }, name(title));
 }
 
 /**
@@ -159,8 +174,9 @@ async function selectableApps() {
   }
 }
 
-/** @param {string[]} ids */
-function appSelector(ids) {
+/** Offers the apps that exist now. */
+async function offerApps() {
+  const ids = await selectableApps();
   const options = ['', ...ids].map((id) => h('option', { value: id }, id || 'default'));
   const select = h('select', { id: 'app', onchange: choose }, options);
   select.value = app.get();
@@ -168,19 +184,17 @@ function appSelector(ids) {
     app.set(select.value);
     show();
   }
-  return h('div', { class: 'find' }, h('label', { for: 'app' }, 'App'), select);
+  app.isChoice = ids.length > 0;
+  appChoice.hidden = !app.isChoice;
+  appChoice.replaceChildren(h('label', { for: 'app' }, 'App'), select);
 }
 
-/**
- * Frame of all pages.
- *
- * @param {string[]} apps
- */
-function frame(apps) {
+/** Frame of all pages. */
+function frame() {
   const search = h('input', {
     id: 'find',
     type: 'search',
-    placeholder: 'User id',
+    placeholder: 'User id, or its start',
     autocomplete: 'off',
     spellcheck: 'false',
   });
@@ -213,7 +227,7 @@ function frame(apps) {
     mark,
     cluster,
     menu,
-    apps.length > 0 && appSelector(apps),
+    appChoice,
     access.can('read') && find,
     navigation,
     h('div', { class: 'signed' }, whoami(), leave),
@@ -280,7 +294,8 @@ async function start() {
     }
     return;
   }
-  frame(await selectableApps());
+  await offerApps();
+  frame();
   show();
   if (access.can('read')) {
     await showCluster().catch(() => null);
@@ -296,6 +311,7 @@ async function showCluster() {
 }
 
 keyEvents.addEventListener('refused', (event) => signIn(/** @type {CustomEvent<string>} */ (event).detail));
+appEvents.addEventListener('changed', () => void offerApps());
 window.addEventListener('hashchange', () => {
   // The form for the key has no pages behind it.
   if (main.isConnected) {

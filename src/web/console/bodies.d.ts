@@ -61,6 +61,49 @@ export interface Gateway {
   lease_remaining_ms: number | null;
   lease_ms: number;
   api?: string;
+  /** Added by the console, from `PushStats`. */
+  failure?: FailingGateway | undefined;
+  takesNoPushes?: boolean;
+  /** Added by the console to the row of a gateway that was lost. */
+  lostAt?: string;
+}
+
+export interface PushCounts {
+  delivered: number;
+  offline: number;
+  missed: number;
+  failed: number;
+  unavailable: number;
+}
+
+export interface FailingGateway {
+  gateway: string;
+  pushes: number;
+  status: string;
+  age_ms: number;
+  process: string;
+}
+
+/** `GET /v1/cluster/pushes` */
+export interface PushStats {
+  interval_ms: number;
+  intervals: PushCounts[];
+  failing: FailingGateway[];
+  without_deliver_url: string[];
+  unknown: string[];
+}
+
+export interface App {
+  id: string;
+  key: string;
+  secret?: string;
+  enabled: boolean;
+  client_events: boolean;
+  clients_without_token: boolean;
+  connections_max: number;
+  events_per_second: number;
+  fixed: boolean;
+  revision: number;
 }
 
 /** `GET /v1/stats` */
@@ -90,6 +133,12 @@ export interface User {
   online: boolean;
   connections: Connection[];
   last_seen: string | null;
+}
+
+/** `GET /v1/users/{user}/topics` */
+export interface UserTopics {
+  topics: { topic: string; connections: number }[];
+  unknown: string[];
 }
 
 export interface ConnectionPage {

@@ -7,8 +7,11 @@
 
 const SVG = 'http://www.w3.org/2000/svg';
 
-/** Characters that change or hide the text around them, or show nothing. */
-const INVISIBLE = /[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\u3164\uffa0]/u;
+/**
+ * Characters that change or hide the text around them, or show nothing. A plain space is visible
+ * only as a single one between other characters.
+ */
+const INVISIBLE = /((?! )[\p{Cc}\p{Cf}\p{Z}\u2800\u3164\uffa0]|(?<=^| ) | $)/u;
 
 /** Characters after which a name may be cut off in a table. Its title shows all of it. */
 const LONG = 40;
@@ -122,7 +125,7 @@ export function name(text) {
   if (!INVISIBLE.test(text)) {
     return h('bdi', { class: 'name', title: text.length > LONG && text }, text);
   }
-  const parts = [...text].map((char) => (INVISIBLE.test(char) ? h('span', { class: 'code' }, code(char)) : char));
+  const parts = text.split(INVISIBLE).map((part, at) => (at % 2 ? h('span', { class: 'code' }, code(part)) : part));
   return h('bdi', { class: 'name', title: 'This name has invisible characters, shown by their codes' }, parts);
 }
 
@@ -132,7 +135,17 @@ export function name(text) {
  * @param {string} text
  */
 export function plain(text) {
-  return INVISIBLE.test(text) ? [...text].map((char) => (INVISIBLE.test(char) ? code(char) : char)).join('') : text;
+  return text.replace(new RegExp(INVISIBLE, 'gu'), code);
+}
+
+/**
+ * Start of a name as plain text, for buttons and headings.
+ *
+ * @param {string} text
+ */
+export function short(text) {
+  const chars = [...text];
+  return plain(chars.length > LONG ? `${chars.slice(0, LONG - 1).join('')}…` : text);
 }
 
 /** @param {string} char */
@@ -174,6 +187,17 @@ export function field(label, input, hint) {
     input.setAttribute('aria-describedby', described.id);
   }
   return h('div', { class: 'field' }, h('label', { for: input.id }, label), input, described);
+}
+
+/**
+ * Checkbox with its label.
+ *
+ * @param {Attributes} attributes of the input, with its `id`
+ * @param {...Child} label
+ */
+export function checkbox(attributes, ...label) {
+  const box = h('input', { type: 'checkbox', ...attributes });
+  return h('div', {}, box, h('label', { for: box.id }, ...label));
 }
 
 /**

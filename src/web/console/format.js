@@ -2,6 +2,8 @@
 import { h } from './dom.js';
 
 const NUMBER = new Intl.NumberFormat('en');
+const RATE = new Intl.NumberFormat('en', { maximumFractionDigits: 1 });
+const LIST = new Intl.ListFormat('en-GB');
 const TIME = new Intl.DateTimeFormat('en-GB', { hour: '2-digit', minute: '2-digit', second: '2-digit' });
 const DAY = new Intl.DateTimeFormat('en-GB', { day: 'numeric', month: 'short', year: 'numeric' });
 
@@ -19,6 +21,20 @@ export function number(value) {
  */
 export function count(value, noun, plural = `${noun}s`) {
   return `${number(value)} ${value === 1 ? noun : plural}`;
+}
+
+/** @param {number} perSecond */
+export function rate(perSecond) {
+  return `${RATE.format(perSecond < 100 ? perSecond : Math.round(perSecond))}/s`;
+}
+
+/**
+ * The first of some names: `a, b, c and 2 more`.
+ *
+ * @param {string[]} names
+ */
+export function listed(names, most = 4) {
+  return LIST.format(names.length > most ? [...names.slice(0, most - 1), `${names.length - most + 1} more`] : names);
 }
 
 /** @param {number} ms */

@@ -4,6 +4,7 @@
  * @typedef {import('./bodies.js').Cluster} Cluster
  * @typedef {import('./bodies.js').Gateway} Gateway
  * @typedef {import('./bodies.js').Member} Member
+ * @typedef {import('./bodies.js').PushStats} PushStats
  * @typedef {import('./bodies.js').Stats} Stats
  * @typedef {import('./bodies.js').Webhook} Webhook
  * @typedef {import('./losses.js').Loss} Loss
@@ -25,8 +26,11 @@
  * @property {string | null} unready message of `/readyz`
  * @property {string | null} warning
  */
+import { app } from './api.js';
 import { plain } from './dom.js';
 import { ago, count, duration, number, size } from './format.js';
+import { COUNTED } from './losses.js';
+import { ofCounts, ofDelivery, ofUnknown, withDelivery } from './pushes.js';
 
 /** Part of the lease after which a gateway is late: it renews after a fifth. */
 const LATE = 0.5;
@@ -39,6 +43,12 @@ const OLD_MS = 5000;
 
 /** Most gateways that are named one by one. */
 const NAMED = 5;
+
+/** Share of a lost gateway's users who may have closed their tabs in that moment. */
+const LEAVING = 0.1;
+
+/** Time after a loss from which the users who are still away count as offline like any others. */
+const RETURN_MS = 10 * 60 * 1000;
 
 /**
  * Time since the last renewal of a silent gateway; `null` if the gateway is not late.
@@ -56,11 +66,20 @@ export function silence({ lease_ms: lease, lease_remaining_ms: left }) {
  * @returns {[Level, string]}
  */
 export function stateOf(gateway) {
+  if (gateway.lostAt !== undefined) {
+    return ['bad', 'lost'];
+  }
   if (silence(gateway) !== null) {
     return ['bad', 'silent'];
   }
+  if (gateway.failure && gateway.connections > 0) {
+    return ['bad', 'pushes fail'];
+  }
   if (gateway.draining) {
     return ['warn', 'draining'];
+  }
+  if (gateway.takesNoPushes) {
+    return ['warn', 'takes no pushes'];
   }
   return gateway.lease_remaining_ms === null ? ['warn', 'not confirmed'] : ['good', 'serving'];
 }
@@ -126,7 +145,7 @@ function ofSilentNodes(silent, spare, names) {
   const left = spare === 0 ? 'If one more fails, no client can connect.' : `${count(spare, 'more node')} can fail.`;
   const title =
     silent.length === 1 ? `Directory node ${silent[0]?.id} does not answer` : 'Directory nodes do not answer';
-  const text = `Nobody is affected now. ${left}`;
+  const text = `Clients are not affected now. ${left}`;
   return [{ level: 'warn', title, text, remedy: `Start ${names} again, or replace it.`, path: ['nodes'] }];
 }
 
@@ -204,22 +223,60 @@ function ofSilentGateway(gateway) {
  * @returns {Finding[]}
  */
 function ofLosses(losses) {
-  return losses.flatMap((loss) => {
-    const { gateway, at, reason, checked, offline, isBack } = loss;
-    const cause = `The reason: ${reason === 'died' ? 'its process ended' : 'it was silent for longer than its lease'}.`;
-    const title = `Gateway ${plain(gateway)} was lost ${ago(at)}`;
-    const path = ['gateways', gateway, 'lost', String(loss.revision)];
-    if (checked !== null && offline > 0) {
-      const text = `${cause} Still offline: ${number(offline)} of ${count(checked, 'user')} looked up.`;
-      const remedy = isBack ? 'Their clients have gone, or fail to connect.' : 'Start the gateway again.';
-      return [{ level: 'warn', effect: 'Some users have not come back', title, text, remedy, path }];
-    }
-    const users =
-      checked === null
-        ? 'Its users are being looked up.'
-        : `Nobody is still offline, of ${count(checked, 'user')} looked up.`;
-    return isBack ? [] : [{ level: 'warn', title, text: `${cause} ${users}`, remedy: 'Start it again.', path }];
-  });
+  const findings = losses.slice(0, COUNTED).flatMap(ofLoss);
+  const more = new Set(losses.slice(COUNTED).flatMap(({ gateway, isBack }) => (isBack ? [] : gateway))).size;
+  const text = 'The list of gateways has all of them.';
+  /** @type {Finding} */
+  const rest = {
+    level: 'warn',
+    title: `${count(more, 'more gateway')} lost in the last hour`,
+    text,
+    path: ['gateways'],
+  };
+  return more === 0 ? findings : [...findings, rest];
+}
+
+/**
+ * A few missing users have closed their tabs. Many of them can't connect.
+ *
+ * @param {Loss} loss
+ * @returns {Finding[]}
+ */
+function ofLoss(loss) {
+  const { gateway, at, isBack, census } = loss;
+  const title = `Gateway ${plain(gateway)} was lost ${ago(at)}`;
+  /** @type {Finding} */
+  const finding = { level: 'warn', title, text: lossInWords(loss), path: ['gateways', gateway] };
+  const isFresh = Date.now() - Date.parse(at) < RETURN_MS;
+  if (isFresh && census === null) {
+    return [{ ...finding, effect: 'A gateway was lost' }];
+  }
+  if (isFresh && census && census.missing.length > Math.max(1, LEAVING * census.sampled)) {
+    const check = 'that their clients reconnect by themselves, and that their address leads to a running gateway.';
+    const remedy = `${isBack ? 'Check' : 'Start the gateway again. Check'} ${check}`;
+    return [{ ...finding, effect: 'Some users have not come back', remedy }];
+  }
+  return isBack ? [] : [{ ...finding, remedy: 'Start the gateway again.' }];
+}
+
+/**
+ * Cause of a loss, and what became of the users.
+ *
+ * @param {Loss} loss
+ */
+export function lossInWords({ reason, census }) {
+  const cause = reason === 'died' ? 'Its process ended.' : 'It was silent for longer than its lease.';
+  if (census === null || census.users === null) {
+    return `${cause} ${census ? 'The events of its users can’t be read.' : 'Its users are being counted.'}`;
+  }
+  const { users, hasMore, sampled, missing } = census;
+  const where = app.isChoice ? ` in the app ${app.get() || 'default'}` : '';
+  const had = `It had ${hasMore ? 'more than ' : ''}${count(users, 'user')}${where}.`;
+  const part = sampled < users ? `the first ${number(sampled)}` : 'them';
+  const away = `${number(missing.length)} of ${part}`;
+  const back = sampled < users ? `All of ${part} have come back.` : 'Everybody has come back.';
+  const since = missing.length === 0 ? back : `${away} ${missing.length === 1 ? 'has' : 'have'} not come back.`;
+  return users === 0 ? `${cause} ${had}` : `${cause} ${had} ${since}`;
 }
 
 /**
@@ -266,17 +323,22 @@ export function settled(now, before) {
  * All findings. Without a majority the others follow from that, and are left out.
  *
  * @param {Snapshot} snapshot
+ * @param {PushStats | Error | null} pushes `null` if they were not read
  * @param {Loss[]} losses
  * @param {Finding[]} webhooks
  * @returns {Finding[]}
  */
-export function judge(snapshot, losses, webhooks) {
+export function judge(snapshot, pushes, losses, webhooks) {
   const nodes = ofNodes(snapshot.cluster);
   const gateways = snapshot.stats ? ofGateways(snapshot.stats) : [];
+  const delivery = ofDelivery(withDelivery(snapshot.stats?.gateways ?? [], pushes));
   if (nodes.some(({ level }) => level === 'bad')) {
-    return [...nodes, ...gateways];
+    return [...nodes, ...gateways, ...delivery];
   }
-  return [...gateways, ...nodes, ...ofLosses(losses), ...webhooks, ...ofProcess(snapshot)];
+  const counts = pushes === null || pushes instanceof Error ? [] : ofCounts(pushes);
+  const unknown = pushes === null ? [] : ofUnknown(pushes);
+  const urgent = [...gateways, ...delivery, ...counts, ...nodes, ...ofLosses(losses)];
+  return [...urgent, ...unknown, ...webhooks, ...ofProcess(snapshot)];
 }
 
 /**
@@ -297,14 +359,14 @@ export function ofWebhooks(webhooks) {
  * Headline for all findings.
  *
  * @param {Finding[]} findings
+ * @param {string} text headline if no finding concerns users
  * @returns {{ level: Level, text: string }}
  */
-export function verdict(findings) {
+export function verdict(findings, text) {
   const bad = findings.find((finding) => finding.level === 'bad' && finding.effect !== undefined);
   const worst = bad ?? findings.find((finding) => finding.effect !== undefined);
   if (worst?.effect !== undefined) {
     return { level: worst.level, text: worst.effect };
   }
-  const text = 'Everybody can be reached';
   return findings.length === 0 ? { level: 'good', text } : { level: 'warn', text: `${text}, but look at this` };
 }

@@ -1,19 +1,32 @@
 /** Gateways that were lost, and the users who have not come back since. */
-import { change } from './api.js';
-import { follow } from './live.js';
+import { app, send } from './api.js';
+import { follow, repeat } from './live.js';
 
 /** @typedef {import('./bodies.js').Change} Change */
 /** @typedef {import('./bodies.js').User} User */
 
 /**
+ * Users of the selected app who were connected to a gateway when it was lost.
+ *
+ * @typedef {object} Census
+ * @property {number | null} users `null` if the directory no longer retains their events
+ * @property {boolean} hasMore whether the gateway had more users than were counted
+ * @property {number} sampled users who are looked up
+ * @property {string[]} missing those of them who have had no connection since the loss
+ * @property {number} checkedAt time of the latest lookup
+ *
  * @typedef {object} Loss
  * @property {string} gateway
  * @property {number} revision
  * @property {string} at
  * @property {string} reason
  * @property {boolean} isBack whether the gateway has returned
- * @property {number | null} checked users that were looked up, or `null` before that
- * @property {number} offline those who are offline
+ * @property {Census | null} census `null` before the first lookup
+ *
+ * @typedef {object} GatewayHistory
+ * @property {Change[]} events the newest first
+ * @property {Loss[]} losses those of the last hour, the newest first
+ * @property {boolean} isCurrent whether all retained events were read, or no more can be read
  */
 
 /** Ends of a session that nobody planned. */
@@ -22,97 +35,129 @@ const UNPLANNED = ['died', 'expired'];
 /** Age after which a loss is history. */
 const RECENT_MS = 60 * 60 * 1000;
 
-/** Losses that are looked into. */
-const MOST = 5;
+/** Losses and events of gateways that are remembered. */
+const KEPT = 500;
 
-/** Users of a lost gateway who are looked up for the first screen. */
-const SAMPLE = 200;
+/** Latest losses whose users are counted. */
+export const COUNTED = 5;
+
+/** Users of a lost gateway who are counted, and those of them who are looked up. */
+const USERS = { counted: 200_000, sampled: 10_000 };
 
 /** Users in one request. */
-const CHUNK = 500;
+const CHUNK = 2000;
 
-/** Events of gateways that are remembered. */
-const EVENTS = 50;
+/** Time between two lookups: while clients are still reconnecting, and afterwards. */
+const LOOKUP_MS = { early: 2000, late: 30_000, earlyFor: 120_000 };
 
 const TYPES = 'gateway.up,gateway.down,gateway.draining,gateway.undrained';
 
 /**
- * Follows the events of all gateways, from the oldest retained one.
+ * Censuses by app and loss, so that a change of the page reads no loss twice.
+ *
+ * @type {Map<string, Census>}
+ */
+const censuses = new Map();
+
+/**
+ * Follows the events of gateways, from the oldest retained one.
  *
  * @param {AbortSignal} signal
- * @param {(events: Change[], losses: Loss[]) => void} show gets the newest events and losses first
+ * @param {(history: GatewayHistory) => void} show
+ * @param {{ only?: string, counts?: boolean }} [options] one gateway; whether users are counted
  */
-export function followGateways(signal, show) {
-  /** @type {Change[]} */
-  let events = [];
-  /** @type {Loss[]} */
-  let losses = [];
-  /** @type {Map<Loss, string[]>} */
-  const users = new Map();
-  /** Whether all retained events were read. Only then it is known which losses are the latest. */
-  let isCurrent = false;
-  let isChecking = false;
+export function followGateways(signal, show, { only, counts = true } = {}) {
+  /** @type {GatewayHistory} */
+  const history = { events: [], losses: [], isCurrent: false };
 
   /** @param {Change} change */
-  function onChange({ type, gateway = '', revision, at = '', reason = '', ...rest }) {
-    if (type === 'progress') {
-      isCurrent = true;
-    } else {
-      events = [{ type, gateway, revision, at, reason, ...rest }, ...events].slice(0, EVENTS);
+  function onChange(change) {
+    if (change.type === 'progress') {
+      history.isCurrent = true;
+    } else if (only === undefined || change.gateway === only) {
+      record(history, change);
     }
-    if (type === 'gateway.up') {
-      losses.filter((loss) => loss.gateway === gateway).forEach((loss) => (loss.isBack = true));
-    } else if (type === 'gateway.down' && UNPLANNED.includes(reason) && Date.now() - Date.parse(at) < RECENT_MS) {
-      losses = [{ gateway, revision, at, reason, isBack: false, checked: null, offline: 0 }, ...losses].slice(0, MOST);
-    }
-    if (isCurrent && losses.some(({ checked }) => checked === null)) {
-      void check();
-    }
-    show(events, losses);
+    history.losses = history.losses.filter(({ at }) => Date.now() - Date.parse(at) < RECENT_MS);
+    show(history);
   }
 
-  /** Looks up the users of all losses. */
-  async function check() {
-    if (isChecking) {
-      return;
+  /** @param {string | null} problem */
+  function onState(problem) {
+    if (problem !== null) {
+      history.isCurrent = true;
+      show(history);
     }
-    isChecking = true;
-    try {
-      for (const loss of losses) {
-        const known = users.get(loss) ?? (await usersOf(loss.gateway, loss.revision, SAMPLE, signal));
-        users.set(loss, known);
-        loss.offline = (await offline(known)).length;
-        loss.checked = known.length;
-        show(events, losses);
+  }
+
+  void follow({ types: TYPES, from_revision: '0' }, signal, { onChange, onState });
+  if (counts) {
+    void repeat(LOOKUP_MS.early / 4, signal, async () => {
+      for (const loss of history.losses.slice(0, COUNTED).filter(isDue)) {
+        // After a failure the next round tries again.
+        loss.census = await censusOf(loss, signal).catch(() => loss.census);
+        show(history);
       }
-    } catch {
-      // The next look may succeed.
-    }
-    isChecking = false;
+    });
   }
-
-  void follow({ types: TYPES, from_revision: '0' }, signal, { onChange });
-  return { check };
 }
 
 /**
- * Users who were connected to a gateway when its session ended. The revision of that end also has
- * the end of each connection.
- *
- * @param {string} gateway
- * @param {number} revision
- * @param {number} limit
- * @param {AbortSignal} signal
- * @returns {Promise<string[]>}
+ * @param {GatewayHistory} history
+ * @param {Change} change
  */
-export async function usersOf(gateway, revision, limit, signal) {
+function record(history, change) {
+  const { type, gateway = '', revision, at = '', reason = '' } = change;
+  history.events = [change, ...history.events].slice(0, KEPT);
+  if (type === 'gateway.up') {
+    history.losses.filter((loss) => loss.gateway === gateway).forEach((loss) => (loss.isBack = true));
+  } else if (type === 'gateway.down' && UNPLANNED.includes(reason)) {
+    const loss = { gateway, revision, at, reason, isBack: false, census: null };
+    history.losses = [loss, ...history.losses].slice(0, KEPT);
+  }
+}
+
+/** @param {Loss} loss */
+function isDue({ at, census }) {
+  const every = Date.now() - Date.parse(at) < LOOKUP_MS.earlyFor ? LOOKUP_MS.early : LOOKUP_MS.late;
+  return census === null || (census.missing.length > 0 && Date.now() - census.checkedAt >= every);
+}
+
+/**
+ * Current census of a loss. Only the users who were missing last time are looked up.
+ *
+ * @param {Loss} loss
+ * @param {AbortSignal} signal
+ * @returns {Promise<Census>}
+ */
+async function censusOf(loss, signal) {
+  const id = JSON.stringify([app.get(), loss.gateway, loss.revision]);
+  const before = censuses.get(id) ?? (await countUsers(loss, signal));
+  signal.throwIfAborted();
+  censuses.set(id, before);
+  const census = { ...before, missing: await stillMissing(before.missing, loss.at, signal), checkedAt: Date.now() };
+  censuses.set(id, census);
+  [...censuses.keys()].slice(0, -4 * COUNTED).forEach((old) => censuses.delete(old));
+  return census;
+}
+
+/**
+ * Counts the users of a lost gateway. The revision of the loss has the end of each connection.
+ *
+ * @param {Loss} loss
+ * @param {AbortSignal} signal
+ * @returns {Promise<Census>}
+ */
+async function countUsers({ gateway, revision }, signal) {
   const enough = new AbortController();
   /** @type {Set<string>} */
   const users = new Set();
+  let isRead = false;
   const filter = { types: 'connection.closed', from_revision: String(revision - 1) };
   await follow(filter, AbortSignal.any([signal, enough.signal]), {
     onChange(change) {
-      if (change.revision > revision || change.type === 'progress' || users.size >= limit) {
+      const isPast = change.revision > revision || (change.type === 'progress' && change.revision === revision);
+      if (isPast || users.size >= USERS.counted) {
+        isRead = true;
         enough.abort();
       } else if (change.gateway === gateway && change.user !== undefined) {
         users.add(change.user);
@@ -120,23 +165,30 @@ export async function usersOf(gateway, revision, limit, signal) {
     },
     onGap: () => enough.abort(),
   });
-  return [...users];
+  const missing = isRead ? [...users].slice(0, USERS.sampled) : [];
+  const hasMore = users.size >= USERS.counted;
+  return { users: isRead ? users.size : null, hasMore, sampled: missing.length, missing, checkedAt: 0 };
 }
 
 /**
- * Those of these users who have no connection.
+ * Those of these users who have had no connection since a loss. A user who came back and left
+ * again is not missing.
  *
  * @param {string[]} users
- * @returns {Promise<string[]>}
+ * @param {string} lostAt
+ * @param {AbortSignal} signal
  */
-export async function offline(users) {
+async function stillMissing(users, lostAt, signal) {
+  const isMissing = (/** @type {User | undefined} */ user) =>
+    user?.online === false && !(Date.parse(user.last_seen ?? '') > Date.parse(lostAt));
   /** @type {string[]} */
   const missing = [];
   for (let at = 0; at < users.length; at += CHUNK) {
     const chunk = users.slice(at, at + CHUNK);
+    const response = await send('POST', 'v1/users:lookup', { signal, body: { users: chunk } });
     /** @type {{ users: Record<string, User> }} */
-    const found = await change('POST', 'v1/users:lookup?consistency=cached', { users: chunk });
-    missing.push(...chunk.filter((user) => found.users[user]?.online === false));
+    const found = await response.json();
+    missing.push(...chunk.filter((user) => isMissing(found.users[user])));
   }
   return missing;
 }

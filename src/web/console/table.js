@@ -11,11 +11,12 @@ const ROWS = 100;
  * @property {string} title
  * @property {(row: T) => import('./dom.js').Child | import('./dom.js').Child[]} cell
  * @property {'number' | 'action' | 'wide' | 'line'} [kind] a line does not wrap
+ * @property {'bare' | 'hidden'} [narrow] form on a narrow screen: without its title, or left out
  */
 
 /**
- * Table with a caption for screen readers. On narrow screens each row becomes a block, so the roles
- * are explicit.
+ * Table with a caption for screen readers. On narrow screens the cells of a row flow like text, so
+ * the roles are explicit.
  *
  * @template T
  * @param {object} options
@@ -26,7 +27,9 @@ const ROWS = 100;
  * @param {number} [options.limit] rows that are shown before the reader asks for more
  */
 export function table({ caption, columns, key, empty, limit = ROWS }) {
-  const head = columns.map(({ title, kind }) => h('th', { role: 'columnheader', scope: 'col', class: kind }, title));
+  const head = columns.map(({ title, kind, narrow }) =>
+    h('th', { role: 'columnheader', scope: 'col', class: kind, 'data-narrow': narrow }, title),
+  );
   const body = h('tbody', { role: 'rowgroup' });
   const note = h('p', { class: 'empty' }, 'Loading …');
   const more = h('button', { type: 'button', hidden: true, onclick: showMore }, 'Show more');
@@ -45,14 +48,16 @@ export function table({ caption, columns, key, empty, limit = ROWS }) {
 
   /** @param {T} row */
   function cells(row) {
-    return columns.map(({ title, cell, kind }) => {
-      const content = cell(row);
-      return h('td', { role: 'cell', class: kind, 'data-title': title }, content);
-    });
+    return columns.map(({ title, cell, kind, narrow }) =>
+      h('td', { role: 'cell', class: kind, 'data-title': title, 'data-narrow': narrow }, cell(row)),
+    );
   }
 
-  /** @param {T[]} rows */
-  function show(rows) {
+  /**
+   * @param {T[]} rows
+   * @param {string} [without] text without any rows
+   */
+  function show(rows, without = empty) {
     all = rows;
     fill(problem);
     const shown = rows.slice(0, limit);
@@ -72,7 +77,7 @@ export function table({ caption, columns, key, empty, limit = ROWS }) {
       placed.set(id, element);
     }
     present = placed;
-    note.textContent = empty;
+    note.textContent = without;
     note.hidden = rows.length > 0;
     more.hidden = rows.length <= limit;
     more.textContent = `Show more (${number(rows.length - limit)} left)`;
@@ -117,7 +122,7 @@ export function pages(options, read) {
       }
       rows = [...rows, ...page.rows];
       cursor = page.next ?? '';
-      show(rows);
+      show(rows, page.next === null ? options.empty : 'Nothing so far. More remains to be searched.');
       more.hidden = page.next === null;
     } catch (error) {
       fail(error);

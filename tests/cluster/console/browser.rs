@@ -7,7 +7,7 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::harness::packages::{Packages, chromium};
-use crate::harness::{in_time, patience};
+use crate::harness::{eventually, in_time, patience};
 
 /// Copy of `src/web/console/` with its packages.
 static CONSOLE: Packages = Packages::of("src/web/console");
@@ -42,9 +42,9 @@ impl Browser {
         answer["value"].take()
     }
 
-    /// Opens the console of a process in a new session.
+    /// Opens the console of a process in a new session. A page may follow the address: `/#/users`.
     pub async fn open(&mut self, api: &str, colours: &str, width: u32) {
-        self.run(json!(["open", format!("{}/", url(api)), colours, width])).await;
+        self.run(json!(["open", url(api), colours, width])).await;
     }
 
     pub async fn go(&mut self, page: &str) {
@@ -56,6 +56,20 @@ impl Browser {
         for text in texts {
             self.run(json!(["sees", text])).await;
         }
+    }
+
+    /// Waits until the first screen has this headline, and no longer one.
+    pub async fn sees_verdict(&mut self, verdict: &str) {
+        self.sees(&[verdict]).await;
+        eventually(&format!("the verdict is {verdict:?}"), async || {
+            self.run(json!(["texts", ".verdict"])).await[0].as_str()?.ends_with(verdict).then_some(())
+        })
+        .await;
+    }
+
+    /// Height of the first element that a selector finds, in pixels.
+    pub async fn height(&mut self, selector: &str) -> f64 {
+        self.run(json!(["height", selector])).await.as_f64().unwrap()
     }
 
     /// Clicks the button with this name.

@@ -1,6 +1,10 @@
 //! Web console in a real browser, against real clusters.
 
 mod browser;
+mod custom;
+mod settings;
+mod users;
+mod verdict;
 
 use axum::http::Method;
 use serde_json::json;
@@ -34,9 +38,10 @@ async fn the_first_screen_names_the_process_that_failed() {
 
     cluster.nodes.get_mut(&follower).unwrap().kill();
     browser.sees(&[&format!("Directory node {follower} does not answer"), "If one more fails"]).await;
+    browser.sees_verdict("Not known whether everybody can be reached").await;
 
     cluster.gateways.get_mut("gw-2").unwrap().kill();
-    browser.sees(&["Gateway gw-2 was lost", "Still offline: 1 of 1 user looked up"]).await;
+    browser.sees(&["Gateway gw-2 was lost", "It had 1 user. 1 of them has not come back."]).await;
 
     cluster.gateway("gw-1").freeze();
     browser.sees(&["Some users can’t be reached", "Gateway gw-1 is silent"]).await;
@@ -234,6 +239,7 @@ async fn pages_are_accessible_in_both_colour_schemes_and_on_a_phone() {
             ("#/push", "Wait until"),
             ("#/bans", "Nobody is banned"),
             ("#/webhooks", "There is no webhook"),
+            ("#/apps", "There is no app"),
             ("#/keys", "There is no key"),
             ("#/audit", "There is no entry"),
             ("#/api", "API"),

@@ -36,16 +36,21 @@ export function changeColumns(without = []) {
   /** @type {Column[]} */
   const columns = [
     { title: 'Time', kind: 'line', cell: ({ at }) => time(at) },
-    { title: 'Change', cell: ({ type, reason }) => (reason === undefined ? type : `${type} (${plain(reason)})`) },
+    {
+      title: 'Change',
+      narrow: 'bare',
+      cell: ({ type, reason }) => (reason === undefined ? type : `${type} (${plain(reason)})`),
+    },
     {
       title: 'User',
       kind: 'wide',
+      narrow: 'bare',
       cell: ({ user, topic }) =>
         user === undefined ? topic !== undefined && ['topic ', name(topic)] : link(['users', user], name(user)),
     },
-    { title: 'Gateway', cell: ({ gateway }) => gateway !== undefined && name(gateway) },
-    { title: 'Connection', kind: 'line', cell: ({ connection }) => connection },
-    { title: 'Revision', kind: 'number', cell: ({ revision }) => revision },
+    { title: 'Gateway', narrow: 'bare', cell: ({ gateway }) => gateway !== undefined && name(gateway) },
+    { title: 'Connection', kind: 'line', narrow: 'hidden', cell: ({ connection }) => connection },
+    { title: 'Revision', kind: 'number', narrow: 'hidden', cell: ({ revision }) => revision },
   ];
   return without.length === 0 ? columns : columns.filter(({ title }) => title !== 'User');
 }

@@ -2,73 +2,121 @@
 import { can } from '../access.js';
 import { cached, change, path } from '../api.js';
 import { confirm } from '../confirm.js';
-import { field, fill, h, link, name, plain } from '../dom.js';
-import { count, number } from '../format.js';
-import { stateOf } from '../health.js';
+import { failure, field, fill, h, link, name, plain, short } from '../dom.js';
+import { count, number, time } from '../format.js';
+import { lossInWords, stateOf } from '../health.js';
 import { repeat } from '../live.js';
-import { offline, usersOf } from '../losses.js';
-import { mark } from '../marks.js';
-import { pages, table } from '../table.js';
-import { connectionColumns } from './users.js';
-import { lease } from './gateways.js';
+import { followGateways } from '../losses.js';
+import { findingList, mark } from '../marks.js';
+import { ofDelivery, readPushes } from '../pushes.js';
+import { table } from '../table.js';
+import { eventItem, gatewayRows, lease } from './gateways.js';
+import { connectionList } from './users.js';
 
 /** @typedef {import('../bodies.js').Gateway} Gateway */
+/** @typedef {import('../losses.js').Loss} Loss */
 
 const REFRESH_MS = 2000;
 
-/** Users of a lost gateway who are looked up. */
-const LOST_MOST = 10_000;
+/** Missing users who are shown before the reader asks for more. */
+const MISSING = 20;
 
 /** @type {import('../app.js').PageFunction} */
-export function page({ names: [id = '', topic, revision], signal }) {
-  if (topic === 'lost') {
-    return lost(id, Number(revision), signal);
-  }
+export function page({ names: [id = ''], signal }) {
   const facts = h('dl', { class: 'details' });
+  const findings = h('ul', { class: 'findings' });
   const actions = h('div', { class: 'buttons' });
-  /** @type {Gateway[]} */
-  let all = [];
+  const loss = lossSection();
+  const events = h('ol', { class: 'events' });
+  const connections = connectionList({ gateway: id }, 'It has no connections.', signal);
+  const served = h('section', { hidden: true }, h('h2', {}, 'Connections'), connections.element);
+  /** @type {Gateway[] | null} */
+  let live = null;
+  /** @type {import('../bodies.js').PushStats | Error | null} */
+  let pushes = null;
+  /** @type {Loss[]} */
+  let losses = [];
+
+  function show() {
+    if (live) {
+      const gateway = gatewayRows(live, pushes, losses).find((row) => row.id === id);
+      const runs = gateway !== undefined && gateway.lostAt === undefined;
+      fill(facts, details(gateway));
+      fill(findings, findingList(ofDelivery(runs ? [gateway] : []), false));
+      fill(actions, can('control') && runs && drainButton(gateway, () => live ?? []));
+      served.hidden = !runs;
+    }
+  }
+
   void repeat(REFRESH_MS, signal, async () => {
-    const { body } = /** @type {{ body: { gateways: Gateway[] } }} */ (
-      await cached('v1/gateways?all_apps=true', signal).catch(() => ({ body: { gateways: all } }))
-    );
-    all = body.gateways;
-    const gateway = all.find((gateway) => gateway.id === id);
-    fill(
-      facts,
-      gateway ? details(gateway) : h('div', {}, h('dt', {}, 'State'), h('dd', {}, mark('bad', 'not registered'))),
-    );
-    fill(actions, can('control') && gateway && drainButton(gateway, () => all));
-  });
-  const connections = pages(
-    {
-      caption: 'Connections',
-      key: (row) => row.id,
-      empty: 'It has no connections.',
-      columns: connectionColumns(['gateway']),
-    },
-    async (cursor) => {
-      const query = new URLSearchParams({ gateway: id, limit: '50', ...(cursor && { cursor }) });
-      const { body } = /** @type {{ body: import('../bodies.js').ConnectionPage }} */ (
-        await cached(`v1/connections?${query}`, signal)
+    try {
+      const { body } = /** @type {{ body: { gateways: Gateway[] } }} */ (
+        await cached('v1/gateways?all_apps=true', signal)
       );
-      return { rows: body.connections, next: body.next_cursor };
-    },
-  );
-  return { title: id, content: [facts, actions, h('section', {}, h('h2', {}, 'Connections'), connections.element)] };
+      live = body.gateways;
+      show();
+    } catch (error) {
+      live = null;
+      fill(findings, h('li', { class: 'bad' }, failure(error)));
+    }
+  });
+  void repeat(REFRESH_MS, signal, async () => {
+    pushes = await readPushes(signal);
+    show();
+  });
+  const onHistory = (/** @type {import('../losses.js').GatewayHistory} */ history) => {
+    losses = history.losses;
+    loss.show(losses.find(({ census }) => census?.missing.length) ?? losses[0]);
+    fill(events, history.events.slice(0, 10).map(eventItem));
+    show();
+  };
+  followGateways(signal, onHistory, { only: id });
+  const latest = h('section', {}, h('h2', {}, 'Latest events'), events);
+  return { title: id, content: [facts, findings, actions, loss.element, served, latest] };
 }
 
-/** @param {Gateway} gateway */
+/** @param {Gateway | undefined} gateway */
 function details(gateway) {
-  /** @type {[string, import('../dom.js').Child][]} */
-  const facts = [
-    ['State', mark(...stateOf(gateway))],
-    ['Connections', number(gateway.connections)],
-    ['Lease', lease(gateway)],
-    ['Address for clients', gateway.url === null ? 'none' : name(gateway.url)],
-    ['API', gateway.api === undefined ? 'none' : name(gateway.api)],
+  /** @type {(title: string, value: import('../dom.js').Child) => HTMLElement} */
+  const fact = (title, value) => h('div', {}, h('dt', {}, title), h('dd', {}, value));
+  if (!gateway) {
+    return [fact('State', mark('warn', 'does not run'))];
+  }
+  const state = [fact('State', mark(...stateOf(gateway))), fact('Lease', lease(gateway))];
+  if (gateway.lostAt !== undefined) {
+    return state;
+  }
+  return [
+    ...state,
+    fact('Connections', number(gateway.connections)),
+    fact('Address for clients', gateway.url === null ? 'none' : name(gateway.url)),
+    fact('API', gateway.api === undefined ? 'none' : name(gateway.api)),
   ];
-  return facts.map(([title, value]) => h('div', {}, h('dt', {}, title), h('dd', {}, value)));
+}
+
+/** Section about a loss of the gateway, with the users who have not come back. */
+function lossSection() {
+  const [heading, facts] = [h('h2'), h('p', { class: 'facts' })];
+  const missing = table({
+    caption: 'Users who have not come back',
+    key: (/** @type {string} */ user) => user,
+    empty: '',
+    limit: MISSING,
+    columns: [{ title: 'Not back', kind: 'wide', cell: (user) => link(['users', user], name(user)) }],
+  });
+  const element = h('section', { hidden: true }, heading, facts, missing.element);
+
+  /** @param {Loss | undefined} loss */
+  function show(loss) {
+    element.hidden = !loss;
+    if (loss) {
+      fill(heading, 'Lost at ', time(loss.at));
+      fill(facts, lossInWords(loss));
+      missing.show(loss.census?.missing ?? []);
+      missing.element.hidden = !loss.census?.missing.length;
+    }
+  }
+  return { element, show };
 }
 
 /**
@@ -86,16 +134,12 @@ function drainButton({ id, draining }, all) {
  * @param {Gateway[]} all
  */
 function drain(id, all) {
-  const others = all.filter((other) => other.id !== id && !other.draining).length;
   const clients = count(all.find((gateway) => gateway.id === id)?.connections ?? 0, 'client');
-  const where =
-    others === 0
-      ? 'No other gateway accepts clients, so they lose their connections.'
-      : `They move to ${count(others, 'other gateway')} and miss no message.`;
+  const where = destinations(all.filter((other) => other.id !== id && !other.draining));
   const rate = h('input', { id: 'rate', name: 'rate', type: 'number', min: 0, value: 500, required: true });
   const deadline = h('input', { id: 'deadline', name: 'deadline', type: 'number', min: 1, value: 60, required: true });
   return confirm({
-    title: `Drain ${plain(id)}?`,
+    title: `Drain ${short(id)}?`,
     effect: [
       `The gateway accepts no new clients, and tells its ${clients} to leave. ${where} The drain lasts until it is ended.`,
     ],
@@ -110,10 +154,26 @@ function drain(id, all) {
   });
 }
 
+/**
+ * Sentences about the gateways to which a drain sends clients: those with a WebSocket address.
+ *
+ * @param {Gateway[]} others gateways that are not draining
+ */
+function destinations(others) {
+  const open = others.filter(({ url }) => /^wss?:\/\//i.test(url ?? '')).length;
+  const closed = others.length - open;
+  if (open === 0) {
+    const why = closed === 0 ? 'accepts clients' : 'has an address for clients';
+    return `No other gateway ${why}, so they lose their connections.`;
+  }
+  const rest = `${count(closed, 'gateway')} without an address for clients ${closed === 1 ? 'gets' : 'get'} none.`;
+  return `They move to ${count(open, 'other gateway')} and miss no message.${closed === 0 ? '' : ` ${rest}`}`;
+}
+
 /** @param {string} id */
 function undrain(id) {
   return confirm({
-    title: `End the drain of ${plain(id)}?`,
+    title: `End the drain of ${short(id)}?`,
     effect: ['The gateway accepts clients again. Clients that were told to leave still do so.'],
     verb: 'End the drain',
     run: async () => {
@@ -121,42 +181,4 @@ function undrain(id) {
       return `${plain(id)} accepts clients again.`;
     },
   });
-}
-
-/**
- * Users of a lost gateway who have not come back.
- *
- * @param {string} id
- * @param {number} revision at which the session ended
- * @param {AbortSignal} signal
- */
-function lost(id, revision, signal) {
-  const facts = h('p', { class: 'facts', role: 'status' }, 'Reading the connections that ended with the gateway …');
-  const missing = table({
-    caption: 'Users who have not come back',
-    key: (/** @type {string} */ user) => user,
-    empty: 'Everybody is online again.',
-    columns: [{ title: 'User', kind: 'wide', cell: (user) => link(['users', user], name(user)) }],
-  });
-  const read = async () => {
-    try {
-      const users = await usersOf(id, revision, LOST_MOST, signal);
-      const away = await offline(users);
-      const more = users.length === LOST_MOST ? ' The gateway had more; these are the first.' : '';
-      fill(facts, `${number(away.length)} of ${count(users.length, 'user')} have not come back.${more}`);
-      missing.show(away);
-    } catch (error) {
-      if (!signal.aborted) {
-        fill(facts);
-        missing.fail(error);
-      }
-    }
-  };
-  void read();
-  const again = h('button', { type: 'button', onclick: () => void read() }, 'Look again');
-  const back = link(['gateways', id], 'The gateway now');
-  return {
-    title: `Users of ${plain(id)} when it was lost`,
-    content: [facts, h('div', { class: 'buttons' }, again, back), missing.element],
-  };
 }

@@ -1,16 +1,23 @@
 /** Gateways with their connections and leases. */
 import { cached } from '../api.js';
-import { field, fill, h, link, name } from '../dom.js';
-import { count, duration, number } from '../format.js';
+import { field, fill, h, link, name, plain } from '../dom.js';
+import { ago, count, duration, number, time } from '../format.js';
 import { silence, stateOf } from '../health.js';
 import { repeat } from '../live.js';
+import { followGateways } from '../losses.js';
 import { mark } from '../marks.js';
+import { readPushes, withDelivery } from '../pushes.js';
 import { table } from '../table.js';
 
+/** @typedef {import('../bodies.js').Change} Change */
 /** @typedef {import('../bodies.js').Gateway} Gateway */
+/** @typedef {import('../bodies.js').PushStats} PushStats */
 /** @typedef {import('../bodies.js').Stats} Stats */
+/** @typedef {import('../losses.js').Loss} Loss */
 
 const REFRESH_MS = 3000;
+
+const STATES = ['all', 'lost', 'silent', 'pushes fail', 'draining', 'takes no pushes', 'not confirmed', 'serving'];
 
 /** Order of names in which gw-2 comes before gw-10. */
 const BY_NAME = new Intl.Collator('en', { numeric: true });
@@ -19,27 +26,40 @@ const BY_NAME = new Intl.Collator('en', { numeric: true });
 export function gatewayTable() {
   return table({
     caption: 'Gateways',
-    key: (/** @type {Gateway} */ gateway) => gateway.epoch,
+    key: (/** @type {Gateway} */ gateway) => gateway.id,
     empty: 'No gateway is registered.',
     columns: [
       { title: 'Gateway', kind: 'wide', cell: ({ id }) => link(['gateways', id], name(id)) },
-      { title: 'State', cell: (gateway) => mark(...stateOf(gateway)) },
-      { title: 'Connections', kind: 'number', cell: ({ connections }) => number(connections) },
-      { title: 'Lease', cell: lease },
+      { title: 'State', narrow: 'bare', cell: (gateway) => mark(...stateOf(gateway)) },
+      { title: 'Connections', kind: 'number', cell: (row) => number(row.lostAt ? null : row.connections) },
+      { title: 'Lease', narrow: 'hidden', cell: lease },
     ],
   });
 }
 
 /**
- * Gateways in the order in which they need attention, then by name. Their order does not depend on
- * numbers that change all the time.
+ * Live and lost gateways in the order in which they need attention, then by name. Their order does
+ * not depend on numbers that change all the time.
  *
- * @param {Gateway[]} gateways
+ * @param {Gateway[]} live
+ * @param {PushStats | Error | null} pushes
+ * @param {Loss[]} losses
  */
-export function worstFirst(gateways) {
+export function gatewayRows(live, pushes, losses) {
+  const lost = losses.filter(({ isBack }) => !isBack).map(lostRow);
+  const gateways = [...new Map([...lost, ...withDelivery(live, pushes)].map((row) => [row.id, row])).values()];
   const rank = { bad: 0, warn: 1, good: 2 };
   const of = (/** @type {Gateway} */ gateway) => rank[stateOf(gateway)[0]];
   return gateways.toSorted((a, b) => of(a) - of(b) || BY_NAME.compare(a.id, b.id));
+}
+
+/**
+ * @param {Loss} loss
+ * @returns {Gateway}
+ */
+function lostRow({ gateway: id, at }) {
+  const session = { url: null, epoch: 0, connections: 0, draining: false, weight: 0 };
+  return { id, ...session, lease_remaining_ms: null, lease_ms: 0, lostAt: at };
 }
 
 /**
@@ -49,10 +69,41 @@ export function worstFirst(gateways) {
  */
 export function lease(gateway) {
   const late = silence(gateway);
+  if (gateway.lostAt !== undefined) {
+    return `ended ${ago(gateway.lostAt)}`;
+  }
   if (gateway.lease_remaining_ms === null) {
     return 'not known';
   }
   return late === null ? 'renewed in time' : `${duration(late)} without a renewal`;
+}
+
+/** @type {Record<string, string>} */
+const WORDS = {
+  'gateway.up': 'started',
+  'gateway.down': 'ended',
+  'gateway.draining': 'is draining',
+  'gateway.undrained': 'accepts clients again',
+};
+
+/** @type {Record<string, string>} */
+const CAUSES = {
+  died: 'its process ended',
+  expired: 'its lease ran out',
+  drained: 'it was stopped',
+  closed: 'it was stopped',
+  replaced: 'it opened a new session',
+};
+
+/**
+ * Event of a gateway, for a list.
+ *
+ * @param {Change} change
+ */
+export function eventItem({ type, gateway = '', at, reason = '' }) {
+  const cause = CAUSES[reason] ?? plain(reason);
+  const text = [link(['gateways', gateway], name(gateway)), ` ${WORDS[type] ?? type}`, cause !== '' && `: ${cause}`];
+  return h('li', {}, time(at), h('span', {}, text));
 }
 
 /** @type {import('../app.js').PageFunction} */
@@ -60,31 +111,45 @@ export function page({ signal }) {
   const gateways = gatewayTable();
   const facts = h('p', { class: 'facts', role: 'status' }, 'Loading …');
   const filter = h('input', { id: 'filter', type: 'search', autocomplete: 'off', spellcheck: 'false', oninput: show });
-  const choice = ['all', 'silent', 'draining', 'not confirmed', 'serving'].map((value) =>
-    h('option', { value }, value),
-  );
+  const choice = STATES.map((value) => h('option', { value }, value));
   const state = h('select', { id: 'state', onchange: show }, choice);
-  /** @type {Gateway[]} */
-  let all = [];
+  /** @type {Gateway[] | null} */
+  let live = null;
+  /** @type {PushStats | Error | null} */
+  let pushes = null;
+  /** @type {Loss[]} */
+  let losses = [];
 
   function show() {
     const isWanted = (/** @type {Gateway} */ gateway) =>
       gateway.id.includes(filter.value) && (state.value === 'all' || stateOf(gateway)[1] === state.value);
-    gateways.show(all.filter(isWanted));
+    if (live) {
+      gateways.show(gatewayRows(live, pushes, losses).filter(isWanted));
+    }
   }
 
   void repeat(REFRESH_MS, signal, async () => {
     try {
       const { body } = /** @type {{ body: Stats }} */ (await cached('v1/stats?all_apps=true', signal));
-      all = worstFirst(body.gateways);
-      fill(facts, `${count(all.length, 'gateway')} with ${count(body.connections, 'connection')}.`);
+      live = body.gateways;
+      fill(facts, `${count(live.length, 'gateway')} with ${count(body.connections, 'connection')}.`);
       show();
     } catch (error) {
       if (!signal.aborted) {
+        live = null;
         gateways.fail(error);
       }
     }
   });
+  void repeat(REFRESH_MS, signal, async () => {
+    pushes = await readPushes(signal);
+    show();
+  });
+  const onHistory = (/** @type {import('../losses.js').GatewayHistory} */ history) => {
+    losses = history.losses;
+    show();
+  };
+  followGateways(signal, onHistory, { counts: false });
   const filters = h('div', { class: 'filters' }, field('Name contains', filter), field('State', state));
   return { title: 'Gateways', content: [filters, facts, gateways.element] };
 }

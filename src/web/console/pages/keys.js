@@ -1,9 +1,10 @@
 /** Keys of services. */
-import { current } from '../access.js';
+import { current, keyPolicy } from '../access.js';
 import { cached, change, path } from '../api.js';
 import { confirm } from '../confirm.js';
-import { field, fill, h, name, plain } from '../dom.js';
+import { checkbox, field, h, name, plain } from '../dom.js';
 import { time } from '../format.js';
+import { secret } from '../secret.js';
 import { table } from '../table.js';
 
 /** @typedef {import('../bodies.js').Key} Key */
@@ -14,6 +15,13 @@ const ROLES = {
   control: 'disconnects, bans, drains and webhooks',
   gateway: 'custom gateways',
   admin: 'everything',
+};
+
+/** Warnings by the use of keys in the process behind the page. */
+const POLICIES = {
+  ignored: 'This process ignores keys: every request has all rights. Keys take effect in a secured cluster.',
+  accepted: 'This process does not require keys yet: a request without a valid key has all rights.',
+  required: null,
 };
 
 /** @type {import('../app.js').PageFunction} */
@@ -51,13 +59,12 @@ export function page({ signal }) {
     return h('button', { type: 'button', onclick: ask, 'aria-label': `Revoke ${plain(id)}` }, 'Revoke');
   }
 
-  const show = (/** @type {string} */ text) => fill(made, secret(text));
+  const show = (/** @type {string} */ text) => made.replaceChildren(secret('The new key', text));
   const ask = () => void create(show).then((isDone) => (isDone ? refresh() : undefined));
   void refresh();
-  return {
-    title: 'Keys',
-    content: [h('button', { type: 'button', class: 'main', onclick: ask }, 'Create a key …'), made, keys.element],
-  };
+  const policy = POLICIES[keyPolicy()];
+  const add = h('button', { type: 'button', class: 'main', onclick: ask }, 'Create a key …');
+  return { title: 'Keys', content: [policy && h('p', { class: 'notice warn' }, policy), add, made, keys.element] };
 }
 
 /** @param {Key} key */
@@ -66,38 +73,12 @@ function reaches({ users, topics }) {
   return all.length === 0 ? 'everybody' : all.flatMap((pattern, index) => [index > 0 && ', ', name(pattern)]);
 }
 
-/** @param {string} text */
-function secret(text) {
-  const copy = h(
-    'button',
-    {
-      type: 'button',
-      onclick: () => void navigator.clipboard.writeText(text).then(() => (copy.textContent = 'Copied')),
-    },
-    'Copy',
-  );
-  const canCopy = 'clipboard' in navigator;
-  return h(
-    'div',
-    { class: 'notice' },
-    h('p', {}, 'The new key. It is shown only now:'),
-    h('p', {}, h('code', { class: 'secret' }, text)),
-    canCopy && copy,
-  );
-}
-
 /** @param {(key: string) => void} show */
 function create(show) {
   const id = h('input', { id: 'name', name: 'name', required: true, autocomplete: 'off' });
   const roles = Object.entries(ROLES).map(([role, what]) => {
-    const box = h('input', {
-      type: 'checkbox',
-      name: 'roles',
-      value: role,
-      id: `role-${role}`,
-      checked: role === 'read',
-    });
-    return h('div', {}, box, h('label', { for: box.id }, role, h('span', { class: 'hint' }, what)));
+    const box = { name: 'roles', value: role, id: `role-${role}`, checked: role === 'read' };
+    return checkbox(box, role, h('span', { class: 'hint' }, what));
   });
   const ttl = h('input', { id: 'ttl', name: 'ttl', placeholder: '90d' });
   const users = h('input', {

@@ -14,6 +14,9 @@ import { findingList, mark } from '../marks.js';
 
 const REFRESH_MS = 2000;
 
+/** Longest wait for the revision of another node. */
+const APPLIED_WITHIN_MS = 1500;
+
 /** @param {import('../table.js').Column<Member>[]} [more] */
 export function nodeTable(more = []) {
   return table({
@@ -21,9 +24,9 @@ export function nodeTable(more = []) {
     key: (/** @type {Member} */ member) => member.id,
     empty: 'This process knows no directory node.',
     columns: [
-      { title: 'Node', cell: (member) => member.id },
-      { title: 'State', cell: (member) => mark(...stateOfNode(member)) },
-      { title: 'Role', cell: (member) => member.role },
+      { title: 'Node', cell: (member) => `node ${member.id}` },
+      { title: 'State', narrow: 'bare', cell: (member) => mark(...stateOfNode(member)) },
+      { title: 'Role', narrow: 'bare', cell: (member) => member.role },
       {
         title: 'Lag',
         kind: 'number',
@@ -51,7 +54,7 @@ export function page({ signal }) {
   void repeat(REFRESH_MS, signal, async () => {
     try {
       const cluster = /** @type {Cluster} */ (await get('v1/cluster', signal));
-      nodes.show(cluster.members);
+      nodes.show(await Promise.all(cluster.members.map((member) => withApplied(member, signal))));
       const leader = cluster.leader === null ? 'no leader' : `node ${cluster.leader} leads`;
       const changing = cluster.changing ? ', a change of the members is under way' : '';
       const voters = cluster.members.filter((member) => member.role === 'voter').length;
@@ -67,6 +70,24 @@ export function page({ signal }) {
     }
   });
   return { title: 'Directory nodes', content: [findings, facts, nodes.element] };
+}
+
+/**
+ * Member with its applied revision, which only that node knows.
+ *
+ * @param {Member} member
+ * @param {AbortSignal} signal
+ * @returns {Promise<Member>}
+ */
+async function withApplied(member, signal) {
+  if (member.applied !== null || member.state === 'unknown') {
+    return member;
+  }
+  const limited = AbortSignal.any([signal, AbortSignal.timeout(APPLIED_WITHIN_MS)]);
+  const own = /** @type {Cluster | null} */ (
+    await get(`v1/cluster?directory_node=${member.id}`, limited).catch(() => null)
+  );
+  return { ...member, applied: own?.node === member.id ? own.applied : null };
 }
 
 /** @param {Member} member */

@@ -1,16 +1,17 @@
 /** First screen: can everybody be reached, and if not, who and why. */
 import { can, reach, reachesAll } from '../access.js';
 import { ApiError, cached, get } from '../api.js';
-import { failure, fill, h, link, name, plain } from '../dom.js';
-import { number, time } from '../format.js';
+import { curves } from '../curves.js';
+import { failure, fill, h, link } from '../dom.js';
+import { number } from '../format.js';
 import * as health from '../health.js';
 import { repeat } from '../live.js';
 import { followGateways } from '../losses.js';
 import { findingList, mark } from '../marks.js';
-import { gatewayTable, worstFirst } from './gateways.js';
+import { readPushes } from '../pushes.js';
+import { eventItem, gatewayRows, gatewayTable } from './gateways.js';
 import { nodeTable } from './nodes.js';
 
-/** @typedef {import('../bodies.js').Change} Change */
 /** @typedef {import('../bodies.js').Cluster} Cluster */
 /** @typedef {import('../bodies.js').Stats} Stats */
 /** @typedef {import('../bodies.js').Webhook} Webhook */
@@ -24,16 +25,21 @@ const SLOW_MS = 15_000;
 /** Gateways on this page, the worst first. */
 const GATEWAYS = 8;
 
+const LOOKING = 'Looking at the cluster …';
+
 /** @type {import('../app.js').PageFunction} */
 export function page({ signal }) {
-  const verdict = h('p', { class: 'verdict', role: 'status' }, h('span', {}, 'Looking at the cluster …'));
+  const verdict = h('p', { class: 'verdict', role: 'status' }, LOOKING);
   const findings = h('ul', { class: 'findings' });
   const totals = h('dl', { class: 'totals' }, tiles(null));
+  const rates = h('dl', { class: 'totals rates' }, curves(null));
   const nodes = nodeTable();
   const gateways = gatewayTable();
   const events = h('ol', { class: 'events' });
-  /** @type {import('../losses.js').Loss[]} */
-  let losses = [];
+  /** @type {import('../losses.js').GatewayHistory} */
+  let history = { events: [], losses: [], isCurrent: false };
+  /** @type {import('../bodies.js').PushStats | Error | null} */
+  let pushes = null;
   /** @type {Finding[]} */
   let webhooks = [];
   /** @type {health.Snapshot | null} */
@@ -48,7 +54,6 @@ export function page({ signal }) {
       const { body, ageMs } = reachesAll() ? await statsOf(signal) : { body: null, ageMs: null };
       if (body) {
         fill(totals, tiles(body));
-        gateways.show(worstFirst(body.gateways).slice(0, GATEWAYS));
       }
       const now = { cluster, stats: body, ageMs, ...process };
       seen = health.settled(now, last);
@@ -64,10 +69,15 @@ export function page({ signal }) {
   }
 
   function judge() {
+    if (last?.stats) {
+      gateways.show(gatewayRows(last.stats.gateways, pushes, history.losses).slice(0, GATEWAYS));
+    }
     if (seen) {
-      const found = health.judge(seen, losses, webhooks);
-      const { level, text } = health.verdict(found);
-      fill(verdict, mark(level, text));
+      const found = health.judge(seen, pushes, history.isCurrent ? history.losses : [], webhooks);
+      const { level, text } = health.verdict(found, reachesAll() ? 'Everybody can be reached' : 'The directory works');
+      // Bad news need no confirmation by the other sources.
+      const isSure = level === 'bad' || !reachesAll() || (pushes !== null && history.isCurrent);
+      fill(verdict, isSure ? mark(level, text) : LOOKING);
       fill(findings, findingList(found, true));
     }
   }
@@ -77,22 +87,26 @@ export function page({ signal }) {
     const why = h(
       'p',
       { class: 'notice' },
-      `${reach()} So this page shows the directory nodes, but no totals and gateways.`,
+      `${reach()} So this page shows the directory nodes, but no totals, pushes and gateways.`,
     );
     return { title: 'Overview', content: [verdict, findings, why, part('Directory nodes', nodes.element)] };
   }
-  const lost = followGateways(signal, (changes, now) => {
-    losses = now;
+  followGateways(signal, (now) => {
+    history = now;
     judge();
-    fill(events, changes.slice(0, 10).map(event));
+    fill(events, now.events.slice(0, 10).map(eventItem));
+  });
+  void repeat(REFRESH_MS, signal, async () => {
+    pushes = await readPushes(signal);
+    fill(rates, curves(pushes instanceof Error ? null : pushes));
+    judge();
   });
   void repeat(SLOW_MS, signal, async () => {
-    await lost.check();
     webhooks = can('control') ? health.ofWebhooks(await failing(signal)) : [];
     judge();
   });
   const all = link(['gateways'], 'All gateways with filters');
-  const content = [verdict, findings, totals, part('Gateways', gateways.element, all)];
+  const content = [verdict, findings, totals, part('Pushes', rates), part('Gateways', gateways.element, all)];
   return {
     title: 'Overview',
     content: [...content, part('Directory nodes', nodes.element), part('Latest events', events)],
@@ -117,30 +131,6 @@ function tiles(stats) {
     ['Topics', stats?.topics],
   ];
   return values.map(([title, value]) => h('div', {}, h('dt', {}, title), h('dd', {}, number(value))));
-}
-
-/** @type {Record<string, string>} */
-const WORDS = {
-  'gateway.up': 'started',
-  'gateway.down': 'ended',
-  'gateway.draining': 'is draining',
-  'gateway.undrained': 'accepts clients again',
-};
-
-/** @type {Record<string, string>} */
-const CAUSES = {
-  died: 'its process ended',
-  expired: 'its lease ran out',
-  drained: 'it was stopped',
-  closed: 'it was stopped',
-  replaced: 'it opened a new session',
-};
-
-/** @param {Change} change */
-function event({ type, gateway = '', at, reason = '' }) {
-  const cause = CAUSES[reason] ?? plain(reason);
-  const text = [link(['gateways', gateway], name(gateway)), ` ${WORDS[type] ?? type}`, cause !== '' && `: ${cause}`];
-  return h('li', {}, time(at), h('span', {}, text));
 }
 
 /**

@@ -1,25 +1,29 @@
-/** One user: connections, ban, history, and what can be done. */
+/** One user: connections, topics, ban, history, and what can be done. */
 import { can, reachesAll } from '../access.js';
-import { change, exact, get, path } from '../api.js';
+import { cached, change, exact, get, path } from '../api.js';
 import { confirm } from '../confirm.js';
-import { address, failure, field, fill, h, name, plain } from '../dom.js';
-import { ago, count, time } from '../format.js';
-import { follow } from '../live.js';
+import { address, failure, field, fill, h, link, name, plain, short } from '../dom.js';
+import { ago, count, listed, number, time } from '../format.js';
+import { follow, repeat } from '../live.js';
 import { mark } from '../marks.js';
 import { table } from '../table.js';
 import { changeColumns } from './changes.js';
-import { connectionColumns, disconnectButton } from './users.js';
+import { connectionColumns, connectionList, disconnectButton } from './users.js';
 
 /** @typedef {import('../bodies.js').Ban} Ban */
 /** @typedef {import('../bodies.js').Change} Change */
 /** @typedef {import('../bodies.js').Connection} Connection */
 /** @typedef {import('../bodies.js').User} User */
+/** @typedef {import('../bodies.js').UserTopics} UserTopics */
 
 /** Events that are shown. */
 const HISTORY = 200;
 
 /** Time in which several changes cause one refresh. */
 const TOGETHER_MS = 200;
+
+/** Time between two reads of the topics. The stream of changes has no subscriptions of users. */
+const TOPICS_MS = 3000;
 
 /** @type {import('../app.js').PageFunction} */
 export function page({ names: [user = ''], signal }) {
@@ -43,6 +47,10 @@ export function page({ names: [user = ''], signal }) {
     columns: changeColumns(['user']),
   });
 
+  const served = h('section', {}, h('h2', {}, 'Connections'), connections.element);
+  const topics = topicSection(user, signal);
+  const similar = h('section', { hidden: true });
+
   /** Number of connections now, for listeners that stay. */
   let open = 0;
 
@@ -59,6 +67,12 @@ export function page({ names: [user = ''], signal }) {
         buttons(user, () => open, ban, refresh),
       );
       connections.show(body.connections);
+      served.hidden = topics.hidden = !body.online;
+      similar.hidden = body.online || !reachesAll();
+      if (!similar.hidden && !similar.hasChildNodes()) {
+        const { element } = connectionList({ search: user }, 'There is none.', signal);
+        similar.append(h('h2', {}, 'Online users whose ids begin like this'), element);
+      }
       const { events } = /** @type {{ events: Change[] }} */ (
         await get(path`v1/users/${user}/history?consistency=cached`, signal)
       );
@@ -83,11 +97,41 @@ export function page({ names: [user = ''], signal }) {
       }
     },
   });
-  const parts = [
-    h('section', {}, h('h2', {}, 'Connections'), connections.element),
-    h('section', {}, h('h2', {}, 'History'), history.element),
-  ];
-  return { title: user, content: [state, actions, ...parts] };
+  const past = h('section', {}, h('h2', {}, 'History'), history.element);
+  return { title: user, content: [state, actions, served, topics, similar, past] };
+}
+
+/**
+ * Section with the topics of a user, which stays current.
+ *
+ * @param {string} user
+ * @param {AbortSignal} signal
+ */
+function topicSection(user, signal) {
+  const note = h('p', { class: 'facts' });
+  const topics = table({
+    caption: 'Topics',
+    key: (/** @type {UserTopics['topics'][number]} */ row) => row.topic,
+    empty: 'No subscription.',
+    columns: [
+      { title: 'Topic', kind: 'wide', cell: ({ topic }) => link(['topics', topic], name(topic)) },
+      { title: 'Connections', kind: 'number', cell: ({ connections }) => number(connections) },
+    ],
+  });
+  void repeat(TOPICS_MS, signal, async () => {
+    try {
+      const { body } = /** @type {{ body: UserTopics }} */ (await cached(path`v1/users/${user}/topics`, signal));
+      const isWhole = body.unknown.length === 0;
+      topics.show(body.topics, isWhole ? undefined : 'No subscription is known.');
+      const why = 'Custom gateways, silent ones and those of an earlier release don’t name them.';
+      fill(note, !isWhole && `Topics at ${listed(body.unknown.map(plain))} are missing. ${why}`);
+    } catch (error) {
+      if (!signal.aborted) {
+        topics.fail(error);
+      }
+    }
+  });
+  return h('section', {}, h('h2', {}, 'Topics'), note, topics.element);
 }
 
 /**
@@ -162,7 +206,7 @@ function buttons(user, open, ban, refresh) {
 function disconnect(user, connections) {
   const reason = h('input', { id: 'reason', name: 'reason', maxlength: 123 });
   return confirm({
-    title: `Disconnect ${plain(user)}?`,
+    title: `Disconnect ${short(user)}?`,
     effect: [
       `This closes ${count(connections, 'connection')}. The clients are told not to connect again by themselves, but can.`,
     ],
@@ -189,7 +233,7 @@ export function pendingText(pending) {
  */
 function logOut(user, connections) {
   return confirm({
-    title: `Log out ${plain(user)}?`,
+    title: `Log out ${short(user)}?`,
     effect: [
       `All tokens issued until now become invalid, and connections with such a token are closed (${connections} now). The user has to sign in again.`,
     ],
@@ -197,7 +241,7 @@ function logOut(user, connections) {
     isHarmful: true,
     run: async () => {
       await change('POST', path`v1/users/${user}/logout`, {});
-      return `The tokens of ${plain(user)} are invalid.`;
+      return `The tokens of ${short(user)} are invalid.`;
     },
   });
 }
@@ -213,9 +257,9 @@ export function askBan(user, connections) {
   const until = h('input', { id: 'until', name: 'until', type: 'datetime-local' });
   const closed = connections === null ? 'all connections of the user' : count(connections, 'connection');
   return confirm({
-    title: `Ban ${plain(user)}?`,
+    title: `Ban ${short(user)}?`,
     effect: [`This closes ${closed}, and refuses new ones.`],
-    verb: `Ban ${plain(user)}`,
+    verb: `Ban ${short(user)}`,
     isHarmful: true,
     fields: [
       field('Until (optional)', until, 'Your time zone; without a time the ban has no end'),
@@ -225,7 +269,7 @@ export function askBan(user, connections) {
       const end = String(form.get('until'));
       const body = { reason: String(form.get('reason')), until: end === '' ? null : new Date(end).toISOString() };
       const { disconnected, pending } = await change('PUT', path`v1/bans/${user}`, body);
-      return `${plain(user)} is banned, ${count(disconnected, 'connection')} closed${pendingText(pending)}.`;
+      return `${short(user)} is banned, ${count(disconnected, 'connection')} closed${pendingText(pending)}.`;
     },
   });
 }
@@ -233,12 +277,12 @@ export function askBan(user, connections) {
 /** @param {string} user */
 export function unban(user) {
   return confirm({
-    title: `Lift the ban of ${plain(user)}?`,
+    title: `Lift the ban of ${short(user)}?`,
     effect: ['The user can connect again.'],
     verb: 'Lift the ban',
     run: async () => {
       await change('DELETE', path`v1/bans/${user}`);
-      return `${plain(user)} can connect again.`;
+      return `${short(user)} can connect again.`;
     },
   });
 }

@@ -1,8 +1,8 @@
 /** Search for a user, and the list of all connections. */
-import { can, reach, reachesAll } from '../access.js';
+import { reach, reachesAll } from '../access.js';
 import { cached, change, path } from '../api.js';
 import { confirm } from '../confirm.js';
-import { address, field, h, link, name, plain } from '../dom.js';
+import { address, field, h, link, name, plain, short } from '../dom.js';
 import { time } from '../format.js';
 import { pages } from '../table.js';
 
@@ -10,7 +10,7 @@ import { pages } from '../table.js';
 /** @typedef {import('../table.js').Column<Connection>} Column */
 
 /** Rows in one request. */
-const PAGE = 50;
+const PAGE = 25;
 
 /**
  * Columns for connections.
@@ -19,17 +19,20 @@ const PAGE = 50;
  * @returns {Column[]}
  */
 export function connectionColumns(without) {
+  // On a phone only the page of a user has room for all columns.
+  const minor = without.includes('user') ? 'bare' : 'hidden';
   /** @type {Column[]} */
   const columns = [
     { title: 'User', kind: 'wide', cell: ({ user = '' }) => link(['users', user], name(user)) },
     {
       title: 'Gateway',
+      narrow: 'bare',
       cell: ({ gateway }) => (reachesAll() ? link(['gateways', gateway], name(gateway)) : name(gateway)),
     },
-    { title: 'Connection', kind: 'line', cell: ({ id }) => id },
-    { title: 'Device', cell: ({ device }) => (device === null ? '–' : name(device)) },
-    { title: 'Address', kind: 'line', cell: ({ remote }) => remote ?? '–' },
-    { title: 'Connected', kind: 'line', cell: ({ connected_at: at }) => time(at) },
+    { title: 'Connection', kind: 'line', narrow: minor, cell: ({ id }) => id },
+    { title: 'Device', narrow: 'bare', cell: ({ device }) => device !== null && name(device) },
+    { title: 'Address', kind: 'line', narrow: minor, cell: ({ remote }) => remote },
+    { title: 'Connected', kind: 'line', narrow: 'bare', cell: ({ connected_at: at }) => time(at) },
   ];
   return columns.filter(({ title }) => !without.some((column) => column === title.toLowerCase()));
 }
@@ -41,7 +44,7 @@ export function connectionColumns(without) {
  * @param {Connection} connection
  */
 export function disconnectButton(user, { id, device, gateway }) {
-  const which = `the connection ${id} of ${plain(user)} at ${plain(gateway)}${device === null ? '' : ` (${plain(device)})`}`;
+  const which = `the connection ${id} of ${short(user)} at ${plain(gateway)}${device === null ? '' : ` (${plain(device)})`}`;
   const ask = () =>
     void confirm({
       title: 'Disconnect 1 connection?',
@@ -56,45 +59,54 @@ export function disconnectButton(user, { id, device, gateway }) {
   return h('button', { type: 'button', onclick: ask, 'aria-label': `Disconnect ${id}` }, 'Disconnect');
 }
 
+/**
+ * Connections that are read page by page.
+ *
+ * @param {{ gateway?: string, device?: string, search?: string }} filter empty values select all
+ * @param {string} empty text without any connection
+ * @param {AbortSignal} signal
+ */
+export function connectionList(filter, empty, signal) {
+  const columns = connectionColumns(filter.gateway === undefined ? [] : ['gateway']);
+  return pages({ caption: 'Connections', key: (row) => row.id, empty, columns }, async (cursor) => {
+    const query = new URLSearchParams({ ...filter, limit: String(PAGE), cursor });
+    const { body } = /** @type {{ body: import('../bodies.js').ConnectionPage }} */ (
+      await cached(`v1/connections?${query}`, signal)
+    );
+    return { rows: body.connections, next: body.next_cursor };
+  });
+}
+
 /** @type {import('../app.js').PageFunction} */
 export function page({ query, signal }) {
+  if (!reachesAll()) {
+    const why = `${reach()} So this page has no list of all connections.`;
+    return { title: 'Users', content: [exactForm(), h('p', { class: 'notice' }, why)] };
+  }
+  const [search, device] = [query.get('search') ?? '', query.get('device') ?? ''];
+  const start = h('input', { id: 'search', value: search, autocomplete: 'off', spellcheck: 'false' });
+  const of = h('input', { id: 'device', value: device, autocomplete: 'off', spellcheck: 'false' });
+  const fields = [field('User id begins with', start), field('Device', of)];
+  const choose = h('form', { class: 'filters', onsubmit: filter }, fields, h('button', { class: 'main' }, 'Search'));
+  /** @param {Event} event */
+  function filter(event) {
+    event.preventDefault();
+    const wanted = { ...(start.value && { search: start.value }), ...(of.value && { device: of.value }) };
+    location.hash = address(['users'], wanted);
+  }
+  const empty = search + device === '' ? 'Nobody is connected.' : 'No connection matches.';
+  const exact = search !== '' && h('p', {}, link(['users', search], `Page of the user ${short(search)}`));
+  return { title: 'Users', content: [choose, exact, connectionList({ search, device }, empty, signal).element] };
+}
+
+/** Form that leads to the page of one user. */
+function exactForm() {
   const user = h('input', { id: 'user', name: 'user', required: true, autocomplete: 'off', spellcheck: 'false' });
-  const find = h(
-    'form',
-    { class: 'filters', onsubmit: go },
-    field('User id', user, 'Exactly as the clients send it'),
-    h('button', { class: 'main' }, 'Show'),
-  );
   /** @param {Event} event */
   function go(event) {
     event.preventDefault();
     location.hash = address(['users', user.value]);
   }
-  if (!reachesAll()) {
-    return {
-      title: 'Users',
-      content: [find, h('p', { class: 'notice' }, `${reach()} So this page has no list of all connections.`)],
-    };
-  }
-  const device = query.get('device') ?? '';
-  const of = h('input', { id: 'device', name: 'device', value: device, autocomplete: 'off', spellcheck: 'false' });
-  const choose = h('form', { class: 'filters', onsubmit: filter }, field('Device', of), h('button', {}, 'Filter'));
-  /** @param {Event} event */
-  function filter(event) {
-    event.preventDefault();
-    location.hash = address(['users'], of.value === '' ? {} : { device: of.value });
-  }
-  const empty = device === '' ? 'Nobody is connected.' : 'No connection has this device.';
-  const list = pages(
-    { caption: 'Connections', key: (row) => row.id, empty, columns: connectionColumns([]) },
-    async (cursor) => {
-      const search = new URLSearchParams({ limit: String(PAGE), ...(cursor && { cursor }), ...(device && { device }) });
-      const { body } = /** @type {{ body: import('../bodies.js').ConnectionPage }} */ (
-        await cached(`v1/connections?${search}`, signal)
-      );
-      return { rows: body.connections, next: body.next_cursor };
-    },
-  );
-  const push = can('push') && link(['push'], 'Push to somebody');
-  return { title: 'Users', content: [find, push, h('section', {}, h('h2', {}, 'Connections'), choose, list.element)] };
+  const input = field('User id', user, 'Exactly as the clients send it');
+  return h('form', { class: 'filters', onsubmit: go }, input, h('button', { class: 'main' }, 'Show'));
 }

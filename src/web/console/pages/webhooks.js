@@ -1,26 +1,41 @@
 /** Webhooks with their failures and dead letters. */
-import { cached, get, path } from '../api.js';
-import { failure, fill, h, name } from '../dom.js';
+import { cached, change, get, path } from '../api.js';
+import { confirm } from '../confirm.js';
+import { checkbox, failure, field, fill, h, name } from '../dom.js';
 import { ago, number, time } from '../format.js';
+import { repeat } from '../live.js';
 import { mark } from '../marks.js';
+import { secret } from '../secret.js';
 import { table } from '../table.js';
 
 /** @typedef {import('../bodies.js').Webhook} Webhook */
 /** @typedef {{ event: object, at: string, attempts: number, error: string }} Letter */
 
+const REFRESH_MS = 3000;
+
+/** Choices of events, with their types. */
+const KINDS = {
+  'users online and offline': 'user.online,user.offline',
+  'connections and their metadata': 'connection.opened,connection.closed,meta.changed',
+  gateways: 'gateway.up,gateway.down,gateway.draining,gateway.undrained',
+  topics: 'topic.joined,topic.left',
+};
+
 /** @type {import('../app.js').PageFunction} */
 export function page({ signal }) {
   const letters = h('section', { 'aria-live': 'polite' });
+  const made = h('div', { role: 'status' });
   const webhooks = table({
     caption: 'Webhooks',
     key: (/** @type {Webhook} */ row) => row.id,
     empty: 'There is no webhook.',
     columns: [
       { title: 'Webhook', cell: (row) => row.id },
-      { title: 'State', cell: state },
+      { title: 'State', narrow: 'bare', cell: state },
       { title: 'URL', kind: 'wide', cell: (row) => name(row.url) },
       { title: 'Delivered', kind: 'number', cell: (row) => number(row.delivered) },
       { title: 'Dead letters', kind: 'number', cell: (row) => (row.dead === 0 ? '0' : deadButton(row)) },
+      { title: 'Action', kind: 'action', cell: removeButton },
     ],
   });
 
@@ -41,14 +56,79 @@ export function page({ signal }) {
     );
   }
 
-  cached('v1/webhooks', signal)
-    .then(({ body }) => webhooks.show(/** @type {{ webhooks: Webhook[] }} */ (body).webhooks))
-    .catch((error) => signal.aborted || webhooks.fail(error));
-  return { title: 'Webhooks', content: [webhooks.element, letters] };
+  /** @param {Webhook} row */
+  function removeButton({ id }) {
+    const ask = () => void remove(id).then(refresh);
+    return h('button', { type: 'button', onclick: ask, 'aria-label': `Remove ${id}` }, 'Remove');
+  }
+
+  async function refresh() {
+    try {
+      const { body } = /** @type {{ body: { webhooks: Webhook[] } }} */ (await cached('v1/webhooks', signal));
+      webhooks.show(body.webhooks);
+    } catch (error) {
+      if (!signal.aborted) {
+        webhooks.fail(error);
+      }
+    }
+  }
+
+  void repeat(REFRESH_MS, signal, refresh);
+  const ask = () => void create((shown) => made.replaceChildren(shown)).then(refresh);
+  const add = h('button', { type: 'button', class: 'main', onclick: ask }, 'Create a webhook …');
+  return { title: 'Webhooks', content: [add, made, webhooks.element, letters] };
+}
+
+/** @param {(secret: HTMLElement) => void} show */
+function create(show) {
+  const url = h('input', { id: 'url', name: 'url', type: 'url', required: true, autocomplete: 'off' });
+  const kinds = Object.entries(KINDS).map(([label, value], at) =>
+    checkbox({ id: `kind-${at}`, name: 'types', value, checked: at === 0 }, label),
+  );
+  const prefix = h('input', { id: 'prefix', name: 'prefix', autocomplete: 'off', spellcheck: 'false' });
+  const grace = h('input', { id: 'grace', name: 'grace', type: 'number', min: 0, max: 300, value: 0, required: true });
+  return confirm({
+    title: 'Create a webhook',
+    effect: ['The leader posts the selected events to this URL from now on.'],
+    verb: 'Create',
+    fields: [
+      field('URL', url),
+      h('fieldset', {}, h('legend', {}, 'Events'), kinds),
+      field('User ids begin with (optional)', prefix),
+      field('Seconds until a user counts as offline', grace, 'A user who returns earlier causes no event'),
+    ],
+    run: async (form) => {
+      const types = form.getAll('types').flatMap((kind) => String(kind).split(','));
+      if (types.length === 0) {
+        throw new Error('Select at least one kind of events.');
+      }
+      const filter = { types, prefix: form.get('prefix') || null, offline_after_ms: 1000 * Number(form.get('grace')) };
+      const made = await change('POST', 'v1/webhooks', { url: form.get('url'), ...filter });
+      show(secret(`The secret that signs the requests of ${made.id}`, made.secret));
+      return null;
+    },
+  });
+}
+
+/** @param {string} id */
+function remove(id) {
+  return confirm({
+    title: `Remove the webhook ${id}?`,
+    effect: ['Its receiver gets no more events, and its dead letters are dropped. That can’t be undone.'],
+    verb: 'Remove the webhook',
+    isHarmful: true,
+    run: async () => {
+      await change('DELETE', path`v1/webhooks/${id}`);
+      return `The webhook ${id} is removed.`;
+    },
+  });
 }
 
 /** @param {Webhook} webhook */
-function state({ failing, ended }) {
+function state({ failing, ended, delivered, dead }) {
+  if (failing === null && delivered === 0) {
+    return dead === 0 ? 'nothing sent yet' : mark('bad', 'nothing accepted');
+  }
   if (failing === null) {
     return mark('good', 'delivering');
   }

@@ -58,11 +58,36 @@ const commands = {
   select: (label, option) => page.getByLabel(label, { exact: true }).selectOption(option),
   press: (key) => page.keyboard.press(key),
   type: (text) => page.keyboard.type(text),
+  /** Starts to note every text that an element has. */
+  record: (selector) =>
+    page.evaluate((selector) => {
+      const note = () => (document.body.dataset.seen += `${document.querySelector(selector)?.textContent ?? ''}\n`);
+      document.body.dataset.seen = '';
+      new MutationObserver(note).observe(document.body, { subtree: true, childList: true });
+    }, selector),
+  /** Texts that were noted, each once. */
+  recorded: () => page.evaluate(() => [...new Set(document.body.dataset.seen?.split('\n'))].filter(Boolean)),
+  /** Values of an attribute in all elements that a selector finds. */
+  attributes: (selector, name) =>
+    page.locator(selector).evaluateAll((all, name) => all.map((one) => one.getAttribute(name)), name),
   /** Texts of all elements that a selector finds. */
   texts: (selector) => page.locator(selector).allInnerTexts(),
   focused: () => page.evaluate(() => document.activeElement?.textContent || document.activeElement?.id),
   /** Columns by which the page is wider than the screen. */
   excess: () => page.evaluate(() => document.documentElement.scrollWidth - innerWidth),
+  /** Height of the first element that a selector finds, in pixels. */
+  height: (selector) =>
+    page
+      .locator(selector)
+      .first()
+      .evaluate((element) => element.getBoundingClientRect().height),
+  /** Part of an element that its children leave empty, in whole tens of percent. */
+  uncovered: (selector) =>
+    page.locator(selector).evaluate((element) => {
+      const area = (/** @type {Element} */ one) => one.clientWidth * one.clientHeight;
+      const covered = [...element.children].reduce((sum, child) => sum + area(child), 0);
+      return 10 * Math.trunc(10 * (1 - covered / area(element))) || 0;
+    }),
   /** Problems that axe-core finds, with an element for each. */
   async violations() {
     await page.evaluate(axe);

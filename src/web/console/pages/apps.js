@@ -1,0 +1,211 @@
+/** Apps with their load, settings and secrets. */
+import { appEvents, cached, change, get, path, send } from '../api.js';
+import { confirm } from '../confirm.js';
+import { checkbox, field, h, name } from '../dom.js';
+import { count, number } from '../format.js';
+import { mark } from '../marks.js';
+import { secret } from '../secret.js';
+import { table } from '../table.js';
+
+/** @typedef {import('../bodies.js').App} App */
+/** @typedef {import('../bodies.js').Stats} Stats */
+
+/** Apps whose connections are counted. Each costs one request. */
+const COUNTED = 100;
+
+/** @type {['enabled' | 'clients_without_token' | 'client_events', string][]} */
+const SWITCHES = [
+  ['enabled', 'Serve clients and services'],
+  ['clients_without_token', 'Admit clients without a token'],
+  ['client_events', 'Allow client events of Pusher'],
+];
+
+/** @type {['connections_max' | 'events_per_second', string, string][]} */
+const LIMITS = [
+  ['connections_max', 'Connections at most', 'In the whole cluster; 0: no limit'],
+  ['events_per_second', 'Events of Pusher per second', 'At each process; 0: no limit'],
+];
+
+/** @type {import('../app.js').PageFunction} */
+export function page({ signal }) {
+  const made = h('div', { role: 'status' });
+  /** @type {Map<string, Stats | null>} */
+  const loads = new Map();
+  /** @type {App[]} */
+  let all = [];
+  const apps = table({
+    caption: 'Apps',
+    key: (/** @type {App} */ app) => `${app.id} ${app.revision}`,
+    empty: 'There is no app. Without one, all clients and services belong to the default app.',
+    columns: [
+      { title: 'App', cell: ({ id }) => name(id) },
+      {
+        title: 'State',
+        narrow: 'bare',
+        cell: (app) => (app.enabled ? mark('good', 'enabled') : mark('warn', 'disabled')),
+      },
+      { title: 'Public key', kind: 'wide', cell: ({ key }) => h('code', {}, key) },
+      { title: 'Users', kind: 'number', cell: ({ id }) => number(loads.get(id)?.users) },
+      { title: 'Connections', kind: 'number', cell: (app) => load(app, loads.get(app.id)) },
+      { title: 'Action', kind: 'action', cell: (app) => (app.fixed ? 'defined in a file' : buttons(app)) },
+    ],
+  });
+
+  /** @param {typeof get | typeof fromMemory} read */
+  async function refresh(read) {
+    try {
+      all = /** @type {{ apps: App[] }} */ (await read('v1/apps', signal)).apps;
+      apps.show(all);
+      for (const { id } of all.filter(({ enabled }) => enabled).slice(0, COUNTED)) {
+        loads.set(id, await loadOf(id, signal));
+        apps.show(all);
+      }
+    } catch (error) {
+      if (!signal.aborted) {
+        apps.fail(error);
+      }
+    }
+  }
+
+  /** @param {Promise<boolean>} done */
+  async function after(done) {
+    if (await done) {
+      appEvents.dispatchEvent(new Event('changed'));
+      await refresh(get);
+    }
+  }
+
+  const show = (/** @type {App} */ app) => made.replaceChildren(secret(`The secret of ${app.id}`, app.secret ?? ''));
+
+  /** @param {App} app */
+  function buttons(app) {
+    /** @type {(verb: string, label: string, ask: () => Promise<boolean>) => HTMLElement} */
+    const button = (verb, label, ask) =>
+      h('button', { type: 'button', 'aria-label': label, onclick: () => void after(ask()) }, verb);
+    return [
+      button('Change', `Change ${app.id}`, () => update(app)),
+      button('New secret', `New secret for ${app.id}`, () => rotate(app, show)),
+      button('Remove', `Remove ${app.id}`, () => remove(app, loads.get(app.id))),
+    ];
+  }
+
+  void refresh(fromMemory);
+  const add = h(
+    'button',
+    { type: 'button', class: 'main', onclick: () => void after(create(show)) },
+    'Create an app …',
+  );
+  return { title: 'Apps', content: [add, made, apps.element] };
+}
+
+/**
+ * @param {string} path
+ * @param {AbortSignal} signal
+ */
+async function fromMemory(path, signal) {
+  return (await cached(path, signal)).body;
+}
+
+/**
+ * Totals of an app; `null` if they can't be read now.
+ *
+ * @param {string} id
+ * @param {AbortSignal} signal
+ * @returns {Promise<Stats | null>}
+ */
+function loadOf(id, signal) {
+  const read = send('GET', 'v1/stats?consistency=cached', { signal, accept: { 'Switchboard-App': id } });
+  return read.then((response) => response.json()).catch(() => null);
+}
+
+/**
+ * @param {App} app
+ * @param {Stats | null | undefined} stats
+ */
+function load({ connections_max: most }, stats) {
+  return `${number(stats?.connections)}${most > 0 ? ` of ${number(most)}` : ''}`;
+}
+
+/** @param {Partial<App>} app */
+function settingFields(app) {
+  const switches = SWITCHES.map(([id, label]) => checkbox({ id, name: id, checked: app[id] }, label));
+  const limits = LIMITS.map(([id, label, hint]) =>
+    field(label, h('input', { id, name: id, type: 'number', min: 0, required: true, value: app[id] ?? 0 }), hint),
+  );
+  return [h('fieldset', {}, h('legend', {}, 'Features'), switches), ...limits];
+}
+
+/** @param {FormData} form */
+function settingsOf(form) {
+  return Object.fromEntries([
+    ...SWITCHES.map(([id]) => [id, form.has(id)]),
+    ...LIMITS.map(([id]) => [id, Number(form.get(id))]),
+  ]);
+}
+
+/** @param {(app: App) => void} show */
+function create(show) {
+  const id = h('input', { id: 'id', name: 'id', required: true, autocomplete: 'off', spellcheck: 'false' });
+  return confirm({
+    title: 'Create an app',
+    effect: ['An app has its own users, topics, keys and webhooks.'],
+    verb: 'Create',
+    fields: [
+      field('Id', id, 'Letters, digits, “_”, “-” and “.”; it never changes'),
+      ...settingFields({ enabled: true }),
+    ],
+    run: async (form) => {
+      show(await change('POST', 'v1/apps', { id: form.get('id'), ...settingsOf(form) }));
+      return null;
+    },
+  });
+}
+
+/** @param {App} app */
+function update(app) {
+  return confirm({
+    title: `Change the app ${app.id}`,
+    effect: ['The settings apply at once. An app that is not served loses its clients.'],
+    verb: 'Save',
+    fields: settingFields(app),
+    run: async (form) => {
+      await change('PATCH', path`v1/apps/${app.id}`, settingsOf(form));
+      return `The app ${app.id} is changed.`;
+    },
+  });
+}
+
+/**
+ * @param {App} app
+ * @param {(app: App) => void} show
+ */
+function rotate({ id }, show) {
+  return confirm({
+    title: `Replace the secret of ${id}?`,
+    effect: ['The present secret stays valid for one hour. Its services need the new one by then.'],
+    verb: 'Replace the secret',
+    isHarmful: true,
+    run: async () => {
+      show(await change('POST', path`v1/apps/${id}/rotate`, {}));
+      return null;
+    },
+  });
+}
+
+/**
+ * @param {App} app
+ * @param {Stats | null | undefined} stats
+ */
+function remove({ id }, stats) {
+  const clients = stats ? count(stats.connections, 'connection') : 'connections';
+  return confirm({
+    title: `Remove the app ${id}?`,
+    effect: [`This closes its ${clients}, and removes its keys and webhooks. That can’t be undone.`],
+    verb: 'Remove the app',
+    isHarmful: true,
+    run: async () => {
+      await change('DELETE', path`v1/apps/${id}`);
+      return `The app ${id} is removed.`;
+    },
+  });
+}

@@ -1,0 +1,193 @@
+/**
+ * Findings from the results of pushes in the whole cluster.
+ *
+ * @typedef {import('./bodies.js').FailingGateway} FailingGateway
+ * @typedef {import('./bodies.js').Gateway} Gateway
+ * @typedef {import('./bodies.js').PushCounts} PushCounts
+ * @typedef {import('./bodies.js').PushStats} PushStats
+ * @typedef {import('./health.js').Finding} Finding
+ */
+import { get } from './api.js';
+import { plain } from './dom.js';
+import { count, duration, listed, number } from './format.js';
+
+/** Age up to which a failure describes the present. */
+const NOW_MS = 60_000;
+
+/** The same for an outage of the directory, which has no later success that ends it. */
+const OUTAGE_MS = 15_000;
+
+/** Missed pushes in a minute that single clients can cause by leaving. */
+const MISSED_USUALLY = 10;
+
+/** Most gateways that get a finding each. */
+const NAMED = 3;
+
+/** @type {Record<string, string>} */
+const CAUSES = {
+  unreachable: 'could not reach the gateway',
+  timeout: 'got no valid answer in time',
+  fenced: 'was refused, because the gateway has not renewed its lease',
+};
+
+/**
+ * Results of recent pushes, or the reason why they can't be read.
+ *
+ * @param {AbortSignal} signal
+ * @returns {Promise<PushStats | Error>}
+ */
+export function readPushes(signal) {
+  return get('v1/cluster/pushes', signal).catch((error) => error);
+}
+
+/**
+ * Number of pushes with one of these results.
+ *
+ * @param {PushStats} stats
+ * @param {(keyof PushCounts)[]} results
+ * @param {number} [ms] only the latest pushes
+ */
+export function total({ intervals, interval_ms: length }, results, ms = Infinity) {
+  const latest = intervals.slice(-Math.ceil(ms / length));
+  return latest.flatMap((counts) => results.map((result) => counts[result])).reduce((sum, one) => sum + one, 0);
+}
+
+/**
+ * Gateways with their state of delivery.
+ *
+ * @param {Gateway[]} gateways
+ * @param {PushStats | Error | null} stats
+ * @returns {Gateway[]}
+ */
+export function withDelivery(gateways, stats) {
+  if (stats === null || stats instanceof Error) {
+    return gateways;
+  }
+  const failing = new Map(stats.failing.map((failure) => [failure.gateway, failure]));
+  const closed = new Set(stats.without_deliver_url);
+  return gateways.map((one) => ({ ...one, failure: failing.get(one.id), takesNoPushes: closed.has(one.id) }));
+}
+
+/**
+ * Findings about gateways whose users get no pushes.
+ *
+ * @param {Gateway[]} gateways with their state of delivery
+ * @returns {Finding[]}
+ */
+export function ofDelivery(gateways) {
+  const occupied = gateways.filter(({ connections }) => connections > 0);
+  const failing = occupied
+    .flatMap((gateway) => (gateway.failure && !gateway.takesNoPushes ? [ofFailure(gateway, gateway.failure)] : []))
+    .sort((one, other) => Number(other.level === 'bad') - Number(one.level === 'bad'));
+  const [next] = failing.slice(NAMED);
+  const title = `Pushes fail at ${count(failing.length - NAMED, 'more gateway')}`;
+  const rest = next && { level: next.level, title, text: 'The list of gateways has all of them.', path: ['gateways'] };
+  const closed = occupied.filter(({ takesNoPushes }) => takesNoPushes);
+  return [...failing.slice(0, NAMED), ...(rest ? [rest] : []), ...ofClosed(closed)];
+}
+
+/**
+ * @param {Gateway} gateway
+ * @param {FailingGateway} failure
+ * @returns {Finding}
+ */
+function ofFailure({ id, connections }, { pushes, status, age_ms: age, process }) {
+  const isNow = age < NOW_MS;
+  const from = plain(process);
+  return {
+    level: isNow ? 'bad' : 'warn',
+    effect: isNow ? 'Some users can’t be reached' : 'Some users may be out of reach',
+    title: `Pushes to gateway ${plain(id)} ${isNow ? 'fail' : 'failed'}`,
+    text:
+      `${count(pushes, 'push', 'pushes')} in a row failed. The latest, ${duration(age)} ago from ${from}, ` +
+      `${CAUSES[status] ?? status}. The gateway has ${count(connections, 'connection')}.`,
+    remedy: `Look at the gateway, and check that ${from} reaches its peer address or its deliver_url.`,
+    path: ['gateways', id],
+  };
+}
+
+/**
+ * @param {Gateway[]} gateways those without a `deliver_url`
+ * @returns {Finding[]}
+ */
+function ofClosed(gateways) {
+  const [first] = gateways;
+  if (!first) {
+    return [];
+  }
+  const connections = gateways.reduce((sum, gateway) => sum + gateway.connections, 0);
+  const failures = gateways.flatMap(({ failure }) => failure ?? []);
+  const failed = failures.reduce((sum, { pushes }) => sum + pushes, 0);
+  const isNow = failures.some(({ age_ms: age }) => age < NOW_MS);
+  const names = listed(gateways.map(({ id }) => plain(id)));
+  const isOne = gateways.length === 1;
+  return [
+    {
+      level: isNow ? 'bad' : 'warn',
+      effect: isNow ? 'Some users can’t be reached' : 'Some users can’t get pushes',
+      title: `${count(connections, 'connection')} can’t get pushes`,
+      text:
+        `${isOne ? `Gateway ${names} has` : `The gateways ${names} have`} no deliver_url. ` +
+        (failed > 0
+          ? `${count(failed, 'push', 'pushes')} failed there.`
+          : 'Lookups work, and no push has gone there lately.'),
+      remedy: 'If services push to these users, open the sessions with a deliver_url.',
+      path: isOne ? ['gateways', first.id] : ['gateways'],
+    },
+  ];
+}
+
+/**
+ * Findings from the numbers of pushes.
+ *
+ * @param {PushStats} stats
+ * @returns {Finding[]}
+ */
+export function ofCounts(stats) {
+  const inMinute = (/** @type {(keyof PushCounts)[]} */ ...results) => total(stats, results, NOW_MS);
+  const [missed, failed] = [inMinute('missed'), inMinute('failed', 'unavailable')];
+  const share = (/** @type {number} */ part) =>
+    `${number(part)} of ${count(inMinute('delivered') + missed + failed, 'push', 'pushes')}`;
+  /** @type {(Finding | false)[]} */
+  const findings = [
+    total(stats, ['unavailable'], OUTAGE_MS) > 0 && {
+      level: 'bad',
+      effect: 'Some pushes fail',
+      title: 'Pushes find no answer in the directory',
+      text: 'The process that took them could not confirm where their receivers are.',
+      remedy: 'Check that every gateway and directory node reaches the leader; /readyz of each says why not.',
+    },
+    missed > MISSED_USUALLY &&
+      missed > inMinute('delivered') && {
+        level: 'warn',
+        effect: 'Most pushes don’t reach their clients',
+        title: `Clients missed ${share(missed)} in the last minute`,
+        text: 'Their gateways answer, but the clients had left, read too slowly, or did not acknowledge.',
+        remedy: 'Send a test push to such a user: its result names the reason.',
+      },
+    failed > 0 &&
+      stats.failing.length === 0 && {
+        level: 'warn',
+        title: `${share(failed)} failed in the last minute`,
+        text: 'No gateway fails now. The senders got an error or the outcome “failed” or “partial”.',
+      },
+  ];
+  return findings.filter((finding) => finding !== false);
+}
+
+/**
+ * Finding about results that are missing.
+ *
+ * @param {PushStats | Error} stats
+ * @returns {Finding[]}
+ */
+export function ofUnknown(stats) {
+  const effect = 'Not known whether everybody can be reached';
+  const title = 'Results of pushes are missing';
+  if (stats instanceof Error) {
+    return [{ level: 'warn', effect, title, text: plain(stats.message) }];
+  }
+  const text = `No report came from ${listed(stats.unknown.map(plain))}. Pushes that services send there may fail unseen.`;
+  const remedy = 'Start such a process, or upgrade it if it runs an earlier release.';
+  return stats.unknown.length === 0 ? [] : [{ level: 'warn', effect, title, text, remedy }];
+}
