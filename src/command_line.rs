@@ -137,7 +137,7 @@ pub async fn run(arguments: Vec<OsString>) -> ExitCode {
             return Exit::Usage.into();
         }
     }
-    if let Some(advice) = command_line.verb.advice().filter(|_| !roles::is_dev_gateway()) {
+    if let Some(advice) = command_line.verb.advice().filter(|_| !roles::is_dev_child()) {
         tracing::warn!("{}", names.rename(&advice));
     }
     let done = match command_line.verb {
@@ -281,7 +281,7 @@ async fn check(args: RoleArgs, of_file: &FileFlags, file: Option<&PathBuf>) -> R
             parse(arguments, file).map_err(|_| ConfigError(format!("[{name}] can't be used; see above")))?;
         let named = |ConfigError(message)| ConfigError(names.rename(&message));
         command_line.authorities().map_err(named)?;
-        if let Some(advice) = command_line.verb.advice().filter(|_| !roles::is_dev_gateway()) {
+        if let Some(advice) = command_line.verb.advice().filter(|_| !roles::is_dev_child()) {
             eprintln!("{name}: {}", names.rename(&advice));
         }
         match command_line.verb {

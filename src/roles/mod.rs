@@ -7,7 +7,7 @@ mod directory;
 mod gateway;
 mod waiting;
 
-pub use dev::{is_gateway as is_dev_gateway, run as dev};
+pub use dev::{is_child as is_dev_child, run as dev};
 pub use directory::run as directory;
 pub use gateway::run as gateway;
 

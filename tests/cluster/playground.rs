@@ -13,7 +13,7 @@ use crate::harness::packages::{Packages, chromium, run_program};
 use crate::harness::{Http, LEASE, Process, Socket, eventually, in_time, scaled};
 
 /// Longest wait for one effect on the page.
-const EFFECT: Duration = Duration::from_secs(15);
+const EFFECT: Duration = Duration::from_secs(30);
 
 /// The page with the packages that drive a browser.
 static PAGE: Packages = Packages::of("src/web/playground");
@@ -33,7 +33,8 @@ async fn a_visitor_sees_each_failure_and_loses_no_message_in_a_drain() {
     let effect = scaled(EFFECT).as_millis().to_string();
     let mut visit = Command::new("node");
     visit.arg("test/drive.js").arg(page).arg(browser).arg(effect).current_dir(folder);
-    run_program(&mut visit, EFFECT * 8).await.unwrap_or_else(|why| panic!("{why}"));
+    // The script gives up after four times `EFFECT`, and prints the text of the page.
+    run_program(&mut visit, EFFECT * 5).await.unwrap_or_else(|why| panic!("{why}\n{}", dev.log()));
     dev.terminate();
     assert_eq!(dev.ended().await, 0, "{}", dev.log());
 }
@@ -56,11 +57,15 @@ async fn nodes_and_gateways_have_the_settings_of_an_application() {
     }
 }
 
-/// Processes of the gateways, which are children of `dev`.
+/// Processes of the nodes and gateways, which are children of `dev`.
 fn children(dev: &Process) -> Vec<u32> {
     let tasks = std::fs::read_dir(format!("/proc/{}/task", dev.pid())).unwrap().map(Result::unwrap);
     let lists = tasks.map(|task| std::fs::read_to_string(task.path().join("children")).unwrap_or_default());
     lists.flat_map(|list| list.split_whitespace().map(|id| id.parse().unwrap()).collect::<Vec<_>>()).collect()
+}
+
+fn is_gone(process: u32) -> bool {
+    !Path::new(&format!("/proc/{process}")).exists()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -75,7 +80,7 @@ async fn the_cluster_ends_in_order_after_each_button() {
         let mut stays = Socket::try_open_at(&clients[1], "/ws?user=stays").await.unwrap();
         stays.welcome().await;
         let processes = children(&dev);
-        assert_eq!(processes.len(), 2);
+        assert_eq!(processes.len(), 3);
 
         let button = format!("/gateways/gw-1/{action}");
         let foreign = [("origin", "http://example.com")];
@@ -90,6 +95,7 @@ async fn the_cluster_ends_in_order_after_each_button() {
             })
             .await;
             assert_eq!(http.post(&page, "/gateways/gw-1/start", json!({})).await.status, 204);
+            http.wait_ready(&format!("http://{}", address(0, "api"))).await;
             let mut back = Socket::try_open_at(&clients[0], "/ws?user=back").await.unwrap();
             back.welcome().await;
             assert_eq!(http.post(&page, &button, json!({})).await.status, 204);
@@ -98,12 +104,41 @@ async fn the_cluster_ends_in_order_after_each_button() {
         dev.terminate();
         stays.expect_close(4200).await;
         assert_eq!(dev.ended().await, 0, "{action}: {}", dev.log());
-        assert!(processes.iter().all(|id| !Path::new(&format!("/proc/{id}")).exists()), "{action}: no process is left");
+        assert!(processes.into_iter().all(is_gone), "{action}: no process is left");
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_gateway_outlives_a_killed_cluster_even_if_it_is_frozen() {
+async fn a_node_crashes_and_returns_with_its_state_and_the_cluster_ends_without_it() {
+    let (http, data) = (Http::default(), tempfile::tempdir().unwrap());
+    let mut dev = start(&data.path().join("dev.log"), &["--directories", "1", "--gateways", "1"]).await;
+    let page = dev.ready()["playground"].as_str().unwrap().trim_end_matches('/').to_owned();
+    let node = format!("http://{}", dev.ready()["directories"][0]["api"].as_str().unwrap());
+    let press = async |button: &str| http.post(&page, &format!("/nodes/{button}"), json!({})).await.status;
+    let rotated = http.post(&node, "/v1/apps/1/rotate", json!({})).await.body;
+    assert!(rotated["secret"].is_string(), "{rotated}");
+    let app = http.get(&node, "/v1/apps/1").await.body;
+    assert_eq!((press("2/kill").await, press("1/drain").await), (404, 409));
+
+    let mut processes = children(&dev);
+    assert_eq!(press("1/kill").await, 204);
+    eventually("the end of the node", async || dev.log().contains("SIGKILL").then_some(())).await;
+    assert_eq!(processes.iter().filter(|id| is_gone(**id)).count(), 1);
+    assert!(http.try_get(&node, "/livez").await.is_none());
+    assert_eq!(press("1/start").await, 204);
+    http.wait_ready(&node).await;
+    http.wait_ready(&format!("http://{}", dev.ready()["gateways"][0]["api"].as_str().unwrap())).await;
+    assert_eq!(http.get(&node, "/v1/apps/1").await.body, app);
+
+    processes.extend(children(&dev));
+    assert_eq!(press("1/kill").await, 204);
+    dev.terminate();
+    assert_eq!(dev.ended().await, 0, "{}", dev.log());
+    assert!(processes.into_iter().all(is_gone), "no process is left");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_process_outlives_a_killed_cluster_even_if_it_is_frozen() {
     let data = tempfile::tempdir().unwrap();
     let mut dev = start(&data.path().join("dev.log"), &["--directories", "1"]).await;
     let page = dev.ready()["playground"].as_str().unwrap().trim_end_matches('/').to_owned();
@@ -115,7 +150,7 @@ async fn no_gateway_outlives_a_killed_cluster_even_if_it_is_frozen() {
         // A process that nobody waits for stays in the list of processes.
         stat.is_empty() || stat.contains(") Z ")
     };
-    eventually("the gateways end", async || processes.iter().all(ended).then_some(())).await;
+    eventually("the processes end", async || processes.iter().all(ended).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,13 +4,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use comfy_table::Table;
-use serde::Serialize;
 use serde_json::json;
 use switchboard_directory::App;
-use switchboard_node::Node;
 
 use super::app;
-use super::supervisor::GatewayHandle;
+use super::child::Listeners;
+use super::cluster::Cluster;
+use super::supervisor::ProcessHandle;
 use crate::cli::CommandError;
 use crate::roles::dev_credentials::DevCredentials;
 use crate::roles::print_line;
@@ -18,42 +18,17 @@ use crate::roles::print_line;
 /// Addresses of all listeners.
 #[derive(Debug)]
 pub(super) struct Addresses {
-    directories: Vec<Process>,
-    gateways: Vec<Process>,
+    directories: Vec<Listeners>,
+    gateways: Vec<Listeners>,
     /// Link to the playground, or the reason why there is none.
     playground: Result<String, &'static str>,
     app: Option<Arc<App>>,
 }
 
-#[derive(Debug, Serialize)]
-struct Process {
-    id: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    clients: Option<String>,
-    api: String,
-    peer: String,
-}
-
 impl Addresses {
-    pub(super) fn new(
-        nodes: &[Node],
-        gateways: &[GatewayHandle],
-        playground: Result<String, &'static str>,
-        app: Option<Arc<App>>,
-    ) -> Self {
-        let directories = (1..).zip(nodes).map(|(id, node): (u64, _)| Process {
-            id: id.to_string(),
-            clients: None,
-            api: node.api.to_string(),
-            peer: node.peer.to_string(),
-        });
-        let gateways = gateways.iter().map(|gateway| Process {
-            id: gateway.id.clone(),
-            clients: Some(gateway.addresses.clients.clone()),
-            api: gateway.addresses.api.clone(),
-            peer: gateway.addresses.peer.clone(),
-        });
-        Self { directories: directories.collect(), gateways: gateways.collect(), playground, app }
+    pub(super) fn new(cluster: &Cluster, playground: Result<String, &'static str>, app: Option<Arc<App>>) -> Self {
+        let list = |processes: &[ProcessHandle]| processes.iter().map(|process| process.addresses.clone()).collect();
+        Self { directories: list(&cluster.nodes), gateways: list(&cluster.gateways), playground, app }
     }
 
     /// Prints a table.
@@ -75,12 +50,12 @@ impl Addresses {
             None => String::from("The state is temporary; --data-dir DIR keeps it."),
         });
         print_line(&match &self.playground {
-            Ok(link) => format!("\nPlayground: {link} (two chats, and buttons that kill, freeze and drain a gateway)"),
+            Ok(link) => format!("\nPlayground: {link} (two chats, and buttons that kill gateways and nodes)"),
             Err(why) => format!("There is no playground: {why}."),
         });
         let web = if is_secure { "https" } else { "http" };
         print_line(&format!("Console: {web}://{}/", self.directories[0].api));
-        if let (Some(app), Some(Process { clients: Some(clients), .. })) = (&self.app, self.gateways.first()) {
+        if let (Some(app), Some(Listeners { clients: Some(clients), .. })) = (&self.app, self.gateways.first()) {
             print_line(&app::snippets(app, clients, is_secure));
         }
     }

@@ -1,125 +1,163 @@
-//! Live view of the cluster for one open page: its state, and each change with its moment.
+//! Live view of the cluster for one open page: its processes, its directory, and each action and
+//! change with its moment.
+//!
+//! Each source is a stream of its own, so that a directory without a majority holds up no other
+//! item. The page orders the items by their moments.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::{Stream, stream};
+use futures_util::{Stream, StreamExt, stream};
 use serde_json::{Value, json};
-use switchboard_client::{Change, ChangeKind, Error, Watch, WatchItem};
-use tokio::sync::broadcast;
+use switchboard_client::{Change, ChangeKind, Watch, WatchItem};
+use switchboard_deadline::Deadline;
 use tokio::sync::broadcast::error::RecvError;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::sync::{broadcast, watch};
+use tokio::time::{Instant, sleep};
 
+use super::chat_service::USERS;
+use super::cluster::PATIENCE_MS;
 use super::playground::Playground;
+use super::supervisor::ProcessHandle;
 
-/// Users of the two chats. Changes of other users show only in the state.
-const CHAT_USERS: [&str; 2] = ["alice", "bob"];
-
-/// Interval between two looks at the leases.
+/// Interval between two looks at a cluster in which nothing happens.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// Shortest interval between two looks, however many clients come and go.
-const LOOK_AFTER: Duration = Duration::from_millis(20);
+const LOOK_AFTER: Duration = Duration::from_millis(30);
 
 /// Maximum connections that the page lists.
 const CONNECTIONS_MAX: u32 = 100;
 
-/// View of one page.
-struct LiveView {
-    playground: Arc<Playground>,
-    watch: Watch,
-    actions: broadcast::Receiver<Value>,
-    look_at: Instant,
-}
+/// User of the lookup that the page shows. No chat has this user.
+const ABSENT_USER: &str = "carol";
 
 /// Items of the stream, without an end.
-pub(super) fn items(playground: Arc<Playground>) -> impl Stream<Item = Value> + Send {
-    let (watch, actions) = (playground.cluster.watch(), playground.actions.subscribe());
-    let view = LiveView { playground, watch, actions, look_at: Instant::now() };
-    stream::unfold(view, |mut view| async move { Some((view.next().await?, view)) })
+pub(super) async fn items(playground: Arc<Playground>) -> impl Stream<Item = Value> + Send {
+    let actions = actions(playground.actions.subscribe());
+    // The watch starts before the first item, so that it has the connections of the page.
+    let known = playground.cluster.get("/v1/connections?limit=1&consistency=cached").await;
+    let mut watch = playground.nodes.watch();
+    if let Some(revision) = known.body["revision"].as_u64() {
+        watch = watch.after(revision);
+    }
+    let (wake, woken) = watch::channel(());
+    let events = stream::select(actions.map(Some), changes(Arc::clone(&playground), watch))
+        .inspect(move |_| wake.send_replace(()))
+        .filter_map(ready);
+    let processes = looks(Arc::clone(&playground), woken.clone(), processes);
+    stream::select(events, stream::select(processes, looks(playground, woken, directory)))
 }
 
-impl LiveView {
-    async fn next(&mut self) -> Option<Value> {
+fn actions(receiver: broadcast::Receiver<Value>) -> impl Stream<Item = Value> {
+    stream::unfold(receiver, |mut receiver| async move {
         loop {
-            tokio::select! {
-                action = self.actions.recv() => match action {
-                    Ok(action) => {
-                        self.look_soon();
-                        return Some(action);
-                    }
-                    Err(RecvError::Lagged(_)) => {}
-                    Err(RecvError::Closed) => return None,
-                },
-                item = self.watch.next() => match item {
-                    Ok(WatchItem::Change(change)) => {
-                        self.look_soon();
-                        if let Some(change) = self.shown(&change) {
-                            return Some(change);
-                        }
-                    }
-                    Ok(_) => {}
-                    // The nodes have no leader yet.
-                    Err(_) => sleep(LOOK_EVERY).await,
-                },
-                () = sleep_until(self.look_at) => {
-                    let state = self.state().await;
-                    self.look_at = Instant::now() + LOOK_EVERY;
-                    return Some(state.unwrap_or_else(|error| json!({ "type": "trouble", "why": error.to_string() })));
-                }
+            match receiver.recv().await {
+                Ok(action) => return Some((action, receiver)),
+                Err(RecvError::Lagged(count)) => tracing::warn!(count, "a slow page of the playground misses actions"),
+                Err(RecvError::Closed) => return None,
             }
         }
-    }
+    })
+}
 
-    fn look_soon(&mut self) {
-        self.look_at = self.look_at.min(Instant::now() + LOOK_AFTER);
-    }
-
-    /// Change with its moment, if the page tells it.
-    fn shown(&self, change: &Change) -> Option<Value> {
-        let is_told = match &change.kind {
-            ChangeKind::ConnectionOpened | ChangeKind::ConnectionClosed => {
-                change.user.as_deref().is_some_and(|user| CHAT_USERS.contains(&user))
+/// Changes of the directory; `None` for those that the page does not tell.
+fn changes(playground: Arc<Playground>, watch: Watch) -> impl Stream<Item = Option<Value>> {
+    stream::unfold((playground, watch), |(playground, mut watch)| async move {
+        loop {
+            match watch.next().await {
+                Ok(WatchItem::Change(change)) => {
+                    return Some((shown(&change, playground.at(Instant::now())), (playground, watch)));
+                }
+                Ok(_) => {}
+                // The nodes have no leader.
+                Err(_) => sleep(LOOK_EVERY).await,
             }
-            kind => matches!(
-                kind,
-                ChangeKind::GatewayUp
-                    | ChangeKind::GatewayDown
-                    | ChangeKind::GatewayDraining
-                    | ChangeKind::GatewayUndrained
-            ),
-        };
-        is_told.then(|| {
-            json!({
-                "type": change.kind.name(), "at": self.playground.at(Instant::now()), "revision": change.revision,
-                "gateway": change.gateway, "user": change.user, "connection": change.connection,
-                "reason": change.reason,
-            })
-        })
-    }
+        }
+    })
+}
 
-    /// Processes of the gateways, with sessions and connections in the directory.
-    async fn state(&self) -> Result<Value, Error> {
-        let Playground { cluster, gateways, lease, .. } = &*self.playground;
-        let path = format!("/v1/connections?limit={CONNECTIONS_MAX}");
-        let connections = cluster.request("GET", &path, &Value::Null).await?;
-        let sessions = cluster.request("GET", "/v1/gateways", &Value::Null).await?;
-        let session = |id: &str| sessions["gateways"].as_array()?.iter().find(|session| session["id"] == id);
-        let gateways: Vec<Value> = gateways
-            .iter()
-            .map(|gateway| {
-                let status = gateway.status();
-                json!({
-                    "id": gateway.id, "url": format!("ws://{}/ws", gateway.addresses.clients),
-                    "state": status.state, "pid": status.pid, "accepts": status.obstacle.is_none(),
-                    "session": session(&gateway.id),
-                })
-            })
-            .collect();
-        Ok(json!({
-            "type": "state", "at": self.playground.at(Instant::now()),
-            "revision": connections["revision"], "lease_ms": lease.as_millis(), "gateways": gateways,
-            "connections": connections["connections"], "has_more": !connections["next_cursor"].is_null(),
-        }))
-    }
+fn shown(change: &Change, at: f64) -> Option<Value> {
+    let is_told = match &change.kind {
+        ChangeKind::ConnectionOpened | ChangeKind::ConnectionClosed => {
+            change.user.as_deref().is_some_and(|user| USERS.contains(&user))
+        }
+        kind => matches!(kind, ChangeKind::GatewayUp | ChangeKind::GatewayDown),
+    };
+    is_told.then(|| {
+        json!({
+            "type": change.kind.name(), "at": at, "revision": change.revision, "gateway": change.gateway,
+            "user": change.user, "connection": change.connection, "reason": change.reason,
+        })
+    })
+}
+
+/// Results of `look`, which also returns the pause until the next one. An event ends the pause.
+fn looks<Look: Future<Output = (Value, Duration)>>(
+    playground: Arc<Playground>,
+    woken: watch::Receiver<()>,
+    look: impl Fn(Arc<Playground>) -> Look + Copy,
+) -> impl Stream<Item = Value> {
+    stream::unfold((woken, Duration::ZERO), move |(mut woken, pause)| {
+        let playground = Arc::clone(&playground);
+        async move {
+            let _ = Deadline::after(pause).limit(woken.changed()).await;
+            sleep(LOOK_AFTER).await;
+            woken.mark_unchanged();
+            let (item, pause) = look(playground).await;
+            Some((item, (woken, pause)))
+        }
+    })
+}
+
+/// State of all processes, and the leader.
+async fn processes(playground: Arc<Playground>) -> (Value, Duration) {
+    let Playground { cluster, lease, .. } = &*playground;
+    let asked = playground.at(Instant::now());
+    let (leader, term) = cluster.leader().await.unzip();
+    let is_electing = leader.is_none() && cluster.has_majority();
+    let list = |processes: &[ProcessHandle]| processes.iter().map(process).collect::<Vec<_>>();
+    let item = json!({
+        "type": "processes", "asked": asked, "at": playground.at(Instant::now()), "lease_ms": lease.as_millis(),
+        "nodes": list(&cluster.nodes), "gateways": list(&cluster.gateways), "leader": leader, "term": term,
+    });
+    (item, if is_electing { Duration::ZERO } else { LOOK_EVERY })
+}
+
+fn process(process: &ProcessHandle) -> Value {
+    let (addresses, status) = (&process.addresses, process.status());
+    json!({
+        "id": addresses.id, "api": addresses.api, "clients": addresses.clients,
+        "state": status.state, "pid": status.pid, "is_ready": status.is_ready(),
+    })
+}
+
+/// Linearizable reads of the directory: a lookup, the sessions and the connections.
+async fn directory(playground: Arc<Playground>) -> (Value, Duration) {
+    let cluster = &playground.cluster;
+    let asked = playground.at(Instant::now());
+    let paths = [
+        format!("/v1/users/{ABSENT_USER}?timeout_ms={PATIENCE_MS}"),
+        format!("/v1/gateways?timeout_ms={PATIENCE_MS}"),
+        format!("/v1/connections?timeout_ms={PATIENCE_MS}&limit={CONNECTIONS_MAX}"),
+    ];
+    let (lookup, sessions, list) = tokio::join!(cluster.get(&paths[0]), cluster.get(&paths[1]), cluster.get(&paths[2]));
+    let contents = sessions.success().ok().zip(list.success().ok()).map(|(sessions, list)| {
+        // Read after the sessions, so that it is no older than their revision.
+        let ready = cluster.gateways.iter().filter(|gateway| gateway.status().is_ready());
+        json!({
+            "revision": sessions["revision"], "sessions": sessions["gateways"],
+            "ready": ready.map(|gateway| &gateway.addresses.id).collect::<Vec<_>>(),
+            "connections": list["connections"], "has_more": !list["next_cursor"].is_null(),
+        })
+    });
+    let item = json!({
+        "type": "directory", "asked": asked, "at": playground.at(Instant::now()), "contents": contents,
+        "lookup": {
+            "user": ABSENT_USER, "status": lookup.status.as_u16(),
+            "online": lookup.body["online"], "revision": lookup.body["revision"],
+        },
+    });
+    (item, LOOK_EVERY)
 }

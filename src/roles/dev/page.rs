@@ -8,18 +8,20 @@ use axum::routing::get;
 const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// Path, media type and text of each file.
-const FILES: [(&str, &str, &str); 12] = [
+const FILES: [(&str, &str, &str); 14] = [
     ("/", "text/html; charset=utf-8", include_str!("../../web/playground/index.html")),
     ("/style.css", "text/css; charset=utf-8", include_str!("../../web/playground/style.css")),
-    ("/icon.svg", "image/svg+xml", include_str!("../../web/playground/icon.svg")),
+    ("/icon.svg", "image/svg+xml", include_str!("../../web/console/icon.svg")),
     ("/switchboard.js", SCRIPT, include_str!("../../../clients/js/dist/switchboard.js")),
     ("/main.js", SCRIPT, include_str!("../../web/playground/main.js")),
     ("/live.js", SCRIPT, include_str!("../../web/playground/live.js")),
     ("/element.js", SCRIPT, include_str!("../../web/playground/element.js")),
     ("/chat.js", SCRIPT, include_str!("../../web/playground/chat.js")),
-    ("/gateways.js", SCRIPT, include_str!("../../web/playground/gateways.js")),
+    ("/processes.js", SCRIPT, include_str!("../../web/playground/processes.js")),
     ("/directory.js", SCRIPT, include_str!("../../web/playground/directory.js")),
     ("/story.js", SCRIPT, include_str!("../../web/playground/story.js")),
+    ("/experiments.js", SCRIPT, include_str!("../../web/playground/experiments.js")),
+    ("/spread.js", SCRIPT, include_str!("../../web/playground/spread.js")),
     ("/traffic.js", SCRIPT, include_str!("../../web/playground/traffic.js")),
 ];
 

@@ -1,5 +1,5 @@
 //! Playground: a page with two chats through the gateways of the development cluster, and buttons
-//! that kill, freeze and drain these gateways.
+//! that kill, freeze and drain these gateways, and kill directory nodes.
 //!
 //! The page and its routes have a listener of their own on a loopback address. The API of the
 //! cluster does not have them.
@@ -8,26 +8,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{DefaultBodyLimit, Path, State};
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, Method, StatusCode};
 use axum::middleware::from_fn_with_state;
 use axum::response::sse::{Event, Sse};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use futures_util::StreamExt;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use switchboard_client::{Client, Error, Push, To};
+use switchboard_client::Client;
 use switchboard_gateway as gateway;
-use switchboard_node::Node;
+use switchboard_runtime::clock;
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{ServeLimits, ShutdownToken, serve};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::supervisor::{GatewayHandle, ProcessAction};
-use super::{live_view, page, page_access};
+use super::cluster::{Cluster, WITHIN};
+use super::supervisor::{ProcessAction, ProcessHandle};
+use super::{chat_service, live_view, page, page_access};
 use crate::cli::CommandError;
 use crate::config::{DevArgs, Ports};
 use crate::roles::failed;
@@ -38,29 +39,23 @@ const PORT: u16 = 7000;
 /// Maximum size of a request body. A chat message is short.
 const BODY_MAX: usize = 16 << 10;
 
-/// Longest wait for an answer of the cluster, and for the receiver of a message. A frozen gateway
-/// gives none.
-const PATIENCE: Duration = Duration::from_secs(2);
-
 /// Actions that wait for a page that reads slowly.
 const ACTIONS_MAX: usize = 64;
 
 /// Time for the last answers when the cluster ends.
 const DRAIN: Duration = Duration::from_millis(200);
 
-/// Drain plan of the button: all clients leave at once, because there are two.
-const DRAIN_PLAN: [(&str, u64); 3] = [("rate_per_s", 0), ("jitter_ms", 0), ("deadline_ms", 15_000)];
-
 /// State behind the page.
 #[derive(Debug)]
 pub(super) struct Playground {
-    pub(super) gateways: Vec<GatewayHandle>,
-    /// Client of the directory nodes, which survive every button.
-    pub(super) cluster: Client,
-    /// Actions on gateways, for all open pages.
+    pub(super) cluster: Cluster,
+    /// Client of the directory nodes, for watches.
+    pub(super) nodes: Client,
+    /// Pressed buttons, for all open pages.
     pub(super) actions: broadcast::Sender<Value>,
     pub(super) lease: Duration,
-    began: Instant,
+    /// Start of the playground, and its time since 1970.
+    began: (Instant, Duration),
 }
 
 /// Reason why a page of this origin can't have clients at these gateways; `None` if it can.
@@ -87,22 +82,24 @@ pub(super) async fn bind(ports: Ports) -> Result<Listener, CommandError> {
 }
 
 impl Playground {
-    pub(super) fn new(nodes: &[Node], gateways: Vec<GatewayHandle>, lease: Duration) -> Result<Self, CommandError> {
-        let apis: Vec<String> = nodes.iter().map(|node| node.api.to_string()).collect();
-        let cluster = Client::builder(&apis.join(",")).wait_at_most(PATIENCE * 2).build().map_err(failed)?;
-        Ok(Self { gateways, cluster, actions: broadcast::channel(ACTIONS_MAX).0, lease, began: Instant::now() })
+    pub(super) fn new(cluster: Cluster, lease: Duration) -> Result<Self, CommandError> {
+        let apis: Vec<&str> = cluster.nodes.iter().map(|node| &*node.addresses.api).collect();
+        let nodes = Client::builder(&apis.join(",")).wait_at_most(WITHIN).build().map_err(failed)?;
+        let began = (Instant::now(), Duration::from_millis(clock::wall_ms()));
+        Ok(Self { cluster, nodes, actions: broadcast::channel(ACTIONS_MAX).0, lease, began })
     }
 
     /// Serves the page until `stop`.
     pub(super) async fn serve(self, listener: Listener, stop: CancellationToken) {
         let address = listener.address();
         let limits = ServeLimits { drain: DRAIN, process: Arc::from("playground"), ..ServeLimits::default() };
-        let sockets = self.gateways.iter().map(|gateway| format!("ws://{}", gateway.addresses.clients));
+        let clients = self.cluster.gateways.iter().filter_map(|gateway| gateway.addresses.clients.as_ref());
+        let sockets = clients.map(|address| format!("ws://{address}"));
         let policy = page::content_security_policy(&sockets.collect::<Vec<_>>());
         let routes = Router::new()
             .route("/live", get(live))
-            .route("/messages", post(say))
-            .route("/gateways/{id}/{action}", post(act))
+            .route("/messages", post(chat_service::push))
+            .route("/{role}/{id}/{action}", post(act))
             .with_state(Arc::new(self))
             .merge(page::routes(&policy))
             .layer(DefaultBodyLimit::max(BODY_MAX))
@@ -110,36 +107,49 @@ impl Playground {
         serve(listener, routes, limits, stop).await;
     }
 
-    /// Position of a moment on the time scale of the page, in milliseconds.
+    /// Position of a moment on the time scale of the page: milliseconds since 1970, by a clock that
+    /// never jumps.
     pub(super) fn at(&self, moment: Instant) -> f64 {
-        millis(moment.saturating_duration_since(self.began))
+        let (began, since_1970) = self.began;
+        (since_1970 + moment.saturating_duration_since(began)).as_secs_f64() * 1000.0
     }
 
-    /// Acts on a gateway. Returns the moment when the action took effect.
-    async fn act(&self, gateway: &GatewayHandle, action: GatewayAction) -> Result<Instant, String> {
-        let drain = format!("/v1/gateways/{}/drain", gateway.id);
-        match action {
-            GatewayAction::Kill => gateway.act(ProcessAction::Kill).await,
-            GatewayAction::Freeze => gateway.act(ProcessAction::Freeze).await,
-            GatewayAction::Drain => {
-                let began = Instant::now();
-                let plan: serde_json::Map<_, _> =
-                    DRAIN_PLAN.into_iter().map(|(name, value)| (name.to_owned(), json!(value))).collect();
-                self.cluster.request("POST", &drain, &plan).await.map_err(|error| error.to_string())?;
-                Ok(began)
+    /// Acts on a process. Returns the moment when the action took effect.
+    async fn act(&self, role: Role, process: &ProcessHandle, action: Action) -> Result<Instant, String> {
+        match (role, action) {
+            (_, Action::Kill) => process.act(ProcessAction::Kill).await,
+            (Role::Gateways, Action::Freeze) => process.act(ProcessAction::Freeze).await,
+            (Role::Gateways, Action::Drain) => {
+                // All clients leave at once, because there are two.
+                let plan = json!({ "rate_per_s": 0, "jitter_ms": 0, "deadline_ms": 15_000 });
+                self.change_drain(process, Method::POST, &plan).await
             }
-            GatewayAction::Start => {
-                self.cluster.request("DELETE", &drain, &json!({})).await.map_err(|error| error.to_string())?;
-                gateway.act(ProcessAction::Start).await
+            (Role::Gateways, Action::Start) if process.status().is_running() => {
+                self.change_drain(process, Method::DELETE, &Value::Null).await
             }
+            (_, Action::Start) => process.act(ProcessAction::Start).await,
+            (Role::Nodes, Action::Freeze | Action::Drain) => Err(String::from("a node can be killed and started")),
         }
+    }
+
+    async fn change_drain(&self, gateway: &ProcessHandle, method: Method, plan: &Value) -> Result<Instant, String> {
+        let (began, path) = (Instant::now(), format!("/v1/gateways/{}/drain", gateway.addresses.id));
+        self.cluster.request(method, &path, HeaderMap::new(), plan).await.success().map(|_| began)
     }
 }
 
-/// Button of a gateway.
-#[derive(Debug, Clone, Copy, Deserialize, serde::Serialize)]
+/// Group of processes.
+#[derive(Debug, Clone, Copy, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
-enum GatewayAction {
+enum Role {
+    Nodes,
+    Gateways,
+}
+
+/// Button of a process.
+#[derive(Debug, Clone, Copy, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Action {
     Kill,
     Freeze,
     Drain,
@@ -147,68 +157,33 @@ enum GatewayAction {
     Start,
 }
 
-/// Chat message of one user to another.
-#[derive(Debug, Deserialize)]
-struct Message {
-    from: String,
-    to: String,
-    text: String,
-    /// Number of the message in the sender's count, so that the page notices a loss.
-    number: u64,
-}
-
 async fn live(
     State(playground): State<Arc<Playground>>,
     Extension(ShutdownToken(stop)): Extension<ShutdownToken>,
 ) -> impl IntoResponse {
-    let items = live_view::items(playground).take_until(stop.cancelled_owned());
+    let items = live_view::items(playground).await.take_until(stop.cancelled_owned());
     Sse::new(items.map(|item| Event::default().json_data(item)))
 }
 
 async fn act(
     State(playground): State<Arc<Playground>>,
-    Path((id, action)): Path<(String, GatewayAction)>,
+    Path((role, id, action)): Path<(Role, String, Action)>,
 ) -> Result<StatusCode, Response> {
-    let gateway = playground.gateways.iter().find(|gateway| gateway.id == id);
-    let gateway = gateway.ok_or_else(|| refusal(StatusCode::NOT_FOUND, &format!("there is no gateway {id:?}")))?;
-    // Read before the action, because its effects can reach the page before the action does.
-    let path = format!("/v1/connections?gateway={id}");
-    let before = playground.cluster.request("GET", &path, &Value::Null).await.unwrap_or_default();
-    let connections = before.get("connections").cloned().unwrap_or_else(|| json!([]));
-    let moment = playground.act(gateway, action).await.map_err(|why| refusal(StatusCode::CONFLICT, &why))?;
-    let at = playground.at(moment);
-    // Nobody may be listening.
-    let _ = playground
-        .actions
-        .send(json!({ "type": "action", "action": action, "gateway": id, "at": at, "connections": connections }));
-    Ok(StatusCode::NO_CONTENT)
-}
-
-/// Pushes a chat message as the service behind a chat does.
-async fn say(State(playground): State<Arc<Playground>>, Json(message): Json<Message>) -> Result<Json<Value>, Response> {
-    let Message { from, to, text, number } = message;
-    let push = Push::json(&json!({ "from": from, "text": text, "number": number }));
-    let push = push.map_err(|error| refusal(StatusCode::BAD_REQUEST, &error.to_string()))?;
-    let push = push.event("chat").wait_for_reply().wait_at_most(PATIENCE);
-    let began = Instant::now();
-    let answer = playground.cluster.push(To::User(&to), &push).await;
-    let ms = millis(began.elapsed());
-    let result = match answer {
-        Ok(answer) => {
-            let gateways: Vec<_> = answer.results.iter().map(|result| &result.gateway).collect();
-            json!({ "outcome": answer.outcome, "gateways": gateways, "revision": answer.revision, "ms": ms })
-        }
-        Err(Error::Offline { as_of_revision }) => {
-            json!({ "outcome": "offline", "gateways": [], "revision": as_of_revision, "ms": ms })
-        }
-        Err(error) => json!({ "outcome": "unknown", "why": error.to_string(), "gateways": [], "ms": ms }),
+    let cluster = &playground.cluster;
+    let processes = match role {
+        Role::Nodes => &cluster.nodes,
+        Role::Gateways => &cluster.gateways,
     };
-    Ok(Json(result))
-}
-
-/// Milliseconds with one decimal place.
-fn millis(time: Duration) -> f64 {
-    (time.as_secs_f64() * 10_000.0).round() / 10.0
+    let process = processes.iter().find(|process| process.addresses.id == id);
+    let process = process.ok_or_else(|| refusal(StatusCode::NOT_FOUND, &format!("there is no process {id:?}")))?;
+    let was = process.status().state;
+    let moment = playground.act(role, process, action).await.map_err(|why| refusal(StatusCode::CONFLICT, &why))?;
+    // Nobody may be listening.
+    let _ = playground.actions.send(json!({
+        "type": "action", "at": playground.at(moment), "role": role, "id": id, "action": action, "was": was,
+        "nodes_running": cluster.nodes_running(), "nodes": cluster.nodes.len(),
+    }));
+    Ok(StatusCode::NO_CONTENT)
 }
 
 /// Answer without success, for the page to show.

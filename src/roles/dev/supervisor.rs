@@ -1,4 +1,4 @@
-//! Supervision of the gateway processes of a development cluster.
+//! Supervision of the child processes of a development cluster.
 
 use std::io;
 use std::process::Stdio;
@@ -12,7 +12,7 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-use super::gateway_process::{CLOSE, GatewayListeners, GatewayOrder, GatewayReport, ORDER, STOP};
+use super::child::{CLOSE, Listeners, ORDER, Order, Report, STOP};
 use crate::cli::CommandError;
 use crate::roles::failed;
 use crate::shutdown::Shutdown;
@@ -20,13 +20,13 @@ use crate::shutdown::Shutdown;
 /// Path of the running program.
 const OWN_PROGRAM: &str = "/proc/self/exe";
 
-/// Time after which a frozen gateway continues by itself, so that nobody has to remember it.
+/// Time after which a frozen process continues by itself, so that nobody has to remember it.
 const FREEZE_MAX: Duration = Duration::from_secs(30);
 
-/// Longest wait for a gateway that was asked to close its clients at once. It is killed then.
+/// Longest wait for a process that was asked to end at once. It is killed then.
 const CLOSE_WITHIN: Duration = Duration::from_secs(3);
 
-/// State of a gateway process.
+/// State of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum ProcessState {
@@ -37,16 +37,26 @@ pub(super) enum ProcessState {
     Ended,
 }
 
-/// State of a gateway process, with details.
+/// State of a process, with details.
 #[derive(Debug, Clone)]
-pub(super) struct GatewayStatus {
+pub(super) struct ProcessStatus {
     pub(super) state: ProcessState,
     pub(super) pid: Option<u32>,
-    /// Reason why the gateway does not accept clients.
-    pub(super) obstacle: Option<String>,
+    /// Reason why the process is not ready for traffic.
+    obstacle: Option<String>,
 }
 
-/// Action on a gateway process.
+impl ProcessStatus {
+    pub(super) fn is_running(&self) -> bool {
+        self.state == ProcessState::Running
+    }
+
+    pub(super) fn is_ready(&self) -> bool {
+        self.is_running() && self.obstacle.is_none()
+    }
+}
+
+/// Action on a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ProcessAction {
     /// Sends SIGKILL.
@@ -60,25 +70,23 @@ pub(super) enum ProcessAction {
 /// Request for an action. The answer is the moment when it took effect, or the reason against it.
 type ActionRequest = (ProcessAction, oneshot::Sender<Result<Instant, String>>);
 
-/// Access to a gateway process.
+/// Access to a process.
 #[derive(Debug, Clone)]
-pub(super) struct GatewayHandle {
-    pub(super) id: String,
-    pub(super) addresses: GatewayListeners,
-    status: watch::Receiver<GatewayStatus>,
+pub(super) struct ProcessHandle {
+    pub(super) addresses: Listeners,
+    status: watch::Receiver<ProcessStatus>,
     requests: mpsc::Sender<ActionRequest>,
 }
 
-impl GatewayHandle {
-    pub(super) fn status(&self) -> GatewayStatus {
+impl ProcessHandle {
+    pub(super) fn status(&self) -> ProcessStatus {
         self.status.borrow().clone()
     }
 
-    /// Checks whether the gateway accepts clients. A gateway that was killed on purpose is no
-    /// obstacle.
+    /// Checks whether the process is ready. One that was killed on purpose is no obstacle.
     pub(super) fn check(&self) -> Result<(), String> {
         let status = self.status.borrow();
-        status.obstacle.clone().filter(|_| status.state == ProcessState::Running).map_or(Ok(()), Err)
+        status.obstacle.clone().filter(|_| status.is_running()).map_or(Ok(()), Err)
     }
 
     /// Acts on the process. Returns the moment when the action took effect.
@@ -93,7 +101,7 @@ impl GatewayHandle {
     }
 }
 
-/// Running gateway process. Dropping it kills the process.
+/// Running process. Dropping it kills the process.
 struct RunningProcess {
     child: Child,
     requests: ChildStdin,
@@ -101,7 +109,7 @@ struct RunningProcess {
 }
 
 impl RunningProcess {
-    fn spawn(order: &GatewayOrder) -> io::Result<Self> {
+    fn spawn(order: &Order) -> io::Result<Self> {
         let mut arguments = std::env::args_os();
         let mut child = Command::new(OWN_PROGRAM)
             .arg0(arguments.next().unwrap_or_else(|| OWN_PROGRAM.into()))
@@ -120,7 +128,7 @@ impl RunningProcess {
     }
 
     /// Waits for the next report; `None` if the process has ended. Cancel-safe.
-    async fn next_report(&mut self) -> Option<GatewayReport> {
+    async fn next_report(&mut self) -> Option<Report> {
         while let Ok(Some(line)) = self.reports.next_line().await {
             if let Ok(report) = serde_json::from_str(&line) {
                 return Some(report);
@@ -129,11 +137,11 @@ impl RunningProcess {
         None
     }
 
-    async fn listening(&mut self) -> Result<GatewayListeners, String> {
+    async fn listening(&mut self) -> Result<(), String> {
         match self.next_report().await {
-            Some(GatewayReport::Listening(addresses)) => Ok(addresses),
-            Some(GatewayReport::Failed(why)) => Err(why),
-            _ => Err(format!("the process of a gateway has ended: {}", self.exit().await)),
+            Some(Report::Listening) => Ok(()),
+            Some(Report::Failed(why)) => Err(why),
+            _ => Err(format!("a process of the cluster has ended: {}", self.exit().await)),
         }
     }
 
@@ -148,38 +156,36 @@ impl RunningProcess {
     }
 }
 
-/// Supervisor of one gateway. Dropping it kills the process.
+/// Supervisor of one node or gateway. Dropping it kills the process.
 pub(super) struct Supervisor {
-    order: GatewayOrder,
+    order: Order,
     process: Option<RunningProcess>,
     thaw_at: Option<Instant>,
-    status: watch::Sender<GatewayStatus>,
+    status: watch::Sender<ProcessStatus>,
     requests: mpsc::Receiver<ActionRequest>,
 }
 
-/// Starts a gateway, and waits until it listens.
-pub(super) async fn start(order: GatewayOrder) -> Result<(GatewayHandle, Supervisor), CommandError> {
+/// Starts a process, and waits until it listens.
+pub(super) async fn start(order: Order) -> Result<(ProcessHandle, Supervisor), CommandError> {
     let mut process = RunningProcess::spawn(&order).map_err(failed)?;
-    let addresses = process.listening().await.map_err(failed)?;
-    let obstacle = Some(starting(&order.id));
-    let status = GatewayStatus { state: ProcessState::Running, pid: process.child.id(), obstacle };
+    process.listening().await.map_err(failed)?;
+    let obstacle = Some(starting(&order));
+    let status = ProcessStatus { state: ProcessState::Running, pid: process.child.id(), obstacle };
     let ((status, status_out), (requests, requests_out)) = (watch::channel(status), mpsc::channel(1));
-    let handle = GatewayHandle { id: order.id.clone(), addresses: addresses.clone(), status: status_out, requests };
-    // It has the same addresses after a restart.
-    let order = GatewayOrder { addresses, ..order };
+    let handle = ProcessHandle { addresses: order.addresses.clone(), status: status_out, requests };
     Ok((handle, Supervisor { order, process: Some(process), thaw_at: None, status, requests: requests_out }))
 }
 
 /// Obstacle until the first report of a process.
-fn starting(id: &str) -> String {
-    format!("gateway {id} starts")
+fn starting(order: &Order) -> String {
+    format!("{} starts", order.name())
 }
 
 impl Supervisor {
     /// Supervises the process until the shutdown, and then ends it.
     ///
     /// # Errors
-    /// The reason why the gateway could not go on.
+    /// The reason why the process could not go on.
     pub(super) async fn run(mut self, shutdown: Shutdown) -> Result<(), String> {
         loop {
             let (process, thaw_at) = (&mut self.process, self.thaw_at);
@@ -207,12 +213,17 @@ impl Supervisor {
         }
     }
 
-    async fn note(&mut self, report: Option<GatewayReport>) -> Result<(), String> {
+    async fn note(&mut self, report: Option<Report>) -> Result<(), String> {
         match report {
-            Some(GatewayReport::Failed(why)) => return Err(why),
-            Some(GatewayReport::Ready) => self.status.send_modify(|status| status.obstacle = None),
-            Some(GatewayReport::NotReady(why)) => self.status.send_modify(|status| status.obstacle = Some(why)),
-            Some(GatewayReport::Listening(_)) => {}
+            Some(Report::Failed(why)) => return Err(why),
+            Some(Report::Ready) => {
+                if let Some(node) = &mut self.order.node {
+                    node.was_ready = true;
+                }
+                self.status.send_modify(|status| status.obstacle = None);
+            }
+            Some(Report::NotReady(why)) => self.status.send_modify(|status| status.obstacle = Some(why)),
+            Some(Report::Listening) => {}
             None => self.ended().await?,
         }
         Ok(())
@@ -222,11 +233,11 @@ impl Supervisor {
     async fn ended(&mut self) -> Result<(), String> {
         let Some(mut process) = self.process.take() else { return Ok(()) };
         let status = process.child.wait().await.map_err(|error| error.to_string())?;
-        let id = &self.order.id;
+        let name = self.order.name();
         if status.code().is_some_and(|code| code != 0) {
-            return Err(format!("the process of gateway {id} has ended: {status}"));
+            return Err(format!("the process of {name} has ended: {status}"));
         }
-        tracing::info!(gateway = %id, %status, "the process of a gateway has ended; the playground can start it again");
+        tracing::info!(%status, "the process of {name} has ended; the playground can start it again");
         self.thaw_at = None;
         self.show(ProcessState::Ended);
         Ok(())
@@ -241,7 +252,7 @@ impl Supervisor {
         if self.status.borrow().state == ProcessState::Ended {
             self.ended().await?;
         }
-        let has_ended = || format!("gateway {} is not running", self.order.id);
+        let has_ended = || format!("{} is not running", self.order.name());
         // Read first: another thread can see the effects of the action before this one goes on.
         let began = Instant::now();
         match (action, &mut self.process) {
@@ -261,7 +272,7 @@ impl Supervisor {
                 let mut process = RunningProcess::spawn(&self.order).map_err(|error| error.to_string())?;
                 process.listening().await?;
                 self.process = Some(process);
-                self.status.send_modify(|status| status.obstacle = Some(starting(&self.order.id)));
+                self.status.send_modify(|status| status.obstacle = Some(starting(&self.order)));
                 self.show(ProcessState::Running);
             }
         }
@@ -288,7 +299,7 @@ impl Supervisor {
         let ended = async {
             let mut result = Ok(());
             while let Ok(Some(line)) = reports.next_line().await {
-                if let Ok(GatewayReport::Failed(why)) = serde_json::from_str(&line) {
+                if let Ok(Report::Failed(why)) = serde_json::from_str(&line) {
                     result = Err(why);
                 }
             }
@@ -302,9 +313,11 @@ impl Supervisor {
                 Deadline::after(CLOSE_WITHIN).limit(ended).await.unwrap_or(Ok(()))
             }
         };
-        // Without this, a process that still runs would be killed only when the runtime ends.
+        // A process ends when this pipe closes.
         drop(requests);
-        let _ = Deadline::after(CLOSE_WITHIN).limit(child.wait()).await;
+        if Deadline::after(CLOSE_WITHIN).limit(child.wait()).await.is_err() {
+            let _ = child.kill().await;
+        }
         result
     }
 }

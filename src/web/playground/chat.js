@@ -1,44 +1,102 @@
-/** Chat window of one user. */
+/** Chat window of one user. The library alone finds a gateway after a failure. */
 
-import { byId, create, duration, setText } from './element.js';
-import { send } from './live.js';
+import { byId, create, duration, messageOf, nameOf, setState, setText } from './element.js';
+import { confirmedBy, DEVICE, send } from './live.js';
 import { Switchboard } from './switchboard.js';
 
-/** Users of the two chats. */
-export const USERS = /** @type {const} */ (['alice', 'bob']);
+/** @import { Delivery } from './live.js' */
+
+/**
+ * @typedef {object} Arrival new connection of a chat, as the library reports it
+ * @property {string} user
+ * @property {string} connection
+ * @property {string} gateway
+ * @property {number} revision
+ * @property {string | undefined} former gateway of the connection before
+ * @property {boolean} missed whether the library says that pushes may be missing
+ * @property {boolean} isByPage whether the page has asked for this connection
+ *
+ * @typedef {object} ChatEvents
+ * @property {(arrival: Arrival) => void} connected
+ * @property {(number: number) => void} received called for each message in the background
+ */
 
 /** Topic whose subscribers see each other. */
 const LOBBY = 'lobby';
 
+/**
+ * Options of the library. The short heartbeat reveals a frozen gateway also while no messages flow,
+ * and a reloaded page is another device.
+ */
+const OPTIONS = { device: DEVICE, heartbeat: 1000, storage: null };
+
 /** Messages in a window. Older ones are removed. */
 const MESSAGES_MAX = 100;
 
-/** Name of a user for people. @param {string} user */
-export function nameOf(user) {
-  return user.charAt(0).toUpperCase() + user.slice(1);
+/**
+ * Result of a message in words.
+ * @param {Delivery} delivery
+ * @param {string} name name of the receiver
+ */
+function result(delivery, name) {
+  const { answer, asked, at } = delivery;
+  const [gateway] = confirmedBy(delivery);
+  if (gateway) return `delivered through ${gateway} in ${duration(at - asked)}${answer.stale ? ', stale' : ''}`;
+  if (answer.outcome === 'accepted') return `waits for ${name} to resume`;
+  if (!answer.error) return `${name} did not confirm it`;
+  if (answer.error.code === 'offline') return `${name} is offline: a fact at revision ${String(answer.as_of_revision)}`;
+  return `unknown: ${answer.error.message}`;
 }
 
 export class Chat {
-  /** Gateway of the connection; empty without one. */
-  gateway = '';
-  #number = 0;
+  /** Latest connection. @type {Arrival | undefined} */
+  #latest;
+  #isByPage = false;
+  #status = create('span', { class: 'pill', role: 'status' }, 'connecting');
+  #presence = create('p', { class: 'presence' });
+  #log = create('div', { class: 'messages', role: 'log' });
+  #other;
+  #client;
 
   /**
    * @param {string} user
    * @param {string} other user at the other end
    * @param {string[]} urls
-   * @param {(url: string) => string} choose returns a better gateway than the one that comes next
-   * @param {(number: number) => void} received called for each message in the background
+   * @param {ChatEvents} events
    */
-  constructor(user, other, urls, choose, received) {
-    this.user = user;
-    this.other = other;
-    this.status = create('span', { class: 'pill', role: 'status' }, 'connecting');
-    this.log = create('div', { class: 'messages', role: 'log', 'aria-label': `Messages of ${nameOf(user)}` });
-    this.presence = create('p', { class: 'presence' });
+  constructor(user, other, urls, events) {
+    this.#other = other;
+    this.#draw(user);
+    this.#client = new Switchboard(urls, { user, meta: { name: nameOf(user) }, ...OPTIONS });
+    this.#followConnection(user, events.connected);
+    this.#followPresence();
+    this.#client.on('push', ({ event, data }) => {
+      if (event !== 'chat') return;
+      const { text, number } = /** @type {{ text?: string, number?: number }} */ (data);
+      if (text) this.#add('theirs', text);
+      else if (number) events.received(number);
+    });
+    this.#client.connect();
+  }
+
+  /** Current connection. */
+  get connection() {
+    return this.#client.state === 'connected' ? this.#latest : undefined;
+  }
+
+  /** Connects anew, at a gateway of the library's choice. Resolves also if that takes too long. */
+  async reconnect() {
+    this.#isByPage = true;
+    this.#client.disconnect();
+    this.#client.connect();
+    await this.#client.ready().catch(() => undefined);
+  }
+
+  /** @param {string} user */
+  #draw(user) {
     const input = create('input', {
       'aria-label': `Message from ${nameOf(user)}`,
-      placeholder: `Write to ${nameOf(other)}`,
+      placeholder: `Write to ${nameOf(this.#other)}`,
       maxlength: '1000',
       autocomplete: 'off',
     });
@@ -49,100 +107,68 @@ export class Chat {
       if (text) void this.#say(text);
       input.value = '';
     });
+    this.#log.setAttribute('aria-label', `Messages of ${nameOf(user)}`);
     const title = create('h2', { id: `${user}-title` }, nameOf(user));
-    byId(user).replaceChildren(create('header', {}, title, this.status), this.presence, this.log, form);
-
-    const options = { user, meta: { name: nameOf(user) }, minReconnectDelay: 200 };
-    const Socket = class extends WebSocket {
-      /**
-       * @param {string} url
-       * @param {string | string[]} [protocols]
-       */
-      constructor(url, protocols) {
-        super(choose(url), protocols);
-      }
-    };
-    this.client = new Switchboard(urls, { ...options, WebSocket: Socket });
-    this.client.on('connected', ({ gateway }) => {
-      this.gateway = gateway;
-      this.#show('connected', `on ${gateway}`);
-    });
-    this.client.on('connecting', () => {
-      this.gateway = '';
-      setText(this.presence, `${nameOf(other)}: unknown without a connection`);
-      this.presence.classList.remove('here');
-      this.#show('connecting', 'reconnecting');
-    });
-    this.client.on('disconnected', ({ reason }) => {
-      this.gateway = '';
-      this.#show('disconnected', reason);
-    });
-    this.client.on('push', ({ event, data }) => {
-      if (event !== 'chat') return;
-      const { from, text, number } = /** @type {{ from: string, text: string, number: number }} */ (data);
-      if (text) this.#add('theirs', text, nameOf(from));
-      else received(number);
-    });
-    const lobby = this.client.subscribe(LOBBY, { presence: true });
-    lobby.on('presence', () => {
-      const isHere = [...lobby.presence.values()].some((member) => member.user === other);
-      setText(this.presence, `${nameOf(other)} is ${isHere ? 'online' : 'offline'}`);
-      this.presence.classList.toggle('here', isHere);
-    });
-    this.client.connect();
+    byId(user).replaceChildren(create('header', {}, title, this.#presence, this.#status), this.#log, form);
   }
 
-  /** Leaves the gateway, and connects to another one. */
-  reconnect() {
-    this.client.disconnect();
-    this.client.connect();
+  /**
+   * @param {string} user
+   * @param {ChatEvents['connected']} connected
+   */
+  #followConnection(user, connected) {
+    this.#client.on('connected', ({ connection, gateway, revision, missed }) => {
+      const former = this.#latest?.gateway;
+      this.#latest = { user, connection, gateway, revision, former, missed, isByPage: this.#isByPage };
+      this.#isByPage = false;
+      setState(this.#status, 'connected', `on ${gateway}`);
+      connected(this.#latest);
+    });
+    this.#client.on('connecting', () => {
+      setState(this.#status, 'connecting', this.#latest ? 'reconnecting' : 'connecting');
+    });
+    this.#client.on('disconnected', ({ reason }) => {
+      setState(this.#status, 'disconnected', reason);
+    });
+  }
+
+  #followPresence() {
+    const lobby = this.#client.subscribe(LOBBY, { presence: true });
+    const show = () => {
+      const isKnown = this.#client.state === 'connected' && lobby.members.size > 0;
+      const isHere = isKnown && lobby.members.has(this.#other);
+      setText(this.#presence, isKnown ? `${nameOf(this.#other)} is ${isHere ? 'online' : 'offline'}` : '');
+      this.#presence.classList.toggle('here', isHere);
+    };
+    lobby.on('members', show);
+    lobby.on('presence', show);
+    this.#client.on('connecting', show);
+    this.#client.on('connected', show);
   }
 
   /** @param {string} text */
   async #say(text) {
-    const result = this.#add('ours', text, 'sending');
-    this.#number += 1;
+    const note = create('small', {}, 'sending');
+    this.#add('ours', text, note);
     try {
-      const { outcome, gateways, revision, why, ms } = await send({
-        from: this.user,
-        to: this.other,
-        text,
-        number: this.#number,
-      });
-      const names = [...new Set(gateways)].join(' and ');
-      if (outcome === 'delivered' || outcome === 'partial') {
-        setText(result, `delivered through ${names} in ${duration(ms)}`);
-        return;
-      }
-      const offline = `${nameOf(this.other)} is offline: a fact at revision ${String(revision)}`;
-      setText(result, outcome === 'offline' ? offline : (why ?? `${names} did not confirm it`));
-      result.classList.add('failed');
+      const delivery = await send(this.#other, { text });
+      setText(note, result(delivery, nameOf(this.#other)));
+      note.classList.toggle('failed', !confirmedBy(delivery).length);
     } catch (error) {
-      setText(result, error instanceof Error ? error.message : String(error));
-      result.classList.add('failed');
+      setText(note, messageOf(error));
+      note.classList.add('failed');
     }
+    this.#log.scrollTop = this.#log.scrollHeight;
   }
 
   /**
-   * Adds a message, and returns the element of its note.
    * @param {'ours' | 'theirs'} side
    * @param {string} text
-   * @param {string} note
+   * @param {...Node} notes
    */
-  #add(side, text, note) {
-    const small = create('small', {}, note);
-    this.log.append(create('div', { class: side }, create('p', {}, text), small));
-    if (this.log.children.length > MESSAGES_MAX) this.log.firstElementChild?.remove();
-    this.log.scrollTop = this.log.scrollHeight;
-    return small;
-  }
-
-  /**
-   * @param {string} state
-   * @param {string} text
-   */
-  #show(state, text) {
-    this.status.dataset['state'] = state;
-    setText(this.status, text);
+  #add(side, text, ...notes) {
+    this.#log.append(create('div', { class: side }, create('p', {}, text), ...notes));
+    if (this.#log.children.length > MESSAGES_MAX) this.#log.firstElementChild?.remove();
+    this.#log.scrollTop = this.#log.scrollHeight;
   }
 }

@@ -1,64 +1,60 @@
 /**
- * Table of the directory. A removed entry of a dead gateway stays as a crossed-out line for as long
- * as a registry with a time-out would list it.
+ * Table of the directory. The entries of a dead gateway stay below it, crossed out, for as long as
+ * a registry with a timeout would list them.
  */
 
-import { byId, create, duration, setText } from './element.js';
+import { byId, create, duration, nameOf, setText } from './element.js';
 
-/** @import { Connection, State } from './live.js' */
+/** @import { Removal } from './experiments.js' */
+/** @import { Reading } from './live.js' */
 
-/** Time-out of the registry in the comparison, in milliseconds. */
+/** Timeout of the registry in the comparison, in milliseconds. */
 const REGISTRY_TIMEOUT = 30_000;
 
-export class Directory {
-  /** @type {Map<string, HTMLTableRowElement>} */
-  #rows = new Map();
+/**
+ * Replaces the rows of a part of the table, if they differ. A row of one text is a note.
+ * @param {HTMLElement} body
+ * @param {string[][]} rows
+ */
+function setRows(body, rows) {
+  const key = JSON.stringify(rows);
+  if (body.dataset['rows'] === key) return;
+  body.dataset['rows'] = key;
+  /** @param {string[]} texts */
+  const cells = (texts) => texts.map((text) => create('td', texts.length === 1 ? { colspan: '3' } : {}, text));
+  body.replaceChildren(...rows.map((texts) => create('tr', {}, ...cells(texts))));
+}
 
-  /** @param {State} state */
-  show({ connections, revision, has_more: hasMore }) {
-    setText(byId('revision'), `revision ${String(revision)}`);
-    const current = new Set(connections.map(({ id }) => id));
-    for (const [id, row] of this.#rows) {
-      if (current.has(id)) continue;
-      this.#rows.delete(id);
-      row.remove();
-    }
-    for (const connection of connections) {
-      if (!this.#rows.has(connection.id)) this.#add(connection);
-    }
-    const more = byId('more');
-    more.hidden = !hasMore;
-    setText(more, 'There are more connections than this table shows.');
-  }
+/** @param {Reading['lookup']} lookup */
+function lookupText({ user, status, online, revision }) {
+  const fact = `${online ? 'Yes' : 'No'}, a fact at revision ${String(revision)}.`;
+  return `Is ${nameOf(user)} online? ${online === null ? `Unknown: the lookup answers ${String(status)}.` : fact}`;
+}
 
-  /** @param {Connection} connection */
-  #add({ id, user, gateway }) {
-    const cells = [user, id, gateway].map((text) => create('td', {}, text));
-    const row = create('tr', {}, ...cells);
-    this.#rows.set(id, row);
-    byId('directory').append(row);
-    return row;
-  }
+/** Shows the latest reading. Without a majority the last known rows stay. @param {Reading} reading */
+export function drawDirectory({ contents, lookup }) {
+  byId('directory').classList.toggle('unknown', !contents);
+  setText(byId('revision'), contents ? `at revision ${String(contents.revision)}` : 'as last known');
+  setText(byId('lookup'), lookupText(lookup));
+  if (!contents) return;
+  const rows = contents.connections.map(({ user, id, gateway }) => [user, id, gateway]);
+  setRows(byId('connections'), rows.sort());
+  byId('more').hidden = !contents.has_more;
+}
 
-  /**
-   * Marks the entries of a dead gateway as removed.
-   * @param {Connection[]} connections
-   * @param {number} after time until they were removed
-   */
-  bury(connections, after) {
-    const end = new Date(Date.now() - after + REGISTRY_TIMEOUT);
-    for (const connection of connections) {
-      // The table may have lost the entry already.
-      const row = this.#rows.get(connection.id) ?? this.#add(connection);
-      this.#rows.delete(connection.id);
-      row.classList.add('dead');
-      const text = `gone after ${duration(after)}; a registry with a timeout of 30 s lists it until ${end.toLocaleTimeString()}`;
-      const note = create('tr', { class: 'note' }, create('td', { colspan: '3' }, text));
-      row.after(note);
-      setTimeout(() => {
-        row.remove();
-        note.remove();
-      }, end.getTime() - Date.now());
-    }
+/**
+ * Shows the entries that the latest dead gateway had.
+ * @param {Removal | undefined} removal
+ * @param {number} now
+ */
+export function drawRemoval(removal, now) {
+  const left = removal?.entries.length ? removal.since + REGISTRY_TIMEOUT - now : 0;
+  if (!removal || left <= 0) {
+    setRows(byId('removed'), []);
+    return;
   }
+  const rows = removal.entries.map(({ user, connection, gateway }) => [user ?? '', connection ?? '', gateway]);
+  const seconds = String(Math.ceil(left / 1000));
+  const comparison = `A registry with a 30 s timeout would list it ${seconds} s longer.`;
+  setRows(byId('removed'), [...rows, [`Gone after ${duration(removal.after)}. ${comparison}`]]);
 }

@@ -42,3 +42,23 @@ export function setText(element, text) {
 export function duration(ms) {
   return ms < 1000 ? `${String(Math.max(1, Math.round(ms)))} ms` : `${(ms / 1000).toFixed(1)} s`;
 }
+
+/** Name of a user for people. @param {string} user */
+export function nameOf(user) {
+  return user.charAt(0).toUpperCase() + user.slice(1);
+}
+
+/**
+ * Shows a state in a pill, whose colour follows from the state.
+ * @param {HTMLElement} pill
+ * @param {string} state
+ */
+export function setState(pill, state, text = state) {
+  pill.dataset['state'] = state;
+  setText(pill, text);
+}
+
+/** Message of something that was thrown. @param {unknown} error */
+export function messageOf(error) {
+  return error instanceof Error ? error.message : String(error);
+}

@@ -1,109 +1,109 @@
 /** Playground of `switchboard dev`. */
 
-import { Chat, USERS } from './chat.js';
-import { Directory } from './directory.js';
+import { Chat } from './chat.js';
+import { drawDirectory, drawRemoval } from './directory.js';
 import { byId, setText } from './element.js';
-import { Gateways } from './gateways.js';
 import { follow } from './live.js';
+import { Cards } from './processes.js';
+import { areCrowded } from './spread.js';
 import { Story } from './story.js';
 import { Traffic } from './traffic.js';
 
-/** @import { Item } from './live.js' */
+/** @import { ChatEvents } from './chat.js' */
+/** @import { Contents, Item, Processes } from './live.js' */
+
+/** Interval between two drawings of the story and the counters, in milliseconds. */
+const DRAW_EVERY = 150;
+
+const ADVICE = 'Start it with: switchboard dev --gateways 2';
+const SILENT = 'switchboard dev does not answer. This page continues when it runs again.';
 
 const notice = byId('notice');
-const directory = new Directory();
+const cards = new Cards(tell);
+const story = new Story();
 const traffic = new Traffic();
-const story = new Story(directory, traffic);
-const gateways = new Gateways(tell);
 
 /** @type {Chat[]} */
 let chats = [];
 
-/** Address of each gateway. @type {Map<string, string>} */
-let urls = new Map();
+/** @type {Processes | undefined} */
+let processes;
 
-/** Addresses of the gateways that the directory knows, without drained ones. @type {Set<string>} */
-let usable = new Set();
+/** Contents of the directory; `null` while they are unknown. @type {Contents | null} */
+let contents = null;
 
-/** Whether the notice disappears when the cluster answers again. */
-let isPassing = false;
+let isSpreading = false;
+let isTalking = false;
 
-/**
- * Shows a problem, or none.
- * @param {string} text
- */
+/** Shows a problem, or none. @param {string} text */
 function tell(text) {
-  isPassing = false;
   notice.hidden = !text;
   setText(notice, text);
 }
 
-/** Shows a problem until the cluster answers again. @param {string} text */
-function tellForNow(text) {
-  if (!notice.hidden && !isPassing) return;
-  tell(text);
-  isPassing = true;
-}
-
-/**
- * Returns the choice of a gateway, as a service makes it that asks the directory: the preferred one
- * at first, and later any that the directory knows.
- * @param {string} preferred
- */
-function choice(preferred) {
-  let isFirst = true;
-  return (/** @type {string} */ next) => {
-    const wanted = isFirst ? preferred : next;
-    isFirst = false;
-    return usable.has(wanted) ? wanted : ([...usable][0] ?? next);
-  };
-}
-
-/** Opens the chats. @param {string[]} urls */
-function open(urls) {
-  const [first, second = first] = urls;
-  if (!first || !second) {
-    tell('This cluster has no gateway, so nobody can connect. Start it with: switchboard dev --gateways 2');
+/** Opens the chats. @param {Processes} processes */
+function open({ gateways }) {
+  const urls = gateways.map(({ clients }) => `ws://${clients ?? ''}/ws`);
+  if (!urls.length) {
+    tell(`This cluster has no gateway, so nobody can connect. ${ADVICE}`);
     return;
   }
-  if (first === second) {
-    tell('This cluster has one gateway, so its clients can go nowhere else. Start it with: switchboard dev --gateways 2');
-  }
-  /** @param {string} user */
-  const received = (user) => (/** @type {number} */ number) => {
-    traffic.note(user, number);
+  if (urls.length === 1) tell(`This cluster has one gateway, so its clients can go nowhere else. ${ADVICE}`);
+  /** @type {ChatEvents} */
+  const events = {
+    connected(arrival) {
+      story.arrived(arrival);
+      if (isTalking || !chats.every((chat) => chat.connection)) return;
+      isTalking = true;
+      traffic.start(['alice', 'bob']);
+    },
+    received(number) {
+      traffic.received(number);
+    },
   };
-  const [alice, bob] = USERS;
-  chats = [
-    new Chat(alice, bob, urls, choice(first), received(alice)),
-    new Chat(bob, alice, urls, choice(second), received(bob)),
-  ];
+  chats = [new Chat('alice', 'bob', urls, events), new Chat('bob', 'alice', urls, events)];
+}
+
+/** Reconnects Bob while both chats share a gateway without need. */
+async function spread() {
+  const isDue = () => contents && areCrowded(chats, contents);
+  if (isSpreading || !isDue()) return;
+  isSpreading = true;
+  await traffic.holdFor(async () => {
+    if (isDue()) await chats[1]?.reconnect();
+  });
+  isSpreading = false;
+}
+
+/** Points the links to a process that runs. @param {Processes} processes */
+function link({ nodes, gateways }) {
+  const api = [...nodes, ...gateways].find(({ state }) => state === 'running')?.api;
+  if (!api) return;
+  byId('console').setAttribute('href', `http://${api}/`);
+  byId('openapi').setAttribute('href', `http://${api}/v1/openapi.json`);
 }
 
 /** @param {Item} item */
 function show(item) {
-  if (item.type === 'state') {
-    if (isPassing) tell('');
-    usable = new Set(item.gateways.filter(({ session }) => session && !session.draining).map(({ url }) => url));
-    urls = new Map(item.gateways.map(({ id, url }) => [id, url]));
-    if (!chats.length) open([...urls.values()]);
-    gateways.show(item);
-    directory.show(item);
-  } else if (item.type === 'action') {
-    story.began(item);
-  } else if (item.type === 'trouble') {
-    tellForNow(`The directory does not answer: ${item.why}`);
-  } else {
-    story.changed(item);
-    if (item.type === 'gateway.down') {
-      usable.delete(urls.get(item.gateway) ?? '');
-      // The socket of a frozen gateway looks open. An application that watches the directory can
-      // tell its clients; without that, they notice the missing heartbeats later.
-      for (const chat of chats) if (chat.gateway === item.gateway) chat.reconnect();
-    }
+  if (notice.textContent === SILENT) tell('');
+  story.note(item);
+  if (item.type === 'processes') {
+    processes = item;
+    link(item);
+    if (!chats.length) open(item);
+  } else if (item.type === 'directory') {
+    contents = item.contents;
+    drawDirectory(item);
+    void spread();
   }
+  if (processes) cards.draw(processes, contents);
 }
 
 follow(show, () => {
-  tellForNow('switchboard dev does not answer. This page continues when it runs again.');
+  tell(SILENT);
 });
+setInterval(() => {
+  traffic.draw();
+  story.draw(traffic.messages);
+  drawRemoval(story.removal, story.now);
+}, DRAW_EVERY);

@@ -1,12 +1,17 @@
 /**
  * Uses the playground like a visitor, in a headless browser.
  *
- * `node drive.js PAGE BROWSER TIMEOUT_MS [FOLDER]` ends with status 0 if everything works. With a
- * folder it saves screenshots there.
+ * `node drive.js PAGE BROWSER TIMEOUT_MS [FOLDER]` ends with status 0 if everything works, and
+ * prints the text of the page otherwise. With a folder it saves screenshots there.
+ *
+ * The machine may pause anywhere. So each step waits for a state that lasts, and takes the places
+ * of users and leader from the page.
  */
 
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { createServer } from 'node:http';
+import { setTimeout } from 'node:timers/promises';
 
 import { chromium } from 'playwright-core';
 
@@ -24,7 +29,7 @@ const browser = await chromium.launch({
     '--disable-quic',
   ],
 });
-const page = await browser.newPage({ viewport: { width: 1280, height: 860 } });
+const page = await browser.newPage({ viewport: { width: 1366, height: 768 } });
 page.setDefaultTimeout(timeout);
 
 /** Errors and violations of the security policy. @type {string[]} */
@@ -35,18 +40,16 @@ page.on('console', (message) => {
   if (message.type() === 'error' && !message.text().startsWith('WebSocket connection to')) errors.push(message.text());
 });
 
+/** Latest experiment of the story. */
+const LATEST = '#story section:last-child';
+
 /** @param {string} name */
 async function picture(name) {
-  if (screenshots) await page.screenshot({ path: `${screenshots}/${name}.png`, fullPage: true });
-}
-
-/**
- * Presses a button of a gateway with the keyboard.
- * @param {string} gateway
- * @param {string} button
- */
-async function press(gateway, button) {
-  await page.getByRole('button', { name: `${button} ${gateway}` }).press('Enter');
+  if (!screenshots) return;
+  for (const colorScheme of /** @type {const} */ (['dark', 'light'])) {
+    await page.emulateMedia({ colorScheme });
+    await page.screenshot({ path: `${screenshots}/${name}-${colorScheme}.png`, fullPage: true });
+  }
 }
 
 /**
@@ -58,94 +61,185 @@ async function shows(selector, text) {
   await page.locator(selector, { hasText: text }).first().waitFor();
 }
 
+/** Presses a button with the keyboard, as soon as it works. @param {string} name */
+async function press(name) {
+  await page.getByRole('button', { name, exact: true, disabled: false }).press('Enter');
+}
+
 /**
- * Waits until both users are on this gateway, and the directory lists nobody elsewhere.
- * @param {string} gateway
+ * Waits until the table lists both chats where they are, and returns the gateway of Alice.
+ * @param {string} [shunned] gateway that neither uses; without one, they use different gateways
  */
-async function bothOn(gateway) {
-  await shows('#alice .pill', `on ${gateway}`);
-  await shows('#bob .pill', `on ${gateway}`);
-  await page.waitForFunction((expected) => {
-    const rows = [...document.querySelectorAll('#directory tr:not(.dead, .note)')];
-    return rows.length === 2 && rows.every((row) => row.lastElementChild?.textContent === expected);
-  }, gateway);
+async function settled(shunned) {
+  const found = await page.waitForFunction((without) => {
+    const table = [...document.querySelectorAll('#connections tr')];
+    const [alice, bob] = ['alice', 'bob'].map((user) => {
+      const gateway = /^on (.*)/.exec(document.querySelector(`#${user} .pill`)?.textContent ?? '')?.[1];
+      const rows = table.filter((row) => row.firstChild?.textContent === user);
+      return rows.length && rows.every((row) => row.lastChild?.textContent === gateway) ? gateway : undefined;
+    });
+    return alice && bob && (without ? alice !== without && bob !== without : alice !== bob) ? alice : '';
+  }, shunned);
+  return found.jsonValue();
 }
 
-/** Ends the action on a gateway, and waits until it takes clients. @param {string} gateway */
-async function startAgain(gateway) {
-  await press(gateway, 'Start');
-  await shows(`#gateway-${gateway} .pill`, 'running');
+/**
+ * Writes a message, and waits for its arrival.
+ * @param {string} from
+ * @param {string} to
+ * @param {string} text
+ */
+async function write(from, to, text) {
+  await page.getByLabel(`Message from ${from}`).fill(text);
+  await page.keyboard.press('Enter');
+  await shows(`#${to} .theirs`, text);
 }
 
-await page.goto(url);
-await shows('#alice .pill', 'on gw-1');
-await shows('#bob .pill', 'on gw-2');
-await shows('#alice .presence', 'Bob is online');
+/** Asserts that these elements are in the window. @param {string[]} selectors */
+async function assertOnScreen(...selectors) {
+  const outside = await page.evaluate((all) => {
+    const fits = (/** @type {Element} */ element) => {
+      const { top, bottom, right } = element.getBoundingClientRect();
+      return top >= 0 && bottom <= innerHeight && right <= innerWidth;
+    };
+    scrollTo(0, 0);
+    return all.filter((selector) => ![document.querySelector(selector)].every((found) => found && fits(found)));
+  }, selectors);
+  assert.deepEqual(outside, []);
+}
 
-const text = '<img src=x onerror=alert(1)> & "hello"';
-await page.getByLabel('Message from Alice').fill(text);
-await page.keyboard.press('Enter');
-await shows('#bob .theirs', text);
-await shows('#alice .ours', 'delivered through gw-2');
-await picture('healthy');
+async function chat() {
+  await page.goto(url);
+  await settled();
+  await shows('#alice .presence', 'Bob is online');
+  await write('Alice', 'bob', screenshots ? 'Hello, Bob.' : '<img src=x onerror=alert(1)> & "héllo"');
+  await shows('#alice .ours', /delivered through gw-\d|did not confirm/);
+  if (screenshots) await write('Bob', 'alice', 'Hello. I will kill your gateway now.');
+  await shows('#arrived', /\d\d/);
+  await shows('#undelivered', /^0$/);
+  await picture('healthy');
+}
 
-await press('gw-1', 'Kill');
-await shows('#story', /The directory noticed: the entry of Alice left every lookup/);
-await shows('#story', 'Alice is back, on gw-2.');
-await bothOn('gw-2');
-await shows('#directory .note', 'a registry with a timeout of 30 s lists it until');
-await picture('killed');
-await startAgain('gw-1');
+/**
+ * Presses a button of Alice's gateway, and waits until nobody is there. Returns that gateway.
+ * @param {string} button
+ * @param {string} condition
+ */
+async function breakGateway(button, condition) {
+  const gateway = await settled();
+  await press(`${button} ${gateway}`);
+  await shows(`#gateway-${gateway} .pill`, condition);
+  await shows(LATEST, `${gateway} is ${condition}`);
+  await settled(gateway);
+  return gateway;
+}
 
-const arrived = async () => Number.parseInt((await page.locator('#traffic').textContent()) ?? '', 10);
-const before = await arrived();
-await press('gw-2', 'Drain');
-await bothOn('gw-1');
-await shows('#story', /\d+ messages arrived during the move, none was lost/);
-assert.ok((await arrived()) > before, 'messages flow');
-await picture('drained');
-await startAgain('gw-2');
+/** Ends the action on a gateway, and waits until the chats are spread. @param {string} gateway */
+async function repair(gateway) {
+  // A frozen gateway may have woken up by itself, which disables the button.
+  await page.getByRole('button', { name: `Start ${gateway}` }).press('Enter');
+  await settled();
+}
 
-await press('gw-1', 'Freeze');
-await shows('#gateway-gw-1 .pill', 'frozen');
-await shows('#story', /The lease ran out: the entries of Alice and Bob left every lookup/);
-await bothOn('gw-2');
-await picture('frozen');
-await startAgain('gw-1');
-await bothOn('gw-2');
-await shows('#traffic', ', 0 lost');
+async function kill() {
+  const gateway = await breakGateway('Kill', 'killed');
+  await shows(LATEST, /Lookups no longer find \w+/);
+  await shows('#removed', 'A registry with a 30 s timeout');
+  await shows(LATEST, /is back, on gw-\d\. The library reports that pushes may be missing.*Messages meanwhile/);
+  if (screenshots) await write('Alice', 'bob', 'Still here.');
+  await picture('killed');
+  await repair(gateway);
+  await shows(LATEST, /The page moves Bob|is back, on|has resumed on/);
+}
 
-if (screenshots) {
-  await page.emulateMedia({ colorScheme: 'dark' });
-  await picture('dark');
+async function drain() {
+  const gateway = await breakGateway('Drain', 'drained');
+  await shows(LATEST, /(has resumed|is back,) on gw-\d.*: [1-9]\d*\sarrived, 0\sundelivered, 0\slost/);
+  await repair(gateway);
+}
+
+async function freeze() {
+  const gateway = await breakGateway('Freeze', 'frozen');
+  await shows(LATEST, 'The lease runs out');
+  await shows(LATEST, /is back, on gw-\d/);
+  await picture('frozen');
+  await repair(gateway);
+}
+
+/** Kills the leader. Returns its name. */
+async function killLeader() {
+  const name = await page.locator('article:has([data-state=leader]) h3').innerText();
+  await press(`Kill ${name}`);
+  await shows(LATEST, new RegExp(`^${name}\\b.* is killed`, 'i'));
+  await shows(`#${name.replace(' ', '-')} .pill`, 'killed');
+  return name;
+}
+
+async function loseNodes() {
+  const first = await killLeader();
+  // A pause can cause an election just before the kill, which then hits a follower.
+  await shows(LATEST, /(the leader.*The others elect node \d, in term|^Node \d is killed).*Lookups go on/);
+  await picture('elected');
+  await killLeader();
+  await shows(LATEST, /No majority.*Lookups answer 50\d/);
+  await shows(LATEST, 'Their answers say "stale":true');
+  await shows('#lookup', 'Unknown');
+  await picture('no-majority');
+  await press(`Start ${first}`);
+  await shows(LATEST, 'Lookups are exact again');
+  await shows(LATEST, 'has caught up');
+  await shows('#lookup', 'No, a fact at revision');
+}
+
+async function lookAround() {
+  await settled();
+  await shows('#lost', /^0$/);
+  await assertOnScreen('#lost', '#connections', '#nodes', '#bob form');
+  const target = (await page.getByRole('link', { name: 'Console' }).getAttribute('href')) ?? '';
+  assert.match(await (await fetch(target)).text(), /console\/app\.js/);
   await page.setViewportSize({ width: 390, height: 844 });
+  await assertOnScreen('#alice', '#bob', '#lost');
   await picture('phone');
 }
 
-// Another page tries to press a button.
-const other = createServer((_, response) => {
-  response.setHeader('Content-Type', 'text/html').end('<!doctype html><link rel="icon" href="data:,">');
-});
-await new Promise((resolve) => {
-  other.listen(0, '127.0.0.1', () => {
-    resolve(undefined);
+/** Lets another page try to press a button. */
+async function pressFromElsewhere() {
+  const other = createServer((_, response) => {
+    response.setHeader('Content-Type', 'text/html').end('<!doctype html><link rel="icon" href="data:,">');
   });
-});
-const address = other.address();
-assert.ok(address && typeof address === 'object');
-const foreign = await browser.newPage();
-await foreign.goto(`http://127.0.0.1:${String(address.port)}/`);
-const attempts = await foreign.evaluate(async (target) => {
-  /** @param {RequestInit} options */
-  const attempt = async (options) => {
-    const response = await fetch(target, { method: 'POST', body: '{}', ...options }).catch(() => undefined);
-    return response?.ok ?? false;
-  };
-  return [await attempt({}), await attempt({ headers: { 'Content-Type': 'application/json' } })];
-}, `${url}gateways/gw-2/kill`);
-assert.deepEqual(attempts, [false, false]);
-await bothOn('gw-2');
-other.close();
+  await once(other.listen(0, '127.0.0.1'), 'listening');
+  const address = other.address();
+  assert.ok(address && typeof address === 'object');
+  const foreign = await browser.newPage();
+  await foreign.goto(`http://127.0.0.1:${String(address.port)}/`, { timeout });
+  const attempts = await foreign.evaluate(async (target) => {
+    /** @param {RequestInit} options */
+    const attempt = async (options) => {
+      const response = await fetch(target, { method: 'POST', body: '{}', ...options }).catch(() => undefined);
+      return response?.ok ?? false;
+    };
+    return [await attempt({}), await attempt({ headers: { 'Content-Type': 'application/json' } })];
+  }, `${url}gateways/gw-2/kill`);
+  assert.deepEqual(attempts, [false, false]);
+  await settled();
+  await shows('#gateway-gw-2 .pill', 'running');
+}
 
-assert.deepEqual(errors, []);
-await browser.close();
+async function visit() {
+  for (const step of [chat, kill, drain, freeze, loseNodes, lookAround, pressFromElsewhere]) {
+    console.log(`${(performance.now() / 1000).toFixed(1)} s: ${step.name}`);
+    await step();
+  }
+  assert.deepEqual(errors, []);
+}
+
+try {
+  await Promise.race([visit(), setTimeout(4 * timeout).then(() => assert.fail('the visit takes too long'))]);
+} catch (error) {
+  process.exitCode = 1;
+  console.error(error, '\nErrors of the page:', errors);
+  console.error(`Text of the page:\n${await page.locator('body').innerText()}`);
+} finally {
+  await browser.close();
+  process.exit();
+}
