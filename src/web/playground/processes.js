@@ -31,13 +31,13 @@ function hasMajority({ nodes }) {
 
 /**
  * @param {Process} gateway
- * @param {Session | undefined} session
+ * @param {boolean} isDrained
  * @param {Processes} processes
  */
-function gatewayCondition({ state, is_ready: isReady }, session, processes) {
+function gatewayCondition({ state, is_ready: isReady }, isDrained, processes) {
   if (state !== 'running') return state === 'ended' ? 'killed' : state;
   if (!hasMajority(processes)) return 'no new clients';
-  if (session?.draining) return 'drained';
+  if (isDrained) return 'drained';
   return isReady ? 'running' : 'not ready';
 }
 
@@ -114,6 +114,8 @@ class Card {
 export class Cards {
   /** @type {Map<string, Card>} */
   #cards = new Map();
+  /** Sessions as last known. A drain outlasts a moment without a majority. @type {Session[]} */
+  #sessions = [];
 
   /** @param {(why: string) => void} report shows why a button had no effect, or nothing */
   constructor(report) {
@@ -127,10 +129,12 @@ export class Cards {
   draw(processes, contents) {
     /** @param {Process} process */
     const pid = ({ pid, state }) => (state === 'ended' ? 'no process' : `pid ${String(pid)}`);
+    this.#sessions = contents?.sessions ?? this.#sessions;
     for (const gateway of processes.gateways) {
       const card = this.#card('gateways', gateway.id);
       const session = contents?.sessions.find(({ id }) => id === gateway.id);
-      card.show(gatewayCondition(gateway, session, processes), [pid(gateway), leaseText(session, contents)]);
+      const isDrained = this.#sessions.some(({ id, draining }) => id === gateway.id && draining);
+      card.show(gatewayCondition(gateway, isDrained, processes), [pid(gateway), leaseText(session, contents)]);
       card.lease.max = processes.lease_ms;
       card.lease.value = session?.lease_remaining_ms ?? 0;
     }

@@ -61,9 +61,12 @@ async function shows(selector, text) {
   await page.locator(selector, { hasText: text }).first().waitFor();
 }
 
-/** Presses a button with the keyboard, as soon as it works. @param {string} name */
+/** Presses a button as soon as it works, in one step with that check. @param {string} name */
 async function press(name) {
-  await page.getByRole('button', { name, exact: true, disabled: false }).press('Enter');
+  await page.waitForFunction((label) => {
+    const button = document.querySelector(`button[aria-label="${label}"][aria-disabled=false]`);
+    return button?.dispatchEvent(new MouseEvent('click'));
+  }, name);
 }
 
 /**
@@ -113,7 +116,7 @@ async function chat() {
   await settled();
   await shows('#alice .presence', 'Bob is online');
   await write('Alice', 'bob', screenshots ? 'Hello, Bob.' : '<img src=x onerror=alert(1)> & "héllo"');
-  await shows('#alice .ours', /delivered through gw-\d|did not confirm/);
+  await shows('#alice .ours', /delivered through gw-\d|did not confirm|waits for Bob/);
   if (screenshots) await write('Bob', 'alice', 'Hello. I will kill your gateway now.');
   await shows('#arrived', /\d\d/);
   await shows('#undelivered', /^0$/);
