@@ -266,7 +266,7 @@ const NODE_ARROWS: [(&str, &[&str]); 23] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 11] = [
+const PUSH_ARROWS: [(&str, &[&str]); 12] = [
     ("view", &[]),
     ("listeners", &["view"]),
     ("key", &[]),
@@ -278,6 +278,7 @@ const PUSH_ARROWS: [(&str, &[&str]); 11] = [
     ("router", &["attempt", "deliver_url", "key", "links", "order", "parcel", "view"]),
     ("broadcast", &["deliver_url", "key", "order", "router", "view"]),
     ("detached", &["attempt", "key", "order", "router", "view"]),
+    ("tally", &["order", "router", "view"]),
 ];
 
 /// Parts of `raft/` that each part may import, in the same order.
