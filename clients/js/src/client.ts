@@ -195,7 +195,7 @@ export class Switchboard extends Emitter<ClientEvents> {
   /** @internal */
   _lost(state: State, event: ClosedEvent, isQuiet?: unknown): void {
     this._state = state;
-    this._topics._lost();
+    this._topics._lost(state === DISCONNECTED);
     this._users._use();
     if (state === DISCONNECTED) {
       this._ignoreWake();

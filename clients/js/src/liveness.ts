@@ -50,7 +50,7 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
   let askedAt = 0;
   /** Whether the connection ends if the probe stays unanswered. */
   let isDecisive = false;
-  let isSuspect = false;
+  let phase: 'listening' | 'probing' | 'suspect' = 'listening';
   /** Ends the wait for the next frame, or for the answer to a probe. */
   let stopWait = nothing;
   let stopVerdict = nothing;
@@ -62,16 +62,19 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
   };
 
   const awaitAnswer = (): void => {
+    phase = 'probing';
     ask();
     stopWait();
     stopWait = after(Math.max(ANSWER_MS * network._patience, 2 * network._latencyMs), () => {
-      owner._suspect((isSuspect = true));
+      phase = 'suspect';
+      owner._suspect(true);
     });
   };
 
   const awaitFrame = (): void => {
     const dueMs = heartbeatMs + PING_SLACK_MS;
-    const limitMs = Math.min(dueMs, streak < STREAM_PUSHES ? dueMs : STREAM_GAP_MS) * network._patience;
+    const limitMs = (streak < STREAM_PUSHES ? dueMs : Math.min(dueMs, STREAM_GAP_MS)) * network._patience;
+    phase = 'listening';
     stopWait();
     stopWait = after(limitMs, awaitAnswer);
   };
@@ -89,7 +92,7 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
   const probe = (): void => {
     if (isDecisive) return;
     isDecisive = true;
-    if (!isSuspect) awaitAnswer();
+    if (phase === 'listening') awaitAnswer();
     awaitVerdict();
   };
 
@@ -119,7 +122,7 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
         isDecisive = false;
         stopVerdict();
       }
-      if (isSuspect) owner._suspect((isSuspect = false));
+      if (phase === 'suspect') owner._suspect(false);
       if (isDecisive) {
         // The frame may come from a buffer that was filled before the connection was lost.
         awaitAnswer();

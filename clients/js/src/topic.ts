@@ -53,9 +53,7 @@ export class Topic implements Registration {
     }
     const handle = new Subscription(this);
     this._handles += 1;
-    soon(() => {
-      this._introduce(handle);
-    });
+    this._introduce(handle);
     return handle;
   }
 
@@ -100,14 +98,15 @@ export class Topic implements Registration {
   /** Tells a new handle what happened before it. Listeners of older handles know that. */
   private _introduce(handle: Subscription): void {
     const { _connections: connections, _members: members, _count: count } = this._presence;
-    const others = [...this._listening].filter((other) => other !== handle);
-    const tell = <Name extends keyof SubscriptionEvents>(event: Name, value: SubscriptionEvents[Name]): void => {
-      if (handle.state === 'unsubscribed') return;
-      handle._emit(event, value, new Set(others.flatMap((other) => other._listenersOf(event))));
+    const tell = <Name extends keyof SubscriptionEvents>(event: Name, value: () => SubscriptionEvents[Name]): void => {
+      soon(() => {
+        if (handle.state === 'unsubscribed' || !this._listening.has(handle)) return;
+        const older = [...this._listening].slice(0, [...this._listening].indexOf(handle));
+        handle._emit(event, value(), new Set(older.flatMap((other) => other._listenersOf(event))));
+      });
     };
-    if (!this._listening.has(handle)) return;
-    if (handle._since <= this._confirmations) tell('subscribed', { resumed: false, missed: false });
-    if (count !== undefined) tell('presence', { joins: Object.fromEntries(connections), leaves: {}, count });
-    if (members.size) tell('members', { joins: [...members.values()], leaves: [] });
+    if (this._state === 'subscribed') tell('subscribed', () => ({ resumed: false, missed: false }));
+    if (count !== undefined) tell('presence', () => ({ joins: Object.fromEntries(connections), leaves: {}, count }));
+    if (members.size) tell('members', () => ({ joins: [...members.values()], leaves: [] }));
   }
 }

@@ -19,7 +19,8 @@ export interface Topics {
   _greeting(): string[];
   /** With `awaitsDecisions`, the gateway is going to repeat the decisions of services. */
   _welcomed(link: Link, arrival: Arrival, awaitsDecisions: boolean): void;
-  _lost(): void;
+  /** With `isFinal`, another user may log in before the next connection. */
+  _lost(isFinal: boolean): void;
   /** Reports a gap on an open connection. */
   _rebound(): void;
   _push(delivery: Delivery): void;
@@ -96,6 +97,12 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     for (const delivery of backlog) owner._deliver(delivery);
   };
 
+  const endParking = (): void => {
+    stopParking();
+    hasLostAll = false;
+    for (const topic of [...parked.values()]) unpark(topic);
+  };
+
   const restore = (restored: SavedTopic[] | null): void => {
     hasLostAll = !restored;
     for (const topic of wanted.values()) topic._isConfirmed = hasLostAll;
@@ -110,10 +117,7 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
         flush(topic);
       });
     }
-    stopParking = after(RESTORE_MS, () => {
-      hasLostAll = false;
-      for (const topic of [...parked.values()]) unpark(topic);
-    });
+    stopParking = after(RESTORE_MS, endParking);
   };
 
   /** Forgets what belongs to the user. */
@@ -178,10 +182,11 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
       if (awaitsDecisions) link._request(PROBE, timeoutMs).then(proceed, proceed);
       else soon(proceed);
     },
-    _lost() {
+    _lost(isFinal) {
       current = undefined;
       registrations._use();
       for (const topic of wanted.values()) topic._state = 'subscribing';
+      if (isFinal) endParking();
     },
     _rebound() {
       for (const topic of all()) {

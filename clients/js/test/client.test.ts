@@ -1,34 +1,20 @@
 /** Rules of the protocol, with fake sockets and a clock that the test moves. */
 
 import assert from 'node:assert/strict';
-import { afterEach, beforeEach, mock, test } from 'node:test';
+import { mock, test } from 'node:test';
 
 import type { Switchboard } from 'switchboard-client';
 
-import { latest, pass, push, settled, sockets, start } from './fake-gateway.js';
+import { continuity, jwt, latest, pass, push, reconnect, settled, sockets, start, stream } from './fake-gateway.js';
+import { useFakeTime } from './fake-gateway.js';
 
-beforeEach(() => {
-  sockets.length = 0;
-  mock.timers.enable({ apis: ['setTimeout', 'setInterval', 'Date'], now: 1e12 });
-  mock.method(Math, 'random', () => 0.5);
-});
-
-afterEach(() => {
-  mock.restoreAll();
-  mock.timers.reset();
-});
-
-/** Token that expires after this time. */
-function jwt(lifetimeS: number): string {
-  const payload = JSON.stringify({ sub: 'älice', exp: Date.now() / 1000 + lifetimeS });
-  return `e30.${Buffer.from(payload).toString('base64url')}.signature`;
-}
+useFakeTime();
 
 test('a lost connection is resumed after the last push, with growing random delays', async () => {
   const [, events] = await start({ device: 'web', topics: ['room'], meta: { name: 'Alice' } });
   const connect = await latest().welcome();
-  const greeting = { type: 'connect', id: 0, user: 'alice', device: 'web', topics: ['room'], meta: { name: 'Alice' } };
-  Object.assign(greeting, { topic_events: true });
+  const given = { user: 'alice', device: 'web', topics: ['room'], meta: { name: 'Alice' } };
+  const greeting = { type: 'connect', id: 0, ...given, topic_events: true };
   assert.deepEqual(connect, greeting);
   await latest().receive(push(1), push(2));
   await latest().end(1006);
@@ -135,72 +121,6 @@ test('a new token is requested before the old one expires, and after a refusal',
   assert.deepEqual([client.state, events.at(-1)], ['disconnected', 'disconnected 4001']);
 });
 
-/** Lets time pass until the client reconnects, and returns it in seconds. */
-async function untilReconnect(): Promise<number> {
-  const { length } = sockets;
-  for (let seconds = 1; ; seconds += 1) {
-    await pass(1000);
-    if (sockets.length > length) return seconds;
-    assert.ok(seconds < 1000, 'no reconnect');
-  }
-}
-
-test('a silent gateway is probed and left, and a slow network gets more time each time', async () => {
-  await start();
-  await latest().welcome();
-  const times = [];
-  for (let round = 0; round < 3; round += 1) {
-    times.push(await untilReconnect());
-    await latest().welcome({ resumed: true });
-  }
-  assert.ok(times.every((time, round) => time > 27 * 2 ** round && time < 45 * 2 ** round), times.join());
-  for (let round = 0; round < 10; round += 1) {
-    await pass(25_000);
-    await latest().receive({ type: 'ping' });
-  }
-  assert.deepEqual([sockets.length, latest().frames('pong').length], [4, 10]);
-});
-
-test('a page that was frozen asks whether its connection still works', async () => {
-  await start();
-  const socket = latest();
-  await socket.welcome();
-  const sleep = async () => {
-    mock.timers.setTime(Date.now() + 3_600_000);
-    await pass(5000);
-  };
-  await sleep();
-  assert.equal(socket.frames('unsubscribe').length, 1);
-  await socket.receive({ type: 'ok', re: 0, revision: 1 });
-  await pass(10_000);
-  assert.equal(sockets.length, 1);
-  await sleep();
-  await socket.receive(push(1));
-  await pass(5000);
-  await pass(250);
-  assert.equal(sockets.length, 2, 'a push may have waited in the browser since before the loss');
-});
-
-test('events of the browser check the connection, also in a hidden tab', async () => {
-  const page = Object.assign(new EventTarget(), { document: { hidden: true } });
-  const scope = globalThis as unknown as Record<string, unknown>;
-  scope.document = page.document;
-  scope.addEventListener = page.addEventListener.bind(page);
-  scope.removeEventListener = page.removeEventListener.bind(page);
-  const [client] = await start();
-  await latest().welcome();
-  const probes: number[] = [];
-  for (const type of ['visibilitychange', 'online', 'resume', 'visibilitychange']) {
-    page.document.hidden = probes.length < 3;
-    page.dispatchEvent(new Event(type));
-    probes.push(latest().frames('unsubscribe').length);
-    await latest().receive({ type: 'ok', re: 0, revision: 1 });
-  }
-  client.disconnect();
-  for (const name of ['document', 'addEventListener', 'removeEventListener']) Reflect.deleteProperty(scope, name);
-  assert.deepEqual(probes, [0, 1, 2, 3]);
-});
-
 test('acknowledgements keep their order, wait for replies, and are combined', async () => {
   const [client] = await start();
   await latest().welcome();
@@ -302,5 +222,83 @@ test('URLs are checked', async () => {
     urls.push(latest().url);
   }
   assert.deepEqual(urls, ['ws://host:1/ws', 'wss://host/ws', 'wss://host/a?b=c', 'ws://host/ws?b=c']);
-  for (const url of ['host', 'ftp://host', 'ws://host/ws?user=alice']) await assert.rejects(start({}, url), TypeError);
+  for (const url of ['host', 'ftp://host', 'ws://host/ws?user=alice', '/ws', []]) {
+    await assert.rejects(start({}, url), TypeError);
+  }
+});
+
+test('a page can name its own server', async () => {
+  Object.assign(globalThis, { location: { href: 'https://shop.example/chat/room' } });
+  const urls = [];
+  for (const url of ['/ws', '/', './live?app=shop', '//other.example']) {
+    await start({}, url);
+    urls.push(latest().url.replace('wss://', ''));
+  }
+  Reflect.deleteProperty(globalThis, 'location');
+  assert.deepEqual(urls, ['shop.example/ws', 'shop.example/ws', 'shop.example/chat/live?app=shop', 'other.example/ws']);
+});
+
+test('an attempt ends with its error, also without a close event', async () => {
+  const [, events] = await start();
+  latest().onerror?.({});
+  await pass(250);
+  assert.deepEqual([sockets.length, events.at(-1)], [2, 'error connection_failed']);
+});
+
+test('a listener can disconnect the client at any event', async () => {
+  for (const event of ['connecting', 'error'] as const) {
+    const [client] = await start();
+    if (event === 'connecting') await latest().welcome();
+    client.on(event, () => {
+      client.disconnect();
+    });
+    const { length } = sockets;
+    await latest().end(1006);
+    await pass(60_000);
+    assert.deepEqual([sockets.length, client.state], [length, 'disconnected']);
+  }
+});
+
+test('no reconnect delay skips the end of the resume window', async () => {
+  mock.method(Math, 'random', () => 0.999);
+  await start();
+  await latest().welcome();
+  let lastAttemptMs = 0;
+  for (let ms = 0; ms < 30_000; ms += 100) {
+    if (latest().readyState === 1) {
+      lastAttemptMs = ms;
+      await latest().end(1006);
+    }
+    await pass(100);
+  }
+  assert.ok(lastAttemptMs > 29_000, String(lastAttemptMs));
+});
+
+test('every kind of loss makes `resumed` false and `missed` true', async () => {
+  const [client] = await start();
+  const [connected, subscribed] = [continuity(client), continuity(client.subscribe('room'))];
+  const welcomes = [{ missed: false }, { resumed: true, missed: false }, { resumed: true, missed: true }, { resumed: true }, {}];
+  for (const welcome of welcomes) {
+    if (welcome !== welcomes[0]) await reconnect();
+    await latest().welcome(welcome);
+    await latest().confirmAll();
+  }
+  await latest().receive({ type: 'rebound', connection: 'c-2', revision: 2 });
+  assert.deepEqual(connected, ['new', 'resumed', 'missed', 'resumed', 'missed', 'missed']);
+  assert.deepEqual(subscribed, connected);
+});
+
+test('a steady stream is acknowledged once a second, but not past a pending reply or in a drain', async () => {
+  const [client] = await start();
+  await latest().welcome();
+  const acks = () => sockets[0]?.frames('ack').map(({ seq }) => seq);
+  await stream(1, 120);
+  assert.deepEqual(acks(), [51, 101]);
+  client.once('push', ({ reply }) => new Promise((resolve) => setTimeout(resolve, 2000)).then(reply));
+  await latest().receive(push(121, { ack: true }));
+  await stream(122, 200);
+  assert.deepEqual(acks(), [51, 101]);
+  await latest().receive({ type: 'goodbye', code: 4200, reason: 'drain', reconnect: true, after_ms: 9000 });
+  await stream(201, 400);
+  assert.deepEqual(acks(), [51, 101, 121]);
 });

@@ -19,16 +19,18 @@ interface Settings {
   options: Options;
   /** Topic whose subscribers are reported. */
   room?: string;
+  /** Topic with a stream. After a reload the page subscribes to it with a delay. */
+  stream?: string;
 }
 
 type Report = (line: object) => void;
 
 /** Starts a client. Runs in Node, and as text in the page. */
-function follow(Client: typeof Switchboard, report: Report, { urls, options, room }: Settings): void {
+function follow(Client: typeof Switchboard, report: Report, { urls, options, room, stream }: Settings): void {
   const client = new Client(urls, options);
   for (const event of ['connecting', 'connected', 'disconnected', 'push', 'users'] as const) {
     client.on(event, (value) => {
-      report({ event, value });
+      if (!stream || !('topic' in value && value.topic === stream)) report({ event, value });
     });
   }
   client.on('error', ({ code, message }) => {
@@ -38,6 +40,16 @@ function follow(Client: typeof Switchboard, report: Report, { urls, options, roo
   subscription?.on('presence', () => {
     report({ event: 'presence', value: [...subscription.presence.values()].map(({ user }) => user).sort() });
   });
+  const listen = (topic: string): void => {
+    for (const event of ['subscribed', 'push'] as const) {
+      client.subscribe(topic).on(event, (value) => {
+        report({ event, value });
+      });
+    }
+  };
+  const isReload = performance.getEntriesByType('navigation').some((entry) => 'type' in entry && entry.type === 'reload');
+  if (stream && isReload) client.once('connected', () => setTimeout(listen, 500, stream));
+  else if (stream) listen(stream);
   client.connect();
 }
 
@@ -76,6 +88,7 @@ async function followInPage(executablePath: string, settings: Settings): Promise
     show: () => send('Emulation.setFocusEmulationEnabled', { enabled: true }),
     offline: () => connect(true),
     online: () => connect(false),
+    reload: () => send('Page.reload'),
     exit: close,
   };
 }

@@ -1,8 +1,8 @@
 /** Gateway of unit tests: fake sockets, and a clock that the test moves. */
 
-import { mock } from 'node:test';
+import { afterEach, beforeEach, mock } from 'node:test';
 
-import { type Options, Switchboard } from 'switchboard-client';
+import { type Continuity, type Options, type Subscription, Switchboard } from 'switchboard-client';
 
 type Frame = Record<string, unknown>;
 type Listener = (event: Frame) => void;
@@ -15,6 +15,10 @@ export class FakeSocket {
   readonly sent: Frame[] = [];
   readonly url: string;
   isClosed = false;
+  closeCode: number | undefined;
+  /** Number of sent frames that `confirmAll` has seen. */
+  private answered = 0;
+  onerror: Listener | undefined;
   onmessage: Listener | undefined;
   onclose: Listener | undefined;
 
@@ -27,7 +31,8 @@ export class FakeSocket {
     this.sent.push(JSON.parse(text) as Frame);
   }
 
-  close(): void {
+  close(code?: number): void {
+    this.closeCode = code;
     this.isClosed = true;
     this.readyState = 3;
   }
@@ -51,7 +56,7 @@ export class FakeSocket {
     await this.receive({ type: 'hello', heartbeat_ms: 25_000, timeout_ms: 10_000, frame_bytes_max: 65_536 });
     const connect = this.sent.at(-1);
     const times = { heartbeat_ms: 25_000, timeout_ms: 10_000 };
-    await this.receive({ type: 'welcome', connection: 'c-1', resume: 'again', resumed: false, ...times, ...fields });
+    await this.receive({ type: 'welcome', connection: 'c-1', user: 'alice', resume: 'again', resumed: false, ...times, ...fields });
     return connect;
   }
 
@@ -64,11 +69,64 @@ export class FakeSocket {
   async confirm(type: string, fields: Frame = {}): Promise<void> {
     await this.receive({ type: 'ok', re: this.frames(type).at(-1)?.id, revision: 1, ...fields });
   }
+
+  /** Answers all new requests, and those that follow. `refuse` may name the code of an error. */
+  async confirmAll(refuse?: (request: Frame) => string | false): Promise<void> {
+    await settled();
+    for (let request; (request = this.sent[this.answered]); this.answered += 1) {
+      if (request.type === 'connect' || request.id === undefined) continue;
+      const code = refuse?.(request);
+      await this.receive({ re: request.id, ...(code ? { type: 'error', code, temporary: false } : { type: 'ok' }) });
+    }
+  }
+}
+
+/** Gives each test of the file new sockets, a clock that it moves, and no chance. */
+export function useFakeTime(): void {
+  beforeEach(() => {
+    sockets.length = 0;
+    mock.timers.enable({ apis: ['setTimeout', 'setInterval', 'Date'], now: 1e12 });
+    mock.method(Math, 'random', () => 0.5);
+  });
+  afterEach(() => {
+    mock.restoreAll();
+    mock.timers.reset();
+  });
+}
+
+/** Token that expires after this time. */
+export function jwt(lifetimeS: number, claims: Frame = {}): string {
+  const payload = JSON.stringify({ sub: 'älice', exp: Date.now() / 1000 + lifetimeS, ...claims });
+  return `e30.${Buffer.from(payload).toString('base64url')}.signature`;
+}
+
+/** Breaks the connection, and waits for the next socket. */
+export async function reconnect(): Promise<void> {
+  const lost = latest();
+  await lost.end(1006);
+  while (latest() === lost) await pass(250);
+}
+
+/** Delivers these pushes, one every 20 ms. */
+export async function stream(first: number, last: number): Promise<void> {
+  for (let seq = first; seq <= last; seq += 1) {
+    await latest().receive(push(seq));
+    await pass(20);
+  }
+}
+
+/** Records `resumed` and `missed` of each `connected` or `subscribed` as one word. */
+export function continuity(source: Switchboard | Subscription): string[] {
+  const words: string[] = [];
+  const record = ({ resumed, missed }: Continuity) => words.push(`${resumed ? 'resumed' : ''}${missed ? 'missed' : ''}` || 'new');
+  if (source instanceof Switchboard) source.on('connected', record);
+  else source.on('subscribed', record);
+  return words;
 }
 
 /** Runs all promises that can go on. */
 export async function settled(): Promise<void> {
-  for (let turn = 0; turn < 20; turn += 1) await Promise.resolve();
+  for (let turn = 0; turn < 40; turn += 1) await Promise.resolve();
 }
 
 /** Moves the clock. */

@@ -5,11 +5,16 @@ import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, statSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { test } from 'node:test';
+import { gzipSync } from 'node:zlib';
 
+import { createElement } from 'react';
+import { renderToString } from 'react-dom/server';
 import * as esModule from 'switchboard-client';
+import * as esHooks from 'switchboard-client/react';
 
 /** Largest size of the minified client. */
 const BYTES_MAX = 20_480;
+const GZIP_BYTES_MAX = 9216;
 
 /** Names and texts of all files in a folder. */
 function files(folder: string): [string, string][] {
@@ -22,6 +27,7 @@ test('the client stays small', () => {
   for (const name of ['switchboard.js', 'switchboard.cjs']) {
     const { size } = statSync(`dist/${name}`);
     assert.ok(size <= BYTES_MAX, `${name} has ${String(size)} bytes`);
+    assert.ok(gzipSync(readFileSync(`dist/${name}`)).length <= GZIP_BYTES_MAX);
   }
 });
 
@@ -39,4 +45,14 @@ test('the package is an ES module and a CommonJS module', () => {
   const commonJs = createRequire(import.meta.url)('switchboard-client') as object;
   const names = ['Subscription', 'Switchboard', 'SwitchboardError'];
   assert.deepEqual([Object.keys(esModule), Object.keys(commonJs)], [names, names]);
+});
+
+test('the hooks of both formats render on a server, without a connection', () => {
+  const commonJs = createRequire(import.meta.url)('switchboard-client/react') as typeof esHooks;
+  for (const { SwitchboardProvider, useConnectionState, useSubscription } of [esHooks, commonJs]) {
+    const client = new esModule.Switchboard('ws://one/ws');
+    const Status = () => `${useConnectionState()} ${useSubscription('room').state}`;
+    assert.equal(renderToString(createElement(SwitchboardProvider, { client }, createElement(Status))), 'disconnected subscribing');
+    assert.throws(() => renderToString(createElement(Status)), /SwitchboardProvider/);
+  }
 });

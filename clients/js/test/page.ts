@@ -6,7 +6,7 @@
 import { chromium } from 'playwright-core';
 
 const QUIET = ['--disable-background-networking', '--disable-component-update', '--disable-sync'];
-const ARGS = [...QUIET, '--no-first-run', '--disable-quic', '--no-sandbox'];
+export const ARGS = [...QUIET, '--no-first-run', '--disable-quic', '--no-sandbox'];
 
 /** Message of the DevTools protocol: an event, or the answer to a command. */
 interface Message {

@@ -1,0 +1,68 @@
+/** React application in StrictMode. The test changes its properties with `render`. */
+
+import { StrictMode, useState } from 'react';
+import { createRoot } from 'react-dom/client';
+import { Switchboard } from 'switchboard-client';
+import { SwitchboardProvider, useClientEvent, useConnectionState, usePresence, useSubscription } from 'switchboard-client/react';
+
+export interface AppProps {
+  urls: string[];
+  token: string;
+  /** Topic of each panel, by its ID. */
+  panels: Record<string, string | null>;
+}
+
+/** Words on the page, which a reload does not keep. */
+function useWords(): [string, (word: unknown) => void] {
+  const [words, setWords] = useState('');
+  return [
+    words,
+    (word) => {
+      setWords((earlier) => `${earlier} ${String(word)}`);
+    },
+  ];
+}
+
+function Panel({ id, topic }: { id: string; topic: string | null }) {
+  const [words, add] = useWords();
+  const { state, error } = useSubscription(topic, {
+    onPush: ({ data }) => {
+      add(data);
+    },
+    onSubscribed: ({ resumed, missed }) => {
+      if (!resumed) add(missed ? 'missed' : 'load');
+    },
+  });
+  return <p id={id}>{error?.code ?? state}{words}</p>;
+}
+
+function Header() {
+  const [words, add] = useWords();
+  useClientEvent('push', ({ topic, data }) => {
+    if (!topic) add(data);
+  });
+  const users = usePresence('lobby').map(({ user }) => user);
+  return <p id="header">{useConnectionState()} {users.sort().join()}{words}</p>;
+}
+
+function App({ urls, token, panels }: AppProps) {
+  const [client] = useState(() => new Switchboard(urls, { token }));
+  return (
+    <SwitchboardProvider client={client}>
+      <Header />
+      {Object.entries(panels).map(([id, topic]) => <Panel key={id} id={id} topic={topic} />)}
+    </SwitchboardProvider>
+  );
+}
+
+const root = createRoot(document.body.appendChild(document.createElement('main')));
+
+function render(props: AppProps): void {
+  root.render(<StrictMode><App key={props.token} {...props} /></StrictMode>);
+}
+
+declare global {
+  var render: (props: AppProps) => void;
+}
+
+globalThis.render = render;

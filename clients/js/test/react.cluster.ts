@@ -1,0 +1,86 @@
+/** Hooks with the development build of React, in Chromium, with real gateways. */
+
+import assert from 'node:assert/strict';
+import { createServer } from 'node:http';
+import type { AddressInfo } from 'node:net';
+import { after, test } from 'node:test';
+
+import { buildSync } from 'esbuild';
+import { chromium, type Page } from 'playwright-core';
+
+import type { AppProps } from './app.js';
+import { ARGS } from './page.js';
+import { call, cluster, mint, until } from './service.js';
+
+const define = { 'process.env.NODE_ENV': '"development"' };
+const [script] = buildSync({ entryPoints: ['test/app.tsx'], bundle: true, write: false, define }).outputFiles;
+const server = createServer((request, response) => {
+  const isScript = request.url === '/app.js';
+  response.setHeader('content-type', isScript ? 'text/javascript' : 'text/html');
+  response.end(isScript ? script?.text : '<!doctype html><title>app</title><body><script src="/app.js"></script>');
+});
+await new Promise<void>((resolve) => server.listen(0, '127.0.0.1', resolve));
+const browser = await chromium.launch({ executablePath: cluster.browser, args: ARGS });
+const context = await browser.newContext();
+context.setDefaultTimeout(cluster.patienceMs);
+
+after(async () => {
+  await browser.close();
+  server.close();
+});
+
+const tokens = { gina: mint('gina', 'lobby', 'room:*'), hugo: mint('hugo', 'lobby') };
+
+function render(page: Page, user: keyof typeof tokens, panels: AppProps['panels'] = {}): Promise<void> {
+  const props = { urls: cluster.urls, token: tokens[user], panels };
+  return page.evaluate((given) => {
+    globalThis.render(given);
+  }, props);
+}
+
+const shows = (page: Page, ...lines: string[]) => until(() => page.locator('p').allTextContents(), lines);
+
+test('components share topics, and follow a reload, a second tab and another login', async () => {
+  const complaints: string[] = [];
+  context.on('weberror', (error) => complaints.push(error.error().message));
+  context.on('console', (message) => message.type() === 'error' && complaints.push(message.text()));
+  const page = await context.newPage();
+  let sockets = 0;
+  page.on('websocket', () => (sockets += 1));
+  await page.goto(`http://127.0.0.1:${String((server.address() as AddressInfo).port)}/`);
+
+  await render(page, 'gina', { one: 'room:1' });
+  await shows(page, 'connected gina', 'subscribed load');
+  await render(page, 'gina', { one: 'room:1', two: 'room:1', none: null, secret: 'secret' });
+  await shows(page, 'connected gina', 'subscribed load', 'subscribed load', 'unsubscribed', 'forbidden');
+  await call('topics/room:1/push', { data: 'a' });
+  await shows(page, 'connected gina', 'subscribed load a', 'subscribed load a', 'unsubscribed', 'forbidden');
+  await render(page, 'gina', { one: 'room:1', two: 'room:2' });
+  await shows(page, 'connected gina', 'subscribed load a', 'subscribed load a load');
+  await call('topics/room:1/push', { data: 'b' });
+  await call('users/gina/push', { data: 'c' });
+  await shows(page, 'connected gina c', 'subscribed load a b', 'subscribed load a load');
+  assert.equal(sockets, 1);
+
+  await page.reload();
+  await call('topics/room:1/push', { data: 'd' });
+  await render(page, 'gina');
+  await shows(page, 'connected gina');
+  await render(page, 'gina', { one: 'room:1' });
+  await shows(page, 'connected gina', 'subscribed d load');
+
+  // A page that is opened in this way gets a copy of the storage, as a duplicated tab does.
+  const [copy] = await Promise.all([page.waitForEvent('popup'), page.evaluate(() => void open('/'))]);
+  await copy.waitForFunction(() => 'render' in globalThis);
+  await render(copy, 'gina');
+  await shows(copy, 'connected gina');
+  await call('users/gina/push', { data: 'e' });
+  await shows(copy, 'connected gina e');
+  await render(copy, 'hugo');
+  await shows(copy, 'connected gina,hugo');
+  await call('users/gina/push', { data: 'f' });
+  await call('users/hugo/push', { data: 'g' });
+  await shows(copy, 'connected gina,hugo g');
+  await shows(page, 'connected gina,hugo e f', 'subscribed d load');
+  assert.deepEqual(complaints, []);
+});

@@ -1,0 +1,169 @@
+/** Resuming in the next page, with a fake window. */
+
+import assert from 'node:assert/strict';
+import { afterEach, beforeEach, mock, test } from 'node:test';
+
+import type { Options, ResumeStorage, Switchboard } from 'switchboard-client';
+
+import { continuity, jwt, latest, pass, push, settled, start, useFakeTime } from './fake-gateway.js';
+
+useFakeTime();
+
+const RESUMED = { resumed: true, missed: false, resume: 'next' };
+const items = new Map<string, string>();
+const storage: ResumeStorage = {
+  getItem: (key) => items.get(key) ?? null,
+  setItem: (key, value) => items.set(key, value),
+  removeItem: (key) => items.delete(key),
+};
+let page = new EventTarget();
+let clients: Switchboard[] = [];
+
+/** Leaves the current page, and loads the next one in this way. */
+function load(type: string): void {
+  page.dispatchEvent(new Event('pagehide'));
+  for (const client of clients.splice(0)) client.disconnect();
+  page = new EventTarget();
+  mock.method(performance, 'getEntriesByType', () => [{ type }]);
+  const events = { addEventListener: page.addEventListener.bind(page), removeEventListener: page.removeEventListener.bind(page) };
+  Object.assign(globalThis, { document: {}, sessionStorage: storage, ...events });
+}
+
+beforeEach(() => {
+  load('navigate');
+  items.clear();
+  let draws = 0;
+  mock.method(Math, 'random', () => 0.5 + ++draws / 1e6);
+});
+
+afterEach(() => {
+  page = new EventTarget();
+  clients = [];
+});
+
+/** Connects a client, and returns it with its events and its field `resume`. */
+async function open(options: Options = {}, welcome: Record<string, unknown> = RESUMED) {
+  const [client, events] = await start(options);
+  const connected = continuity(client);
+  clients.push(client);
+  const resume = (await latest().welcome(welcome))?.resume;
+  await latest().confirmAll();
+  return { client, events, connected, resume };
+}
+
+test('a reloaded page resumes, and still loads its state', async () => {
+  await open({ topics: ['room'] }, {});
+  await latest().receive(push(1), push(2));
+  assert.equal(items.size, 0, 'a duplicate of the tab would take the state');
+  load('reload');
+  assert.equal(latest().closeCode, 4200);
+  const { events, connected, resume } = await open();
+  await latest().receive(push(2), push(3));
+  assert.deepEqual([resume, connected, events.slice(2), items.size], [{ token: 'again', seq: 2 }, ['new'], ['push 3'], 0]);
+});
+
+test('pushes wait for a later subscription, also through another reload and a remount', async () => {
+  await open({ topics: ['room'] }, {});
+  load('reload');
+  await open();
+  await latest().receive(push(1, { topic: 'room' }));
+  load('reload');
+  const { client, events } = await open();
+  await latest().receive(push(2, { topic: 'room' }));
+  await pass(9000);
+  client.subscribe('room').unsubscribe();
+  const got: unknown[] = [];
+  const subscribed = continuity(client.subscribe('room').on('push', ({ data }) => got.push(data)));
+  await latest().receive(push(3, { topic: 'room' }));
+  await latest().confirmAll();
+  assert.deepEqual([got, events.slice(2), subscribed], [[1, 2, 3], ['push 1', 'push 2', 'push 3'], ['new']]);
+});
+
+test('a topic that the page does not ask for is left, unless its token names it', async () => {
+  const token = jwt(3600, { topics: 'inbox:{user}' });
+  await open({ token, topics: ['room', 'inbox:alice'] }, {});
+  load('reload');
+  const { client, events } = await open({ token });
+  await latest().receive(push(1, { topic: 'room' }), push(2, { topic: 'inbox:alice' }));
+  await pass(10_000);
+  assert.deepEqual([latest().frames('unsubscribe').at(-1)?.topics, events.slice(2)], [['room'], ['push 2']]);
+  const subscribed = continuity(client.subscribe('room'));
+  await latest().confirmAll();
+  assert.deepEqual(subscribed, ['missed']);
+});
+
+test('the state is for the same user only, and not for one after a reset', async () => {
+  const { client } = await open({}, {});
+  client.reset();
+  load('reload');
+  assert.equal((await open({}, {})).resume, undefined);
+  load('reload');
+  assert.equal((await open({ user: 'carol' }, { user: 'carol' })).resume, undefined);
+});
+
+test('waiting pushes do not reach another user whose token shows no name', async () => {
+  const options = { user: undefined, token: 'opaque' };
+  await open({ ...options, topics: ['room'] }, {});
+  load('reload');
+  await open(options);
+  await latest().receive(push(1, { topic: 'room' }));
+  load('reload');
+  const { events } = await open({ ...options, topics: ['room'] }, { user: 'carol', missed: true });
+  await settled();
+  assert.deepEqual(events.slice(2), []);
+});
+
+test('waiting pushes end with the login', async () => {
+  await open({ topics: ['room'] }, {});
+  load('reload');
+  const { client, events } = await open();
+  await latest().receive(push(1, { topic: 'room' }));
+  client.disconnect();
+  client.subscribe('room');
+  await settled();
+  assert.deepEqual(events.slice(2), ['disconnected 0']);
+});
+
+test('another page resumes only with a given storage, and none with `null`', async () => {
+  const resumes = [];
+  for (const [type, options] of [['navigate', {}], ['navigate', { storage }], ['reload', { storage: null }]] as const) {
+    await open(options, {});
+    load(type);
+    resumes.push(!!(await open(options, {})).resume);
+    load('navigate');
+    items.clear();
+  }
+  assert.deepEqual(resumes, [false, true, false]);
+});
+
+test('a blocked, full or damaged storage makes the reloaded page miss pushes, and no more', async () => {
+  const refuse = () => assert.fail('refused');
+  const broken = [{ getItem: refuse }, { setItem: refuse }, { getItem: () => '{' }, { getItem: () => '[null]' }];
+  for (const part of broken) {
+    const options = { storage: { ...storage, ...part } };
+    await open(options, {});
+    load('reload');
+    const { client, connected, resume } = await open(options, { missed: false });
+    const subscribed = continuity(client.subscribe('room'));
+    await latest().confirmAll();
+    assert.deepEqual([resume, connected, subscribed], [undefined, ['missed'], ['missed']]);
+    load('navigate');
+  }
+});
+
+test('the clients of a page each find their own state, in any order', async () => {
+  const all = [{ user: 'alice', topics: ['a'] }, { user: 'alice', topics: ['b'] }, { user: 'bob', topics: ['a'] }];
+  for (const [index, options] of all.entries()) await open(options, { user: options.user, resume: String(index) });
+  load('reload');
+  const resumes = [];
+  for (const options of all.reverse()) resumes.push((await open(options, { ...RESUMED, user: options.user })).resume);
+  assert.deepEqual(resumes, ['2', '1', '0'].map((token) => ({ token, seq: 0 })));
+});
+
+test('a page that returns from the back/forward cache resumes, and leaves no state', async () => {
+  const { connected } = await open({}, {});
+  for (const type of ['pagehide', 'pageshow']) page.dispatchEvent(new Event(type));
+  await pass(500);
+  assert.deepEqual((await latest().welcome(RESUMED))?.resume, { token: 'again', seq: 0 });
+  assert.deepEqual([connected, items.size], [['new', 'resumed'], 0]);
+});

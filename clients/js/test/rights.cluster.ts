@@ -1,0 +1,83 @@
+/** Logins and changing rights, with real gateways. */
+
+import assert from 'node:assert/strict';
+import { afterEach, test } from 'node:test';
+
+import { type Options, Switchboard } from 'switchboard-client';
+import { WebSocket } from 'ws';
+
+import { call, cluster, mint, until } from './service.js';
+
+const clients: Switchboard[] = [];
+
+afterEach(() => {
+  for (const client of clients.splice(0)) client.disconnect();
+});
+
+/** Connects a client, and records its pushes and the decisions of services. */
+async function connect(options: Options) {
+  const client = new Switchboard(cluster.urls, { WebSocket, timeout: cluster.patienceMs, ...options });
+  const events: unknown[] = [];
+  let gateway = '';
+  client.on('connected', (event) => (gateway = event.gateway));
+  client.on('push', ({ data }) => events.push(data));
+  for (const event of ['subscribed', 'unsubscribed'] as const) client.on(event, ({ topic }) => events.push(`${event} ${topic}`));
+  clients.push(client);
+  client.connect();
+  await client.ready();
+  const move = async (): Promise<void> => {
+    const drained = gateway;
+    await call(`gateways/${drained}/drain`, { jitter_ms: 50, deadline_ms: 60_000 });
+    await until(() => gateway === drained, false);
+    await call(`gateways/${drained}/drain`, undefined, 'DELETE');
+  };
+  return { client, events, move };
+}
+
+test('the next login gets no push of the former one', async () => {
+  let user = 'alice';
+  const { client, events } = await connect({ getToken: () => mint(user) });
+  client.disconnect();
+  await call('users/alice/push', { data: 'for alice', ttl_ms: 30_000 });
+  user = 'carol';
+  client.connect();
+  await client.ready();
+  for (const name of ['alice', 'carol']) await call(`users/${name}/push`, { data: `to ${name}` });
+  await until(() => events, ['to carol']);
+});
+
+test('an invitation takes effect on a live connection, by a new token or by one for the topic', async () => {
+  const allowed: string[] = [];
+  const { client, events, move } = await connect({ getToken: () => mint('dora', ...allowed) });
+  allowed.push('dm:1');
+  const handles = [
+    client.subscribe('dm:1'),
+    client.subscribe('dm:2', { getToken: (topic) => mint('dora', topic) }),
+    client.subscribe('dm:3'),
+    client.subscribe('dm:4', { token: mint('eve', 'dm:4') }),
+  ];
+  await until(() => handles.map(({ state }) => state), ['subscribed', 'subscribed', 'unsubscribed', 'unsubscribed']);
+  await move();
+  for (const { topic } of handles.reverse()) await call(`topics/${topic}/push`, { data: topic });
+  await until(() => events, ['dm:2', 'dm:1']);
+});
+
+test('the client hears the decisions of a service, and a drain does not undo them', async () => {
+  const { client, events, move } = await connect({ token: mint('finn', 'room', 'hall') });
+  const [room, hall] = [client.subscribe('room'), client.subscribe('hall')];
+  await until(() => [room.state, hall.state], ['subscribed', 'subscribed']);
+  await call('users/finn/subscribe', { topics: ['dm'] });
+  await call('users/finn/unsubscribe', { topics: ['room'] });
+  const expected = ['subscribed dm', 'unsubscribed room'];
+  await until(() => events, expected);
+  const dm = client.subscribe('dm', { presence: true });
+  await until(() => [...dm.members.keys()], ['finn']);
+  const confirmed = new Promise((resolve) => hall.once('subscribed', resolve));
+  await move();
+  await confirmed;
+  for (const topic of ['room', 'dm']) await call(`topics/${topic}/push`, { data: topic });
+  await until(() => events, [...expected, 'dm']);
+  assert.deepEqual([room.state, dm.state], ['unsubscribed', 'subscribed']);
+  const again = client.subscribe('room');
+  await until(() => again.state, 'subscribed');
+});

@@ -1,0 +1,46 @@
+/** Back end for tests against a real cluster, which the variable `CLUSTER` describes. */
+
+import assert from 'node:assert/strict';
+import { createHmac } from 'node:crypto';
+import { readFileSync } from 'node:fs';
+import { setTimeout } from 'node:timers/promises';
+
+interface Cluster {
+  api: string;
+  urls: string[];
+  secretFile: string;
+  browser: string;
+  patienceMs: number;
+}
+
+export const cluster = JSON.parse(process.env.CLUSTER ?? '') as Cluster;
+
+/** Returns a token that allows these topics. */
+export function mint(sub: string, ...subscribe: string[]): string {
+  const encode = (part: object) => Buffer.from(JSON.stringify(part)).toString('base64url');
+  const text = `${encode({ alg: 'HS256' })}.${encode({ sub, subscribe, exp: Math.floor(Date.now() / 1000) + 3600 })}`;
+  const secret = readFileSync(cluster.secretFile, 'utf8').trim();
+  return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
+}
+
+/** Calls the API. A push may find nobody. */
+export async function call(path: string, body?: object, method = 'POST'): Promise<void> {
+  const headers = { 'content-type': 'application/json' };
+  const response = await fetch(`${cluster.api}/v1/${path}`, { method, headers, body: JSON.stringify(body) });
+  const text = await response.text();
+  assert.ok(response.ok || text.includes('"offline"'), `${path}: ${text}`);
+}
+
+/** Waits until `look` returns the expected value. */
+export async function until(look: () => unknown, expected: unknown): Promise<void> {
+  const deadline = Date.now() + cluster.patienceMs;
+  for (;;) {
+    try {
+      assert.deepEqual(await look(), expected);
+      return;
+    } catch (difference) {
+      if (Date.now() > deadline) throw difference;
+    }
+    await setTimeout(25);
+  }
+}
