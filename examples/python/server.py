@@ -8,21 +8,21 @@ import socket
 import uuid
 
 from aiohttp import WSCloseCode, web
-
-from registry import Json, Registry
+from switchboard_service import Registry
 
 NAME = os.environ.get("NAME", "chat-1")
 HOST = os.environ.get("HOST", "127.0.0.1")
 PORT = int(os.environ.get("PORT", "8000"))
 LEASE_MS = int(os.environ.get("LEASE_MS", "3000"))
 PING_MS = int(os.environ.get("PING_MS", "30000"))
-APIS = [api.strip() for api in os.environ.get("SWITCHBOARD_API", "http://127.0.0.1:8101").split(",")]
+APIS = os.environ.get("SWITCHBOARD_API", "http://127.0.0.1:8101")
+KEY = os.environ.get("SWITCHBOARD_KEY")
 
 USER_BYTES_MAX = 255
 """Longest user ID that Switchboard accepts."""
 
 DRAIN = 2.0
-"""Time over which a server that stops sends its clients away, so that they do not all reconnect at once."""
+"""Time over which a stopping server sends its clients away, so that they reconnect in turn."""
 
 BODY_BYTES_MAX = 4 << 20
 """Most bytes of a request. Switchboard pushes at most 3 MiB."""
@@ -31,12 +31,33 @@ BODY_BYTES_MAX = 4 << 20
 DELIVER_PATH = f"/{uuid.uuid4()}"
 
 
+class Client:
+    """Socket of one user, with the methods that the registry calls."""
+
+    def __init__(self, websocket: web.WebSocketResponse) -> None:
+        self.websocket = websocket
+
+    async def push(self, message: object) -> bool:
+        try:
+            await self.websocket.send_json(message)
+        except ConnectionError:
+            return False
+        return True
+
+    async def close(self, code: int, reason: str) -> None:
+        await self.websocket.close(code=code, message=reason.encode())
+
+    async def missed(self) -> None:
+        """The client then loads its state again."""
+        await self.push({"from": NAME, "missed": True})
+
+
 class Server:
     """Clients of this server."""
 
     def __init__(self, registry: Registry) -> None:
         self.registry = registry
-        self.clients: set[web.WebSocketResponse] = set()
+        self.clients: set[Client] = set()
         self.stopping = False
 
     async def deliver(self, request: web.Request) -> web.Response:
@@ -52,38 +73,28 @@ class Server:
         if not 1 <= len(user.encode(errors="replace")) <= USER_BYTES_MAX:
             raise web.HTTPBadRequest(text="user: missing or too long")
         # A client that does not answer a ping is gone.
-        client = web.WebSocketResponse(heartbeat=PING_MS / 1000)
-        await client.prepare(request)
-
-        async def push(message: Json) -> bool:
-            try:
-                await client.send_json(message)
-            except ConnectionError:
-                return False
-            return True
-
-        async def close(code: int, reason: str) -> None:
-            await client.close(code=code, message=reason.encode())
-
-        connection = self.registry.register(user, push, close, policy="newest_wins")
+        websocket = web.WebSocketResponse(heartbeat=PING_MS / 1000)
+        await websocket.prepare(request)
+        client = Client(websocket)
+        registration = self.registry.register(user, client, policy="newest_wins")
         self.clients.add(client)
         try:
-            if await self.registry.may_serve(connection):
-                await push({"from": NAME, "welcome": user})
-            async for message in client:
-                if await self.registry.may_serve(connection):
-                    await push({"from": NAME, "echo": message.data})
+            if await self.registry.may_serve(registration):
+                await client.push({"from": NAME, "welcome": user})
+            async for message in websocket:
+                if await self.registry.may_serve(registration):
+                    await client.push({"from": NAME, "echo": message.data})
         finally:
             self.clients.discard(client)
-            self.registry.unregister(connection)
-        return client
+            self.registry.unregister(registration)
+        return websocket
 
     async def send_away(self) -> None:
         """Closes all sockets, a few at a time. Their clients connect to other servers."""
         clients = list(self.clients)
         closing = set()
         for index, client in enumerate(clients):
-            closing.add(asyncio.create_task(client.close(code=WSCloseCode.SERVICE_RESTART)))
+            closing.add(asyncio.create_task(client.close(WSCloseCode.SERVICE_RESTART, "restart")))
             if index % (len(clients) // 100 + 1) == 0:
                 await asyncio.sleep(DRAIN / 100)
         if closing:
@@ -101,7 +112,7 @@ async def main() -> None:
     """Serves until SIGTERM."""
     listener = socket.create_server((HOST, PORT), backlog=1024)
     base = f"{HOST}:{listener.getsockname()[1]}"
-    registry = Registry(APIS, NAME, f"http://{base}{DELIVER_PATH}", os.environ.get("SWITCHBOARD_KEY"), LEASE_MS)
+    registry = Registry(APIS, key=KEY, gateway=NAME, deliver_url=f"http://{base}{DELIVER_PATH}", lease=LEASE_MS / 1000)
     server = Server(registry)
     application = web.Application(client_max_size=BODY_BYTES_MAX)
     application.add_routes([web.get("/ws", server.chat), web.post(DELIVER_PATH, server.deliver)])

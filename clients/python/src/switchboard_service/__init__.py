@@ -1,0 +1,49 @@
+"""Switchboard for services: tokens, pushes, lookups, watches, webhooks, and a registry."""
+
+from ._async_service import AsyncService
+from ._control import Disconnection, Subscription, SubscriptionRefusal
+from ._deliveries import AcknowledgingClient, Client, Message
+from ._errors import SwitchboardError
+from ._events import Change, ChangeType, Compacted
+from ._lookups import Connection, Member, Members, Topic, User
+from ._options import BatchItem
+from ._pushes import Offline, PushResult, Receipt, Refused, Sent, Unsettled
+from ._registry import Registration, Registry
+from ._service import Service
+from ._tokens import TokenSigner, escape_pattern
+from ._watch import AsyncWatch, Watch
+from ._webhooks import WebhookVerifier
+
+__all__ = [
+    "AcknowledgingClient",
+    "AsyncService",
+    "AsyncWatch",
+    "BatchItem",
+    "Change",
+    "ChangeType",
+    "Client",
+    "Compacted",
+    "Connection",
+    "Disconnection",
+    "Member",
+    "Members",
+    "Message",
+    "Offline",
+    "PushResult",
+    "Receipt",
+    "Refused",
+    "Registration",
+    "Registry",
+    "Sent",
+    "Service",
+    "Subscription",
+    "SubscriptionRefusal",
+    "SwitchboardError",
+    "TokenSigner",
+    "Topic",
+    "Unsettled",
+    "User",
+    "Watch",
+    "WebhookVerifier",
+    "escape_pattern",
+]

@@ -1,0 +1,111 @@
+"""Client of the HTTP API for asyncio."""
+
+from collections.abc import Iterable
+from typing import Self, Unpack
+
+from . import _control, _lookups, _pushes, _watch
+from ._control import Disconnection, Subscription
+from ._failover import ATTEMPT, DEADLINE, Cluster
+from ._lookups import Connection, Members, Topic, User
+from ._options import BatchItem, BatchOptions, CallOptions, DisconnectOptions, PushOptions, ReadOptions, WatchOptions
+from ._pushes import PushResult, Refused
+from ._transport import AsyncTransport
+from ._watch import AsyncWatch
+
+
+class AsyncService:
+    """Client of one cluster and app. Keep one for each event loop."""
+
+    def __init__(
+        self,
+        apis: str | Iterable[str],
+        *,
+        key: str | None = None,
+        app: str | None = None,
+        ca: str | None = None,
+        deadline: float = DEADLINE,
+        attempt: float = ATTEMPT,
+    ) -> None:
+        """`apis` are URLs of some processes, and `ca` certificate authorities in PEM. `deadline`
+        limits all attempts of a call, and `attempt` each of them, in seconds."""
+        self._transport = AsyncTransport(Cluster(apis, key, app, deadline, attempt), ca)
+
+    async def push_to_user(self, user: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
+        """Pushes a JSON value, or bytes, to all connections of a user."""
+        return await self._transport.run(_pushes.to_one("users", user, data, options))
+
+    async def push_to_connection(self, connection: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
+        """Pushes to one connection."""
+        return await self._transport.run(_pushes.to_one("connections", connection, data, options))
+
+    async def push_to_topic(self, topic: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
+        """Pushes to the subscribers of a topic."""
+        return await self._transport.run(_pushes.to_one("topics", topic, data, options))
+
+    async def broadcast(self, data: object, **options: Unpack[PushOptions]) -> PushResult:
+        """Pushes to every connection."""
+        return await self._transport.run(_pushes.to_everybody(data, options))
+
+    async def push_to_users(
+        self, users: Iterable[str], data: object, **options: Unpack[PushOptions]
+    ) -> dict[str, PushResult | Refused]:
+        """Pushes one message to up to 10,000 users."""
+        return await self._transport.run(_pushes.to_users(users, data, options))
+
+    async def push_batch(
+        self, items: Iterable[BatchItem], **options: Unpack[BatchOptions]
+    ) -> list[PushResult | Refused]:
+        """Sends up to 1,000 messages in order, and returns a result for each."""
+        return await self._transport.run(_pushes.batch(items, options))
+
+    async def user(self, user: str, **options: Unpack[ReadOptions]) -> User:
+        """Looks up a user."""
+        return await self._transport.run(_lookups.user(user, options))
+
+    async def users(self, users: Iterable[str], **options: Unpack[ReadOptions]) -> dict[str, User]:
+        """Looks up at most 10,000 users at one revision."""
+        return await self._transport.run(_lookups.users(users, options))
+
+    async def connection(self, connection: str, **options: Unpack[ReadOptions]) -> Connection | None:
+        """Looks up a connection."""
+        return await self._transport.run(_lookups.connection(connection, options))
+
+    async def topic(self, topic: str, **options: Unpack[ReadOptions]) -> Topic:
+        """Counts the subscribers of a topic."""
+        return await self._transport.run(_lookups.topic(topic, options))
+
+    async def members(self, topic: str, **options: Unpack[ReadOptions]) -> Members:
+        """Lists all subscribers of a topic. Each page of 1,000 has its own deadline."""
+        found, cursor = Members(), None
+        while cursor := await self._transport.run(_lookups.members_page(topic, cursor, found, options)):
+            pass
+        return found
+
+    async def subscribe(self, user: str, topics: Iterable[str], **options: Unpack[CallOptions]) -> Subscription:
+        """Subscribes the current connections of a user to topics."""
+        return await self._transport.run(_control.subscription(user, "subscribe", topics, options))
+
+    async def unsubscribe(self, user: str, topics: Iterable[str], **options: Unpack[CallOptions]) -> Subscription:
+        """Ends subscriptions of the current connections of a user."""
+        return await self._transport.run(_control.subscription(user, "unsubscribe", topics, options))
+
+    async def disconnect(self, user: str, **options: Unpack[DisconnectOptions]) -> Disconnection:
+        """Closes the connections of a user."""
+        return await self._transport.run(_control.disconnect(user, options))
+
+    async def watch(self, **options: Unpack[WatchOptions]) -> AsyncWatch:
+        """Starts a watch. Without `after`, it has every change after this call returns."""
+        after = options.get("after")
+        if after is None:
+            after = (await self._transport.run(_watch.start(options))).revision
+        return AsyncWatch(self._transport, after, options)
+
+    async def close(self) -> None:
+        """Closes the connections to the cluster."""
+        await self._transport.http.aclose()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()

@@ -1,0 +1,63 @@
+"""Events of watches and webhooks."""
+
+from dataclasses import dataclass
+from typing import Literal
+
+from ._encoding import Json, decode
+
+ChangeType = Literal[
+    "user.online",
+    "user.offline",
+    "connection.opened",
+    "connection.closed",
+    "meta.changed",
+    "gateway.up",
+    "gateway.down",
+    "gateway.draining",
+    "gateway.undrained",
+    "topic.joined",
+    "topic.left",
+]
+
+
+@dataclass(frozen=True)
+class Change:
+    """Change in the directory. Its type determines which of the optional fields it has."""
+
+    type: ChangeType
+    revision: int
+    n: int
+    """Position in the revision."""
+    at: str
+    """Time in RFC 3339."""
+    mark: str
+    """Position from which a watch continues after this event."""
+    user: str | None = None
+    connection: str | None = None
+    gateway: str | None = None
+    epoch: int | None = None
+    granted: int | None = None
+    device: str | None = None
+    reason: str | None = None
+    topic: str | None = None
+    meta: Json | None = None
+    meta_version: int | None = None
+
+
+@dataclass(frozen=True)
+class Compacted:
+    """Gap: changes up to `oldest_revision` are no longer retained, so read the current state."""
+
+    oldest_revision: int
+    type: Literal["compacted"] = "compacted"
+
+    @property
+    def mark(self) -> str:
+        """Position from which a watch continues after this event."""
+        return str(self.oldest_revision)
+
+
+def event_of(body: Json) -> Change | Compacted:
+    if body["type"] == "compacted":
+        return Compacted(body["oldest_revision"])
+    return decode(Change, body, mark=body.get("mark") or f"{body['revision']}.{body['n']}")

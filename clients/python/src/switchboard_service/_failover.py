@@ -1,0 +1,159 @@
+"""Order and timing of the attempts of a call. The transports do the waiting and the sending."""
+
+import base64
+import random
+import time
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Generic, TypeVar
+
+import httpx
+
+from ._encoding import present
+from ._errors import SwitchboardError, is_transient
+
+DEADLINE, ATTEMPT = 10.0, 4.0
+"""Default time for all attempts of a call, and for one, in seconds."""
+
+PAUSE_FIRST, PAUSE_MAX = 0.05, 2.0
+"""First and longest pause after all processes have failed, in seconds."""
+
+SILENCE_MAX = 20.0
+"""Maximum silence of a stream, which has a line at least every 10 s."""
+
+T = TypeVar("T")
+
+
+def _rethrow(error: SwitchboardError) -> Any:
+    raise error
+
+
+@dataclass(frozen=True)
+class Call(Generic[T]):
+    """Request that is safe to repeat, and the meaning of its response."""
+
+    method: str
+    path: str
+    read: Callable[[Any, bool], T]
+    """Result of an answer. The flag says that an earlier attempt may have taken effect."""
+    recover: Callable[[SwitchboardError], T] = _rethrow
+    """Result of a call without an answer."""
+    body: bytes | None = None
+    headers: Mapping[str, bytes] = field(default_factory=dict)
+    changes: bool = False
+    """Whether the request can have an effect."""
+    streams: bool = False
+    """Whether the answer is the open response instead of its JSON."""
+    wait: float = 0
+    """Time that the request asks the cluster to wait."""
+    deadline: float | None = None
+
+
+@dataclass(frozen=True)
+class Endpoint:
+    """HTTP API of one process. Credentials move from the URL to a header, out of all logs."""
+
+    url: str
+    headers: Mapping[str, bytes] = field(repr=False)
+
+    @staticmethod
+    def parse(address: str, headers: Mapping[str, bytes]) -> "Endpoint":
+        url = httpx.URL(address)
+        if url.scheme not in ("http", "https"):
+            raise ValueError("apis: each begins with http:// or https://")
+        if url.userinfo:
+            credentials = base64.b64encode(f"{url.username}:{url.password}".encode())
+            headers = {**headers, "Authorization": b"Basic " + credentials}
+        return Endpoint(str(url.copy_with(username="", password="")).rstrip("/"), headers)
+
+    def request(self, call: Call[Any], within: float) -> httpx.Request:
+        timeout = httpx.Timeout(within, read=SILENCE_MAX if call.streams else within)
+        headers = [(name.encode(), value) for name, value in {**self.headers, **call.headers}.items()]
+        extensions = {"timeout": timeout.as_dict()}
+        return httpx.Request(
+            call.method, self.url + call.path, content=call.body, headers=headers, extensions=extensions
+        )
+
+
+class Cluster:
+    """HTTP APIs of one cluster."""
+
+    def __init__(
+        self, apis: str | Iterable[str], key: str | None, app: str | None, deadline: float, attempt: float
+    ) -> None:
+        # `X-API-Key` leaves `Authorization` to the credentials of a proxy in the URL.
+        texts = {"Content-Type": "application/json", "X-API-Key": key.strip() if key else None, "Switchboard-App": app}
+        headers = {name: header_value(name, text) for name, text in present(texts).items()}
+        addresses = map(str.strip, apis.split(",") if isinstance(apis, str) else apis)
+        self._endpoints = [Endpoint.parse(address, headers) for address in addresses if address]
+        if not self._endpoints:
+            raise ValueError("apis: at least one URL is needed")
+        self.deadline, self.attempt = deadline, attempt
+        self._preferred = 0
+
+    @property
+    def preferred(self) -> Endpoint:
+        """Endpoint for the next request. It stays until it fails."""
+        return self._endpoints[self._preferred]
+
+    def in_turn(self) -> list[Endpoint]:
+        first = self._preferred
+        return self._endpoints[first:] + self._endpoints[:first]
+
+    def avoid(self, endpoint: Endpoint) -> None:
+        """Sends the next request to another process than this one."""
+        if self.preferred is endpoint:
+            self._preferred = (self._preferred + 1) % len(self._endpoints)
+
+
+class Attempts:
+    """Attempts of one call: each process in turn, then a pause, until the deadline."""
+
+    def __init__(self, cluster: Cluster, call: Call[Any]) -> None:
+        self.lost = False
+        """Whether an attempt may have taken effect."""
+        self._cluster, self._call = cluster, call
+        self._end = time.monotonic() + call.wait + (cluster.deadline if call.deadline is None else call.deadline)
+        self._turn = cluster.in_turn()
+        self._rounds = 0
+        self._retry_after = 0.0
+        self._reasons: dict[str, str] = {}
+
+    def request(self) -> httpx.Request:
+        within = min(self._end - time.monotonic(), self._cluster.attempt + self._call.wait)
+        return self._turn[0].request(self._call, max(within, 0.001))
+
+    def failed(self, error: SwitchboardError) -> float:
+        """Returns the pause before the next attempt, or raises the error of the whole call."""
+        endpoint = self._turn.pop(0)
+        self._reasons[endpoint.url] = f"{endpoint.url}: {error}"
+        if not is_transient(error):
+            # After a lost response, not even `offline` proves that the request had no effect.
+            raise self._summary() if self.lost else error
+        self._cluster.avoid(endpoint)
+        self.lost |= error.code == "unknown"
+        self._retry_after = max(self._retry_after, error.retry_after or 0)
+        pause = 0 if self._turn else max(backoff(self._rounds), self._retry_after)
+        if time.monotonic() + pause >= self._end:
+            raise self._summary()
+        if not self._turn:
+            self._turn, self._rounds, self._retry_after = self._cluster.in_turn(), self._rounds + 1, 0
+        return pause
+
+    def _summary(self) -> SwitchboardError:
+        reasons, retry_after = "; ".join(self._reasons.values()), self._retry_after or None
+        if self.lost:
+            return SwitchboardError("unknown", f"{reasons}; the request may have taken effect", retry_after=retry_after)
+        return SwitchboardError("unavailable", reasons, retry_after=retry_after)
+
+
+def backoff(failures: int) -> float:
+    """Pause after a number of earlier failures, with jitter."""
+    return min(PAUSE_FIRST * (1 << min(failures, 16)), PAUSE_MAX) * random.uniform(0.5, 1)
+
+
+def header_value(name: str, text: str) -> bytes:
+    if any(character < " " or character == "\x7f" for character in text):
+        raise ValueError(f"{name}: control characters are not allowed")
+    # HTTP ignores spaces around a value, and httpx refuses them.
+    return text.encode().strip(b" ")

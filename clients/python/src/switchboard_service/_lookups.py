@@ -1,0 +1,123 @@
+"""Calls and results of lookups."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field, replace
+from typing import TypeVar
+
+from ._encoding import Json, decode, encode, listed, milliseconds, query, segment
+from ._errors import SwitchboardError
+from ._failover import Call
+from ._options import ReadOptions, check
+
+PAGE = 1000
+"""Members of a topic in one request."""
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Connection:
+    id: str
+    user: str
+    gateway: str
+    epoch: int
+    """Revision at which the gateway's session was granted."""
+    granted: int
+    """Revision at which the connection was granted."""
+    device: str | None
+    connected_at: str
+    """Time in RFC 3339."""
+    remote: str | None
+    """IP address of the client."""
+    meta: Json
+    meta_version: int
+
+
+@dataclass(frozen=True)
+class User:
+    user: str
+    online: bool
+    connections: list[Connection]
+    last_seen: str | None
+    """End of the last connection, while that event is retained."""
+    revision: int
+
+
+@dataclass(frozen=True)
+class Topic:
+    topic: str
+    connections: int
+    """Number of subscribers."""
+    gateways: list[str]
+    at_least: bool
+    """Whether there may be more subscribers."""
+    revision: int
+
+
+@dataclass(frozen=True)
+class Member:
+    user: str
+    connection: str
+
+
+@dataclass(frozen=True)
+class Members:
+    members: list[Member] = field(default_factory=list)
+    unknown: list[str] = field(default_factory=list)
+    """Gateways that have subscribers and can't name them."""
+
+
+def user(name: str, options: ReadOptions) -> Call[User]:
+    return _read(f"/v1/users/{segment(name)}", options, _user_of)
+
+
+def users(names: Iterable[str], options: ReadOptions) -> Call[dict[str, User]]:
+    wanted = listed(names) or []
+
+    def read(answer: Json) -> dict[str, User]:
+        return {name: _user_of({**answer["users"][name], "revision": answer["revision"]}) for name in wanted}
+
+    return replace(_read("/v1/users:lookup", options, read), method="POST", body=encode({"users": wanted}))
+
+
+def connection(name: str, options: ReadOptions) -> Call[Connection | None]:
+    def recover(error: SwitchboardError) -> None:
+        if "as_of_revision" not in error.body:
+            raise error
+
+    path = f"/v1/connections/{segment(name)}"
+    call: Call[Connection | None] = _read(path, options, lambda answer: decode(Connection, answer))
+    return replace(call, recover=recover)
+
+
+def topic(name: str, options: ReadOptions) -> Call[Topic]:
+    return _read(f"/v1/topics/{segment(name)}", options, lambda answer: decode(Topic, answer))
+
+
+def members_page(name: str, cursor: str | None, found: Members, options: ReadOptions) -> Call[str | None]:
+    """Call that adds a page to `found`, and returns the next cursor."""
+
+    def read(page: Json) -> str | None:
+        found.members.extend(decode(Member, member) for member in page["members"])
+        found.unknown.extend(gateway for gateway in page["unknown"] if gateway not in found.unknown)
+        return page.get("next_cursor")
+
+    return _read(f"/v1/topics/{segment(name)}/members", options, read, limit=PAGE, cursor=cursor)
+
+
+def freshness(options: ReadOptions) -> Json:
+    return {
+        "consistency": options.get("consistency"),
+        "min_revision": options.get("min_revision"),
+        "max_stale_ms": milliseconds(options.get("max_stale")),
+    }
+
+
+def _read(path: str, options: ReadOptions, read: Callable[[Json], T], **parameters: object) -> Call[T]:
+    check(options, ReadOptions)
+    path += query(freshness(options) | parameters)
+    return Call("GET", path, lambda answer, _: read(answer), deadline=options.get("deadline"))
+
+
+def _user_of(body: Json) -> User:
+    return decode(User, body, connections=[decode(Connection, one, user=body["user"]) for one in body["connections"]])

@@ -1,0 +1,83 @@
+"""Keyword arguments of the services. Times are seconds."""
+
+from collections.abc import Iterable, Mapping
+from typing import Any, Literal, Required, TypedDict
+
+from ._events import ChangeType
+
+
+class CallOptions(TypedDict, total=False):
+    deadline: float
+    """Time for all attempts of this call."""
+
+
+class ReadOptions(CallOptions, total=False):
+    consistency: Literal["linearizable", "cached"]
+    min_revision: int
+    """Waits for at least this revision."""
+    max_stale: float
+    """Refuses a cached view that may be older."""
+
+
+class MessageOptions(TypedDict, total=False):
+    event: str
+    """Name of the message."""
+    ack: Literal["none", "written", "client"]
+    """Condition for `delivered`; default `written`."""
+    timeout: float
+    """Maximum wait for `ack`; default 2."""
+    ttl: float
+    """How long the message waits for disconnected clients."""
+    devices: Iterable[str]
+    """Only these devices."""
+    exclude: Iterable[str]
+    """Not these connections."""
+    rate_per_s: int
+    """Connections per second, for a topic or everybody with `ack` `none`."""
+
+
+class BatchOptions(ReadOptions, total=False):
+    idempotency_key: str
+    """Key with which the application can repeat the call; default: random."""
+
+
+class PushOptions(MessageOptions, BatchOptions):
+    """Options of a push."""
+
+
+class BatchItem(MessageOptions, total=False):
+    """Message of a batch, for exactly one of `user`, `connection` and `topic`."""
+
+    data: Required[object]
+    user: str
+    connection: str
+    topic: str
+
+
+class DisconnectOptions(CallOptions, total=False):
+    code: int
+    """Close code, 4000 to 4999; default 4003."""
+    reason: str
+    devices: Iterable[str]
+    """Only these devices."""
+    exclude: Iterable[str]
+    """Not these connections."""
+    timeout: float
+    """Maximum wait until the connections are gone; default 2."""
+
+
+class WatchOptions(TypedDict, total=False):
+    after: str | int | None
+    """Mark or revision after which the watch starts; default: now."""
+    types: Iterable[ChangeType]
+    user: str
+    prefix: str
+    """Only users whose ID starts with this text."""
+    offline_after: float
+    """Grace period for `user.offline`."""
+
+
+def check(options: Mapping[str, object], kind: Any) -> None:
+    """Refuses a misspelt option, as Python does for ordinary keyword arguments."""
+    if unknown := options.keys() - kind.__optional_keys__ - kind.__required_keys__:
+        raise TypeError(f"unexpected options: {', '.join(sorted(unknown))}")

@@ -1,0 +1,195 @@
+"""Calls and results of pushes."""
+
+import base64
+import uuid
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass, field
+from typing import Literal, TypeVar
+
+from ._encoding import Json, decode, encode, listed, milliseconds, present, query, segment
+from ._errors import SwitchboardError, error_of, is_transient
+from ._failover import Call, header_value
+from ._lookups import freshness
+from ._options import BatchItem, BatchOptions, MessageOptions, PushOptions, check
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Receipt:
+    """Result for one connection."""
+
+    connection: str
+    gateway: str
+    epoch: int
+    status: Literal["acked", "written", "queued", "gone", "fenced", "slow", "refused", "unreachable", "timeout"]
+    reply: object = None
+    """Answer of the client, with `ack` `client`."""
+
+
+@dataclass(frozen=True)
+class Sent:
+    """Message that went out."""
+
+    outcome: Literal["delivered", "partial", "failed", "accepted", "stale"]
+    """`delivered`, `partial`, `failed`: it reached all, some or none of the connections.
+    `accepted`: it waits for sockets or disconnected clients. `stale`: nothing failed, but the
+    cluster had no majority, so the message may have missed new clients."""
+    id: str
+    revision: int
+    delivered: int = 0
+    failed: int = 0
+    queued: int = 0
+    """Disconnected clients that get the message if they resume."""
+    results: list[Receipt] = field(default_factory=list)
+    """Empty for a user of a list."""
+    unanswered: list[str] = field(default_factory=list)
+
+
+@dataclass(frozen=True)
+class Offline:
+    """Nobody was connected. This is exact."""
+
+    as_of_revision: int
+    queued: int = 0
+    """Disconnected clients that still get the message if they resume."""
+    outcome: Literal["offline"] = "offline"
+
+
+@dataclass(frozen=True)
+class Unsettled:
+    """No result before the deadline. This says nothing about who is connected."""
+
+    outcome: Literal["unavailable", "unknown"]
+    """`unavailable`: nothing was sent. `unknown`: the message may have arrived."""
+    error: SwitchboardError
+    idempotency_key: str
+    """Key with which the call can be repeated."""
+
+
+@dataclass(frozen=True)
+class Refused:
+    """Part of a request that the cluster refused."""
+
+    error: SwitchboardError
+    outcome: Literal["refused"] = "refused"
+
+
+PushResult = Sent | Offline | Unsettled
+
+
+def to_one(
+    kind: Literal["users", "connections", "topics"], name: str, data: object, options: PushOptions
+) -> Call[PushResult]:
+    return _single(f"/v1/{kind}/{segment(name)}/push", data, options)
+
+
+def to_everybody(data: object, options: PushOptions) -> Call[PushResult]:
+    return _single("/v1/broadcast", data, options)
+
+
+def to_users(users: Iterable[str], data: object, options: PushOptions) -> Call[dict[str, PushResult | Refused]]:
+    check(options, PushOptions)
+    names, push = listed(users) or [], _Push(options)
+
+    def result(entry: Json, answer: Json, lost: bool) -> PushResult | Refused:
+        code = entry["outcome"]
+        if code in ("delivered", "partial", "failed", "accepted"):
+            return push.sent({**answer, "results": [], **entry}, lost)
+        error = {"code": code, "message": f"the result for this user is {code}"}
+        return push.not_sent(error_of({**entry, "error": error}, changes=True), lost)
+
+    return push.call(
+        "/v1/users:push",
+        {"users": names, **_message(data, options)},
+        options.get("timeout") or 0,
+        lambda answer, lost: {entry["user"]: result(entry, answer, lost) for entry in answer["results"]},
+        lambda result: dict.fromkeys(names, result),
+    )
+
+
+def batch(items: Iterable[BatchItem], options: BatchOptions) -> Call[list[PushResult | Refused]]:
+    check(options, BatchOptions)
+    bodies, push = [_item(item) for item in items], _Push(options)
+
+    def result(answer: Json, lost: bool) -> PushResult | Refused:
+        return push.not_sent(error_of(answer, changes=True), lost) if "error" in answer else push.sent(answer, lost)
+
+    return push.call(
+        "/v1/push:batch",
+        {"items": bodies},
+        max((body.get("timeout_ms", 0) for body in bodies), default=0) / 1000,
+        lambda answer, lost: [result({"stale": answer.get("stale"), **item}, lost) for item in answer["results"]],
+        lambda result: [result] * len(bodies),
+    )
+
+
+def _single(path: str, data: object, options: PushOptions) -> Call[PushResult]:
+    check(options, PushOptions)
+    push = _Push(options)
+    return push.call(path, _message(data, options), options.get("timeout") or 0, push.sent, lambda result: result)
+
+
+def _item(item: BatchItem) -> Json:
+    check(item, BatchItem)
+    return present({name: item.get(name) for name in ("user", "connection", "topic")}) | _message(item["data"], item)
+
+
+def _message(data: object, options: MessageOptions) -> Json:
+    fields = {
+        "event": options.get("event"),
+        "ack": options.get("ack"),
+        "timeout_ms": milliseconds(options.get("timeout")),
+        "ttl_ms": milliseconds(options.get("ttl")),
+        "devices": listed(options.get("devices")),
+        "except": listed(options.get("exclude")),
+        "rate_per_s": options.get("rate_per_s"),
+    }
+    if isinstance(data, bytes | bytearray | memoryview):
+        return {"data_b64": base64.b64encode(data).decode(), **present(fields)}
+    return {"data": data, **present(fields)}
+
+
+class _Push:
+    """All attempts of a push, with one key. `lost`: an earlier one may have been delivered."""
+
+    def __init__(self, options: BatchOptions) -> None:
+        key = options.get("idempotency_key")
+        self._key = str(uuid.uuid4()) if key is None else key
+        self._options = options
+
+    def call(
+        self, path: str, body: Json, wait: float, read: Callable[[Json, bool], T], spread: Callable[[PushResult], T]
+    ) -> Call[T]:
+        """`spread` applies one result to all receivers."""
+
+        def recover(error: SwitchboardError) -> T:
+            result = self.not_sent(error, lost=False)
+            if isinstance(result, Refused):
+                raise error
+            return spread(result)
+
+        headers = {"Idempotency-Key": header_value("idempotency_key", self._key)}
+        path, deadline = path + query(freshness(self._options)), self._options.get("deadline")
+        return Call("POST", path, read, recover, encode(body), headers, changes=True, wait=wait, deadline=deadline)
+
+    def sent(self, answer: Json, lost: bool) -> PushResult:
+        outcome = answer["outcome"]
+        if lost and outcome == "failed":
+            return self._unknown("no connection was reached")
+        if answer.get("stale") and outcome in ("delivered", "accepted"):
+            outcome = "stale"
+        return decode(Sent, answer, outcome=outcome, results=[decode(Receipt, one) for one in answer["results"]])
+
+    def not_sent(self, error: SwitchboardError, lost: bool) -> Offline | Unsettled | Refused:
+        if lost:
+            return self._unknown(str(error))
+        if error.code == "offline":
+            return Offline(error.body["as_of_revision"], error.body.get("queued", 0))
+        if is_transient(error):
+            return Unsettled("unknown" if error.code == "unknown" else "unavailable", error, self._key)
+        return Refused(error)
+
+    def _unknown(self, latest: str) -> Unsettled:
+        error = SwitchboardError("unknown", f"{latest}; an earlier attempt may have delivered the message")
+        return Unsettled("unknown", error, self._key)

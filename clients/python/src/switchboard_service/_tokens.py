@@ -1,0 +1,106 @@
+"""Tokens for clients, as JWTs."""
+
+import math
+import time
+from collections.abc import Iterable, Mapping
+from typing import Any, Literal
+
+import jwt
+
+from ._encoding import Json, listed, present
+
+SECRET_BYTES_MIN = 32
+"""Shortest secret that a gateway accepts."""
+
+
+class TokenSigner:
+    """Issuer of tokens. It needs no connection to the cluster."""
+
+    def __init__(
+        self,
+        *,
+        secret: str | bytes | None = None,
+        private_key: str | bytes | None = None,
+        key_id: str | None = None,
+        app: str | None = None,
+        audience: str | None = None,
+        issuer: str | None = None,
+    ) -> None:
+        """Takes the `secret` that the gateways share, or a `private_key` in PEM: RSA, P-256, P-384
+        or Ed25519. `key_id` is its `kid` in a key set."""
+        self._algorithm, self._key = _signing_key(secret, private_key)
+        self._header = present({"kid": key_id})
+        self._claims = {"app": app, "aud": audience, "iss": issuer}
+
+    def connection(
+        self,
+        user: str,
+        *,
+        ttl: float = 3600,
+        topics: Iterable[str] | None = None,
+        subscribe: Iterable[str] | None = None,
+        follow: Iterable[str] | None = None,
+        device: str | None = None,
+        meta: Mapping[str, object] | None = None,
+        policy: Literal["multi", "newest_wins", "oldest_wins"] | None = None,
+        per: Literal["user", "device"] | None = None,
+        handover: Literal["wait", "immediate"] | None = None,
+        max: int | None = None,  # noqa: A002
+    ) -> str:
+        """Token with which a user connects for `ttl` seconds. The connection starts with `topics`.
+        `subscribe` and `follow` are patterns of further topics, and of users."""
+        rights = {"topics": listed(topics), "subscribe": listed(subscribe), "follow": listed(follow)}
+        limits = {"policy": policy, "per": per, "handover": handover, "max": max}
+        return self._sign(
+            user, ttl, {"device": device, "meta": None if meta is None else dict(meta), **rights, **limits}
+        )
+
+    def subscription(self, user: str, topic: str, *, ttl: float = 300) -> str:
+        """Token with which a connected user subscribes to exactly this topic."""
+        return self._sign(user, ttl, {"subscribe": [escape_pattern(topic)]})
+
+    def _sign(self, user: str, ttl: float, rights: Json) -> str:
+        if user in ("", None):
+            raise ValueError("user: missing or empty")
+        # With its fraction, `iat` tells a login from a logout in the same second.
+        now = time.time()
+        claims = present({"sub": user, "iat": now, "exp": math.ceil(now + ttl), **self._claims, **rights})
+        return jwt.encode(claims, self._key, self._algorithm, self._header)
+
+
+def escape_pattern(text: str) -> str:
+    """Pattern that matches exactly this text. Use it for every name that goes into a pattern."""
+    if "{user}" in text:
+        raise ValueError("no pattern matches the text {user} itself")
+    return text.replace("\\", "\\\\").replace("*", "\\*")
+
+
+def _signing_key(secret: str | bytes | None, private_key: str | bytes | None) -> tuple[str, Any]:
+    if private_key and not secret:
+        return _private_key(_bytes(private_key))
+    if private_key or not secret:
+        raise ValueError("secret, private_key: exactly one of them is needed")
+    if len(_bytes(secret)) < SECRET_BYTES_MIN:
+        raise ValueError(f"secret: at least {SECRET_BYTES_MIN} bytes")
+    return "HS256", secret
+
+
+def _private_key(pem: bytes) -> tuple[str, Any]:
+    # Only the extra `crypto` installs this package.
+    from cryptography.hazmat.primitives.asymmetric import ec, ed25519, rsa
+    from cryptography.hazmat.primitives.serialization import load_pem_private_key
+
+    match key := load_pem_private_key(pem, password=None):
+        case rsa.RSAPrivateKey():
+            return "RS256", key
+        case ec.EllipticCurvePrivateKey(curve=ec.SECP256R1()):
+            return "ES256", key
+        case ec.EllipticCurvePrivateKey(curve=ec.SECP384R1()):
+            return "ES384", key
+        case ed25519.Ed25519PrivateKey():
+            return "EdDSA", key
+    raise ValueError("private_key: gateways accept no key of this type")
+
+
+def _bytes(text: str | bytes) -> bytes:
+    return text.encode() if isinstance(text, str) else text

@@ -1,0 +1,120 @@
+"""Streams of changes that resume from their mark, at any process."""
+
+import asyncio
+import contextlib
+import json
+import time
+from collections.abc import AsyncGenerator, Generator, Iterator
+
+import httpx
+
+from ._encoding import listed, milliseconds, query
+from ._errors import SwitchboardError, is_transient
+from ._events import Change, Compacted, event_of
+from ._failover import Call, Cluster, backoff
+from ._lookups import User, user
+from ._options import WatchOptions, check
+from ._transport import AsyncTransport, Transport
+
+
+def start(options: WatchOptions) -> Call[User]:
+    """Lookup for the current revision. It names a user that a key with patterns may see."""
+    return user(options.get("user") or options.get("prefix") or "-", {})
+
+
+class _Position:
+    """State of a watch across its streams."""
+
+    def __init__(self, cluster: Cluster, mark: str | int, options: WatchOptions) -> None:
+        check(options, WatchOptions)
+        self._cluster = cluster
+        self._mark = str(mark)
+        self._filters = {
+            "types": ",".join(listed(options.get("types")) or []) or None,
+            "user": options.get("user"),
+            "prefix": options.get("prefix"),
+            "offline_after_ms": milliseconds(options.get("offline_after")),
+        }
+        self._rest = b""
+        self._failures = 0
+
+    @property
+    def mark(self) -> str:
+        """Position after the last event. It also advances while the filters hide all changes."""
+        return self._mark
+
+    def _open(self) -> Call[httpx.Response | Compacted | None]:
+        """Call for the next stream. Its result is `None` if no process answers."""
+        self._rest = b""
+        path = "/v1/watch" + query({"from_revision": self._mark, **self._filters})
+        headers = {"Accept": b"application/x-ndjson"}
+        return Call("GET", path, lambda response, _: response, self._recover, headers=headers, streams=True)
+
+    def _recover(self, error: SwitchboardError) -> Compacted | None:
+        if is_transient(error):
+            return None
+        if error.code != "compacted":
+            raise error
+        gap = Compacted(error.body["oldest_revision"])
+        self._mark = gap.mark
+        return gap
+
+    def _events(self, chunk: bytes) -> Iterator[Change | Compacted]:
+        """Events of the lines that a chunk completes. httpx would also split at U+2028."""
+        *lines, self._rest = (self._rest + chunk).split(b"\n")
+        for body in map(json.loads, filter(None, lines)):
+            self._failures = 0
+            if body["type"] == "progress":
+                self._mark = body.get("mark") or str(body["revision"])
+            else:
+                event = event_of(body)
+                self._mark = event.mark
+                yield event
+
+    def _pause(self) -> float:
+        """Pause before the next stream, which begins at another process."""
+        self._cluster.avoid(self._cluster.preferred)
+        self._failures += 1
+        return backoff(self._failures - 1)
+
+
+class Watch(_Position):
+    """Changes of the cluster, each once and in order. Read them with `for`."""
+
+    def __init__(self, transport: Transport, mark: str | int, options: WatchOptions) -> None:
+        super().__init__(transport.cluster, mark, options)
+        self._transport = transport
+
+    def __iter__(self) -> Generator[Change | Compacted, None, None]:
+        """Raises if the cluster refuses the watch. An outage only delays the next event."""
+        while True:
+            opened = self._transport.run(self._open())
+            if isinstance(opened, Compacted):
+                yield opened
+            elif opened is not None:
+                with contextlib.closing(opened), contextlib.suppress(httpx.RequestError, OSError):
+                    for chunk in opened.iter_bytes():
+                        yield from self._events(chunk)
+            time.sleep(self._pause())
+
+
+class AsyncWatch(_Position):
+    """Changes of the cluster, each once and in order. Read them with `async for`."""
+
+    def __init__(self, transport: AsyncTransport, mark: str | int, options: WatchOptions) -> None:
+        super().__init__(transport.cluster, mark, options)
+        self._transport = transport
+
+    async def __aiter__(self) -> AsyncGenerator[Change | Compacted, None]:
+        """Raises if the cluster refuses the watch. An outage only delays the next event."""
+        while True:
+            opened = await self._transport.run(self._open())
+            if isinstance(opened, Compacted):
+                yield opened
+            elif opened is not None:
+                async with contextlib.aclosing(opened):
+                    with contextlib.suppress(httpx.RequestError, OSError):
+                        async for chunk in opened.aiter_bytes():
+                            for event in self._events(chunk):
+                                yield event
+            await asyncio.sleep(self._pause())
