@@ -19,7 +19,7 @@ const {
 /** Longest user ID that Switchboard accepts. */
 const USER_BYTES_MAX = 255;
 
-/** Time over which a server that stops sends its clients away, so that they do not all reconnect at once. */
+/** Time over which a stopping server sends its clients away, so that they reconnect in turn. */
 const DRAIN_MS = 2000;
 
 // Clients use the same port, so only Switchboard knows this path.

@@ -36,6 +36,7 @@ export class Cluster {
   #attemptMs;
   /** Index of the endpoint for the next request. It stays until that endpoint fails. */
   #preferred = 0;
+  #closing = new AbortController();
 
   /** @param {ClusterSettings} settings */
   constructor({ apis, key, app, ca, deadlineMs = 10_000, attemptMs = 4000 }) {
@@ -56,7 +57,7 @@ export class Cluster {
   /**
    * Repeats a request until a process answers or refuses it.
    * @param {Call} call
-   * @returns {Promise<{ answer: any, lost: boolean }>} `lost`: an earlier attempt may have taken effect
+   * @returns {Promise<{ answer: any, lost: boolean }>} `lost`: an earlier attempt may have applied
    */
   async call(call) {
     const { waitMs = 0, deadlineMs = this.#deadlineMs, signal } = call;
@@ -93,7 +94,13 @@ export class Cluster {
     this.#preferred = (this.#preferred + 1) % this.#endpoints.length;
   }
 
+  /** Signal that aborts at `close`. */
+  get closed() {
+    return this.#closing.signal;
+  }
+
   close() {
+    this.#closing.abort();
     for (const endpoint of this.#endpoints) endpoint.close();
   }
 

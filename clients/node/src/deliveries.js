@@ -8,11 +8,8 @@ const KEYED_PREFIX = 'm-k-';
 /** Number of remembered writes, as in the gateways of Switchboard. */
 const REMEMBERED_MAX = 65_536;
 
-/** `timeout_ms` of a push from a release that does not send it. */
-const TIMEOUT_MS = 2000;
-
-/** Share of `timeout_ms` for the clients. The rest is for the way of the response. */
-const TIMEOUT_SHARE = 0.9;
+/** `timeout_ms` of a push from a release that does not send it: 2 s, less the way back. */
+const TIMEOUT_MS = 1900;
 
 /**
  * Push as the cluster sends it, with either `data` or `data_b64`.
@@ -31,7 +28,11 @@ const TIMEOUT_SHARE = 0.9;
  *   this method such a message is written, and does not count as delivered
  */
 
-/** @typedef {{ status: 'acked' | 'written' | 'gone' | 'fenced' | 'refused' | 'timeout', reply?: unknown }} Receipt */
+/**
+ * @typedef {object} Receipt
+ * @property {'acked' | 'written' | 'gone' | 'fenced' | 'refused' | 'timeout'} status
+ * @property {unknown} [reply]
+ */
 
 /** Recent writes of one server. */
 export class Deliveries {
@@ -49,17 +50,20 @@ export class Deliveries {
   /**
    * Writes a push to clients, and returns a receipt for each.
    * @param {Message & { id: string, ack?: string, timeout_ms?: number }} push
-   * @param {({ serial: number, client: Client } | Receipt)[]} targets receivers, or receipts known already
+   * @param {({ serial: number, client: Client } | Receipt)[]} targets receivers, or known receipts
    * @returns {Promise<Receipt[]>}
    */
   async write({ id, event, data, data_b64, ack, timeout_ms = TIMEOUT_MS }, targets) {
     const message = { event, data, data_b64 };
-    const fingerprint = id.startsWith(KEYED_PREFIX) && createHash('sha256').update(JSON.stringify(message)).digest('base64');
+    const fingerprint =
+      id.startsWith(KEYED_PREFIX) && createHash('sha256').update(JSON.stringify(message)).digest('base64');
     const expiry = new AbortController();
     setMaxListeners(0, expiry.signal);
     /** @type {Promise<Receipt>} */
-    const late = new Promise((resolve) => expiry.signal.addEventListener('abort', () => resolve({ status: 'timeout' })));
-    const timer = setTimeout(() => expiry.abort(), timeout_ms * TIMEOUT_SHARE);
+    const late = new Promise((resolve) =>
+      expiry.signal.addEventListener('abort', () => resolve({ status: 'timeout' })),
+    );
+    const timer = setTimeout(() => expiry.abort(), timeout_ms);
     const receipts = targets.map((target) => {
       if ('status' in target) return target;
       const write = () => this.#writeTo(target.client, message, ack === 'client', expiry.signal);

@@ -60,7 +60,9 @@ export class Endpoint {
     signal?.addEventListener('abort', abort);
     try {
       /** @type {http.IncomingMessage} */
-      const response = await new Promise((resolve, reject) => request.on('response', resolve).on('error', reject).end(body));
+      const response = await new Promise((resolve, reject) =>
+        request.on('response', resolve).on('error', reject).end(body),
+      );
       if (!streams || response.statusCode !== 200) return await read(response, changes);
       request.setTimeout(SILENCE_MS, abort);
       return response;

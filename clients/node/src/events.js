@@ -1,8 +1,8 @@
 /** Events of watches and webhooks. */
 
 /**
- * @typedef {'user.online' | 'user.offline' | 'connection.opened' | 'connection.closed' | 'meta.changed'
- *   | 'gateway.up' | 'gateway.down' | 'gateway.draining' | 'gateway.undrained'
+ * @typedef {'user.online' | 'user.offline' | 'connection.opened' | 'connection.closed'
+ *   | 'meta.changed' | 'gateway.up' | 'gateway.down' | 'gateway.draining' | 'gateway.undrained'
  *   | 'topic.joined' | 'topic.left'} ChangeType
  */
 

@@ -3,7 +3,7 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
 
 /**
  * @typedef {object} Push
- * @property {unknown} data any JSON value, or a `Uint8Array` for binary data
+ * @property {unknown} data any JSON value, or bytes in a `Uint8Array` or an `ArrayBuffer`
  * @property {string} [event] name of the message
  * @property {'none' | 'written' | 'client'} [ack] condition for `delivered`; default `written`
  * @property {number} [timeoutMs] maximum wait for `ack`; default 2,000
@@ -38,7 +38,8 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @property {string} connection
  * @property {string} gateway
  * @property {number} epoch
- * @property {'acked' | 'written' | 'queued' | 'gone' | 'fenced' | 'slow' | 'refused' | 'unreachable' | 'timeout'} status
+ * @property {'acked' | 'written' | 'queued' | 'gone' | 'fenced' | 'slow' | 'refused'
+ *   | 'unreachable' | 'timeout'} status
  * @property {unknown} [reply] answer of the client, with `ack` `client`
  */
 
@@ -66,7 +67,9 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @property {SwitchboardError} error
  */
 
-/** @typedef {(Sent & { results: Receipt[], unanswered: string[] }) | Offline | Unsettled} PushResult */
+/**
+ * @typedef {(Sent & { results: Receipt[], unanswered: string[] }) | Offline | Unsettled} PushResult
+ */
 
 /** @typedef {Sent | Offline | Unsettled | Refused} UserResult */
 
@@ -77,7 +80,8 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
 
 /** @param {Push} push */
 export function pushBody({ data, event, ack, timeoutMs, ttlMs, devices, except, ratePerS }) {
-  const payload = data instanceof Uint8Array ? { data_b64: Buffer.from(data).toString('base64') } : { data };
+  const bytes = data instanceof ArrayBuffer ? new Uint8Array(data) : data;
+  const payload = bytes instanceof Uint8Array ? { data_b64: Buffer.from(bytes).toString('base64') } : { data };
   return { ...payload, event, ack, devices, except, timeout_ms: timeoutMs, ttl_ms: ttlMs, rate_per_s: ratePerS };
 }
 
@@ -111,8 +115,12 @@ export function itemResult(answer, attempts) {
  */
 export function userResult(entry, { id, revision, stale }, attempts) {
   const code = entry.outcome;
-  if (['delivered', 'partial', 'failed', 'accepted'].includes(code)) return sent({ id, revision, stale, ...entry }, attempts);
-  return errorResult(errorOf({ ...entry, error: { code, message: `the result for this user is ${code}` } }, true), attempts);
+  if (['delivered', 'partial', 'failed', 'accepted'].includes(code))
+    return sent({ id, revision, stale, ...entry }, attempts);
+  return errorResult(
+    errorOf({ ...entry, error: { code, message: `the result for this user is ${code}` } }, true),
+    attempts,
+  );
 }
 
 /**

@@ -9,7 +9,10 @@ import { Cluster, pause } from './cluster.js';
 import { Deliveries } from './deliveries.js';
 import { json } from './encoding.js';
 
-/** @import { Client, Receipt } from './deliveries.js' */
+/**
+ * @import { ClusterSettings } from './cluster.js'
+ * @import { Client, Receipt } from './deliveries.js'
+ */
 
 /** Pause after an error, and while a user waits for another server. */
 const RETRY_MS = 100;
@@ -43,11 +46,13 @@ const BYTES_MAX = { name: 255, meta: 4096, reason: 123 };
  * Registered socket.
  * @typedef {object} Registration
  * @property {number} serial
- * @property {number} [since] revision of the latest grant. Each new owner of a user has a higher one
+ * @property {number} [since] revision of the latest grant; higher for each new owner of a user
  */
 
 /**
- * @typedef {Registration & { fields: RegisterOptions & { user: string }, client: Client, granted: boolean }} Entry
+ * @typedef {RegisterOptions & { user: string }} Fields
+ * @typedef {Registration & { fields: Fields, client: Client, granted: boolean }} Entry
+ * @typedef {{ code: string, message: string, temporary: boolean }} Failure
  * @typedef {{ op: 'register' | 'unregister', serial: number }} Operation
  */
 
@@ -77,7 +82,7 @@ export class Registry {
   #waiters = [];
   #running;
 
-  /** @param {RegistrySettings & Pick<import('./cluster.js').ClusterSettings, 'apis' | 'key' | 'ca'>} settings */
+  /** @param {RegistrySettings & Pick<ClusterSettings, 'apis' | 'key' | 'ca'>} settings */
   constructor({ apis, key, ca, gateway, deliverUrl, leaseMs = 3000, onDrain, onError = logError }) {
     // Half a lease leaves time for a second request.
     this.#cluster = new Cluster({ apis, key, ca, attemptMs: leaseMs / 2, deadlineMs: leaseMs });
@@ -127,7 +132,7 @@ export class Registry {
    * @returns {Promise<boolean>} false if the socket is closed, or another server has the user
    */
   async mayServe({ serial }) {
-    for (let entry; (entry = this.#open.get(serial)); ) {
+    for (let entry; (entry = this.#open.get(serial));) {
       if (this.#serves(entry)) return true;
       await new Promise((resolve) => this.#waiters.push(resolve));
     }
@@ -206,7 +211,7 @@ export class Registry {
   }
 
   /**
-   * @param {{ results: object[], error?: object, granted: (number | null)[], requests: any[] }} answer
+   * @param {{ results: {}[], error?: Failure, granted: (number | null)[], requests: any[] }} answer
    * @param {number[]} pending
    */
   #apply({ results, error, granted, requests }, pending) {
@@ -233,7 +238,7 @@ export class Registry {
   /**
    * Notes the result of a registration.
    * @param {number} serial
-   * @param {{ granted?: number | null, pending?: true, error?: { code: string, temporary: boolean } }} result
+   * @param {{ granted?: number | null, pending?: true, error?: Failure }} result
    */
   #settle(serial, { granted, pending, error }) {
     const entry = this.#open.get(serial);
@@ -255,7 +260,10 @@ export class Registry {
   async #push(push) {
     /** @type {string[]} */
     const ids = push.connections ?? [];
-    const receipts = await this.#deliveries.write(push, ids.map((id) => this.#target(this.#find(id))));
+    const receipts = await this.#deliveries.write(
+      push,
+      ids.map((id) => this.#target(this.#find(id))),
+    );
     return { results: receipts.map((receipt, index) => ({ connection: ids[index], ...receipt })) };
   }
 
@@ -375,7 +383,8 @@ function checked(user, { device, remote, meta, policy, per, max }) {
     per: [undefined, 'user', 'device'].includes(per),
     max: max === undefined || (Number.isInteger(max) && max > 0 && max < 2 ** 32),
   };
-  for (const [name, isValid] of Object.entries(validity)) if (!isValid) throw new TypeError(`${name}: invalid or too long`);
+  for (const [name, isValid] of Object.entries(validity))
+    if (!isValid) throw new TypeError(`${name}: invalid or too long`);
   const names = { user: user.toWellFormed(), device: device?.toWellFormed(), remote: remote?.toWellFormed() };
   return { ...names, meta: meta ? JSON.parse(metaText) : undefined, policy, per, max };
 }

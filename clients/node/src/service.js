@@ -8,7 +8,8 @@ import { Watch } from './watch.js';
 
 /**
  * @import { CallOptions, ClusterSettings } from './cluster.js'
- * @import { Attempts, BatchItem, Offline, Push, PushOptions, PushResult, Refused, Unsettled, UserResult } from './pushes.js'
+ * @import { Attempts, BatchItem, Offline, Push, PushOptions } from './pushes.js'
+ * @import { PushResult, Refused, Unsettled, UserResult } from './pushes.js'
  * @import { WatchOptions } from './watch.js'
  */
 
@@ -148,12 +149,17 @@ export class Service {
    * @returns {Promise<(PushResult | Refused)[]>}
    */
   async pushBatch(items, options) {
-    const body = (/** @type {Push & { user?: string, connection?: string, topic?: string }} */ item) =>
-      ({ user: item.user, connection: item.connection, topic: item.topic, ...pushBody(item) });
+    const body = (/** @type {Push & { user?: string, connection?: string, topic?: string }} */ item) => ({
+      user: item.user,
+      connection: item.connection,
+      topic: item.topic,
+      ...pushBody(item),
+    });
     const waitMs = items.reduce((longest, { timeoutMs = 0 }) => Math.max(longest, timeoutMs), 0);
     const pushed = await this.#push('/v1/push:batch', { items: items.map(body) }, waitMs, options);
     if ('outcome' in pushed) return items.map(() => pushed);
-    return pushed.answer.results.map((/** @type {any} */ answer) => itemResult(answer, pushed));
+    const { results, stale } = pushed.answer;
+    return results.map((/** @type {object} */ item) => itemResult({ stale, ...item }, pushed));
   }
 
   /**
@@ -213,7 +219,9 @@ export class Service {
     /** @type {string | undefined} */
     let cursor;
     do {
-      const page = await this.#read(`/v1/topics/${segment(topic)}/members`, options, { parameters: { limit: PAGE, cursor } });
+      const page = await this.#read(`/v1/topics/${segment(topic)}/members`, options, {
+        parameters: { limit: PAGE, cursor },
+      });
       members.push(...page.members);
       for (const gateway of page.unknown) unknown.add(gateway);
       cursor = page.next_cursor;
@@ -251,7 +259,13 @@ export class Service {
    */
   async disconnect(user, options = {}) {
     const { code, reason, devices, except, timeoutMs } = options;
-    return this.#control(user, 'disconnect', { code, reason, devices, except, timeout_ms: timeoutMs }, options, timeoutMs);
+    return this.#control(
+      user,
+      'disconnect',
+      { code, reason, devices, except, timeout_ms: timeoutMs },
+      options,
+      timeoutMs,
+    );
   }
 
   /**
@@ -264,7 +278,7 @@ export class Service {
     return new Watch(this.#cluster, `${after}`, options);
   }
 
-  /** Closes the connections to the cluster. Idle ones do not keep a process alive anyway. */
+  /** Ends all watches, and closes the connections to the cluster. */
   close() {
     this.#cluster.close();
   }
@@ -294,7 +308,10 @@ export class Service {
     const headers = { 'Idempotency-Key': Buffer.from(idempotencyKey).toString('latin1') };
     const request = { method: 'POST', path: path + query(freshness(options)), body: json(body), headers };
     try {
-      return { ...(await this.#cluster.call({ ...request, changes: true, waitMs, deadlineMs, signal })), idempotencyKey };
+      return {
+        ...(await this.#cluster.call({ ...request, changes: true, waitMs, deadlineMs, signal })),
+        idempotencyKey,
+      };
     } catch (error) {
       if (!(error instanceof SwitchboardError)) throw error;
       const result = errorResult(error, { idempotencyKey, lost: false });

@@ -16,7 +16,7 @@ const ALGORITHMS = new Map([
 /**
  * @typedef {object} SignerSettings
  * @property {string | Buffer} [secret] secret that the gateways share
- * @property {string | Buffer | KeyObject} [privateKey] RSA, P-256, P-384 or Ed25519 key in PEM, instead
+ * @property {string | Buffer | KeyObject} [privateKey] RSA, P-256, P-384 or Ed25519 key in PEM
  * @property {string} [keyId] `kid` of the key in a key set
  * @property {string} [app]
  * @property {string} [audience]

@@ -3,16 +3,18 @@ import { backoff, pause } from './cluster.js';
 import { camelCased, query } from './encoding.js';
 import { SwitchboardError, isTransient } from './errors.js';
 
+/** @import { Change, ChangeType, Compacted } from './events.js' */
+
 /**
  * @typedef {object} WatchOptions
  * @property {string | number} [after] mark or revision after which the watch starts; default: now
- * @property {readonly import('./events.js').ChangeType[]} [types] only these types
+ * @property {readonly ChangeType[]} [types] only these types
  * @property {string} [user] only this user
  * @property {string} [prefix] only users whose ID starts with this text
  * @property {number} [offlineAfterMs] grace period for `user.offline`
  */
 
-/** @typedef {(import('./events.js').Change | import('./events.js').Compacted) & { mark: string }} WatchEvent */
+/** @typedef {(Change | Compacted) & { mark: string }} WatchEvent */
 
 /** Changes of the cluster, each once and in order. Read them with `for await`. */
 export class Watch {
@@ -51,7 +53,7 @@ export class Watch {
    * @returns {AsyncGenerator<WatchEvent, void>}
    */
   async *[Symbol.asyncIterator]() {
-    const { signal } = this.#closing;
+    const signal = AbortSignal.any([this.#closing.signal, this.#cluster.closed]);
     for (let failures = 0; !signal.aborted; failures++) {
       const mark = this.#mark;
       try {
@@ -59,7 +61,8 @@ export class Watch {
         yield* this.#follow(signal);
       } catch (error) {
         if (signal.aborted) return;
-        if (error instanceof SwitchboardError && error.code === 'compacted') yield this.#skip(error.body.oldest_revision);
+        if (error instanceof SwitchboardError && error.code === 'compacted')
+          yield this.#skip(error.body.oldest_revision);
         else if (!isTransient(error)) throw error;
       }
       if (this.#mark !== mark) failures = 0;
@@ -73,7 +76,12 @@ export class Watch {
    */
   async *#follow(signal) {
     const path = `/v1/watch${query({ from_revision: this.#mark, ...this.#filters })}`;
-    const { answer } = await this.#cluster.call({ path, headers: { Accept: 'application/x-ndjson' }, streams: true, signal });
+    const { answer } = await this.#cluster.call({
+      path,
+      headers: { Accept: 'application/x-ndjson' },
+      streams: true,
+      signal,
+    });
     this.#stream = answer;
     if (signal.aborted) answer.destroy();
     for await (const line of lines(answer)) {

@@ -8,7 +8,8 @@ const ENCODED_PREFIX = 'whsec_';
 
 /**
  * Headers of `node:http`, or of `fetch`.
- * @typedef {Record<string, string | string[] | undefined> | { get(name: string): string | null }} RequestHeaders
+ * @typedef {Record<string, string | string[] | undefined>
+ *   | { get(name: string): string | null }} RequestHeaders
  */
 
 /** Verifier of requests from Switchboard. */
@@ -23,7 +24,8 @@ export class WebhookVerifier {
    */
   constructor(secrets, { toleranceMs = 300_000 } = {}) {
     this.#keys = (typeof secrets === 'string' ? [secrets] : secrets).map(keyOf);
-    if (this.#keys.length === 0 || this.#keys.some((key) => key.length === 0)) throw new TypeError('secrets: missing or empty');
+    if (this.#keys.length === 0 || this.#keys.some((key) => key.length === 0))
+      throw new TypeError('secrets: missing or empty');
     this.#toleranceMs = toleranceMs;
   }
 
@@ -35,10 +37,15 @@ export class WebhookVerifier {
    */
   verify(body, headers) {
     const [id, timestamp] = [header(headers, 'webhook-id'), header(headers, 'webhook-timestamp')];
-    const offered = header(headers, 'webhook-signature').split(' ').map((signature) => Buffer.from(signature));
-    if (!(Math.abs(Date.now() - Number(timestamp) * 1000) <= this.#toleranceMs)) throw refusal('webhook-timestamp is not recent');
+    const offered = header(headers, 'webhook-signature')
+      .split(' ')
+      .map((signature) => Buffer.from(signature));
+    if (!(Math.abs(Date.now() - Number(timestamp) * 1000) <= this.#toleranceMs))
+      throw refusal('webhook-timestamp is not recent');
     const isGenuine = this.#keys.some((key) => {
-      const expected = Buffer.from(`v1,${createHmac('sha256', key).update(`${id}.${timestamp}.`).update(body).digest('base64')}`);
+      const expected = Buffer.from(
+        `v1,${createHmac('sha256', key).update(`${id}.${timestamp}.`).update(body).digest('base64')}`,
+      );
       return offered.some((signature) => signature.length === expected.length && timingSafeEqual(signature, expected));
     });
     if (!isGenuine) throw refusal('no signature matches');
@@ -58,7 +65,9 @@ export class WebhookVerifier {
 
 /** @param {string} secret */
 function keyOf(secret) {
-  return secret.startsWith(ENCODED_PREFIX) ? Buffer.from(secret.slice(ENCODED_PREFIX.length), 'base64') : Buffer.from(secret);
+  return secret.startsWith(ENCODED_PREFIX)
+    ? Buffer.from(secret.slice(ENCODED_PREFIX.length), 'base64')
+    : Buffer.from(secret);
 }
 
 /**
