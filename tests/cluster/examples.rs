@@ -1,12 +1,22 @@
-//! WebSocket servers in `examples/`: each runs against a cluster under faults.
+//! WebSocket servers in `examples/`: each starts as the manual says, and runs against a cluster
+//! under faults.
 
 use std::path::Path;
+use std::process::Stdio;
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
 
-use crate::harness::packages::Packages;
+use crate::harness::packages::{Packages, project_file, run};
 use crate::harness::{Answer, Cluster, LEASE, Process, Socket, eventually, scaled};
+
+/// Time limit for the installation and the start of an example.
+const INSTALLATION: Duration = Duration::from_secs(300);
 
 /// Clients that connect while the leader changes.
 const CROWD: usize = 60;
@@ -34,7 +44,42 @@ async fn the_server_in_python_keeps_its_users_through_failures() {
     PYTHON.live().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_server_in_node_installs_and_starts_as_printed() {
+    NODE.start_as_printed("node").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_server_in_python_installs_and_starts_as_printed() {
+    PYTHON.start_as_printed("python").await;
+}
+
 impl Example {
+    /// Runs the line of the manual in a new checkout, with the addresses of the test.
+    async fn start_as_printed(&self, language: &str) {
+        // The installed copy shows that the registry of packages can be reached.
+        let Some(_) = self.packages.folder().await else { return };
+        let page = std::fs::read_to_string(project_file("docs/migrate/redis.md")).unwrap();
+        let line = page.lines().find(|line| line.starts_with(&format!("cd examples/{language} "))).unwrap();
+        let cluster = Cluster::start(1, 0).await;
+        let (api, checkout) = (cluster.node(1).api(), tempfile::tempdir().unwrap());
+        let sources = format!("--exclude=node_modules --exclude=.venv clients/{language} examples/{language}");
+        run(&format!("tar -cf - {sources} | tar -xf - -C '{}'", checkout.path().display()), &project_file("")).await;
+
+        let lease = scaled(LEASE).as_millis().to_string();
+        let mut shell = Command::new("sh");
+        shell.args(["-c", line]).current_dir(&checkout);
+        shell.envs([("SWITCHBOARD_API", &*api), ("HOST", "127.0.0.1"), ("PORT", "0"), ("LEASE_MS", &lease)]);
+        shell.envs([("npm_config_prefer_offline", "true"), ("npm_config_audit", "false"), ("PIP_NO_COMPILE", "off")]);
+        let mut terminal = Terminal::open(shell);
+        let url = timeout(scaled(INSTALLATION), terminal.url()).await.expect("the example starts in time");
+
+        let mut alice = connect(&url, "chat-1", "alice").await;
+        let message = json!({ "event": "hello", "data": "from any process" });
+        cluster.http.post(&api, "/v1/users/alice/push", message.clone()).await;
+        assert_eq!(next_message(&mut alice).await, message);
+    }
+
     /// Starts a server with this name.
     async fn start(&self, folder: &Path, cluster: &Cluster, name: &str) -> Server {
         let program = if self.program.contains('/') { folder.join(self.program) } else { self.program.into() };
@@ -60,15 +105,62 @@ impl Example {
         for api in cluster.apis() {
             let pushed = cluster.http.post(&api, "/v1/users/alice/push", json!({ "event": "e", "data": api })).await;
             assert_eq!(pushed.body["outcome"], "delivered", "{}", pushed.body);
-            assert_eq!(alice.next().await.unwrap(), json!({ "event": "e", "data": api }));
+            assert_eq!(next_message(&mut alice).await, json!({ "event": "e", "data": api }));
         }
         let everybody = cluster.http.post(&cluster.apis()[0], "/v1/broadcast", json!({ "data": 7 })).await;
         assert_eq!(everybody.body["delivered"], 1, "{}", everybody.body);
-        assert_eq!(alice.next().await.unwrap(), json!({ "data": 7 }));
+        assert_eq!(next_message(&mut alice).await, json!({ "data": 7 }));
 
         let mut crowd = change_leader(&mut cluster, &one, &two, &mut alice).await;
         freeze(&cluster, &one, &two, alice, &mut crowd).await;
         crash_and_stop(&cluster, one, two, crowd).await;
+    }
+}
+
+/// Shell with the programs that it has started. Dropping it kills them all.
+struct Terminal(Child);
+
+impl Terminal {
+    fn open(mut shell: Command) -> Self {
+        Self(shell.process_group(0).stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap())
+    }
+
+    /// Waits for the line in which a server shows its URL.
+    async fn url(&mut self) -> String {
+        let (mut lines, mut output) = (BufReader::new(self.0.stdout.as_mut().unwrap()).lines(), Vec::new());
+        while let Some(line) = lines.next_line().await.unwrap() {
+            if let Some(url) = serde_json::from_str::<Value>(&line).unwrap_or_default()["url"].as_str() {
+                return url.to_owned();
+            }
+            output.push(line);
+        }
+        panic!("the commands have ended: {output:#?}");
+    }
+}
+
+impl Drop for Terminal {
+    fn drop(&mut self) {
+        if let Some(group) = self.0.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
+    }
+}
+
+/// Connects a user, and waits until the server with this name may serve the user.
+async fn connect(url: &str, name: &str, user: &str) -> Socket {
+    let address = url.trim_start_matches("ws://").trim_end_matches("/ws");
+    let mut socket = Socket::try_open_at(address, &format!("/ws?user={user}")).await.unwrap();
+    assert_eq!(next_message(&mut socket).await, json!({ "from": name, "welcome": user }));
+    socket
+}
+
+/// Next message other than a notice of missed pushes, which a busy machine can cause at any time.
+async fn next_message(socket: &mut Socket) -> Value {
+    loop {
+        let message = socket.next().await.unwrap();
+        if message["missed"] != true {
+            return message;
+        }
     }
 }
 
@@ -79,18 +171,14 @@ struct Server {
 }
 
 impl Server {
-    /// Connects a user, and waits until this server may serve the user.
     async fn connect(&self, user: &str) -> Socket {
-        let address = self.process.ready()["url"].as_str().unwrap().trim_start_matches("ws://").trim_end_matches("/ws");
-        let mut socket = Socket::try_open_at(address, &format!("/ws?user={user}")).await.unwrap();
-        assert_eq!(socket.next().await.unwrap(), json!({ "from": self.name, "welcome": user }));
-        socket
+        connect(self.process.ready()["url"].as_str().unwrap(), &self.name, user).await
     }
 
     /// Expects that this server answers a user.
     async fn serves(&self, socket: &mut Socket) {
         socket.send(json!("hello")).await;
-        assert_eq!(socket.next().await.unwrap(), json!({ "from": self.name, "echo": "\"hello\"" }));
+        assert_eq!(next_message(socket).await, json!({ "from": self.name, "echo": "\"hello\"" }));
     }
 }
 
@@ -133,7 +221,7 @@ async fn change_leader(cluster: &mut Cluster, one: &Server, two: &Server, alice:
             })
             .await;
             // A push without an answer in time was repeated, and may have arrived twice.
-            while alice.next().await.unwrap()["data"] != n {}
+            while next_message(alice).await["data"] != n {}
         }
     };
     let killed = cluster.nodes.get_mut(&leader).unwrap();
@@ -161,11 +249,17 @@ async fn freeze(cluster: &Cluster, one: &Server, two: &Server, mut alice: Socket
         .await;
     }
     one.process.thaw();
-    let close = alice.next().await.expect_err("nothing but the close is sent").expect("a close frame");
+    let close = loop {
+        match alice.next().await {
+            Ok(message) => assert_eq!(message["missed"], true, "she is not served"),
+            Err(close) => break close.expect("a close frame"),
+        }
+    };
     assert_eq!(u16::from(close.code), 4004);
     two.serves(&mut moved).await;
     is_at(cluster, "alice", two).await;
     for (n, socket) in crowd[..CROWD / 2].iter_mut().enumerate() {
+        assert_eq!(socket.next().await.unwrap(), json!({ "from": one.name, "missed": true }), "it was offline");
         one.serves(socket).await;
         is_at(cluster, &format!("user-{n}"), one).await;
     }

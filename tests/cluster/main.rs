@@ -50,6 +50,7 @@ mod restore;
 mod resume;
 mod sdk;
 mod security;
+mod service_libraries;
 mod services;
 mod settings;
 mod soak;

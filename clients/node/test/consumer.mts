@@ -1,0 +1,22 @@
+/** Program that must pass the type checker with the declarations of the installed package. */
+import { type PushResult, Service, TokenSigner } from 'switchboard-service';
+
+const service = new Service({ apis: [] });
+
+export const token: string = new TokenSigner({ secret: '' }).connection('alice', { subscribe: ['room:*'] });
+
+export async function reached(): Promise<number | undefined> {
+  // @ts-expect-error: a push has data
+  await service.pushToUser('alice', { event: 'hello' });
+  const result: PushResult = await service.pushToUser('alice', { data: 1 });
+  // @ts-expect-error: an unknown result has no count
+  void result.delivered;
+  if (result.outcome === 'offline') return result.queued;
+  return result.outcome === 'delivered' ? result.results.length : undefined;
+}
+
+export async function firstUser(): Promise<string | undefined> {
+  for await (const event of await service.watch({ types: ['user.online'] })) {
+    if (event.type !== 'compacted') return event.user;
+  }
+}

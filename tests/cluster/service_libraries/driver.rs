@@ -1,0 +1,125 @@
+//! Packages of the libraries, installed in clean folders, and the programs that call them.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::sync::OnceCell;
+
+use crate::harness::packages::{Packages, run};
+use crate::harness::{in_time, patience};
+
+/// Builds the package in a copy, because `npm pack` writes declarations beside the sources.
+const INSTALL_NODE: &str = r#"mkdir build && tar -C "$source" --exclude=node_modules -cf - . | tar -C build -xf - &&
+    ln -s "$source/node_modules" build && (cd build && npm pack --silent --pack-destination ..) && rm -r build &&
+    echo '{"type":"module"}' >package.json && npm install --offline --no-audit --no-fund ./*.tgz &&
+    cp "$source"/test/* ."#;
+
+/// The wheel itself has to name its dependencies; the constraints only fix their versions.
+const INSTALL_PYTHON: &str = r#"pip="$source/.venv/bin/pip --quiet --disable-pip-version-check" &&
+    $pip wheel --no-deps --no-build-isolation "$source" && python3 -m venv --without-pip . &&
+    $pip --python bin/python install --no-compile --constraint "$source/requirements-check.txt" "$(ls ./*.whl)[crypto]" &&
+    cp "$source/tests/driver.py" ."#;
+
+pub static NODE: Library = Library::new("clients/node", INSTALL_NODE);
+
+pub static PYTHON: Library = Library::new("clients/python", INSTALL_PYTHON);
+
+/// Library in one language.
+pub struct Library {
+    pub sources: Packages,
+    name: &'static str,
+    /// Shell command that installs the package of the folder `$source` in an empty folder.
+    install: &'static str,
+    installed: OnceCell<()>,
+}
+
+impl Library {
+    const fn new(name: &'static str, install: &'static str) -> Self {
+        Self { sources: Packages::of(name), name, install, installed: OnceCell::const_new() }
+    }
+
+    /// Folder with the installed package and its driver.
+    pub async fn folder(&self) -> Option<PathBuf> {
+        let source = self.sources.folder().await?;
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("installed").join(self.name);
+        let install = async || {
+            let _ = std::fs::remove_dir_all(&folder);
+            std::fs::create_dir_all(&folder).unwrap();
+            run(&format!("source='{}' && {}", source.display(), self.install), &folder).await;
+        };
+        self.installed.get_or_init(install).await;
+        Some(folder)
+    }
+}
+
+/// Program that makes calls to a library, one after the other.
+pub struct Driver {
+    /// `node`, `blocking` or `asyncio`.
+    pub name: &'static str,
+    calls: ChildStdin,
+    answers: Lines<BufReader<ChildStdout>>,
+    _process: Child,
+}
+
+impl Driver {
+    /// Starts drivers for Node, for Python with asyncio, and for blocking Python.
+    pub async fn all() -> Option<[Self; 3]> {
+        let (node, python) = tokio::join!(NODE.folder(), PYTHON.folder());
+        let (node, python) = (node?.join("driver.js"), python?);
+        let in_python = |name| Self::start(name, &python.join("bin/python"), &python.join("driver.py"));
+        Some([Self::start("node", Path::new("node"), &node), in_python("asyncio"), in_python("blocking")])
+    }
+
+    fn start(name: &'static str, program: &Path, script: &Path) -> Self {
+        let mut command = Command::new(program);
+        command.arg(script).arg(name).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+        let mut process = command.spawn().unwrap();
+        let answers = BufReader::new(process.stdout.take().unwrap()).lines();
+        Self { name, calls: process.stdin.take().unwrap(), answers, _process: process }
+    }
+
+    /// Creates the service, with time limits that suit a busy machine.
+    pub async fn use_apis(&mut self, apis: &[String]) {
+        self.call_with("service.new", json!([]), settings(apis)).await;
+    }
+
+    /// Makes a call that must succeed, and returns its result.
+    pub async fn call(&mut self, call: &str, args: Value) -> Value {
+        self.call_with(call, args, json!({})).await
+    }
+
+    /// Makes a call like [`Self::call`], with options.
+    pub async fn call_with(&mut self, call: &str, args: Value, options: Value) -> Value {
+        let result = self.try_call(call, args, options).await;
+        result.unwrap_or_else(|error| panic!("{}: {call}: {error}", self.name))
+    }
+
+    /// Makes a call that must fail, and returns the code of its error.
+    pub async fn refusal(&mut self, call: &str, args: Value, options: Value) -> Value {
+        match self.try_call(call, args, options).await {
+            Ok(value) => panic!("{}: {call} returns {value}", self.name),
+            Err(error) => error["code"].clone(),
+        }
+    }
+
+    pub async fn try_call(&mut self, call: &str, args: Value, options: Value) -> Result<Value, Value> {
+        let line = json!({ "call": call, "args": args, "options": options });
+        self.calls.write_all(format!("{line}\n").as_bytes()).await.unwrap();
+        let answer = in_time(&format!("{}: {call}", self.name), self.answers.next_line()).await.unwrap();
+        let answer: Value = serde_json::from_str(&answer.expect("the driver runs")).unwrap();
+        answer.get("error").map_or_else(|| Ok(answer["value"].clone()), |error| Err(error.clone()))
+    }
+}
+
+/// Settings of a service, with time limits that suit a busy machine.
+pub fn settings(apis: &[String]) -> Value {
+    json!({ "apis": apis, "deadline_ms": patience().as_millis(), "attempt_ms": patience().as_millis() / 2 })
+}
+
+/// Argument that the driver passes as bytes.
+pub fn bytes(bytes: &[u8]) -> Value {
+    json!({ "$bytes": bytes })
+}

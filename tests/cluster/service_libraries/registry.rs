@@ -1,0 +1,119 @@
+//! Deliveries through the registry. `examples.rs` tests its session under faults.
+
+use axum::Json;
+use axum::http::{Method, StatusCode};
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+
+use super::driver::Driver;
+use super::inbox::Inbox;
+use super::{assert_has, patient};
+use crate::harness::{Cluster, LEASE, eventually, scaled};
+
+/// Registry in a driver, with a `deliver_url` that the test serves.
+struct Server {
+    driver: Driver,
+    inbox: Inbox,
+    cluster: Cluster,
+}
+
+impl Server {
+    /// Starts a cluster, and registers one user for each kind of client that the drivers have.
+    async fn start(mut driver: Driver) -> Self {
+        let (cluster, inbox) = (Cluster::start(1, 0).await, Inbox::open().await);
+        let lease = scaled(LEASE * 4).as_millis().min(60_000);
+        let settings = json!({ "apis": cluster.apis(), "gateway": "own", "deliver_url": inbox.url, "lease_ms": lease });
+        driver.call_with("registry.new", json!([]), settings).await;
+        // Each of these would make the cluster refuse the operations of all users.
+        for options in [json!({ "max": 0 }), json!({ "policy": "newest" })] {
+            assert_eq!(driver.refusal("registry.connect", json!(["odd", "plain"]), options).await, "argument");
+        }
+        for kind in ["plain", "acks", "silent"] {
+            let options = json!({ "policy": "newest_wins", "device": kind, "meta": { "kind": kind } });
+            assert_eq!(driver.call_with("registry.connect", json!([kind, kind]), options).await, true);
+        }
+        Self { driver, inbox, cluster }
+    }
+
+    /// Posts to the API, passes the resulting request to the registry, and returns the answer.
+    async fn post(&mut self, path: &str, key: &str, body: Value) -> Value {
+        let (api, headers) = (self.cluster.node(1).api(), [("idempotency-key", key)]);
+        let posted = self.cluster.http.send(Method::POST, &api, path, &headers, Some(&body));
+        tokio::join!(posted, pass_on(&mut self.inbox, &mut self.driver)).0.unwrap().body
+    }
+
+    /// Calls to clients since the last look.
+    async fn calls(&mut self) -> Value {
+        self.driver.call("registry.calls", json!([])).await
+    }
+
+    /// Waits for the next calls to clients.
+    async fn next_calls(&mut self) -> Value {
+        eventually("a client is called", async || Some(self.calls().await).filter(|calls| *calls != json!([]))).await
+    }
+
+    async fn write_once(&mut self) {
+        for (data, status) in [(1, "written"), (1, "written"), (2, "refused")] {
+            let pushed = self.post("/v1/users/plain/push", "same", patient(json!({ "data": data }))).await;
+            assert_eq!(pushed["results"][0]["status"], status, "{pushed}");
+        }
+        assert_eq!(self.calls().await, json!([["plain", "push", 1]]));
+    }
+
+    async fn acknowledge(&mut self) {
+        let push = patient(json!({ "data": 3, "ack": "client", "devices": ["plain", "acks"] }));
+        let pushed = self.post("/v1/users/acks/push", "a", push.clone()).await;
+        assert_has(&pushed["results"][0], &json!({ "status": "acked", "reply": { "read": 3 } }));
+        let pushed = self.post("/v1/users/plain/push", "b", push.clone()).await;
+        assert_eq!([&pushed["outcome"], &pushed["results"][0]["status"]], ["failed", "written"]);
+        assert_has(&self.post("/v1/broadcast", "c", push).await, &json!({ "delivered": 1, "failed": 1 }));
+        assert_eq!(
+            self.calls().await,
+            json!([["acks", "ask", 3], ["plain", "push", 3], ["plain", "push", 3], ["acks", "ask", 3]])
+        );
+
+        // The cluster would give up at about the same time, so the registry gets this push directly.
+        let push = json!({ "id": "m-1", "all": true, "data": 4, "ack": "client", "timeout_ms": 500 });
+        let answer = self.driver.call("registry.deliver", json!([push])).await;
+        assert_eq!(answer, json!({ "delivered": 2, "acked": 1, "failed": 1, "excepted": 0 }));
+        assert_eq!(self.calls().await.as_array().unwrap().len(), 3);
+    }
+
+    async fn miss_a_push(&mut self) {
+        let api = self.cluster.node(1).api();
+        let pushed = self.cluster.http.post(&api, "/v1/users/acks/push", patient(json!({ "data": 5 })));
+        tokio::join!(pushed, async { self.inbox.next().await.answer(StatusCode::BAD_GATEWAY) });
+        pass_on(&mut self.inbox, &mut self.driver).await;
+        assert_eq!(self.next_calls().await, json!([["acks", "missed"]]));
+    }
+
+    async fn leave(&mut self) {
+        let (api, how) = (self.cluster.node(1).api(), json!({ "code": 4321, "reason": "adiós", "timeout_ms": 0 }));
+        self.cluster.http.post(&api, "/v1/users/plain/disconnect", how).await;
+        pass_on(&mut self.inbox, &mut self.driver).await;
+        assert_eq!(self.next_calls().await, json!([["plain", "close", 4321, "adiós"]]));
+        assert_eq!(self.cluster.user(&api, "acks").await["connections"][0]["meta"], json!({ "kind": "acks" }));
+        self.driver.call("registry.close", json!([])).await;
+        assert_eq!(self.cluster.user(&api, "acks").await["online"], false);
+    }
+}
+
+/// Lets the registry answer the next request to its `deliver_url`.
+async fn pass_on(inbox: &mut Inbox, driver: &mut Driver) {
+    let request = inbox.next().await;
+    let answer = driver.call("registry.deliver", json!([request.json()])).await;
+    request.answer(Json(answer));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_registry_writes_once_counts_only_acknowledgements_and_tells_of_missed_pushes() {
+    let Some([node, python, _]) = Driver::all().await else { return };
+    join_all([node, python].map(async |driver| {
+        let mut server = Server::start(driver).await;
+        server.write_once().await;
+        server.acknowledge().await;
+        server.miss_a_push().await;
+        server.leave().await;
+    }))
+    .await;
+}
