@@ -187,7 +187,11 @@ impl From<PushRefused> for Error {
     fn from(refused: PushRefused) -> Self {
         let message = refused.to_string();
         match refused {
-            PushRefused::Offline { as_of } => Self::offline(message, as_of),
+            PushRefused::Offline { as_of, queued: 0 } => Self::offline(message, as_of),
+            PushRefused::Offline { as_of, queued } => {
+                let message = format!("{message}; the message is queued for disconnected clients, which may resume");
+                Self::offline(message, as_of).with("queued", queued)
+            }
             PushRefused::Fenced { epoch } => Self::new(ErrorCode::Fenced, message).with("epoch", epoch),
             PushRefused::Unavailable(_) => Self::new(ErrorCode::Unavailable, message).applied(Applied::No),
             PushRefused::Unreached { .. } => Self::new(ErrorCode::Unavailable, message).applied(Applied::No),

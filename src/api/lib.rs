@@ -53,7 +53,7 @@ pub use backend::{
     TopicsRequest,
 };
 pub use courier::is_over as webhook_is_over;
-pub use limits::{ApiLimits, PUSH_BYTES_CEILING};
+pub use limits::{ApiLimits, DefaultTtls, PUSH_BYTES_CEILING};
 pub use middleware::access::TrustedProcess;
 pub use policy::{AccessPolicy, GoimNodes, KeyPolicy, Origin};
 pub use router::{router, routers};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_directory::limits::BATCH_OPS_MAX;
+use switchboard_directory::limits::{BATCH_OPS_MAX, DEFAULT_APP};
 use switchboard_runtime::net::http::{Destinations, LongTargets, ServeLimits};
 use switchboard_wire::peer::FRAME_BYTES_MAX;
 
@@ -69,6 +69,8 @@ pub struct ApiLimits {
     pub timeout_max: Duration,
     /// Default wait for the result of a push.
     pub push_timeout: Duration,
+    /// Default wait of a push for detached clients.
+    pub push_ttl: DefaultTtls,
     /// Time limit for a gateway to answer about its own connections, which it holds in memory.
     pub gateway_timeout: Duration,
     /// Default wait for the end of connections. Their gateways need milliseconds. A gateway that
@@ -84,6 +86,18 @@ pub struct ApiLimits {
     pub goim: GoimNodes,
     /// Limits of the listener.
     pub listener: ServeLimits,
+}
+
+/// Defaults of `ttl_ms`, each for one app or with `None` for the cluster. The last one counts.
+#[derive(Debug, Clone, Default)]
+pub struct DefaultTtls(pub Vec<(Option<String>, Duration)>);
+
+impl DefaultTtls {
+    /// Default of an app; `None` names the default app.
+    pub(crate) fn of(&self, app: Option<&str>) -> Option<Duration> {
+        let named = |wanted| self.0.iter().rfind(|(app, _)| app.as_deref() == wanted).map(|(_, ttl)| *ttl);
+        named(Some(app.unwrap_or(DEFAULT_APP))).or_else(|| named(None))
+    }
 }
 
 impl Default for ApiLimits {
@@ -109,6 +123,7 @@ impl Default for ApiLimits {
             read_timeout: Duration::from_secs(5),
             timeout_max: Duration::from_secs(60),
             push_timeout: Duration::from_secs(2),
+            push_ttl: DefaultTtls::default(),
             gateway_timeout: Duration::from_secs(1),
             disconnect_timeout: Duration::from_secs(2),
             access: AccessPolicy::default(),

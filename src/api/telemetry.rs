@@ -148,6 +148,8 @@ const METRICS_HELP: &[(Kind, &str, &str)] = {
         (Counter, "switchboard_push_targets_total", "Targets of pushes by status."),
         (Histogram, "switchboard_push_duration_seconds", "Time to answer pushes."),
         (Counter, "switchboard_push_reresolve_total", "Pushes whose targets were resolved again, by reason."),
+        (Counter, "switchboard_push_stale_total", "Pushes from an old view, for lack of a majority."),
+        (Counter, "switchboard_custom_gateway_misses_total", "Attempts to push that custom gateways did not answer."),
         (Counter, "switchboard_process_cpu_seconds_total", "Processor time of the process."),
         (Gauge, "switchboard_process_open_fds", "Open files and sockets of the process."),
         (Gauge, "switchboard_process_max_fds", "Files and sockets that the process may open."),

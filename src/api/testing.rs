@@ -14,7 +14,8 @@ use switchboard_directory::{
     LiveConnection, OpenRefused, Outcome, Revision, Session, Topic,
 };
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Outage, View,
+    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Outage, Reachability,
+    View,
 };
 use switchboard_push::{BroadcastTotals, Order, PushRefused, PushReport, Target, TargetResult};
 use switchboard_wire::http::{Cluster, Info, Member};
@@ -83,6 +84,7 @@ pub(super) struct TestView {
     revision: watch::Sender<Revision>,
     told: Mutex<(Option<FreshnessError>, Option<Duration>, Option<FreshnessError>)>,
     departed: FormerConnections,
+    reachability: Reachability,
     outage: Outage,
 }
 
@@ -94,6 +96,7 @@ impl TestBackend {
             revision: watch::channel(0).0,
             told: Mutex::new((None, Some(Duration::from_millis(7)), None)),
             departed: FormerConnections::default(),
+            reachability: Reachability::default(),
         };
         Arc::new(Self {
             view,
@@ -153,7 +156,7 @@ impl TestBackend {
             Target::All => self.view.scan(None, 1000),
         };
         if value.is_empty() {
-            return Err(PushRefused::Offline { as_of: revision });
+            return Err(PushRefused::Offline { as_of: revision, queued: 0 });
         }
         if let Some(epoch) = value.iter().map(|f| f.id.epoch).find(|e| order.if_match.is_some_and(|m| m != *e)) {
             return Err(PushRefused::Fenced { epoch });
@@ -171,7 +174,7 @@ impl TestBackend {
             .target
             .is_many()
             .then(|| BroadcastTotals { delivered: results.len() as u64, ..BroadcastTotals::default() });
-        Ok(PushReport { revision, results, spread })
+        Ok(PushReport { revision, results, spread, ack: order.message.ack, is_stale: false })
     }
 }
 
@@ -256,6 +259,10 @@ impl View for TestView {
 
     fn departed(&self) -> &FormerConnections {
         &self.departed
+    }
+
+    fn reachability(&self) -> &Reachability {
+        &self.reachability
     }
 
     fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {

@@ -5,7 +5,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::Args;
-use switchboard_api::{ApiLimits, Origin, PUSH_BYTES_CEILING};
+use switchboard_api::{ApiLimits, DefaultTtls, Origin, PUSH_BYTES_CEILING};
+use switchboard_directory::limits::is_app_key;
 use switchboard_gateway::{ClientLimits, PeerLimits};
 use switchboard_runtime::net::http::ServeLimits;
 
@@ -29,6 +30,11 @@ pub struct ServiceLimitArgs {
     /// Maximum pushes in a batch. Larger batches are refused with 413
     #[arg(long, value_name = "N", env = "SWITCHBOARD_PUSH_ITEMS_MAX", default_value_t = ApiLimits::default().push_items_max)]
     pub push_items_max: usize,
+
+    /// Default ttl_ms: time for which a push waits for disconnected clients. TIME for the cluster,
+    /// or APP=TIME for one app; repeatable
+    #[arg(long, value_name = "[APP=]TIME", env = "SWITCHBOARD_PUSH_TTL", value_delimiter = ',', value_parser = ttl)]
+    pub push_ttl: Vec<(Option<String>, Duration)>,
 
     /// Maximum users in a lookup. Larger ones are refused with 413
     #[arg(long, value_name = "N", env = "SWITCHBOARD_LOOKUP_USERS_MAX", default_value_t = ApiLimits::default().lookup_users_max)]
@@ -140,6 +146,7 @@ impl ServiceLimitArgs {
         Ok(ApiLimits {
             push_bytes_max: self.push_bytes_max,
             push_items_max: self.push_items_max,
+            push_ttl: DefaultTtls(self.push_ttl.clone()),
             lookup_users_max: self.lookup_users_max,
             batch_ops_max: self.batch_ops_max,
             leader_requests_max: self.leader_requests_max,
@@ -154,6 +161,15 @@ impl ServiceLimitArgs {
             ..ApiLimits::default()
         })
     }
+}
+
+/// Parses `TIME` or `APP=TIME`.
+fn ttl(text: &str) -> Result<(Option<String>, Duration), String> {
+    let (app, time) = text.split_once('=').map_or((None, text), |(app, time)| (Some(app.trim()), time));
+    if let Some(app) = app.filter(|app| !is_app_key(app)) {
+        return Err(format!("{app:?} is no id of an app"));
+    }
+    Ok((app.map(str::to_owned), duration(time.trim())?))
 }
 
 impl ClientLimitArgs {

@@ -22,7 +22,7 @@ pub struct ResumeArgs {
     #[arg(long, help_heading = HEADING, value_name = "N", env = "SWITCHBOARD_RESUME_MESSAGES_MAX", default_value_t = ClientLimits::default().resume_messages_max)]
     pub resume_messages_max: usize,
 
-    /// Maximum size of the replay buffer of one client
+    /// Maximum size of the replay buffer of one client, without the payloads of broadcasts
     #[arg(long, help_heading = HEADING, value_name = "SIZE", env = "SWITCHBOARD_RESUME_BYTES_MAX", default_value = bytes_text(ClientLimits::default().resume_bytes_max), value_parser = bytes)]
     pub resume_bytes_max: usize,
 
@@ -39,7 +39,7 @@ impl ResumeArgs {
     /// The first invalid setting, with the reason.
     pub(super) fn put(&self, clients: &mut ClientLimits) -> Result<(), ConfigError> {
         within("resume-window", self.resume_window, Duration::ZERO..=RESUME_WINDOW_MAX, time_text)?;
-        within("resume-messages-max", self.resume_messages_max, 1..=10_000, number)?;
+        within("resume-messages-max", self.resume_messages_max, 1..=1_000_000, number)?;
         within("resume-bytes-max", self.resume_bytes_max, 1 << 10..=1 << 20, bytes_text)?;
         clients.resume_window = self.resume_window;
         clients.resume_messages_max = self.resume_messages_max;

@@ -106,6 +106,14 @@ impl Ticket {
         }
     }
 
+    /// Gives up the ticket of a message that was not written. Returns whether its sender learns
+    /// that. Otherwise the sender has stopped waiting, and the message stays for the client.
+    pub(super) fn withdraw(self) -> bool {
+        let is_awaited = !self.answers.over.load(Ordering::Acquire);
+        self.settle(if is_awaited { TargetStatus::Gone } else { TargetStatus::Queued });
+        is_awaited
+    }
+
     /// Whether nobody waits for the result any more, nor may ask for it again.
     pub(super) fn is_over(&self) -> bool {
         let is_remembered = self.progress.as_ref().is_some_and(|progress| Arc::strong_count(progress) > 1);

@@ -346,7 +346,8 @@ impl Parts {
             settings.policy,
             channels,
         );
-        let deliveries = Arc::new(Deliveries::new(table, lease, Arc::clone(&replica), meters, settings.peers.clone()));
+        let common = Arc::clone(&driver.peers.common);
+        let deliveries = Arc::new(Deliveries::new(table, lease, Arc::clone(&replica), common, settings.peers.clone()));
         let links = Links::new(&settings.cluster, &name, directory.routes().clone());
         let serving = backend(&driver, &directory, &deliveries, links, &nonce);
         let pusher = Pusher::new(&driver, &native.following, serving.clone());

@@ -180,13 +180,13 @@ pub struct ClientLimits {
     /// covers a tunnel, or a change of network with its time-outs.
     pub resume_window: Duration,
     /// Messages in the replay buffer of one client: those that it has not acknowledged, and those
-    /// that arrive while it is detached.
+    /// that arrive while it is detached. By default the bytes are the limit.
     pub resume_messages_max: usize,
     /// Bytes in the replay buffer of one client. A single message may be larger, and broadcasts do
     /// not count.
     pub resume_bytes_max: usize,
-    /// Bytes in the replay buffers of all clients. Beyond this size each buffer keeps only its
-    /// latest message.
+    /// Bytes in the replay buffers of all clients, with each broadcast once. Beyond half of this
+    /// size connected clients keep few sent messages, and beyond all of it each buffer keeps one.
     pub resume_bytes_in_all_max: usize,
     /// Bytes gathered into one write. Larger writes would only delay the first message.
     pub burst_bytes: usize,
@@ -317,8 +317,8 @@ impl Default for ClientLimits {
             outbox_messages_max: 1024,
             outbox_bytes_max: 1 << 20,
             resume_window: Duration::from_secs(30),
-            resume_messages_max: 256,
-            resume_bytes_max: 256 << 10,
+            resume_messages_max: 100_000,
+            resume_bytes_max: 1 << 20,
             resume_bytes_in_all_max: 256 << 20,
             burst_bytes: 64 << 10,
             read_buffer_bytes: 256,

@@ -281,6 +281,7 @@ impl Components {
             proposals: self.proposals.clone(),
             leases: self.leases.clone(),
             state: Arc::clone(&self.state),
+            view: Arc::clone(&self.readiness.view),
             hub: Arc::clone(&self.hub),
             others: self.others.clone(),
             election_max: self.settings.election.1,

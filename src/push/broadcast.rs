@@ -1,8 +1,8 @@
 //! Broadcasts: pushes to a topic or to all connections. Each gateway gets one message, and knows
 //! its own recipients.
 //!
-//! *Resolve rule.* As for other pushes, the router uses what this process knows. If it finds no
-//! recipient, or can't reach a gateway, it reads once linearizably, retries once, and then answers.
+//! *Resolve rule.* As for other pushes, the router uses a young view. If it finds no recipient, or
+//! can't reach a gateway, it reads once linearizably, retries once, and then answers.
 //! A gateway that got the same broadcast twice would write it twice, so the retry leaves out
 //! gateways that may have written it.
 //!
@@ -14,10 +14,9 @@ use std::sync::Arc;
 
 use futures_util::future::{join_all, join3};
 use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
-use switchboard_wire::http::DeliverManyAnswer;
 use switchboard_wire::peer::{Deliver, Delivery, Pick, RESULTS_MAX, Reached, Targets};
 
-use crate::deliver_url::{self, NoAnswer};
+use crate::deliver_url::NoAnswer;
 use crate::key;
 use crate::order::{BroadcastTotals, Order, PushRefused, PushReport, Target, TargetResult};
 use crate::router::{Local, Router};
@@ -78,6 +77,15 @@ impl<V: View, L: Local> Router<V, L> {
         }
         let answers = orders.iter().zip(known).zip(after);
         answers.map(|((order, known), at)| known.conclude(order, at.revision, confirmed)).collect()
+    }
+
+    /// Whether a broadcast to everybody would leave out a custom gateway without connections. The
+    /// first connection of a user is confirmed at once, so only a linearizable read allows that.
+    pub(super) fn skips_a_gateway(&self, orders: &[Order]) -> bool {
+        let is_empty = |(_, session, count): &(_, Arc<Session>, u64)| *count == 0 && session.addresses.peer.is_none();
+        orders.iter().any(|order| order.target == Target::All && order.message.topic.is_none())
+            && self.view.holds_all()
+            && self.view.sessions().value.iter().any(is_empty)
     }
 
     /// Gateways that may have recipients.
@@ -189,12 +197,13 @@ impl<V: View, L: Local> Router<V, L> {
         let mut answers = Vec::with_capacity(lane.len());
         let mut is_lost = false;
         for (position, order, gateway) in lane {
-            let url = gateway.url().filter(|_| !is_lost);
-            let told = match url {
-                Some(url) => {
-                    deliver_url::deliver_to_many(&self.http, url, &order.message, pick(order, &gateway)).await.into()
+            let (to, pick) = ((gateway.epoch, gateway.url().expect("it is a custom gateway")), pick(order, &gateway));
+            let told = match is_lost {
+                false => self.custom.deliver_to_many(to, &order.message, pick).await.into(),
+                true => {
+                    self.custom.skip(to, &order.message);
+                    GatewayReply::Unreachable
                 }
-                None => GatewayReply::Unreachable,
             };
             is_lost |= !matches!(told, GatewayReply::Reached(_));
             answers.push((position, gateway, told));
@@ -232,15 +241,10 @@ fn told(delivery: Option<Delivery>) -> GatewayReply {
     }
 }
 
-impl From<Result<DeliverManyAnswer, NoAnswer>> for GatewayReply {
-    fn from(answer: Result<DeliverManyAnswer, NoAnswer>) -> Self {
+impl From<Result<Reached, NoAnswer>> for GatewayReply {
+    fn from(answer: Result<Reached, NoAnswer>) -> Self {
         match answer {
-            Ok(DeliverManyAnswer { delivered, failed, excepted }) => {
-                // A custom gateway may answer with any numbers, which must not overflow when they
-                // are added.
-                let [delivered, failed, excepted] = [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
-                Self::Reached(Reached { delivered, failed, excepted, ..Reached::default() })
-            }
+            Ok(reached) => Self::Reached(reached),
             Err(NoAnswer::NotSent) => Self::Unreachable,
             Err(NoAnswer::Unknown) => Self::Silent,
         }
@@ -343,7 +347,9 @@ impl BroadcastReplies {
                 (Some(gateway), _) => Err(PushRefused::Busy { gateway }),
                 _ if silent => Err(PushRefused::Timeout),
                 (None, Err(stale)) => Err(PushRefused::Unavailable(stale)),
-                (None, Ok(())) if spread.unanswered.is_empty() => Err(PushRefused::Offline { as_of: revision }),
+                (None, Ok(())) if spread.unanswered.is_empty() => {
+                    Err(PushRefused::Offline { as_of: revision, queued: spread.queued })
+                }
                 (None, Ok(())) => Err(PushRefused::Unreached { gateways: spread.unanswered }),
             };
         }
@@ -354,6 +360,6 @@ impl BroadcastReplies {
         results.extend(well);
         results.truncate(RESULTS_MAX);
         tracing::trace!(target = ?order.target, delivered = spread.delivered, failed = spread.failed, "a push was spread");
-        Ok(PushReport { revision, results, spread: Some(spread) })
+        Ok(PushReport { revision, results, spread: Some(spread), ..PushReport::default() })
     }
 }

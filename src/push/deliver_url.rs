@@ -1,19 +1,30 @@
 //! Delivery by HTTP to custom gateways.
 
+mod backlog;
+
 use std::collections::HashMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
-use axum::http::{HeaderMap, HeaderValue, Method};
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use switchboard_runtime::net::http::{Client, without_secrets};
-use switchboard_wire::http::{DeliverAnswer, DeliverBody, DeliverManyAnswer};
-use switchboard_wire::peer::{Deliver, Message, Payload, Pick, TargetStatus};
+use switchboard_deadline::Deadline;
+use switchboard_directory::Epoch;
+use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
+use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::http::{DeliverAnswer, DeliverBody};
+use switchboard_wire::peer::{Ack, Message, Payload, Pick, Reached, TargetStatus};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
 use crate::order::Replies;
-use crate::view::LocatedConnection;
+use crate::view::{LocatedConnection, View};
+use backlog::Backlogs;
+
+/// Session and `deliver_url` of a custom gateway.
+pub(super) type Destination<'a> = (Epoch, &'a str);
 
 /// Reason why there is no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,81 +35,176 @@ pub(super) enum NoAnswer {
     Unknown,
 }
 
-/// Posts a message to `url`, and reads the results. A connection without a result counts as gone.
-pub(super) async fn deliver(
-    http: &Client,
-    url: &str,
-    delivery: Deliver,
-    (group, replies): (Vec<LocatedConnection>, &Replies),
-) -> Vec<TargetAttempt> {
-    let body = DeliverBody {
-        connections: group.iter().map(|found| found.id.to_string()).collect(),
-        granted: group.iter().map(|found| found.connection.granted).max(),
-        ..body(&delivery.message)
-    };
-    let answer: Option<DeliverAnswer> = match post(http, url, &delivery.message, &body).await {
-        Ok(answer) => Some(answer),
-        Err(NoAnswer::Unknown) => None,
-        Err(NoAnswer::NotSent) => return unreachable(group),
-    };
-    let Some(answer) = answer else { return group.into_iter().map(|found| (found, Outcome::Unknown)).collect() };
-    let results: HashMap<_, _> = answer.results.iter().map(|result| (&*result.connection, result)).collect();
-    let outcome = |found: &LocatedConnection| {
-        let Some(result) = results.get(&*found.id.to_string()) else { return Outcome::Status(TargetStatus::Gone) };
-        if let Some(reply) = result.more.get("reply") {
-            replies.add(found.id, reply.to_string().into());
+/// Reason why a request may not have reached its gateway.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Failure {
+    /// The URL can't be used, or leads to a refused destination.
+    Unusable,
+    /// There is no connection.
+    Unreachable,
+    /// No connection was accepted in time.
+    Unaccepted,
+    /// The connection broke, or a proxy has answered.
+    Broken,
+    /// No answer came in time.
+    Silent,
+}
+
+impl Failure {
+    /// Whether the request has taken all of its time.
+    fn is_stall(self) -> bool {
+        matches!(self, Self::Unaccepted | Self::Silent)
+    }
+}
+
+/// Body of a request, with the terms of its answer.
+#[derive(Serialize)]
+struct DeliveryRequest<'a> {
+    #[serde(flatten)]
+    body: &'a DeliverBody,
+    /// Present if the sender waits for the acknowledgements of clients.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ack: Option<Ack>,
+    /// Time for the answer, without its way back.
+    timeout_ms: u32,
+}
+
+/// Answer to a broadcast. A gateway may send any numbers, so each is cut before it is added.
+#[derive(Deserialize)]
+struct BroadcastAnswer {
+    delivered: u64,
+    #[serde(default)]
+    acked: u64,
+    #[serde(default)]
+    failed: u64,
+    #[serde(default)]
+    excepted: u64,
+}
+
+/// Client of all custom gateways.
+#[derive(Debug)]
+pub(super) struct CustomGateways {
+    backlogs: Arc<Backlogs>,
+    tasks: TaskSet,
+}
+
+impl CustomGateways {
+    pub(super) fn new(http: Client, view: Arc<dyn View>, process: Arc<str>) -> Self {
+        let tasks = TaskSet::new("notices of missed pushes");
+        Self { backlogs: Arc::new(Backlogs::new(http, view, process)), tasks }
+    }
+
+    /// Posts a message for connections of one gateway. A connection without a result counts as
+    /// gone.
+    pub(super) async fn deliver(
+        &self,
+        url: &str,
+        message: &Message,
+        group: Vec<LocatedConnection>,
+        replies: &Replies,
+    ) -> Vec<TargetAttempt> {
+        let body = DeliverBody {
+            connections: group.iter().map(|found| found.id.to_string()).collect(),
+            granted: group.iter().map(|found| found.connection.granted).max(),
+            ..body(message)
+        };
+        let answer: DeliverAnswer = match self.post((group[0].id.epoch, url), message, &body).await {
+            Ok(answer) => answer,
+            Err(NoAnswer::Unknown) => return group.into_iter().map(|found| (found, Outcome::Unknown)).collect(),
+            Err(NoAnswer::NotSent) => return unreachable(group),
+        };
+        let results: HashMap<_, _> = answer.results.iter().map(|result| (&*result.connection, result)).collect();
+        let outcome = |found: &LocatedConnection| {
+            let Some(result) = results.get(&*found.id.to_string()) else { return Outcome::Status(TargetStatus::Gone) };
+            if let Some(reply) = result.more.get("reply") {
+                replies.add(found.id, reply.to_string().into());
+            }
+            Outcome::Status(result.status)
+        };
+        group.into_iter().map(|found| (found.clone(), outcome(&found))).collect()
+    }
+
+    /// Posts a broadcast. The gateway knows the recipients.
+    pub(super) async fn deliver_to_many(
+        &self,
+        to: Destination<'_>,
+        message: &Message,
+        Pick { devices, except, rate_per_s }: Pick,
+    ) -> Result<Reached, NoAnswer> {
+        let body = DeliverBody {
+            devices: devices.iter().map(ToString::to_string).collect(),
+            except: except.iter().map(ToString::to_string).collect(),
+            rate_per_s: Some(rate_per_s).filter(|rate| *rate > 0),
+            ..broadcast(message, body(message))
+        };
+        let BroadcastAnswer { delivered, acked, failed, excepted } = self.post(to, message, &body).await?;
+        let [written, failed, excepted] = [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
+        let delivered = if message.ack == Ack::Client { acked.min(written) } else { written };
+        Ok(Reached { delivered, failed: failed + written - delivered, excepted, ..Reached::default() })
+    }
+
+    /// Records a broadcast that is not posted.
+    pub(super) fn skip(&self, to: Destination<'_>, message: &Message) {
+        self.backlogs.add(to, &broadcast(message, DeliverBody::default()), Failure::Unreachable, &self.tasks);
+    }
+
+    async fn post<A: DeserializeOwned>(
+        &self,
+        to @ (epoch, url): Destination<'_>,
+        message: &Message,
+        body: &DeliverBody,
+    ) -> Result<A, NoAnswer> {
+        let (ack, within) = (Some(message.ack).filter(|ack| *ack == Ack::Client), message.timeout_ms);
+        let request = DeliveryRequest { body, ack, timeout_ms: within - (within / 10).min(100) };
+        let answer = match self.backlogs.is_stalled(epoch).await {
+            true => Err(Failure::Unreachable),
+            false => post(&self.backlogs.http, url, &request, Duration::from_millis(within.into())).await,
+        };
+        match answer {
+            Ok(Some(answer)) => serde_json::from_slice(&answer).map_err(|error| {
+                tracing::debug!(url = without_secrets(url), %error, "a deliver_url gave an answer that can't be read");
+                NoAnswer::Unknown
+            }),
+            Ok(None) => Err(NoAnswer::Unknown),
+            Err(failure) => {
+                self.backlogs.add(to, body, failure, &self.tasks);
+                let is_unsent = matches!(failure, Failure::Unusable | Failure::Unreachable | Failure::Unaccepted);
+                Err(if is_unsent { NoAnswer::NotSent } else { NoAnswer::Unknown })
+            }
         }
-        Outcome::Status(result.status)
-    };
-    group.into_iter().map(|found| (found.clone(), outcome(&found))).collect()
+    }
 }
 
-/// Posts a broadcast to `url`. The custom gateway knows the recipients.
-pub(super) async fn deliver_to_many(
-    http: &Client,
-    url: &str,
-    message: &Message,
-    pick: Pick,
-) -> Result<DeliverManyAnswer, NoAnswer> {
-    let Pick { devices, except, rate_per_s } = pick;
-    let body = DeliverBody {
-        topic: message.topic.as_deref().map(str::to_owned),
-        all: message.topic.is_none(),
-        devices: devices.iter().map(ToString::to_string).collect(),
-        except: except.iter().map(ToString::to_string).collect(),
-        rate_per_s: Some(rate_per_s).filter(|rate| *rate > 0),
-        ..body(message)
-    };
-    post(http, url, message, &body).await
-}
-
-async fn post<A: DeserializeOwned>(
-    http: &Client,
-    url: &str,
-    message: &Message,
-    body: &DeliverBody,
-) -> Result<A, NoAnswer> {
+/// Posts JSON. Returns the body of the answer, or `None` if the gateway has refused the request.
+async fn post(http: &Client, url: &str, body: &impl Serialize, within: Duration) -> Result<Option<Vec<u8>>, Failure> {
+    const OF_PROXIES: [StatusCode; 3] =
+        [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
     let body = serde_json::to_vec(body).expect("the body has a JSON form");
-    let within = Duration::from_millis(message.timeout_ms.into());
     let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+    let deadline = Deadline::after(within);
     match http.request(Method::POST, url, headers, body.into(), within).await {
-        Ok(answer) if answer.status.is_success() => serde_json::from_slice(&answer.body).map_err(|error| {
-            tracing::debug!(url = without_secrets(url), %error, "a deliver_url gave an answer that can't be read");
-            NoAnswer::Unknown
-        }),
+        Ok(answer) if answer.status.is_success() => Ok(Some(answer.body.into())),
         Ok(answer) => {
             tracing::debug!(url = without_secrets(url), status = %answer.status, "a deliver_url refused a push");
-            Err(NoAnswer::Unknown)
-        }
-        Err(error) if error.not_sent() => {
-            tracing::debug!(url = without_secrets(url), %error, "a deliver_url can't be reached");
-            Err(NoAnswer::NotSent)
+            if OF_PROXIES.contains(&answer.status) { Err(Failure::Broken) } else { Ok(None) }
         }
         Err(error) => {
             tracing::debug!(url = without_secrets(url), %error, "a deliver_url did not answer");
-            Err(NoAnswer::Unknown)
+            match error {
+                ClientError::TooLarge { .. } => Ok(None),
+                ClientError::Url { .. } | ClientError::Forbidden { .. } => Err(Failure::Unusable),
+                ClientError::Connect { .. } if deadline.has_passed() => Err(Failure::Unaccepted),
+                ClientError::Connect { .. } => Err(Failure::Unreachable),
+                ClientError::Broken { .. } => Err(Failure::Broken),
+                ClientError::Timeout { .. } => Err(Failure::Silent),
+            }
         }
     }
+}
+
+/// Adds the audience of a broadcast to a body.
+fn broadcast(message: &Message, body: DeliverBody) -> DeliverBody {
+    DeliverBody { topic: message.topic.as_deref().map(str::to_owned), all: message.topic.is_none(), ..body }
 }
 
 fn body(message: &Message) -> DeliverBody {

@@ -1,5 +1,6 @@
 //! Detached clients: the gateways that they were connected to keep messages for them, if the caller
-//! allows that.
+//! allows that. Otherwise they get a message that waits for 0 ms, once, and so the client learns at
+//! its return that it missed something.
 //!
 //! Detached clients are looked for after the connected ones. If a client has come back meanwhile,
 //! its old gateway names the new connection, which may have got the push already. So each client
@@ -8,8 +9,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use switchboard_directory::{ConnectionId, GatewayAddresses};
-use switchboard_wire::peer::{Deliver, Delivery, TargetStatus, Targets, Whereabouts};
+use futures_util::FutureExt;
+use switchboard_directory::{ConnectionId, GatewayAddresses, Revision};
+use switchboard_wire::peer::{Ack, Deliver, Delivery, Message, Payload, TargetStatus, Targets, Whereabouts};
 
 use crate::attempt::Outcome;
 use crate::key;
@@ -23,7 +25,26 @@ const MOVES_MAX: usize = 4;
 /// Clients that may be detached, with the names of their last gateways.
 type DetachedCandidates = BTreeMap<ConnectionId, Arc<str>>;
 
+/// Longest wait for a gateway to record a missed push, in ms.
+const NOTICE_TIMEOUT_MS: u32 = 250;
+
+/// Whether the socket of a target is closing or closed, so that its client may be detached.
+fn has_left(result: &TargetResult) -> bool {
+    matches!(result.status, TargetStatus::Gone | TargetStatus::Slow)
+}
+
 impl<V: View, L: Local> Router<V, L> {
+    /// Whether a push with this answer may concern detached clients.
+    pub(super) fn may_miss_detached(&self, order: &Order, answer: &Result<PushReport, PushRefused>) -> bool {
+        match answer {
+            Ok(pushed) if pushed.results.iter().any(has_left) => true,
+            Ok(PushReport { revision, .. }) | Err(PushRefused::Offline { as_of: revision, .. }) => {
+                !self.departed(order, *revision).is_empty()
+            }
+            Err(refused) => matches!(refused, PushRefused::Unavailable(_)),
+        }
+    }
+
     /// Leaves a message for those targets that are detached, and adds them to the results of the
     /// others.
     pub(super) async fn keep(
@@ -33,18 +54,16 @@ impl<V: View, L: Local> Router<V, L> {
     ) -> Result<PushReport, PushRefused> {
         let (mut pushed, is_offline) = match answer {
             Ok(pushed) => (pushed, false),
-            Err(PushRefused::Offline { as_of }) => {
-                (PushReport { revision: as_of, results: Vec::new(), spread: None }, true)
+            Err(PushRefused::Offline { as_of, .. }) => (PushReport { revision: as_of, ..PushReport::default() }, true),
+            Err(PushRefused::Unavailable(_)) => {
+                self.report_failure(order).await;
+                return answer;
             }
             Err(_) => return answer,
         };
-        // A target that was found and is gone now has just left.
-        let mut just_left: Vec<_> =
-            pushed.results.extract_if(.., |result| result.status == TargetStatus::Gone).collect();
-        let mut sought: DetachedCandidates =
-            just_left.iter().map(|result| (result.id, Arc::clone(&result.gateway))).collect();
-        let departed = self.departed(&order.target).into_iter().map(|FormerConnection { id, gateway }| (id, gateway));
-        sought.extend(departed.filter(|(id, _)| !order.except.contains(id)));
+        let mut just_left: Vec<_> = pushed.results.extract_if(.., |result| has_left(result)).collect();
+        let (mut sought, mut passed) = (self.departed(order, pushed.revision), Vec::new());
+        sought.extend(just_left.iter().map(|result| (result.id, Arc::clone(&result.gateway))));
         for _ in 0..MOVES_MAX {
             sought.retain(|id, _| !pushed.results.iter().any(|result| result.id == *id));
             if sought.is_empty() {
@@ -54,29 +73,54 @@ impl<V: View, L: Local> Router<V, L> {
             for (id, gateway, whereabouts) in self.look_for(order, std::mem::take(&mut sought)).await? {
                 match whereabouts {
                     Whereabouts::Unknown => continue,
+                    Whereabouts::Away if !order.may_wait => continue,
                     Whereabouts::Away => {
                         pushed.results.push(TargetResult { id, gateway, status: TargetStatus::Queued, reply: None });
                     }
-                    Whereabouts::Moved(to) => moved.push(to),
+                    Whereabouts::Moved(_) if !order.may_wait && matches!(order.target, Target::Connection(_)) => {
+                        continue;
+                    }
+                    Whereabouts::Moved(to) => {
+                        moved.push(to);
+                        passed.push(id);
+                    }
                 }
                 just_left.retain(|result| result.id != id);
             }
             moved.retain(|to| !pushed.results.iter().any(|result| result.id == *to));
             sought = self.follow(order, moved, &mut pushed).await;
         }
+        passed.into_iter().for_each(|id| self.view.departed().set_notified(id, self.view.revision()));
         pushed.results.extend(just_left);
         match is_offline && pushed.results.is_empty() {
-            true => Err(PushRefused::Offline { as_of: pushed.revision }),
+            true => Err(PushRefused::Offline { as_of: pushed.revision, queued: 0 }),
             false => Ok(pushed),
         }
     }
 
-    fn departed(&self, target: &Target) -> Vec<FormerConnection> {
-        match target {
+    /// Reports a push that failed for lack of a majority. The directory can't remove connections
+    /// then, so it still lists those whose clients are detached.
+    async fn report_failure(&self, order: &Order) {
+        let order = Order { may_wait: false, ..order.clone() };
+        let listed = self.resolve(&order.target).now_or_never().and_then(Result::ok).map(|at| at.value);
+        let listed = order.select(&listed.unwrap_or_default()).into_iter();
+        let mut sought = self.departed(&order, 0);
+        sought.extend(listed.map(|found| (found.id, Arc::clone(&found.session.gateway))));
+        // The caller learns of the failure in any case.
+        let _ = self.look_for(&order, sought).await;
+    }
+
+    /// Former connections whose gateways have to hear of an order that was resolved at this revision.
+    fn departed(&self, order: &Order, resolved: Revision) -> DetachedCandidates {
+        let former = match &order.target {
             Target::User(user) => self.view.departed().of_user(user),
             Target::Connection(id) => self.view.departed().connection(*id).into_iter().collect(),
             Target::Topic(_) | Target::All => Vec::new(),
-        }
+        };
+        let is_meant = |former: &FormerConnection| {
+            (order.may_wait || resolved < former.notified_from) && !order.except.contains(&former.id)
+        };
+        former.into_iter().filter(is_meant).map(|former| (former.id, former.gateway)).collect()
     }
 
     /// Asks the last gateways of these clients to keep a message for those who are detached.
@@ -112,13 +156,20 @@ impl<V: View, L: Local> Router<V, L> {
             return Ok(unknown);
         };
         let targets = Targets::Away(order.devices.clone(), ids.to_vec());
-        let delivery = Deliver { id: 0, message: Arc::clone(&order.message), targets, resolved: 0 };
+        let message = if order.may_wait { Arc::clone(&order.message) } else { Arc::new(notice_of_miss()) };
+        let delivery = Deliver { id: 0, message, targets, resolved: 0 };
         let kept = match self.local.epoch() == Some(epoch) {
             true => Some(self.local.outcome(self.local.enter_one(delivery).await).await),
             false => self.kept_by(&session.addresses, delivery).await,
         };
         match kept {
-            Some(Delivery::Away(whereabouts)) if whereabouts.len() == ids.len() => Ok(whereabouts),
+            Some(Delivery::Away(whereabouts)) if whereabouts.len() == ids.len() => {
+                if !order.may_wait && order.devices.is_empty() {
+                    let stayed = ids.iter().zip(&whereabouts).filter(|(_, of)| !matches!(of, Whereabouts::Moved(_)));
+                    stayed.for_each(|(id, _)| self.view.departed().set_notified(*id, 0));
+                }
+                Ok(whereabouts)
+            }
             // Other gateways may have the message already, because connected clients come first.
             Some(delivery) if key::is_refusal(&delivery) => Err(PushRefused::KeyReused { partly: true }),
             _ => Ok(unknown),
@@ -153,4 +204,11 @@ impl<V: View, L: Local> Router<V, L> {
         }
         sought
     }
+}
+
+/// Message that stands for one that may not wait. Gateways of earlier releases store it and never
+/// send it.
+fn notice_of_miss() -> Message {
+    let (id, data) = ("m-missed".into(), Payload::Json("null".into()));
+    Message { id, topic: None, event: None, data, ack: Ack::None, timeout_ms: NOTICE_TIMEOUT_MS, keep_ms: 0 }
 }

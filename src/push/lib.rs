@@ -4,10 +4,10 @@
 //! A *broadcast* is a push to a topic or to all connections.
 //!
 //! - [`Router`] resolves the targets, sends one message to each gateway, and retries once
-//! - `spread` sends broadcasts, for which each gateway knows its own connections
-//! - `away` leaves messages for detached clients, which may come back in a moment
+//! - `broadcast` sends broadcasts, for which each gateway knows its own connections
+//! - `detached` leaves messages for detached clients, or the news that they missed one
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
-//! - `deliver_url` reaches custom gateways by HTTP
+//! - `deliver_url` reaches custom gateways by HTTP, and tells them what they missed
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
 //! - [`PushTally`] counts the results of recent pushes
 //! - [`view`] is the read access to the directory, from memory

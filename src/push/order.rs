@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use switchboard_directory::{ConnectionId, Epoch, Revision};
-use switchboard_wire::peer::{Message, TargetStatus};
+use switchboard_wire::peer::{Ack, Message, TargetStatus};
 
 use crate::view::LocatedConnection;
 
@@ -27,6 +27,8 @@ pub struct Order {
     pub replies: Replies,
     /// Required epoch of the session. Otherwise a push to a connection is refused.
     pub if_match: Option<Epoch>,
+    /// Whether a view of any age will do.
+    pub is_cached: bool,
 }
 
 impl Order {
@@ -76,7 +78,7 @@ impl Target {
 }
 
 /// Result of a push that was carried out, even if no target got it.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PushReport {
     /// Revision at which the targets were resolved.
     pub revision: Revision,
@@ -85,6 +87,10 @@ pub struct PushReport {
     pub results: Vec<TargetResult>,
     /// Totals of a broadcast. `None` for other pushes.
     pub spread: Option<BroadcastTotals>,
+    /// Condition under which a target has got the message.
+    pub ack: Ack,
+    /// Whether the view was too old to show every confirmed client, for lack of a majority.
+    pub is_stale: bool,
 }
 
 /// Totals of a broadcast.
@@ -142,6 +148,8 @@ pub enum PushRefused {
     Offline {
         /// Revision of that read.
         as_of: Revision,
+        /// Detached clients for which a broadcast waits nevertheless.
+        queued: u64,
     },
     /// The connection does not have the required epoch.
     #[error("the connection is of epoch {epoch}")]

@@ -1,8 +1,9 @@
 //! Router: resolves the target of a push to gateways, and sends the message there.
 //!
-//! *Resolve rule.* The router uses what this process knows. If it finds no target, or a gateway
-//! answers gone or fenced or can't be reached, it reads once linearizably, retries once, and then
-//! answers. During a lasting [outage](crate::view::Outage) it does not wait for that read.
+//! *Resolve rule.* The router uses a view that is at most [`VIEW_AGE_MAX`] old. If it finds no
+//! target, or a gateway answers gone or fenced or can't be reached, it reads once linearizably,
+//! retries once, and then answers. During a lasting [outage](crate::view::Outage) it waits for no
+//! read.
 //!
 //! *Order.* Pushes of one request that are for one user, or for connections of one user, are
 //! resolved together and sent in order. They are retried in order, after all first attempts have
@@ -25,14 +26,18 @@ use switchboard_runtime::net::http::Client;
 use switchboard_wire::peer::{Deliver, Delivery, TargetStatus, Targets};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
+use crate::deliver_url::CustomGateways;
+use crate::key;
 use crate::links::{Links, SentMessage};
 use crate::order::{Order, PushRefused, PushReport, Replies, Target, TargetResult};
 use crate::parcel::{self, Parcel};
-use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, LocatedConnection, View};
-use crate::{deliver_url, key};
+use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, LocatedConnection, VIEW_AGE_MAX, View};
 
 /// Users of a list whose detached clients are looked for at the same time.
 const LOOKED_FOR_AT_ONCE: usize = 16;
+
+/// Longest wait for a young view, once for each outage. After it, pushes go to the known targets.
+const FRESH_WITHIN: Duration = Duration::from_millis(250);
 
 /// Sockets of this process. Implementors: the deliveries of a gateway, and a directory node, which
 /// has no sockets.
@@ -66,7 +71,7 @@ pub struct Router<V, L> {
     pub(super) view: Arc<V>,
     pub(super) local: Arc<L>,
     links: Links,
-    pub(super) http: Client,
+    pub(super) custom: CustomGateways,
     process: Arc<str>,
 }
 
@@ -77,7 +82,8 @@ impl<V: View, L: Local> Router<V, L> {
     /// Creates a router that reads `view`. It delivers to `local` sockets directly, to gateways
     /// over `links`, and to custom gateways by `http`. `process` is a label of its metrics.
     pub fn new(view: Arc<V>, local: Arc<L>, links: Links, http: Client, process: Arc<str>) -> Self {
-        Self { view, local, links, http, process }
+        let custom = CustomGateways::new(http, Arc::<V>::clone(&view), Arc::clone(&process));
+        Self { view, local, links, custom, process }
     }
 
     /// Pushes a message. Returns when every target has answered, or the message has timed out.
@@ -85,16 +91,41 @@ impl<V: View, L: Local> Router<V, L> {
     /// # Errors
     /// If nothing was pushed, see [`PushRefused`].
     pub async fn push(&self, order: Order) -> Result<PushReport, PushRefused> {
+        let (ack, is_stale) = (order.message.ack, !self.freshen(std::slice::from_ref(&order)).await);
         let pushed = match order.target.is_many() {
             true => self.spread(&[order]).await,
             false => self.push_together(vec![order]).await,
         };
-        pushed.into_iter().next().expect("there is one answer per order")
+        let pushed = pushed.into_iter().next().expect("there is one answer per order");
+        pushed.map(|pushed| PushReport { ack, is_stale, ..pushed })
     }
 
     /// Pushes messages in order, with one result for each order. Messages for the same connection
     /// arrive there in this order.
     pub async fn push_many(&self, orders: Vec<Order>) -> Vec<Result<PushReport, PushRefused>> {
+        let acks: Vec<_> = orders.iter().map(|order| order.message.ack).collect();
+        let is_stale = !self.freshen(&orders).await;
+        let pushed = self.push_in_order(orders).await.into_iter().zip(acks);
+        pushed.map(|(pushed, ack)| pushed.map(|pushed| PushReport { ack, is_stale, ..pushed })).collect()
+    }
+
+    /// Waits until the view shows every client that is confirmed by now. Returns `false` if no
+    /// majority answers.
+    async fn freshen(&self, orders: &[Order]) -> bool {
+        if orders.iter().all(|order| order.is_cached) {
+            return true;
+        }
+        self.view.reachability().note_push();
+        let is_young = self.view.staleness().is_some_and(|age| age <= VIEW_AGE_MAX);
+        if (is_young && !self.skips_a_gateway(orders)) || self.view.refresh(FRESH_WITHIN).await.is_ok() {
+            return true;
+        }
+        let labels = [("process", Arc::clone(&self.process))];
+        metrics::counter!("switchboard_push_stale_total", &labels).increment(orders.len() as u64);
+        false
+    }
+
+    async fn push_in_order(&self, orders: Vec<Order>) -> Vec<Result<PushReport, PushRefused>> {
         if !orders.iter().any(|order| order.target.is_many()) {
             return self.push_to_users(orders).await;
         }
@@ -168,14 +199,15 @@ impl<V: View, L: Local> Router<V, L> {
 
     async fn push_and_keep(&self, orders: &[Order]) -> Vec<Result<PushReport, PushRefused>> {
         let answers = self.push_to_those_there(orders).await;
-        if !orders.iter().any(|order| order.may_wait) {
+        let is_complete = |(order, answer)| !self.may_miss_detached(order, answer);
+        if orders.iter().zip(&answers).all(is_complete) {
             return answers;
         }
         // Messages for one client have to keep their order.
         let at_once = if is_list(orders) { LOOKED_FOR_AT_ONCE } else { 1 };
         let mut kept = Vec::with_capacity(orders.len());
         for (order, answer) in orders.iter().zip(answers) {
-            kept.push(async move { if order.may_wait { self.keep(order, answer).await } else { answer } }.boxed());
+            kept.push(self.keep(order, answer).boxed());
         }
         stream::iter(kept).buffered(at_once).collect().await
     }
@@ -273,7 +305,7 @@ impl<V: View, L: Local> Router<V, L> {
         orders.iter().map(|order| order.target.clone()).zip(found).collect()
     }
 
-    async fn resolve(&self, target: &Target) -> Result<AtRevision<Vec<LocatedConnection>>, FreshnessError> {
+    pub(super) async fn resolve(&self, target: &Target) -> Result<AtRevision<Vec<LocatedConnection>>, FreshnessError> {
         match target {
             Target::User(user) => self.view.user(user).await,
             Target::Connection(id) => {
@@ -336,7 +368,7 @@ impl<V: View, L: Local> Router<V, L> {
         if let (None, Some(url)) = (&session.addresses.peer, &session.addresses.deliver_url) {
             // Requests by HTTP may overtake each other, and only the answer proves that a request
             // has arrived.
-            let tried = Box::pin(deliver_url::deliver(&self.http, url, delivery, (group, &answers))).await;
+            let tried = Box::pin(self.custom.deliver(url, message, group, &answers)).await;
             return Box::pin(std::future::ready(tried));
         }
         match self.send_to(&session.addresses, delivery).await {
@@ -434,7 +466,7 @@ fn conclude_at(
             return Err(PushRefused::Fenced { epoch });
         }
         if order.is_offline(&at.value) {
-            return Err(PushRefused::Offline { as_of: at.revision });
+            return Err(PushRefused::Offline { as_of: at.revision, queued: 0 });
         }
     } else if tried.iter().any(|(_, outcome)| *outcome == Outcome::KeyReused) {
         let partly = tried.iter().any(|(_, outcome)| *outcome != Outcome::KeyReused && !wants_retry(*outcome));
@@ -467,5 +499,5 @@ fn pushed(revision: Revision, tried: Vec<TargetAttempt>) -> PushReport {
         status: outcome.status(),
         reply: None,
     });
-    PushReport { revision, results: results.collect(), spread: None }
+    PushReport { revision, results: results.collect(), ..PushReport::default() }
 }

@@ -2,6 +2,7 @@
 //! messages.
 
 mod lists;
+mod reachability;
 mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +20,9 @@ use switchboard_runtime::net::http::Client;
 use switchboard_wire::peer::{Ack, Deliver, Delivery, Message, Payload, Reached, TargetStatus, Targets, Whereabouts};
 
 use super::*;
-use crate::view::{AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, View};
+use crate::view::{
+    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Reachability, View,
+};
 
 /// View of a process, beside the true state of the directory.
 #[derive(Default)]
@@ -31,7 +34,9 @@ struct LaggingView {
     /// Error for users who are not in memory when no node can be asked.
     nobody_to_ask: Mutex<Option<FreshnessError>>,
     linearized: Mutex<u32>,
+    age: Mutex<Duration>,
     departed: FormerConnections,
+    reachability: Reachability,
 }
 
 impl LaggingView {
@@ -40,6 +45,7 @@ impl LaggingView {
         let revision = truth.revision() + 1;
         let applied = truth.apply(revision, &Entry { at_ms: 0, commands: vec![command] });
         self.departed.note(&applied.events);
+        self.reachability.note(&applied.events);
     }
 
     fn catch_up(&self) {
@@ -143,6 +149,10 @@ impl View for LaggingView {
         &self.departed
     }
 
+    fn reachability(&self) -> &Reachability {
+        &self.reachability
+    }
+
     fn counts(&self) -> AtRevision<ConnectionCounts> {
         unreachable!("a push counts nothing")
     }
@@ -152,7 +162,7 @@ impl View for LaggingView {
     }
 
     fn staleness(&self) -> Option<Duration> {
-        None
+        Some(*self.age.lock().unwrap())
     }
 
     fn linearize(&self) -> BoxFuture<'_, Result<(), FreshnessError>> {
@@ -292,6 +302,7 @@ fn order(target: Target, id: &str) -> Order {
         may_wait: false,
         replies: Replies::default(),
         if_match: None,
+        is_cached: false,
     }
 }
 
@@ -345,7 +356,7 @@ async fn offline_is_said_after_a_linearizable_read_only() {
     assert_eq!(unknown, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)), "who is not in memory is not offline");
     *bench.view.nobody_to_ask.lock().unwrap() = None;
     for order in [to_user("a", "m"), to_user("nobody", "m"), order(Target::Connection(id), "m")] {
-        assert_eq!(bench.router.push(order).await, Err(PushRefused::Offline { as_of: 3 }));
+        assert_eq!(bench.router.push(order).await, Err(PushRefused::Offline { as_of: 3, queued: 0 }));
     }
     assert_eq!(bench.sent(), []);
 }
@@ -413,7 +424,7 @@ async fn a_batch_keeps_its_order_for_a_connection_however_that_is_named() {
         for (n, pushed) in pushed.into_iter().enumerate() {
             match pushed {
                 Ok(pushed) => assert_eq!(statuses(&pushed), [(1, TargetStatus::Written)]),
-                Err(refused) => assert_eq!((n % 3, refused), (2, PushRefused::Offline { as_of: 4 })),
+                Err(refused) => assert_eq!((n % 3, refused), (2, PushRefused::Offline { as_of: 4, queued: 0 })),
             }
         }
         let sent: Vec<String> = bench.sent().into_iter().map(|sent| sent.1).collect();
@@ -446,7 +457,7 @@ async fn devices_exceptions_and_epochs_choose_among_the_connections() {
     bench.view.catch_up();
     let devices = |device: &str| Order { devices: vec![device.into()], ..to_user("a", "m") };
     assert_eq!(statuses(&bench.router.push(devices("ios")).await.unwrap()), [(2, TargetStatus::Written)]);
-    assert_eq!(bench.router.push(devices("tv")).await, Err(PushRefused::Offline { as_of: 3 }));
+    assert_eq!(bench.router.push(devices("tv")).await, Err(PushRefused::Offline { as_of: 3, queued: 0 }));
     let except = |except: Vec<u64>| {
         let except = except.into_iter().map(|serial| ConnectionId { epoch: bench.here, serial }).collect();
         Order { except, ..to_user("a", "m") }
@@ -473,7 +484,9 @@ async fn what_may_wait_is_kept_for_a_client_that_is_away_and_nothing_else_is() {
     let excepted = Order { except: vec![web], ..patient("a", "m-4") };
     assert_eq!(statuses(&bench.router.push(excepted).await.unwrap()), [(2, TargetStatus::Written)]);
     assert!(matches!(bench.router.push(patient("b", "m-5")).await, Err(PushRefused::Offline { .. })));
-    assert_eq!(*bench.sockets.kept.lock().unwrap(), [(1, "m-2".into()), (1, "m-3".into())]);
+    assert_eq!(*bench.sockets.kept.lock().unwrap(), [(1, "m-missed".into()), (1, "m-2".into()), (1, "m-3".into())]);
+    bench.router.push(to_user("a", "m-6")).await.unwrap();
+    assert_eq!(bench.sockets.kept.lock().unwrap().len(), 3, "the gateway hears of a miss once");
 }
 
 #[tokio::test]
@@ -490,8 +503,26 @@ async fn a_message_follows_a_client_that_comes_back_and_reaches_it_once() {
     let moved = |serial| Whereabouts::Moved(ConnectionId { epoch: here, serial });
     bench.sockets.away.lock().unwrap().extend([(1, moved(2)), (2, moved(3))]);
     let order = |id| Order { may_wait: true, ..to_user("a", id) };
-    let pushed = bench.router.keep(&order("m-1"), Err(PushRefused::Offline { as_of: 1 })).await.unwrap();
+    let pushed = bench.router.keep(&order("m-1"), Err(PushRefused::Offline { as_of: 1, queued: 0 })).await.unwrap();
     assert_eq!(statuses(&pushed), [(3, TargetStatus::Written)]);
     assert_eq!(statuses(&bench.router.push(order("m-2")).await.unwrap()), [(3, TargetStatus::Written)]);
     assert_eq!(bench.sent(), [(3, "m-1".to_owned()), (3, "m-2".to_owned())]);
+}
+
+#[tokio::test]
+async fn an_old_view_is_confirmed_first_unless_the_caller_accepts_it() {
+    let bench = Bench::new();
+    bench.client(1, "a", "web");
+    bench.view.catch_up();
+    bench.client(2, "a", "ios");
+    *bench.view.age.lock().unwrap() = 2 * view::VIEW_AGE_MAX;
+    let reached = async |order| bench.router.push(order).await.map(|pushed| (pushed.results.len(), pushed.is_stale));
+    assert_eq!(
+        (reached(Order { is_cached: true, ..to_user("a", "m") }).await, bench.linearized()),
+        (Ok((1, false)), 0)
+    );
+    *bench.view.no_quorum.lock().unwrap() = true;
+    assert_eq!(reached(to_user("a", "m")).await, Ok((1, true)));
+    *bench.view.no_quorum.lock().unwrap() = false;
+    assert_eq!(reached(to_user("a", "m")).await, Ok((2, false)));
 }

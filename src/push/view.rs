@@ -3,6 +3,7 @@
 
 mod former_connections;
 mod outage;
+mod reachability;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +14,7 @@ use switchboard_directory::{Connection, ConnectionId, DrainMark, Epoch, Revision
 
 pub use former_connections::{FormerConnections, RESUME_WINDOW_MAX};
 pub use outage::Outage;
+pub use reachability::{Confirmation, Reachability, VIEW_AGE_MAX};
 
 /// Longest wait for a linearizable read. A healthy group answers within milliseconds, and an
 /// election takes less than a second.
@@ -25,6 +27,9 @@ pub struct FormerConnection {
     pub id: ConnectionId,
     /// Name of its gateway, which may have a replay buffer for the client.
     pub gateway: Arc<str>,
+    /// Revision from which pushes that may not wait pass that gateway by: it knows that the client
+    /// has missed one, or the revision shows the client's next connection.
+    pub notified_from: Revision,
 }
 
 /// Live connection with the session that holds it.
@@ -119,6 +124,9 @@ pub trait View: Send + Sync + 'static {
 
     /// Connections that ended recently, as far as this process has seen.
     fn departed(&self) -> &FormerConnections;
+
+    /// Changes that senders may not see yet, and the need for reads ahead of pushes.
+    fn reachability(&self) -> &Reachability;
 
     /// Live sessions with subscribers of a topic, ordered by epoch. Every process holds these in
     /// memory.

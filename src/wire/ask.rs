@@ -1,5 +1,6 @@
 //! Requests to a gateway about its own connections and their topics, which no other process knows.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -204,6 +205,46 @@ pub enum GatewayAnswer {
     Probed(bool),
     /// To `PushStats`.
     PushStats(super::http::PushStats),
+    /// Like `Resumable` with topics, and the decisions about them so far. Since version 10.
+    ResumableWith(Vec<Arc<str>>, TopicDecisions),
+    /// Like `Resumed`, with the final state of the client. Since version 10.
+    ResumedWith(Missed, ClientState),
+}
+
+impl GatewayAnswer {
+    /// The same answer for a caller that speaks this version.
+    #[must_use]
+    pub fn in_version(self, version: u8) -> Self {
+        match self {
+            answer if version >= super::versions::CLIENT_STATES => answer,
+            Self::ResumableWith(topics, _) => Self::Resumable(Some(topics)),
+            Self::ResumedWith(missed, _) => Self::Resumed(missed),
+            answer => answer,
+        }
+    }
+}
+
+/// State of a client that follows it to its next connection.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientState {
+    /// Whether a push for the client is missing in its replay.
+    pub has_missed: bool,
+    /// Decisions about its topics.
+    pub decisions: TopicDecisions,
+}
+
+/// Decisions about the topics of one client, by topic.
+pub type TopicDecisions = BTreeMap<Arc<str>, TopicDecision>;
+
+/// Decision about one topic of a client, beside the rights of its token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum TopicDecision {
+    /// A service has subscribed the client.
+    Subscribed,
+    /// A service has unsubscribed the client.
+    Unsubscribed,
+    /// A further token or the authorization service has allowed the subscription.
+    Authorized,
 }
 
 /// Messages that a client missed while it was detached.

@@ -10,8 +10,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use super::ask::{
-    CachedEvent, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, Missed, Onward,
-    PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, Proof, Subscribed,
+    CachedEvent, ClientState, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, Missed, Onward,
+    PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, Proof, Subscribed, TopicDecision, TopicDecisions,
 };
 pub use super::deliver::{
     Deliver, Delivered, Delivery, KEYED_PREFIX, Message, Payload, Pick, RESULTS_MAX, Reached, Targets, Whereabouts,

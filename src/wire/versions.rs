@@ -19,5 +19,8 @@ pub const PROBES: u8 = 9;
 /// First version in which a gateway reports the results of its pushes, and the topics of a user.
 pub const REPORTS: u8 = 10;
 
+/// First version in which the state of a client follows it to its next gateway.
+pub const CLIENT_STATES: u8 = 10;
+
 /// First version in which gateways pass on the answers of clients to a message.
 pub const REPLIES: u8 = 5;

@@ -3,6 +3,7 @@
 
 mod clients;
 mod life_cycle;
+mod reachable;
 
 use futures_util::future::join_all;
 use serde_json::{Value, json};

@@ -13,6 +13,7 @@ mod combinations;
 mod command_line;
 mod console;
 mod control;
+mod delivery;
 mod disk;
 mod drain;
 mod elections;

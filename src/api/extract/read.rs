@@ -6,6 +6,7 @@ use axum::http::{Uri, header};
 use axum::response::{IntoResponse, Response};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Revision;
+use switchboard_push::Order;
 use switchboard_push::view::{AtRevision, FreshnessError, View};
 use switchboard_wire::http::ErrorCode;
 
@@ -18,6 +19,8 @@ use crate::{ApiLimits, Error};
 #[derive(Debug, Clone)]
 pub(crate) struct Freshness {
     cached: bool,
+    /// Whether the caller has asked for `cached` by name.
+    is_any_age_wanted: bool,
     max_stale: Option<Duration>,
     min_revision: Option<Revision>,
     /// Timeout from the caller.
@@ -31,9 +34,7 @@ impl Freshness {
         Self::with_default(false, query, limits)
     }
 
-    /// Parses the parameters of a push. The default is a cached view: the router resolves the
-    /// targets again if the view turns out to be stale. Only the caller can know about a very new
-    /// connection.
+    /// Parses the parameters of a push. By default the router sees to a view that is young enough.
     pub(crate) fn of_push(query: &Query, limits: &ApiLimits) -> Result<Self, Error> {
         Self::with_default(true, query, limits)
     }
@@ -70,6 +71,7 @@ impl Freshness {
         }
         Ok(Self {
             cached,
+            is_any_age_wanted: cached && query.text("consistency").is_some(),
             max_stale: query.millis("max_stale_ms")?,
             min_revision: query.parsed("min_revision")?,
             asked,
@@ -104,6 +106,12 @@ impl Freshness {
         let staleness = view.staleness();
         self.refuse_stale(staleness)?;
         Ok((value, revision, RevisionHeaders { revision: Some(revision), staleness }))
+    }
+
+    /// Waits until the view is fresh enough for these pushes, and tells them if it stays as it is.
+    pub(crate) async fn prepare(&self, view: &dyn View, orders: &mut [Order]) -> Result<(), Error> {
+        orders.iter_mut().for_each(|order| order.is_cached = self.is_any_age_wanted || !self.cached);
+        self.freshen(view).await
     }
 
     /// Waits until the view is fresh enough.

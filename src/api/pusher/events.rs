@@ -1,15 +1,8 @@
 //! Events of services and clients, as pushes.
-//!
-//! *No confirmed subscriber is missed.* The protocol has no revisions by which a sender could wait
-//! for a subscription. So a sender resolves channels in a view that is at most [`VIEW_AGE_MAX`]
-//! old, and a gateway confirms a new channel that long after its commit. A busy sender pays for
-//! this with 50 linearizable reads a second, and no event waits for one.
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Duration;
 
-use futures_util::future::join;
 use serde::de::IgnoredAny;
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::view::FreshnessError;
@@ -19,13 +12,6 @@ use switchboard_wire::peer::{Ack, Message, Payload};
 
 use super::names::USER_CHANNEL;
 use crate::Backend;
-
-/// Maximum age of the view in which a sender finds the gateways of a channel.
-pub const VIEW_AGE_MAX: Duration = Duration::from_millis(40);
-
-/// Longest wait for a newer view, once for each outage. Without a majority, events go to the known
-/// subscribers.
-const REFRESH_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Longest wait for a gateway to queue an event, in ms.
 const QUEUE_TIMEOUT_MS: u32 = 500;
@@ -70,7 +56,17 @@ impl ChannelEvent<'_> {
             topic,
         };
         let (message, except, replies) = (Arc::new(message), self.except.into_iter().collect(), Replies::default());
-        Order { target, message, devices: Vec::new(), except, rate_per_s: 0, may_wait: false, replies, if_match: None }
+        Order {
+            target,
+            message,
+            devices: Vec::new(),
+            except,
+            rate_per_s: 0,
+            may_wait: false,
+            replies,
+            if_match: None,
+            is_cached: false,
+        }
     }
 }
 
@@ -98,17 +94,9 @@ pub fn text_of(json: &str) -> Cow<'_, str> {
 /// # Errors
 /// If no event reached anybody, and the directory can't say whether there are subscribers.
 pub async fn publish(backend: &dyn Backend, orders: Vec<Order>) -> Result<(), FreshnessError> {
-    let view = backend.view();
-    let refresh_above = async |age_max| {
-        if view.staleness().is_none_or(|age| age > age_max) {
-            // A failure leaves the known subscribers.
-            let _ = view.refresh(REFRESH_TIMEOUT).await;
-        }
-    };
-    refresh_above(VIEW_AGE_MAX).await;
-    let (results, ()) = join(backend.push_many(orders), refresh_above(VIEW_AGE_MAX / 2)).await;
+    let results = backend.push_many(orders).await;
     let is_unknown = |result: &Result<_, PushRefused>| matches!(result, Err(PushRefused::Unavailable(_)));
-    if results.iter().all(is_unknown) { Err(view.obstacle()) } else { Ok(()) }
+    if results.iter().all(is_unknown) { Err(backend.view().obstacle()) } else { Ok(()) }
 }
 
 #[cfg(test)]

@@ -105,7 +105,19 @@ pub(crate) const OF_READS: &[Parameter] = &[
     TIMEOUT,
 ];
 
-/// Freshness of a push, and of a read of a node's own state.
+/// Freshness of a push.
+pub(crate) const OF_PUSH: &[Parameter] = &[
+    query(
+        "consistency",
+        "By default a push finds every client that was confirmed before. `cached` uses a view of any age.",
+        |_| json!({"enum": ["linearizable", "cached"]}),
+    ),
+    MAX_STALE,
+    MIN_REVISION,
+    TIMEOUT,
+];
+
+/// Freshness of a read of a node's own state.
 pub(crate) const CACHED: &[Parameter] = &[
     query("consistency", CONSISTENCY, |_| json!({"enum": ["linearizable", "cached"], "default": "cached"})),
     MAX_STALE,

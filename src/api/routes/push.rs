@@ -13,6 +13,7 @@ use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use serde::Serialize;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use switchboard_deadline::Deadline;
@@ -20,7 +21,7 @@ use switchboard_directory::Role;
 use switchboard_directory::scope;
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, Replies, Target};
-use switchboard_runtime::chance;
+use switchboard_runtime::{chance, clock};
 use switchboard_wire::client::RawValueEq;
 use switchboard_wire::http::{
     PushAnswer, PushBatch, PushBatchAnswer, PushBody, PushItem, PushOutcome, PushResult, PushTarget,
@@ -58,7 +59,7 @@ pub(super) const FAILURES: &[failure::Failure] = &[failure::OFFLINE, failure::KE
 pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_app(Role::Push, Reach::User),
-        parameters: &[parameter::USER, parameter::CACHED, IDEMPOTENCY],
+        parameters: &[parameter::USER, parameter::OF_PUSH, IDEMPOTENCY],
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
@@ -67,7 +68,7 @@ pub(crate) const ROUTES: &[Route] = &[
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::Connection),
-        parameters: &[parameter::CONNECTION, parameter::CACHED, IDEMPOTENCY, parameter::IF_EPOCH],
+        parameters: &[parameter::CONNECTION, parameter::OF_PUSH, IDEMPOTENCY, parameter::IF_EPOCH],
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: &[failure::OFFLINE, failure::FENCED, failure::KEY_REUSED, failure::TIMEOUT],
@@ -76,7 +77,7 @@ pub(crate) const ROUTES: &[Route] = &[
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::Topic),
-        parameters: &[parameter::TOPIC, parameter::CACHED, IDEMPOTENCY],
+        parameters: &[parameter::TOPIC, parameter::OF_PUSH, IDEMPOTENCY],
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
@@ -85,7 +86,7 @@ pub(crate) const ROUTES: &[Route] = &[
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::All),
-        parameters: &[parameter::CACHED, IDEMPOTENCY],
+        parameters: &[parameter::OF_PUSH, IDEMPOTENCY],
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
@@ -96,7 +97,7 @@ pub(crate) const ROUTES: &[Route] = &[
         rule: Rule::of_app(Role::Push, Reach::Request),
         description: "Each item has exactly one of `user`, `connection` and `topic`. The pushes to one connection \
                       arrive in order.",
-        parameters: &[parameter::CACHED, IDEMPOTENCY],
+        parameters: &[parameter::OF_PUSH, IDEMPOTENCY],
         body: Some(Content::of::<PushBatch>(r#"{"items":[{"user":"alice","data":1},{"topic":"room:7","data":2}]}"#)),
         answers: &[Success::json::<PushBatchAnswer>(200, "Result or error of each push.")],
         failures: &[failure::TIMEOUT],
@@ -117,14 +118,13 @@ async fn to_user(
     let fresh = Freshness::of_push(&query, &api.limits)?;
     let id = message_id(request.headers(), &["user", &user])?;
     let body = body(request, &api.limits).await?;
-    let order = order(Target::User(user), body, id, &api.limits)?;
-    fresh.freshen(api.backend.view()).await?;
-    push(&api, order).await
+    push(&api, order(Target::User(user), body, id, &tenant, &api.limits)?, &fresh).await
 }
 
 /// `POST /v1/connections/{id}/push`
 async fn to_connection(
     State(api): State<Api>,
+    tenant: Tenant,
     connection: Segment,
     query: Query,
     request: Request,
@@ -135,9 +135,8 @@ async fn to_connection(
     let id = message_id(request.headers(), &["connection", connection.text()])?;
     let body = body(request, &api.limits).await?;
     let target = target.ok_or_else(|| no_such_connection(connection.text(), api.backend.view()))?;
-    let order = order(Target::Connection(target), body, id, &api.limits)?;
-    fresh.freshen(api.backend.view()).await?;
-    push(&api, Order { if_match, ..order }).await
+    let order = order(Target::Connection(target), body, id, &tenant, &api.limits)?;
+    push(&api, Order { if_match, ..order }, &fresh).await
 }
 
 /// `POST /v1/topics/{topic}/push`
@@ -149,21 +148,26 @@ async fn to_topic(
     request: Request,
 ) -> Result<Response, Error> {
     let topic = tenant.topic(topic.text())?;
-    to_many(api, Target::Topic(Arc::clone(&topic)), &["topic", &topic], query, request).await
+    to_many(api, &tenant, Target::Topic(Arc::clone(&topic)), &["topic", &topic], query, request).await
 }
 
 /// `POST /v1/broadcast`
 async fn to_all(State(api): State<Api>, tenant: Tenant, query: Query, request: Request) -> Result<Response, Error> {
-    to_many(api, tenant.everybody(), &[&tenant.stored("all")], query, request).await
+    to_many(api, &tenant, tenant.everybody(), &[&tenant.stored("all")], query, request).await
 }
 
-async fn to_many(api: Api, target: Target, named: &[&str], query: Query, request: Request) -> Result<Response, Error> {
+async fn to_many(
+    api: Api,
+    tenant: &Tenant,
+    target: Target,
+    named: &[&str],
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
     let id = message_id(request.headers(), named)?;
     let body = body(request, &api.limits).await?;
-    let order = order(target, body, id, &api.limits)?;
-    fresh.freshen(api.backend.view()).await?;
-    push(&api, order).await
+    push(&api, order(target, body, id, tenant, &api.limits)?, &fresh).await
 }
 
 async fn body(request: Request, limits: &ApiLimits) -> Result<PushBody, Error> {
@@ -192,12 +196,12 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
         };
         results.push(permitted.map(|order| orders.push(order)));
     }
-    fresh.freshen(api.backend.view()).await?;
+    fresh.prepare(api.backend.view(), &mut orders).await?;
     let ids: Vec<_> = orders.iter().map(|order| (Arc::clone(&order.message.id), is_accepted(order))).collect();
     let longest = orders.iter().map(|order| order.message.timeout_ms).max().unwrap_or(0);
     let within = Duration::from_millis(longest.into()) + RESOLVE;
     let pushed = if orders.is_empty() { Vec::new() } else { within_or_timeout("batch", within, &api, orders).await };
-    let mut pushed = ids.into_iter().zip(pushed);
+    let (stale, mut pushed) = (is_stale(&pushed), ids.into_iter().zip(pushed));
     let result = |sent: Result<(), Error>| {
         let ((id, accepted), pushed) = sent.map(|()| pushed.next().expect("every order has an answer"))?;
         Ok::<_, Error>(answer(&id, pushed?, accepted))
@@ -210,7 +214,7 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
             Err(error) => PushResult::Failed(error.into_body()),
         })
         .collect();
-    Ok(answer::json(StatusCode::OK, &PushBatchAnswer { results }))
+    Ok(answer::json(StatusCode::OK, &WithAge { answer: PushBatchAnswer { results }, stale }))
 }
 
 pub(crate) async fn within_or_timeout(
@@ -230,7 +234,8 @@ pub(crate) async fn within_or_timeout(
     pushed
 }
 
-async fn push(api: &Api, order: Order) -> Result<Response, Error> {
+async fn push(api: &Api, mut order: Order, fresh: &Freshness) -> Result<Response, Error> {
+    fresh.prepare(api.backend.view(), std::slice::from_mut(&mut order)).await?;
     let route = match order.target {
         Target::User(_) => "user",
         Target::Connection(_) => "connection",
@@ -243,9 +248,22 @@ async fn push(api: &Api, order: Order) -> Result<Response, Error> {
     let pushed = Deadline::after(within).limit(api.backend.push(order)).await.unwrap_or(Err(PushRefused::Timeout));
     telemetry::push_took(&api.process, route, began.elapsed());
     telemetry::push_request(&api.process, route, outcome_label(&pushed));
-    let answer = answer(&id, pushed?, accepted);
+    let (stale, answer) = (is_stale(std::slice::from_ref(&pushed)), answer(&id, pushed?, accepted));
     let status = if answer.outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK };
-    Ok(RevisionHeaders::revision(answer.revision).json(status, &answer))
+    Ok(RevisionHeaders::revision(answer.revision).json(status, &WithAge { answer, stale }))
+}
+
+/// Answer that says whether its pushes were resolved in an old view.
+#[derive(Serialize)]
+struct WithAge<T> {
+    #[serde(flatten)]
+    answer: T,
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    stale: bool,
+}
+
+fn is_stale(pushed: &[Result<PushReport, PushRefused>]) -> bool {
+    pushed.iter().flatten().any(|pushed| pushed.is_stale)
 }
 
 /// Whether the answer is `accepted`: a push to many connections without acknowledgements.
@@ -269,7 +287,8 @@ impl Outcome {
         let (delivered, failed, queued) = match &pushed.spread {
             Some(spread) => (spread.delivered, spread.failed, spread.queued),
             None => {
-                let delivered = count(&[TargetStatus::Acked, TargetStatus::Written]);
+                let written = if pushed.ack == Ack::Client { 0 } else { count(&[TargetStatus::Written]) };
+                let delivered = written + count(&[TargetStatus::Acked]);
                 let queued = count(&[TargetStatus::Queued]);
                 (delivered, pushed.results.len() as u64 - delivered - queued, queued)
             }
@@ -359,7 +378,7 @@ fn item_order(item: PushItem, id: Arc<str>, tenant: &Tenant, api: &Api) -> Resul
         ttl_ms: item.ttl_ms,
         rate_per_s: item.rate_per_s,
     };
-    order(target, body, id, &api.limits)
+    order(target, body, id, tenant, &api.limits)
 }
 
 /// Checks the size of a payload that is part of a larger body.
@@ -374,7 +393,13 @@ fn check_data(data: Option<&RawValue>, data_b64: Option<&str>, limits: &ApiLimit
 }
 
 /// Converts the body of a push into an order.
-pub(crate) fn order(target: Target, body: PushBody, id: Arc<str>, limits: &ApiLimits) -> Result<Order, Error> {
+pub(crate) fn order(
+    target: Target,
+    body: PushBody,
+    id: Arc<str>,
+    tenant: &Tenant,
+    limits: &ApiLimits,
+) -> Result<Order, Error> {
     if body.rate_per_s != 0 && !(target.is_many() && body.ack == Ack::None) {
         let why = "rate_per_s: only with ack `none`, and only of a push to a topic or to all";
         return Err(Error::bad_request(why));
@@ -390,7 +415,8 @@ pub(crate) fn order(target: Target, body: PushBody, id: Arc<str>, limits: &ApiLi
     // Broadcasts are streams, so detached clients should receive them later, and no caller learns
     // about missed ones. A push to one user reports the failure, so that the caller can reach the
     // user in another way.
-    let keep_ms = body.ttl_ms.unwrap_or(if target.is_many() { u64::MAX } else { 0 });
+    let ttl_ms = body.ttl_ms.or_else(|| limits.push_ttl.of(tenant.app()).map(clock::millis));
+    let keep_ms = ttl_ms.unwrap_or(if target.is_many() { u64::MAX } else { 0 });
     let topic = match &target {
         Target::Topic(topic) => Some(Arc::clone(topic)),
         Target::User(_) | Target::Connection(_) | Target::All => None,
@@ -411,9 +437,10 @@ pub(crate) fn order(target: Target, body: PushBody, id: Arc<str>, limits: &ApiLi
         devices: request::devices(&body.devices)?,
         except: request::connections("except", &body.except)?,
         rate_per_s,
-        may_wait: body.ttl_ms.is_some_and(|ttl_ms| ttl_ms > 0),
+        may_wait: ttl_ms.is_some_and(|ttl_ms| ttl_ms > 0),
         replies: Replies::default(),
         if_match: None,
+        is_cached: false,
     })
 }
 

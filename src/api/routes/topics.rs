@@ -5,6 +5,8 @@
 //! that does not answer has at least one subscriber and counts as one, and the answer says that
 //! numbers are incomplete.
 
+mod subscriptions;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -16,12 +18,11 @@ use futures_util::future::join_all;
 use switchboard_directory::Role;
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{ConnectionId, Epoch, Session, Topic, scope};
-use switchboard_push::view::{AtRevision, LocatedConnection};
+use switchboard_push::view::AtRevision;
 use switchboard_wire::http::{
-    Applied, ErrorCode, SubscribeAnswer, SubscribeBody, SubscribeRefused, TopicBody, TopicCount, TopicList,
-    TopicMember, TopicMembers,
+    SubscribeAnswer, SubscribeBody, TopicBody, TopicCount, TopicList, TopicMember, TopicMembers,
 };
-use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member, Subscribed};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member};
 
 use super::connections::Cursor;
 use crate::answer::RevisionHeaders;
@@ -32,6 +33,7 @@ use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error, TopicsRequest};
+use subscriptions::SubscriptionChange;
 
 /// Default number of topics in a list, or of members per page.
 const PAGE: usize = 100;
@@ -290,52 +292,8 @@ async fn change(
     topics.dedup();
     let view = api.backend.view();
     let (found, revision, shows) = fresh.read_found(view, view.user(&user)).await?;
-    let mut groups: BTreeMap<Epoch, Vec<LocatedConnection>> = BTreeMap::new();
-    for found in found {
-        groups.entry(found.id.epoch).or_default().push(found);
-    }
-    // The same as for a push, because an entry has to be committed.
-    let within = api.limits.push_timeout;
-    let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
-    let asked = groups.into_values().map(|group| async {
-        let connections: Vec<ConnectionId> = group.iter().map(|found| found.id).collect();
-        let ask = GatewayAsk::Subscribe { connections, topics: topics.clone(), begins, timeout_ms };
-        let (epoch, session) = (group[0].id.epoch, Arc::clone(&group[0].session));
-        // Longer than `timeout_ms`, so that the gateway can report its own timeout.
-        let answer = api.backend.ask_gateway(epoch, &session, ask, within + api.limits.gateway_timeout).await;
-        (group, session, answer)
-    });
-    let mut answer = SubscribeAnswer { connections: 0, refused: Vec::new(), unanswered: Vec::new(), revision };
-    for (group, session, told) in join_all(asked).await {
-        match told {
-            Some(GatewayAnswer::Subscribed(each)) if each.len() == group.len() => add(&mut answer, &group, each),
-            _ => answer.unanswered.push(session.gateway.to_string()),
-        }
-    }
-    answer.unanswered.sort();
-    if answer.connections == 0 && !answer.unanswered.is_empty() {
-        let why = format!("{} did not answer; the request may have taken effect there", answer.unanswered.join(", "));
-        return Err(Error::new(ErrorCode::Unavailable, why).applied(Applied::Unknown));
-    }
+    let answer = subscriptions::change(&api, &user, found, &SubscriptionChange { topics, begins }, revision).await?;
     Ok(RevisionHeaders { revision: Some(answer.revision), ..shows }.json(StatusCode::OK, &answer))
-}
-
-/// Adds the results of one gateway to the answer.
-fn add(answer: &mut SubscribeAnswer, group: &[LocatedConnection], each: Vec<Subscribed>) {
-    for (found, subscribed) in group.iter().zip(each) {
-        match subscribed {
-            Subscribed::At(revision) => {
-                answer.connections += 1;
-                answer.revision = answer.revision.max(revision);
-            }
-            // The connection was closed in the meantime.
-            Subscribed::Gone => {}
-            Subscribed::Refused { code, why, temporary } => {
-                let connection = found.id.to_string();
-                answer.refused.push(SubscribeRefused { connection, code, message: why, temporary });
-            }
-        }
-    }
 }
 
 async fn ask_all<'g>(

@@ -72,7 +72,7 @@ pub(crate) struct ConnectionContext {
     replay_limits: BufferLimits,
     replay_bytes_max: i64,
     resume_window_ms: u64,
-    replay_bytes: AtomicI64,
+    replay_bytes: Arc<AtomicI64>,
     burst_bytes: usize,
     heartbeat: HeartbeatTiming,
     register_wait_ms: u64,
@@ -98,7 +98,7 @@ impl ConnectionContext {
             replay_limits: BufferLimits { messages: clients.resume_messages_max, bytes: clients.resume_bytes_max },
             replay_bytes_max: i64::try_from(clients.resume_bytes_in_all_max).unwrap_or(i64::MAX),
             resume_window_ms: millis(clients.resume_window),
-            replay_bytes: AtomicI64::new(0),
+            replay_bytes: Arc::default(),
             burst_bytes: clients.burst_bytes,
             heartbeat: HeartbeatTiming {
                 heartbeat_ms: millis(clients.heartbeat),
@@ -193,6 +193,17 @@ impl Handle {
         self
     }
 
+    /// Pings the client at this interval, if that is shorter than the one of the gateway.
+    pub(crate) fn with_heartbeat(mut self, interval_ms: Option<u64>) -> Self {
+        self.heartbeat.shorten(interval_ms, self.opened_ms, self.context.heartbeat);
+        self
+    }
+
+    /// Interval of the client's pings, in milliseconds.
+    pub(crate) fn heartbeat_ms(&self) -> u64 {
+        self.heartbeat.timing(self.context.heartbeat).heartbeat_ms
+    }
+
     /// Applies this policy instead of that of the gateway.
     pub(crate) fn with_policy(self, policy: Policy) -> Self {
         Self { policy: Some(policy), ..self }
@@ -216,6 +227,7 @@ impl Handle {
     /// Creates a fresh handle for the same client, to register it once more.
     pub(crate) fn for_retry(&self, now_ms: u64) -> Self {
         let fresh = Self::new(self.client.clone(), Arc::clone(&self.context), now_ms);
+        let fresh = fresh.with_heartbeat(Some(self.heartbeat_ms()));
         Self {
             permissions: self.permissions.clone(),
             policy: self.policy,
@@ -459,7 +471,7 @@ impl Handle {
             return Burst::new(framing);
         }
         let replay_bytes = outbox.replay_bytes();
-        let burst = outbox.take_as(self.context.burst_bytes, self.replay_limits(), framing, encode);
+        let burst = outbox.take_as(self.context.burst_bytes, self.sent_limits(), framing, encode);
         let (difference, has_more) = (outbox.replay_bytes() as i64 - replay_bytes as i64, outbox.has_more());
         drop(outbox);
         self.context.add_replay_bytes(difference);
@@ -521,6 +533,7 @@ impl Handle {
 mod detached;
 mod queue;
 mod timeouts;
+mod topics;
 use queue::OutboxWriter;
 
 /// Reason that watchers get for a connection that the server closed with this code.

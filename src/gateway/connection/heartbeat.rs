@@ -10,6 +10,9 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
+/// Shortest interval of pings that a client can ask for, in milliseconds.
+const INTERVAL_MS_MIN: u64 = 1000;
+
 /// Interval of pings, and the longest silence of a client, in milliseconds.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HeartbeatTiming {
@@ -73,6 +76,8 @@ pub(super) struct ClientHeartbeat {
     /// Whether the last `ping` frame was answered.
     answers: AtomicBool,
     pub(super) liveness: Liveness,
+    /// Interval that the client has asked for; 0: that of the gateway.
+    interval_ms: u16,
 }
 
 impl ClientHeartbeat {
@@ -83,6 +88,26 @@ impl ClientHeartbeat {
             control_ms: AtomicU64::new(0),
             answers: AtomicBool::new(false),
             liveness: Liveness::Pinged,
+            interval_ms: 0,
+        }
+    }
+
+    /// Applies the interval that a new client asks for, unless the `usual` one is as short.
+    pub(super) fn shorten(&mut self, interval_ms: Option<u64>, now_ms: u64, usual: HeartbeatTiming) {
+        let asked = interval_ms.map(|asked| asked.max(INTERVAL_MS_MIN));
+        if let Some(asked) = asked.filter(|asked| *asked < usual.heartbeat_ms) {
+            self.interval_ms = u16::try_from(asked).unwrap_or(u16::MAX);
+            *self.ping_ms.get_mut() = now_ms + u64::from(self.interval_ms);
+        }
+    }
+
+    /// Timing of this client. Its time for an answer is the `usual` one.
+    pub(super) fn timing(&self, usual: HeartbeatTiming) -> HeartbeatTiming {
+        match u64::from(self.interval_ms) {
+            0 => usual,
+            heartbeat_ms => {
+                HeartbeatTiming { heartbeat_ms, silence_ms: heartbeat_ms + usual.silence_ms - usual.heartbeat_ms }
+            }
         }
     }
 

@@ -1,6 +1,7 @@
 //! One connected client: its outbox, heartbeat, timeouts and replay buffer.
 
 pub(super) mod close_reason;
+mod decisions;
 pub(super) mod handle;
 pub(super) mod heartbeat;
 pub(super) mod outbox;
@@ -9,3 +10,5 @@ pub(super) mod publication;
 mod replay_buffer;
 pub(super) mod reply;
 pub(super) mod timer_wheel;
+
+pub(crate) use replay_buffer::MISSED_BYTES_MAX;

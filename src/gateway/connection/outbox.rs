@@ -32,6 +32,7 @@ use switchboard_wire::peer::{Ack, TargetStatus};
 use tokio::sync::oneshot;
 
 use super::close_reason::CloseReason;
+use super::decisions::Decisions;
 use super::heartbeat::Pings;
 use super::publication::Publication;
 use crate::connection::reply::{Notice, Reply};
@@ -104,6 +105,12 @@ impl QueueSize {
         self.bytes = self.bytes.saturating_sub(bytes);
     }
 
+    /// The same in less memory. A replay has far less than 4 GiB.
+    fn narrow(self) -> (u32, u32) {
+        let narrow = |size| u32::try_from(size).unwrap_or(u32::MAX);
+        (narrow(self.messages), narrow(self.bytes))
+    }
+
     fn exceeds(self, limits: BufferLimits) -> bool {
         self.messages > limits.messages || self.bytes > limits.bytes
     }
@@ -135,6 +142,7 @@ pub(super) struct Outbox {
     registration: Registration,
     resumption: Resumption,
     replay: Replay,
+    pub(super) decisions: Decisions,
     /// Senders that knew this revision sent every broadcast for the client here or to its old
     /// gateway.
     since: Revision,
@@ -286,7 +294,8 @@ impl Outbox {
             return EnqueueOutcome::Elsewhere;
         }
         let push = Push { tail: Arc::clone(tail), publication: publication.cloned(), epoch, ticket };
-        let queued = self.queued.plus(&push);
+        let (mut queued, backlog) = (self.queued.plus(&push), self.resumption.backlog());
+        queued.subtract(backlog.messages, backlog.bytes);
         // A single message fits whatever its size: the size of its body was checked on entry.
         if queued.messages > 1 && queued.exceeds(limits) {
             settle(push.ticket, TargetStatus::Slow);
@@ -425,6 +434,7 @@ impl Outbox {
     /// Settles a burst that is in the socket.
     pub(super) fn written(&mut self, sent: InFlightPushes, unacked_max: usize) {
         self.queued.subtract(sent.messages, sent.bytes);
+        self.resumption.note_written(sent.messages, sent.bytes);
         for (seq, mut ticket, ack) in sent.tickets {
             match ack {
                 Ack::None | Ack::Written => ticket.settle(TargetStatus::Written),
@@ -462,7 +472,10 @@ impl Outbox {
         };
         // The replay buffer has dropped the oldest ones.
         let first = first + (sent.messages - tails.len()) as u64;
-        let is_awaited = |seq: u64| sent.tickets.iter().any(|(awaited, ..)| *awaited == seq);
+        let awaited =
+            sent.tickets.into_iter().filter_map(|(seq, ticket, _)| (seq < first || ticket.withdraw()).then_some(seq));
+        let awaited: Vec<u64> = awaited.collect();
+        let is_awaited = |seq: u64| awaited.contains(&seq);
         let others: Vec<_> = (first..).zip(tails).filter(|(seq, tail)| tail.is_shared() || !is_awaited(*seq)).collect();
         for (_, tail) in others.into_iter().rev() {
             let push = Push::without_ticket(tail);
@@ -504,13 +517,13 @@ impl Outbox {
         }
     }
 
-    /// Drops replies, and pushes with a ticket. Broadcasts stay, because their senders do not try
-    /// elsewhere.
+    /// Drops replies, and pushes whose senders wait for the result and try elsewhere. The senders
+    /// of broadcasts do not.
     fn drop_unsent(&mut self) {
         self.replies = Vec::new();
         let queued = &mut self.queued;
         self.pushes.retain_mut(|push| {
-            let stays = push.ticket.take().is_none() || push.tail.is_shared();
+            let stays = !push.ticket.take().is_some_and(|(ticket, _)| ticket.withdraw()) || push.tail.is_shared();
             if !stays {
                 queued.remove(push);
             }

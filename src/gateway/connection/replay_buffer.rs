@@ -7,18 +7,26 @@
 //!
 //! If a message is missing, the client has to start over: its next `welcome` says
 //! `"resumed":false`. It still gets the messages for itself alone, but no broadcasts, such as those
-//! of a topic, because they make no sense with a gap.
+//! of a topic, because they make no sense with a gap. A push to the client alone that is
+//! missing leaves no such gap: the client resumes, and its `welcome` says `"missed":true`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use switchboard_wire::client::PushTail;
-use switchboard_wire::peer::Missed;
+use switchboard_wire::peer::{FRAME_BYTES_MAX, Missed};
 
 use super::outbox::BufferLimits;
 
 /// Bytes counted per message beside its payload.
 const MESSAGE_OVERHEAD: usize = 32;
+
+/// Bytes of all messages that a client missed, broadcasts included. They fit into a frame between
+/// gateways with room to spare.
+pub(crate) const MISSED_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+
+/// Latest messages among which a repeated one is searched.
+const SEARCHED_MAX: usize = 256;
 
 /// Capacity that an empty queue keeps.
 const IDLE_CAPACITY: usize = 8;
@@ -31,24 +39,43 @@ pub(crate) struct ReplayBuffer {
     /// Messages that arrived after the socket was closed, and the time until which they may wait,
     /// in milliseconds since the gateway started.
     waiting: VecDeque<(Arc<PushTail>, u64)>,
-    bytes: usize,
+    size: Size,
     /// Whether a broadcast is missing, so that the client has to start over.
     has_gap: bool,
+    /// Whether a push for the client was not kept.
+    has_miss: bool,
 }
 
-fn cost(tail: &PushTail) -> usize {
-    tail.own_bytes() + MESSAGE_OVERHEAD
+/// Size of the messages in a buffer.
+#[derive(Debug, Default)]
+struct Size {
+    /// Bytes that are freed with the buffer.
+    own: usize,
+    /// Length of all texts, shared or not.
+    texts: usize,
+}
+
+impl Size {
+    fn add(&mut self, tail: &PushTail) {
+        self.own += tail.own_bytes() + MESSAGE_OVERHEAD;
+        self.texts += tail.bytes();
+    }
+
+    fn remove(&mut self, tail: &PushTail) {
+        self.own -= tail.own_bytes() + MESSAGE_OVERHEAD;
+        self.texts -= tail.bytes();
+    }
 }
 
 impl ReplayBuffer {
     /// Bytes that are freed with the buffer.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes
+        self.size.own
     }
 
     /// Adds a sent message. The oldest ones make room for it.
     pub(crate) fn sent(&mut self, tail: Arc<PushTail>, limits: BufferLimits) {
-        self.bytes += cost(&tail);
+        self.size.add(&tail);
         self.sent.push_back(tail);
         while self.sent.len() > 1 && self.exceeds(limits) {
             self.forget_oldest();
@@ -59,7 +86,7 @@ impl ReplayBuffer {
     /// still here.
     pub(crate) fn unsent(&mut self, count: usize) -> Vec<Arc<PushTail>> {
         let unsent: Vec<_> = self.sent.drain(self.sent.len().saturating_sub(count)..).collect();
-        self.bytes -= unsent.iter().map(|tail| cost(tail)).sum::<usize>();
+        unsent.iter().for_each(|tail| self.size.remove(tail));
         unsent
     }
 
@@ -73,7 +100,8 @@ impl ReplayBuffer {
         let at = self.sent.len().checked_sub(newer + 1)?;
         let place = &mut self.sent[at];
         let other = Arc::new(other(place)?);
-        self.bytes = self.bytes + cost(&other) - cost(place);
+        self.size.add(&other);
+        self.size.remove(place);
         Some(std::mem::replace(place, other))
     }
 
@@ -82,37 +110,48 @@ impl ReplayBuffer {
         while self.sent.len() as u64 > missing {
             self.forget_oldest();
         }
-        if self.sent.is_empty() && self.sent.capacity() > IDLE_CAPACITY {
-            self.sent = VecDeque::new();
+        if self.sent.capacity() > IDLE_CAPACITY.max(4 * self.sent.len()) {
+            self.sent.shrink_to_fit();
         }
     }
 
     /// Adds a message for a detached client. Sent messages make room for it, because the client
     /// probably has them. Returns `false` if there is still no room.
     pub(crate) fn store(&mut self, tail: Arc<PushTail>, until_ms: u64, limits: BufferLimits) -> bool {
-        self.bytes += cost(&tail);
+        self.size.add(&tail);
         self.waiting.push_back((tail, until_ms));
         while !self.sent.is_empty() && self.exceeds(limits) {
             self.forget_oldest();
         }
         let fits = self.waiting.len() == 1 || !self.exceeds(limits);
         if !fits && let Some((tail, _)) = self.waiting.pop_back() {
-            self.bytes -= cost(&tail);
+            self.size.remove(&tail);
         }
         fits
     }
 
-    /// Whether this message is in the buffer.
+    /// Whether this message is among the latest in the buffer.
     pub(crate) fn holds(&self, tail: &PushTail) -> bool {
-        self.sent.iter().chain(self.waiting.iter().map(|(tail, _)| tail)).any(|stored| stored.id() == tail.id())
+        let all = self.sent.iter().chain(self.waiting.iter().map(|(tail, _)| tail));
+        all.rev().take(SEARCHED_MAX).any(|stored| stored.id() == tail.id())
+    }
+
+    /// Records that a push for the client was not kept.
+    pub(super) fn record_miss(&mut self) {
+        self.has_miss = true;
+    }
+
+    /// Whether a push was not kept, or has waited for too long.
+    pub(super) fn has_miss(&self, now_ms: u64) -> bool {
+        self.has_miss || self.waiting.iter().any(|(_, until_ms)| now_ms >= *until_ms)
     }
 
     /// Records that a broadcast is missing. The client has to start over, so no broadcast needs to
     /// wait.
     pub(crate) fn record_gap(&mut self) {
         self.has_gap = true;
+        self.waiting.iter().filter(|(tail, _)| tail.is_shared()).for_each(|(tail, _)| self.size.remove(tail));
         self.waiting.retain(|(tail, _)| !tail.is_shared());
-        self.bytes = self.sent.iter().chain(self.waiting.iter().map(|(tail, _)| tail)).map(|tail| cost(tail)).sum();
     }
 
     /// Whether a broadcast is missing.
@@ -133,12 +172,13 @@ impl ReplayBuffer {
 
     fn forget_oldest(&mut self) {
         if let Some(tail) = self.sent.pop_front() {
-            self.bytes -= cost(&tail);
+            self.size.remove(&tail);
         }
     }
 
     fn exceeds(&self, limits: BufferLimits) -> bool {
-        self.sent.len() + self.waiting.len() > limits.messages || self.bytes > limits.bytes
+        let Size { own, texts } = self.size;
+        self.sent.len() + self.waiting.len() > limits.messages || own > limits.bytes || texts > MISSED_BYTES_MAX
     }
 }
 
@@ -193,7 +233,7 @@ mod tests {
         assert!(!buffer.store(broadcast(6), 100, LIMITS));
         buffer.record_gap();
         assert!(buffer.has_gap() && buffer.store(tail(7), 100, LIMITS));
-        assert_eq!(buffer.bytes(), cost(&tail(2)) + cost(&tail(7)));
+        assert_eq!(buffer.bytes(), 2 * (tail(2).bytes() + MESSAGE_OVERHEAD));
         let missed = buffer.missed(0, 0);
         assert_eq!((missed.complete, numbers(&missed)), (false, vec![2, 7]));
     }
@@ -215,7 +255,7 @@ mod tests {
         let mut buffer = buffer(4, 0);
         assert_eq!(buffer.unsent(1)[0].id(), "4");
         buffer.received(1);
-        assert_eq!(buffer.bytes(), cost(&tail(3)));
+        assert_eq!(buffer.bytes(), tail(3).bytes() + MESSAGE_OVERHEAD);
         assert_eq!(ids(&buffer.missed(1, 0)), Some(vec![3]));
     }
 }

@@ -54,8 +54,10 @@ impl SubscriptionError {
 /// Answer or notice that waits for a client.
 #[derive(Debug)]
 pub(crate) enum Reply {
-    /// Answer to the request with this id.
-    Answer(Option<Box<RawValue>>, Result<Revision, SubscriptionError>),
+    /// Answer to the request with this id: the revision that has the subscriptions to these topics.
+    Subscribed(Option<Box<RawValue>>, Revision, Box<[Arc<str>]>),
+    /// Refusal of the request with this id.
+    Refusal(Option<Box<RawValue>>, SubscriptionError),
     Notice(Notice),
 }
 
@@ -66,8 +68,17 @@ pub(crate) enum Notice {
     Frame(Arc<str>),
     /// Followed users whose state has changed.
     Users(Arc<UserChanges>),
+    /// Subscriptions that a service has begun or ended.
+    Topics(Arc<TopicChanges>),
     /// Frames of Pusher's protocol about one channel.
     Channel(Arc<ChannelFrames>),
+}
+
+/// Topics, by their stored names, to which a service has subscribed a client, or the opposite.
+#[derive(Debug)]
+pub(crate) struct TopicChanges {
+    pub(crate) begins: bool,
+    pub(crate) topics: Vec<Arc<str>>,
 }
 
 /// Users who have come online or gone offline.
@@ -86,14 +97,10 @@ pub(crate) struct ChannelFrames {
 }
 
 impl Reply {
-    pub(crate) fn refusal(re: Option<Box<RawValue>>, why: SubscriptionError) -> Self {
-        Self::Answer(re, Err(why))
-    }
-
     /// Approximate size in our protocol, in bytes. Answers are short and count as 0.
     pub(crate) fn bytes(&self) -> usize {
         match self {
-            Self::Answer(..) | Self::Notice(Notice::Channel(_)) => 0,
+            Self::Subscribed(..) | Self::Refusal(..) | Self::Notice(Notice::Channel(_) | Notice::Topics(_)) => 0,
             Self::Notice(Notice::Frame(text)) => text.len(),
             Self::Notice(Notice::Users(users)) => {
                 users.online.iter().chain(&users.offline).map(|user| user.len() + 3).sum()
@@ -104,9 +111,14 @@ impl Reply {
     /// Revision of the directory that contains the requested change.
     pub(crate) fn revision(&self) -> Option<Revision> {
         match self {
-            Self::Answer(_, Ok(revision)) => Some(*revision),
-            Self::Answer(_, Err(_)) | Self::Notice(_) => None,
+            Self::Subscribed(_, revision, _) => Some(*revision),
+            Self::Refusal(..) | Self::Notice(_) => None,
         }
+    }
+
+    /// Topics whose subscriptions the reply confirms.
+    pub(crate) fn topics(&self) -> &[Arc<str>] {
+        if let Self::Subscribed(.., topics) = self { topics } else { &[] }
     }
 }
 

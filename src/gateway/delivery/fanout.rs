@@ -109,6 +109,13 @@ impl Audience {
         Self { serials, detached, elsewhere: elsewhere.into(), pick: Arc::new(pick), resolved }
     }
 
+    /// Encodes a message for this number of targets.
+    fn entry(&self, sockets: &Sockets, message: Arc<Message>, targets: usize) -> OutgoingMessage {
+        let entry = OutgoingMessage::new(tail_of(&message).shared(self.resolved), message, targets);
+        sockets.common.charge(&entry.tail);
+        entry
+    }
+
     /// Counts the connections that the message is for, and those that the sender has excluded.
     async fn count(&self, sockets: &Sockets) -> (u64, u64) {
         if self.pick.devices.is_empty() && self.pick.except.is_empty() {
@@ -130,9 +137,6 @@ impl Audience {
     /// Keeps messages for detached clients, and adds them to `queued`, which has one count per
     /// message.
     async fn keep(&self, sockets: &Sockets, entries: &[OutgoingMessage], queued: &mut [u64]) {
-        if entries.iter().all(|entry| entry.message.keep_ms == 0) {
-            return;
-        }
         for serial in self.elsewhere.iter() {
             self.pass_by(sockets, *serial, entries);
         }
@@ -152,9 +156,11 @@ impl Audience {
     /// Keeps messages for a client that does not get them now, because it is detached or about to
     /// be. If the client is back already, it gets them there.
     fn miss(&self, sockets: &Sockets, handle: &Handle, entries: &[OutgoingMessage], queued: &mut [u64]) {
-        for (at, OutgoingMessage { message, tail, .. }) in
-            entries.iter().enumerate().filter(|(_, of)| of.message.keep_ms > 0)
-        {
+        for (at, OutgoingMessage { message, tail, .. }) in entries.iter().enumerate() {
+            if message.keep_ms == 0 {
+                handle.record_miss();
+                continue;
+            }
             // A message with a key may have reached the client before it left.
             let is_repeated = message.id.starts_with(KEYED_PREFIX) && !sockets.remember(&message.id, handle);
             if is_repeated || handle.store_broadcast(tail, message.keep_ms.into()) {
@@ -262,9 +268,7 @@ pub(crate) async fn enter(sockets: &Sockets, messages: Vec<Arc<Message>>, audien
         }
         turn.next().await;
     }
-    let entry =
-        |message: Arc<Message>| OutgoingMessage::new(tail_of(&message).shared(audience.resolved), message, meant.len());
-    let entries: Vec<_> = messages.into_iter().map(entry).collect();
+    let entries: Vec<_> = messages.into_iter().map(|message| audience.entry(sockets, message, meant.len())).collect();
     let mut queued = vec![0; entries.len()];
     audience.keep(sockets, &entries, &mut queued).await;
     moved.into_iter().for_each(|back| audience.follow(sockets, back, &entries, &mut queued));
@@ -335,7 +339,7 @@ impl RateLimitedBroadcasts {
         let app = message.topic.as_deref().and_then(scope::app_of);
         let Some(place) = self.places.try_take(app, 1) else { return Delivery::Busy };
         let (delivered, excepted) = audience.count(sockets).await;
-        let entry = OutgoingMessage::new(tail_of(&message).shared(audience.resolved), message, 0);
+        let entry = audience.entry(sockets, message, 0);
         let mut queued = [0];
         audience.keep(sockets, std::slice::from_ref(&entry), &mut queued).await;
         if delivered > 0 {

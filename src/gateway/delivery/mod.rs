@@ -18,12 +18,11 @@ use switchboard_wire::versions::REPLIES;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use crate::connection::handle::Handle;
+use crate::connection::handle::{ConnectionContext, Handle};
 use crate::connection::outbox::PushContent;
 use crate::connection::publication::{Publication, topic_of};
 use crate::delivery_results::{DeliveryResults, Progress};
 use crate::lease::Lease;
-use crate::metrics::GatewayMetrics;
 use crate::replica::Replica;
 use crate::settings::PeerLimits;
 use crate::table::ConnectionTable;
@@ -54,7 +53,7 @@ pub(super) struct Deliveries {
 pub(super) struct Sockets {
     pub(super) table: Arc<ConnectionTable>,
     pub(super) limits: PeerLimits,
-    meters: GatewayMetrics,
+    pub(super) common: Arc<ConnectionContext>,
     remembered: Mutex<KeyedMessagesOfApps>,
 }
 
@@ -93,11 +92,11 @@ impl Deliveries {
         table: Arc<ConnectionTable>,
         lease: Arc<Lease>,
         replica: Arc<Replica>,
-        meters: GatewayMetrics,
+        common: Arc<ConnectionContext>,
         limits: PeerLimits,
     ) -> Self {
         let paced = RateLimitedBroadcasts::new(limits.paced_max);
-        let sockets = Arc::new(Sockets { table, limits, meters, remembered: Mutex::default() });
+        let sockets = Arc::new(Sockets { table, limits, common, remembered: Mutex::default() });
         Self { sockets, lease, replica, paced, bytes_since_yield: AtomicUsize::new(0) }
     }
 
@@ -195,37 +194,53 @@ impl Sockets {
         taken
     }
 
-    /// Keeps a message for detached clients. Returns the location of every client.
+    /// Keeps a message for detached clients, or records that they miss it. Returns the location of
+    /// every client.
     fn keep(&self, message: &Arc<Message>, devices: &[Arc<str>], targets: &[ConnectionId]) -> Vec<Whereabouts> {
         let tail = Arc::new(tail_of(message));
         let keep = |target: &ConnectionId| {
             let is_meant = |handle: &Arc<Handle>| {
                 handle.belongs_to(target.epoch) && (devices.is_empty() || devices.contains(&handle.client.device))
             };
-            let handle = match self.table.detached().find(target.serial) {
+            // In this order, a client whose socket stops meanwhile is found.
+            let closing = self.table.get(target.serial).filter(|handle| handle.is_about_to_detach());
+            let handle = match self.table.detached().find(target.serial).or(closing.map(ClientLocation::Away)) {
                 Some(ClientLocation::Away(handle)) => handle,
                 Some(ClientLocation::Moved(to)) => return Whereabouts::Moved(to),
                 None => return Whereabouts::Unknown,
             };
             let is_repeated = || message.id.starts_with(KEYED_PREFIX) && !self.remember(&message.id, &handle);
+            if message.keep_ms == 0 {
+                if is_meant(&handle) && handle.record_miss() {
+                    return Whereabouts::Away;
+                }
+                return self.next_connection(*target);
+            }
             if is_meant(&handle) && (is_repeated() || handle.store(&tail, message.keep_ms.into())) {
                 self.settled(message, *target, TargetStatus::Queued);
                 return Whereabouts::Away;
             }
             self.settled(message, *target, TargetStatus::Gone);
-            match self.table.detached().find(target.serial) {
-                // The client has resumed at that very moment.
-                Some(ClientLocation::Moved(to)) => Whereabouts::Moved(to),
-                _ => Whereabouts::Unknown,
+            if is_meant(&handle) {
+                handle.record_miss();
             }
+            self.next_connection(*target)
         };
         targets.iter().map(keep).collect()
+    }
+
+    /// Location of a client that has not taken a message: it may have resumed at that very moment.
+    fn next_connection(&self, former: ConnectionId) -> Whereabouts {
+        match self.table.detached().find(former.serial) {
+            Some(ClientLocation::Moved(to)) => Whereabouts::Moved(to),
+            _ => Whereabouts::Unknown,
+        }
     }
 
     /// Counts the result of one target. If the target is gone, a repetition of the message counts
     /// as new.
     pub(super) fn settled(&self, message: &Message, target: ConnectionId, status: TargetStatus) {
-        self.meters.target(status);
+        self.common.meters.target(status);
         if status == TargetStatus::Gone && message.id.starts_with(KEYED_PREFIX) {
             self.remembered().forget(message, target.serial);
         }

@@ -1,10 +1,11 @@
 //! Further names of a client. Each is a registration of its own, and its end is the end of the
 //! client.
 
+use std::slice;
 use std::sync::Arc;
 
 use switchboard_directory::{Policy, Reason};
-use switchboard_push::view::View;
+use switchboard_push::view::Confirmation;
 
 use super::{Connection, DisconnectCause, Step, closing};
 use crate::connection::close_reason::CloseReason;
@@ -33,7 +34,7 @@ impl<T> Connection<'_, T> {
     pub(crate) fn listed(&self) -> &[Arc<Handle>] {
         match &self.aliases {
             Some(aliases) if aliases.are_listed => &aliases.all,
-            _ => std::slice::from_ref(&self.handle),
+            _ => slice::from_ref(&self.handle),
         }
     }
 
@@ -42,7 +43,7 @@ impl<T> Connection<'_, T> {
         self.registrations().find_map(|registration| registration.close_reason())
     }
 
-    /// Registers a further name, and waits until the replica shows it.
+    /// Registers a further name, and waits until every push finds it.
     pub(crate) async fn add_alias(&mut self, who: ClientInfo, policy: Policy) -> Step<Arc<Handle>> {
         let (driver, alias) = (self.driver, Arc::new(self.handle.alias(who, policy)));
         self.aliases.get_or_insert_default();
@@ -61,8 +62,9 @@ impl<T> Connection<'_, T> {
         let all = &mut self.aliases.get_or_insert_default().all;
         all.reserve_exact(1);
         all.push(Arc::clone(&alias));
-        // A push that finds the replica late finds the client by a linearizable read.
-        let _ = driver.replica().reach(notice.revision, driver.limits().welcome_wait).await;
+        let confirmation =
+            Confirmation { revision: notice.revision, users: slice::from_ref(&alias.client.user), topics: &[] };
+        confirmation.until_reachable(driver.replica(), driver.limits().welcome_wait).await;
         // The wait has consumed wake-ups.
         self.handle.wake();
         Ok(alias)

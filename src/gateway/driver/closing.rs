@@ -17,6 +17,9 @@ use crate::upstream;
 /// Close code for metrics and the upstream service if the client sent no close frame.
 const NO_CODE: u16 = 1006;
 
+/// Close code with which a client announces that it will resume.
+const WILL_RESUME: u16 = 4200;
+
 /// Cause of the end of a client socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum DisconnectCause {
@@ -122,7 +125,7 @@ fn refusal(end: &DisconnectCause) -> Option<u16> {
 fn may_return(end: &DisconnectCause) -> ResumePolicy {
     let number = match end {
         DisconnectCause::Gone(None) => return ResumePolicy::Yes,
-        DisconnectCause::Gone(Some(_)) if refusal(end).is_some() => return ResumePolicy::Yes,
+        DisconnectCause::Gone(Some(code)) if *code == WILL_RESUME || is_rejection(*code) => return ResumePolicy::Yes,
         DisconnectCause::Gone(Some(_)) => return ResumePolicy::WithoutTopics,
         DisconnectCause::Broken(_) => return ResumePolicy::No,
         DisconnectCause::Closed(close_reason) => close_reason.number(),

@@ -8,11 +8,12 @@ use std::task::Poll;
 use futures_util::future::Either;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Revision;
-use switchboard_push::view::View;
+use switchboard_push::view::Confirmation;
 
 use super::{Connection, DisconnectCause, Protocol, Step};
 use crate::connection::handle::Handle;
 use crate::connection::outbox::{Burst, InFlightPushes};
+use crate::connection::reply::Reply;
 use crate::transport::frames::Frames;
 use crate::transport::{Transport, write_steadily};
 use crate::upstream;
@@ -79,7 +80,22 @@ impl<T: Transport> Connection<'_, T> {
         protocol.compose(burst, &mut frames).map(|()| frames)
     }
 
-    /// Composes a burst with a grant or a subscription, once the replica has reached its revision.
+    /// Waits until every push finds the grant and the subscriptions that a burst confirms. A
+    /// replica that lags delays the client by `welcome_wait` at most.
+    fn until_reachable(&self, of: &Handle, revision: Revision, burst: &Burst) -> impl Future<Output = ()> + Send {
+        let (driver, mut users) = (self.driver, Vec::new());
+        let mut topics: Vec<_> = burst.replies.iter().flat_map(Reply::topics).cloned().collect();
+        if burst.grant_notice.is_some() {
+            users.push(Arc::clone(&of.client.user));
+            topics.extend(driver.table().subscriptions().of_connection(of.serial()));
+        }
+        async move {
+            let confirmation = Confirmation { revision, users: &users, topics: &topics };
+            confirmation.until_reachable(driver.replica(), driver.limits().welcome_wait).await;
+        }
+    }
+
+    /// Composes a burst with a grant or a subscription, once every push finds them.
     async fn confirm<P: Protocol<T>>(
         &mut self,
         protocol: &mut P,
@@ -92,14 +108,11 @@ impl<T: Transport> Connection<'_, T> {
             if burst.grant_notice.is_some() && !self.is_announced {
                 protocol.register_aliases(self).await?;
             }
-            // A push through this gateway that follows the welcome or the subscription should find
-            // the connection. But the client does not wait longer for a replica that lags: the push
-            // then finds the connection by a linearizable read, or its sender names a revision.
-            let _ = driver.replica().reach(revision, driver.limits().welcome_wait).await;
+            let of = Arc::clone(self.registration(position));
+            self.until_reachable(&of, revision, &burst).await;
             // A replica that has reached this revision knows all tokens that were revoked before.
             // For later revocations the gateway finds the connection by its user.
             driver.check_token(&self.handle)?;
-            let of = Arc::clone(self.registration(position));
             if let Some(notice) = burst.grant_notice.filter(|_| self.listed().iter().any(|own| Arc::ptr_eq(own, &of))) {
                 driver.table().subscriptions().renamed(self.handle.serial());
                 upstream::announced(driver.upstream.as_ref(), &of, notice.former);

@@ -5,6 +5,7 @@ pub(super) mod context;
 mod event_cache;
 pub(super) mod queries;
 pub(super) mod resume;
+pub(super) mod service_topics;
 
 use std::io;
 use std::sync::Arc;
@@ -81,7 +82,7 @@ async fn serve(
         IncomingStream::Raft(_) => refused("a gateway takes no part in replication"),
         IncomingStream::Peer { hello, reader, writer, version, .. } => match hello.purpose {
             Purpose::Link => serve_link((reader, writer), version, deliveries, limits.deliveries_max).await,
-            Purpose::Ask => queries::serve(reader, writer, context, limits.questions_max).await,
+            Purpose::Ask => queries::serve((reader, writer), version, context, limits.questions_max).await,
             // The caller only wanted the answer to its hello.
             Purpose::Identify => Ok(()),
             Purpose::Control | Purpose::Leases | Purpose::Watch(_) | Purpose::Relay { .. } => {

@@ -10,16 +10,13 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Session, scope};
-use switchboard_push::view::View;
 use switchboard_runtime::net::framed::FrameReader;
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
-use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Subscribed};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse};
 
 use super::context::PeerContext;
-use super::{answer_each, resume};
-use crate::connection::reply::SubscriptionError;
+use super::{answer_each, resume, service_topics};
 use crate::presence::subscribers;
-use crate::session::requests::subscribe_for_service;
 
 /// Members in one answer, so that it fits into a frame with room to spare.
 const MEMBERS_MAX: usize = 4096;
@@ -33,12 +30,14 @@ pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
 
 /// Answers the queries of a stream, in any order.
 pub(crate) async fn serve(
-    reader: FrameReader<ReadHalf>,
-    writer: WriteHalf,
+    (reader, writer): (FrameReader<ReadHalf>, WriteHalf),
+    version: u8,
     context: &PeerContext,
     questions_max: usize,
 ) -> io::Result<()> {
-    let finish = |GatewayRequest { id, ask }| async move { GatewayResponse { id, answer: answer(context, ask).await } };
+    let finish = |GatewayRequest { id, ask }| async move {
+        GatewayResponse { id, answer: answer(context, ask).await.in_version(version) }
+    };
     answer_each(reader, writer, questions_max, ready, finish).await
 }
 
@@ -77,7 +76,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
         }
         GatewayAsk::Subscribe { connections, topics, begins, timeout_ms } => {
             let deadline = Deadline::after(Duration::from_millis(timeout_ms.into()));
-            let each = connections.into_iter().map(|id| subscribe(context, id, &topics, begins, deadline));
+            let each = connections.into_iter().map(|id| service_topics::change(context, id, &topics, begins, deadline));
             GatewayAnswer::Subscribed(join_all(each).await)
         }
         GatewayAsk::Presence { topic, known, timeout_ms } => {
@@ -85,10 +84,14 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             subscribers::changed(&context.table, &topic, known, deadline).await
         }
         GatewayAsk::Resumable { serial, proof, user, stops } => {
-            GatewayAnswer::Resumable(resume::resumable(context, (serial, &proof), &user, stops).await)
+            match resume::resumable(context, (serial, &proof), &user, stops).await {
+                Some((topics, decisions)) => GatewayAnswer::ResumableWith(topics, decisions),
+                None => GatewayAnswer::Resumable(None),
+            }
         }
         GatewayAsk::Resume { serial, proof, user, seq, onward } => {
-            GatewayAnswer::Resumed(resume::hand_over(context, (serial, &proof), &user, seq, onward).await)
+            let (missed, state) = resume::hand_over(context, (serial, &proof), &user, seq, onward).await;
+            GatewayAnswer::ResumedWith(missed, state)
         }
         GatewayAsk::Cache { topic, store: None } => GatewayAnswer::Cached(context.event_cache.lock().get(&topic)),
         GatewayAsk::Cache { topic, store: Some(event) } => {
@@ -132,35 +135,4 @@ fn most(counts: Vec<(Arc<str>, u64)>, limit: usize) -> Vec<(Arc<str>, u64)> {
         }
     }
     most.into_sorted_vec().into_iter().map(|(Reverse(count), topic)| (topic, count)).collect()
-}
-
-async fn subscribe(
-    context: &PeerContext,
-    id: ConnectionId,
-    topics: &[Arc<str>],
-    begins: bool,
-    deadline: Deadline,
-) -> Subscribed {
-    let found = context.table.get(id.serial).filter(|handle| handle.belongs_to(id.epoch) && !handle.is_ending());
-    let Some(handle) = found else { return Subscribed::Gone };
-    if !begins {
-        context.table.subscriptions().unsubscribe(id.serial, topics);
-        return Subscribed::At(context.replica.revision());
-    }
-    let told = match subscribe_for_service(&context.table, &context.commands, &handle, topics.to_vec()) {
-        Ok(told) => told,
-        Err(why) => return refused(why),
-    };
-    match deadline.limit(told).await {
-        Ok(Ok(Ok(revision))) => Subscribed::At(revision),
-        Ok(Ok(Err(why))) => refused(why),
-        // The registrar has ended, and the gateway is about to.
-        Ok(Err(_)) => Subscribed::Gone,
-        Err(_) => refused(SubscriptionError::no_leader()),
-    }
-}
-
-fn refused(why: SubscriptionError) -> Subscribed {
-    let (code, why, temporary) = why.into_parts();
-    Subscribed::Refused { code: code.to_owned(), why, temporary }
 }

@@ -125,6 +125,7 @@ impl WatchFollower {
                 aside.complete = true;
                 self.recent.begin(revision);
                 self.needs_snapshot = false;
+                self.replica.reachability.note_gap();
                 self.show_if_newer();
                 self.tell(WatchNews::Gap);
             }
@@ -132,6 +133,7 @@ impl WatchFollower {
                 self.tell(WatchNews::Changes(revision, &events));
                 if revision > self.writer().store.revision() {
                     self.replica.departed.note(&events);
+                    self.replica.reachability.note(&events);
                     self.note(revision, &events);
                     self.writer().apply(revision, events);
                 }
@@ -258,6 +260,7 @@ impl WatchFollower {
                     false
                 }
                 () = replica.wanted.notified(), if self.under_way.len() < STAMPS_UNDER_WAY => true,
+                () = replica.reachability.read_is_due(), if self.under_way.len() < STAMPS_UNDER_WAY => true,
                 () = tokio::task::yield_now(), if self.shown.holds_dead() => {
                     self.reclaim(RECLAIM_SLICE);
                     false

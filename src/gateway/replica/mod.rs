@@ -51,7 +51,7 @@ use switchboard_directory::{ConnectionId, Epoch, Members, Revision, Session};
 use switchboard_peer::Directory;
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage,
-    View,
+    Reachability, View,
 };
 use switchboard_runtime::clock;
 use switchboard_wire::peer::Who;
@@ -66,6 +66,7 @@ pub struct Replica {
     /// Gateways that are drained.
     drains: watch::Sender<Drains>,
     departed: FormerConnections,
+    reachability: Reachability,
     members: ArcSwap<Members>,
     /// Start time on tokio's clock, and on the clock that also counts sleep.
     started: (Instant, Duration),
@@ -94,6 +95,7 @@ impl Replica {
             revisions: watch::Sender::new(0),
             drains: watch::Sender::default(),
             departed: FormerConnections::default(),
+            reachability: Reachability::default(),
             members: ArcSwap::default(),
             started: (Instant::now(), clock::boottime()),
             stamped: AtomicU64::new(0),
@@ -297,6 +299,10 @@ impl View for Replica {
 
     fn departed(&self) -> &FormerConnections {
         &self.departed
+    }
+
+    fn reachability(&self) -> &Reachability {
+        &self.reachability
     }
 
     fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {

@@ -3,30 +3,27 @@
 use std::sync::Arc;
 
 use switchboard_directory::Revision;
+use switchboard_push::view::{Confirmation, VIEW_AGE_MAX, View};
 use tokio::sync::{mpsc, oneshot};
 
 use super::registrar::RegistrarCommand;
 use super::subscription::UnconfirmedSubscription;
-use crate::connection::handle::Handle;
 use crate::connection::reply::SubscriptionError;
 use crate::table::ConnectionTable;
 
-/// Subscribes a connection for a service. The receiver yields the result once the directory has
-/// confirmed it.
-pub(crate) fn subscribe_for_service(
-    table: &ConnectionTable,
-    commands: &mpsc::Sender<RegistrarCommand>,
-    handle: &Arc<Handle>,
-    topics: Vec<Arc<str>>,
-) -> Result<oneshot::Receiver<Result<Revision, SubscriptionError>>, SubscriptionError> {
-    let (subscribe, told) = UnconfirmedSubscription::asked(table, Arc::clone(handle), topics)?;
-    submit(table, commands, subscribe);
-    if handle.is_stopped() {
-        // The socket may have ended the subscriptions of its connection before this one was
-        // entered.
-        table.leave_topics(handle.serial());
-    }
-    Ok(told)
+/// Result of a subscription in the directory.
+pub(crate) type Commit = oneshot::Receiver<Result<Revision, SubscriptionError>>;
+
+/// Waits until a subscription to these topics is committed, and every later push finds it.
+pub(crate) async fn confirmed(
+    view: &dyn View,
+    commit: Commit,
+    topics: &[Arc<str>],
+) -> Result<Revision, SubscriptionError> {
+    // Without an answer the registrar has ended, and the gateway is about to.
+    let revision = commit.await.unwrap_or_else(|_| Err(SubscriptionError::no_leader()))?;
+    Confirmation { revision, users: &[], topics }.until_reachable(view, VIEW_AGE_MAX).await;
+    Ok(revision)
 }
 
 /// Passes a subscription to the registrar. If too many requests are waiting, ends the subscription

@@ -68,7 +68,7 @@ impl UnconfirmedSubscription {
     /// and stays connected without topics.
     pub(crate) fn first(table: &ConnectionTable, handle: &Arc<Handle>, topics: Vec<Arc<str>>) -> Option<Self> {
         Self::enter(table, Arc::clone(handle), topics, Requester::Client(None))
-            .map_err(|why| handle.reply(Reply::refusal(None, why)))
+            .map_err(|why| handle.reply(Reply::Refusal(None, why)))
             .ok()
     }
 
@@ -85,11 +85,14 @@ impl UnconfirmedSubscription {
     /// Sends the result to the client or service that made the request.
     pub(crate) fn answer(self, result: Result<Revision, SubscriptionError>) {
         let on_success = self.on_success.filter(|_| result.is_ok());
-        match self.asker {
-            Requester::Client(re) if re.is_some() || result.is_err() => self.handle.reply(Reply::Answer(re, result)),
-            Requester::Client(_) => {}
+        match (self.asker, result) {
+            (Requester::Client(re), Err(why)) => self.handle.reply(Reply::Refusal(re, why)),
+            (Requester::Client(None), Ok(_)) => {}
+            (Requester::Client(re), Ok(revision)) => {
+                self.handle.reply(Reply::Subscribed(re, revision, self.topics.as_slice().into()));
+            }
             // The service may have stopped waiting.
-            Requester::Service(tell) => drop(tell.send(result)),
+            (Requester::Service(tell), result) => drop(tell.send(result)),
         }
         if let Some(OnSuccess(call)) = on_success {
             call(&self.handle, &self.topics);

@@ -53,8 +53,6 @@ struct Topic {
     detached: Subscribers,
     /// Changes whenever the subscribers, their ids or their metadata change.
     version: u64,
-    /// Whether every sender knows that this gateway has the topic.
-    is_settled: bool,
 }
 
 /// Serials of the subscribers of one topic, ascending. Cheap to clone.
@@ -169,15 +167,6 @@ impl Subscriptions {
             state.emptied.insert(membership);
             self.left.notify_one();
         }
-    }
-
-    /// Records that every sender knows that this gateway has a topic.
-    pub(crate) fn set_settled(&self, topic: &str) {
-        self.state().by_topic.get_mut(topic).into_iter().for_each(|topic| topic.is_settled = true);
-    }
-
-    pub(crate) fn is_settled(&self, topic: &str) -> bool {
-        self.state().by_topic.get(topic).is_some_and(|topic| topic.is_settled)
     }
 
     /// Current subscribers of a topic.

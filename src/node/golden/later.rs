@@ -9,13 +9,14 @@ use switchboard_directory::{
     DeadLetter, Directory, Entry, Failing, FeedPlace, KeyHash, Op, Reason, ReceiverProgress, ReceiverReport,
     Revocation, Role, Secret, UrlOwner, WebhookReport,
 };
+use switchboard_wire::http::{FailingGateway, PushCounts, PushStats};
 use switchboard_wire::later::{
     APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest, REVOCATIONS_FRAME,
     Revocations,
 };
 use switchboard_wire::peer::{
-    Ack, CachedEvent, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Payload, Request, RequestBody,
-    TargetStatus,
+    Ack, CachedEvent, ClientState, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Missed, Payload, Request,
+    RequestBody, TargetStatus, TopicDecision, TopicDecisions,
 };
 
 use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
@@ -205,6 +206,27 @@ fn the_outbox_of_an_app_keeps_its_form() {
     let posted = Command::App(AppCommand::ReportWebhooks { app: "shop".into(), posted: 4 });
     directory.apply(6, &Entry { at_ms: 0, commands: vec![posted] });
     assert!(directory.outboxes()["shop"].changes.is_empty());
+}
+
+#[test]
+fn what_version_10_adds_keeps_its_form() {
+    check("queries-10.hex", &[GatewayAsk::PushStats, GatewayAsk::TopicsOf(vec![ConnectionId { epoch: 5, serial: 7 }])]);
+    let all = [TopicDecision::Subscribed, TopicDecision::Unsubscribed, TopicDecision::Authorized];
+    let decisions: TopicDecisions = ["a", "b", "c"].map(Arc::from).into_iter().zip(all).collect();
+    let (gateway, process) = (String::from("gw-1"), String::from("node 2"));
+    let stats = PushStats {
+        interval_ms: 5000,
+        intervals: vec![PushCounts { delivered: 1, offline: 2, missed: 3, failed: 4, unavailable: 5 }],
+        failing: vec![FailingGateway { gateway, pushes: 6, status: TargetStatus::Fenced, age_ms: 7, process }],
+        without_deliver_url: vec![String::from("gw-2")],
+        unknown: vec![String::from("gw-3")],
+    };
+    let answers = [
+        GatewayAnswer::PushStats(stats),
+        GatewayAnswer::ResumableWith(vec!["a".into()], decisions.clone()),
+        GatewayAnswer::ResumedWith(Missed::default(), ClientState { has_missed: true, decisions }),
+    ];
+    check("answers-10.hex", &answers);
 }
 
 #[test]

@@ -10,7 +10,7 @@ use parking_lot::{RwLock, RwLockReadGuard};
 use switchboard_directory::{
     AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, Outcome, Revision, add_changes,
 };
-use switchboard_push::view::FormerConnections;
+use switchboard_push::view::{FormerConnections, Reachability};
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
 use tokio::sync::{Notify, oneshot};
@@ -37,6 +37,7 @@ pub(crate) struct ReplicatedDirectory {
     hub: Arc<WatchHub>,
     meters: OpMetrics,
     departed: FormerConnections,
+    pub(crate) reachability: Reachability,
     pace: ApplyRate,
     /// Changes of channels from before format 8, which the state does not hold.
     unstored: Lock<AppOutboxes>,
@@ -68,7 +69,18 @@ impl ReplicatedDirectory {
         let (meters, departed) = (OpMetrics::new(process), FormerConnections::default());
         let (directory, awaited, pace) = (RwLock::default(), RevisionWaiters::default(), ApplyRate::default());
         let (unstored, session_ended) = (Lock::default(), Notify::new());
-        Self { directory, awaited, hub, meters, departed, pace, unstored, session_ended, urls }
+        Self {
+            directory,
+            awaited,
+            hub,
+            meters,
+            departed,
+            reachability: Reachability::default(),
+            pace,
+            unstored,
+            session_ended,
+            urls,
+        }
     }
 
     /// Cipher for the URLs in the state.
@@ -205,6 +217,7 @@ impl StateMachine for ReplicatedDirectory {
             let mut directory = self.directory.write();
             let applied = directory.apply(index, &entry);
             self.departed.note(&applied.events);
+            self.reachability.note(&applied.events);
             self.awaited.reached(&directory);
             applied
         };

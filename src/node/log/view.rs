@@ -4,20 +4,24 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, LiveConnection, Revision, Session};
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage,
-    View,
+    Reachability, View,
 };
 use switchboard_raft::Raft;
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::replicated::ReplicatedDirectory;
 
 /// Interval at which a node confirms its state without being asked, so that cached reads can state
 /// their age.
 const CONFIRM_EVERY: Duration = Duration::from_millis(250);
+
+/// Maximum reads ahead of pushes at a time.
+const READS_UNDER_WAY: usize = 4;
 
 /// View of this node's state machine.
 #[derive(Debug)]
@@ -57,12 +61,17 @@ impl NodeView {
         Self { raft, state, confirmed: Arc::default() }
     }
 
-    /// Confirms the state of this node at regular intervals.
+    /// Confirms the state of this node at regular intervals, and ahead of pushes.
     pub(crate) async fn keep_confirming(self: Arc<Self>) {
+        let (mut reads, mut beat) = (FuturesUnordered::new(), interval(CONFIRM_EVERY));
+        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            // The staleness shows a failure.
-            let _ = self.linearize().await;
-            tokio::time::sleep(CONFIRM_EVERY).await;
+            tokio::select! {
+                _ = beat.tick(), if reads.is_empty() => reads.push(self.linearize()),
+                () = self.reachability().read_is_due(), if reads.len() < READS_UNDER_WAY => reads.push(self.linearize()),
+                // The staleness shows a failure.
+                Some(_) = reads.next() => {}
+            }
         }
     }
 }
@@ -115,6 +124,10 @@ impl View for NodeView {
 
     fn departed(&self) -> &FormerConnections {
         self.state.departed()
+    }
+
+    fn reachability(&self) -> &Reachability {
+        &self.state.reachability
     }
 
     fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {

@@ -2,6 +2,7 @@
 
 pub(super) mod find;
 pub(super) mod members;
+mod new_names;
 mod refusal_quota;
 
 use std::sync::Arc;
@@ -30,7 +31,9 @@ use crate::leases::crash_detection::is_gone;
 use crate::log::adoption::Adoption;
 use crate::log::proposals::{PendingProposal, Proposals};
 use crate::log::replicated::ReplicatedDirectory;
+use crate::log::view::NodeView;
 use crate::webhook_secrets::WebhookSecrets;
+use new_names::NewNames;
 
 /// Longest wait for the leader's view of the members.
 const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
@@ -58,6 +61,7 @@ pub(super) struct Requests {
     pub(super) proposals: Proposals,
     pub(super) leases: Leases,
     pub(super) state: Arc<ReplicatedDirectory>,
+    pub(super) view: Arc<NodeView>,
     pub(super) hub: Arc<WatchHub>,
     /// Client of the other nodes, including the leader.
     pub(super) others: Directory,
@@ -73,8 +77,8 @@ pub(super) struct Requests {
 
 /// Request that has begun. All steps that need an order are done, and only the answer is missing.
 pub(super) enum StartedRequest {
-    /// Batch that was proposed.
-    Batch(PendingProposal),
+    /// Batch that was proposed, with its new names if its answer confirms them to a custom gateway.
+    Batch(PendingProposal, Option<NewNames>),
     /// Any other request.
     Rest(DirectoryRequest),
 }
@@ -92,7 +96,10 @@ impl Requests {
             DirectoryRequest::Batch(batch) if batch.size() > BATCH_OPS_MAX => Err(Failure::Refused {
                 why: format!("a batch of {} operations and topics; the limit is {BATCH_OPS_MAX}", batch.size()),
             }),
-            DirectoryRequest::Batch(batch) => Ok(StartedRequest::Batch(self.proposals.submit(Command::Batch(batch))?)),
+            DirectoryRequest::Batch(batch) => {
+                let names = NewNames::of_custom_gateway(&self.state.read(), &batch);
+                Ok(StartedRequest::Batch(self.proposals.submit(Command::Batch(batch))?, names))
+            }
             rest => Ok(StartedRequest::Rest(rest)),
         }
     }
@@ -149,10 +156,16 @@ impl Requests {
     /// Completes a request that has begun, and returns the answer. The caller speaks `version`.
     pub(super) async fn finish(&self, begun: StartedRequest, version: u8) -> Result<Answer, Failure> {
         let result = match begun {
-            StartedRequest::Batch(pending) => pending.decided().await.map(|decided| match decided {
-                (_, Outcome::Batch(result)) => Answer::Batch(result),
-                (_, other) => unreachable!("a batch has the outcome of a batch, not {other:?}"),
-            }),
+            StartedRequest::Batch(pending, names) => match pending.decided().await {
+                Ok((_, Outcome::Batch(result))) => {
+                    if let (Some(names), Ok(done)) = (names, &result) {
+                        names.until_reachable(&self.view, done.revision).await;
+                    }
+                    Ok(Answer::Batch(result))
+                }
+                Ok((_, other)) => unreachable!("a batch has the outcome of a batch, not {other:?}"),
+                Err(failure) => Err(failure),
+            },
             StartedRequest::Rest(request) => self.carry_out(request, version).await,
         };
         match result {

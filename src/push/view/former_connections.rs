@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_directory::{ConnectionId, Event, Reason};
+use switchboard_directory::{ConnectionId, Event, Reason, Revision};
 use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
@@ -34,6 +34,7 @@ struct State {
 struct FormerEntry {
     user: Arc<str>,
     gateway: Arc<str>,
+    notified_from: Revision,
 }
 
 impl FormerConnections {
@@ -45,7 +46,7 @@ impl FormerConnections {
             {
                 self.0.lock().add(
                     *id,
-                    FormerEntry { user: Arc::clone(user), gateway: Arc::clone(gateway) },
+                    FormerEntry { user: Arc::clone(user), gateway: Arc::clone(gateway), notified_from: Revision::MAX },
                     Instant::now(),
                 );
             }
@@ -57,6 +58,11 @@ impl FormerConnections {
         let state = self.0.lock();
         let of_user = state.by_user.get(user).into_iter().flatten();
         of_user.filter_map(|id| state.absent(*id)).collect()
+    }
+
+    /// Sets [`FormerConnection::notified_from`].
+    pub(crate) fn set_notified(&self, id: ConnectionId, from: Revision) {
+        self.0.lock().by_id.get_mut(&id).into_iter().for_each(|gone| gone.notified_from = from);
     }
 
     /// User of a former connection, if it is remembered.
@@ -87,7 +93,11 @@ impl State {
     }
 
     fn absent(&self, id: ConnectionId) -> Option<FormerConnection> {
-        self.by_id.get(&id).map(|gone| FormerConnection { id, gateway: Arc::clone(&gone.gateway) })
+        self.by_id.get(&id).map(|gone| FormerConnection {
+            id,
+            gateway: Arc::clone(&gone.gateway),
+            notified_from: gone.notified_from,
+        })
     }
 }
 

@@ -3,6 +3,9 @@
 //! Between gateways a tail travels as its text, which also has the number of the attempt. So this
 //! number moves with the client, also through gateways of older releases.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
+
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use switchboard_directory::Revision;
@@ -21,6 +24,35 @@ pub struct PushTail {
     resolved: Option<Revision>,
     #[serde(skip)]
     labels: Labels,
+    #[serde(skip)]
+    charge: Charge,
+}
+
+/// Bytes of a tail in a counter that all of its receivers share. They leave the counter with the
+/// tail. A charge is no part of the message: a copy has none, and all are equal.
+#[derive(Debug, Default)]
+struct Charge(OnceLock<(Arc<AtomicI64>, i64)>);
+
+impl Clone for Charge {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl PartialEq for Charge {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Charge {}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        if let Some((counter, bytes)) = self.0.get() {
+            counter.fetch_sub(*bytes, Ordering::Relaxed);
+        }
+    }
 }
 
 /// Fields of the text that a gateway needs as values.
@@ -42,7 +74,8 @@ struct TransferredTail {
 
 impl From<TransferredTail> for PushTail {
     fn from(TransferredTail { text, id_end, resolved }: TransferredTail) -> Self {
-        Self { labels: serde_json::from_str(&format!("{{{text}")).unwrap_or_default(), text, id_end, resolved }
+        let labels = serde_json::from_str(&format!("{{{text}")).unwrap_or_default();
+        Self { text, id_end, resolved, labels, charge: Charge::default() }
     }
 }
 
@@ -77,7 +110,7 @@ impl PushTail {
         tail.push_str(data.1);
         tail.push('}');
         let labels = Labels { topic: topic.map(Box::from), event: event.map(Box::from), attempt: None };
-        Self { text: tail.into(), id_end, resolved: None, labels }
+        Self { text: tail.into(), id_end, resolved: None, labels, charge: Charge::default() }
     }
 
     /// Marks the message as a broadcast whose sender knew this revision. To keep a broadcast for
@@ -113,6 +146,16 @@ impl PushTail {
         if self.is_shared() && self.attempt() == 1 { 0 } else { self.text.len() }
     }
 
+    /// Adds the bytes that no single client owns to a counter, once, for the life of this value.
+    #[doc(hidden)]
+    pub fn charge(&self, counter: &Arc<AtomicI64>) {
+        self.charge.0.get_or_init(|| {
+            let bytes = i64::try_from(self.bytes() - self.own_bytes()).unwrap_or_default();
+            counter.fetch_add(bytes, Ordering::Relaxed);
+            (Arc::clone(counter), bytes)
+        });
+    }
+
     /// Number of this attempt to send the message to its client, from 1.
     pub fn attempt(&self) -> u32 {
         self.labels.attempt.unwrap_or(1)
@@ -125,7 +168,12 @@ impl PushTail {
         let rest = if self.labels.attempt.is_some() { rest.split_once(',')?.1 } else { rest };
         let attempt = self.attempt().saturating_add(1);
         let labels = Labels { attempt: Some(attempt), ..self.labels.clone() };
-        Some(Self { text: format!("{before}\"attempt\":{attempt},{rest}").into(), labels, ..*self })
+        Some(Self {
+            text: format!("{before}\"attempt\":{attempt},{rest}").into(),
+            labels,
+            charge: Charge::default(),
+            ..*self
+        })
     }
 
     /// Replacement for this message after the client closed the connection over it with this code.

@@ -36,7 +36,7 @@ pub struct PushBody {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub except: Vec<String>,
     /// Maximum wait for detached clients, in ms. 0 means none. So does a missing value, if the push
-    /// goes to a user or a connection.
+    /// goes to a user or a connection and the operator has set no default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl_ms: Option<u64>,
     /// Connections per second of a broadcast with `ack` `none`; 0: as fast as possible.
@@ -129,7 +129,7 @@ pub struct UsersPushBody {
 
 /// Answer to `POST /v1/users:push`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stale))]
 pub struct UsersPushAnswer {
     /// Id of the message.
     pub id: String,
@@ -166,7 +166,7 @@ pub struct UserPushed {
 
 /// Answer to `POST /v1/push:batch`.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stale))]
 pub struct PushBatchAnswer {
     /// One answer or error for each push, in order.
     pub results: Vec<PushResult>,
@@ -185,7 +185,7 @@ pub enum PushResult {
 
 /// Answer to a push.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stale))]
 pub struct PushAnswer {
     /// Id of the message.
     pub id: String,
@@ -215,6 +215,15 @@ impl PushAnswer {
     pub fn replies<T: DeserializeOwned>(&self) -> serde_json::Result<Vec<T>> {
         let replies = self.results.iter().filter_map(|result| result.reply.as_ref());
         replies.map(|reply| serde_json::from_str(reply.0.get())).collect()
+    }
+}
+
+/// Adds the field `stale` of the HTTP API, which the released structs have no place for.
+#[cfg(feature = "schema")]
+fn describe_stale(schema: &mut schemars::Schema) {
+    let description = "`true` if no majority has confirmed the view: the push may have missed new clients.";
+    if let Some(properties) = schema.get_mut("properties") {
+        properties["stale"] = serde_json::json!({ "type": "boolean", "description": description });
     }
 }
 

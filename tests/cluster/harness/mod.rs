@@ -9,6 +9,7 @@ mod follower;
 mod goim;
 mod http;
 mod https;
+mod lag;
 mod load;
 pub mod packages;
 mod process;
@@ -30,6 +31,7 @@ pub use follower::Follower;
 pub use goim::{GoimClient, frame as goim_frame};
 pub use http::{Answer, Http};
 pub use https::Https;
+pub use lag::LaggingLink;
 pub use load::Load;
 pub use process::{CommandOutput, PROGRAM, Process, verb};
 pub use socket::{Socket, connect_from, while_they_stay};
@@ -249,10 +251,15 @@ impl Cluster {
         self.gateways.extend([(places[0].to_owned(), one), (places[1].to_owned(), two)]);
     }
 
-    /// Starts a process with the addresses of `place` and the name `id`.
+    /// Starts a process with the addresses of `place` and the name `id`. `--directory` as the first
+    /// flag replaces the addresses of the nodes.
     fn gateway_process(&self, place: &str, id: &str, flags: &[&str]) -> impl Future<Output = Process> + use<> {
-        let directory: Vec<String> = (1..=self.founders).map(|id| self.peer(id)).collect();
+        let directory: Vec<String> = match flags {
+            ["--directory", own, ..] => vec![(*own).to_owned()],
+            _ => (1..=self.founders).map(|id| self.peer(id)).collect(),
+        };
         let mut arguments = arguments::gateway(id, &self.gateway_ip(place), &directory);
+        let flags = if flags.first() == Some(&"--directory") { &flags[2..] } else { flags };
         arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let log = self.data.path().join(format!("{place}.log"));
         // The clients of these tests read only when they expect a frame, so they would answer pings

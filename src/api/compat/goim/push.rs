@@ -34,10 +34,6 @@ use crate::routes::push::{Outcome, RESOLVE, message_id, order, within_or_timeout
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
-/// Maximum wait for a view that shows every client accepted before the push. A service of goim
-/// can't name the revision that it needs. Without a majority the push goes on with a cached view.
-const FRESH_WITHIN: Duration = Duration::from_millis(250);
-
 /// Parameter that asks for the outcome in `data`, which goim does not have.
 const OUTCOME: &str = "outcome";
 
@@ -183,6 +179,7 @@ impl Message {
     /// Order for the first receiver. Orders for others can share its message.
     fn order(&self, target: Target, api: &Api) -> Result<Order, Error> {
         let is_many = target.is_many();
+        let tenant = if let Target::Topic(topic) = &target { Tenant::of(topic) } else { Tenant::default() };
         let body = PushBody {
             data_b64: Some(STANDARD.encode(&self.payload)),
             event: Some(self.operation.to_string()),
@@ -193,7 +190,7 @@ impl Message {
             rate_per_s: self.rate_per_s,
             ..PushBody::default()
         };
-        order(target, body, Arc::clone(&self.id), &api.limits)
+        order(target, body, Arc::clone(&self.id), &tenant, &api.limits)
     }
 }
 
@@ -232,8 +229,6 @@ type Results = Vec<Result<PushReport, PushRefused>>;
 async fn send(api: &Api, route: &'static str, orders: Vec<Order>) -> Result<Result<Results, PushRefused>, Refusal> {
     let Some(first) = orders.first() else { return Ok(Ok(Vec::new())) };
     let within = Duration::from_millis(first.message.timeout_ms.into()) + RESOLVE;
-    // If this fails, the view is as fresh as that of other pushes.
-    let _ = api.backend.view().refresh(FRESH_WITHIN).await;
     let pushed = within_or_timeout(route, within, api, orders).await;
     report(api, route, &pushed);
     match failure(&pushed) {

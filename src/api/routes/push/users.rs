@@ -14,7 +14,7 @@ use switchboard_directory::scope;
 use switchboard_push::{Order, PushRefused, PushReport, Target};
 use switchboard_wire::http::{PushBody, UserPushed, UsersPushAnswer, UsersPushBody};
 
-use super::{Outcome, RESOLVE, check_data, message_id, order, outcome_label, within_or_timeout};
+use super::{Outcome, RESOLVE, WithAge, check_data, is_stale, message_id, order, outcome_label, within_or_timeout};
 use crate::answer::RevisionHeaders;
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
@@ -30,7 +30,7 @@ const FORBIDDEN: &str = "forbidden";
 
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Push, Reach::Request),
-    parameters: &[parameter::CACHED, IDEMPOTENCY],
+    parameters: &[parameter::OF_PUSH, IDEMPOTENCY],
     body: Some(Content::of::<UsersPushBody>(
         r#"{"users":["alice","bob"],"event":"news","data":{"title":"Doors open at 8"}}"#,
     )),
@@ -48,7 +48,7 @@ async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request:
     let body: UsersPushBody = request::json(request, bytes_max, &api.limits).await?;
     let (users, mut orders) = orders(body, &caller.tenant, Arc::clone(&id), &api.limits)?;
     orders.retain(|order| matches!(&order.target, Target::User(user) if caller.reaches_user(user)));
-    fresh.freshen(api.backend.view()).await?;
+    fresh.prepare(api.backend.view(), &mut orders).await?;
     let pushed = match orders.first() {
         None => Vec::new(),
         Some(first) => {
@@ -56,12 +56,13 @@ async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request:
             within_or_timeout("users", within, &api, orders).await
         }
     };
+    let stale = is_stale(&pushed);
     let answer = if users.is_empty() {
         UsersPushAnswer { revision: api.backend.view().revision(), ..UsersPushAnswer::default() }
     } else {
         answer(id.to_string(), &users, &caller, pushed)?
     };
-    Ok(RevisionHeaders::revision(answer.revision).json(StatusCode::OK, &answer))
+    Ok(RevisionHeaders::revision(answer.revision).json(StatusCode::OK, &WithAge { answer, stale }))
 }
 
 /// Creates an order for each user. All orders share the message.
@@ -81,7 +82,7 @@ fn orders(
     let mut named = HashSet::new();
     users.retain(|user| named.insert(Arc::clone(user)));
     let body = PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s: 0 };
-    let first = order(Target::User(Arc::default()), body, id, limits)?;
+    let first = order(Target::User(Arc::default()), body, id, tenant, limits)?;
     let orders = users.iter().map(|user| Order { target: Target::User(Arc::clone(user)), ..first.clone() });
     let orders = orders.collect();
     Ok((users, orders))
@@ -101,7 +102,7 @@ fn answer(
     }
     let revision = pushed.iter().filter_map(|pushed| match pushed {
         Ok(pushed) => Some(pushed.revision),
-        Err(PushRefused::Offline { as_of }) => Some(*as_of),
+        Err(PushRefused::Offline { as_of, .. }) => Some(*as_of),
         Err(_) => None,
     });
     let revision = revision.min().unwrap_or(0);
@@ -119,7 +120,7 @@ fn answer(
                 let Outcome { delivered, failed, queued, .. } = Outcome::of(&pushed);
                 UserPushed { delivered, failed, queued, ..told }
             }
-            Err(PushRefused::Offline { as_of }) => UserPushed { as_of_revision: Some(as_of), ..told },
+            Err(PushRefused::Offline { as_of, .. }) => UserPushed { as_of_revision: Some(as_of), ..told },
             Err(_) => told,
         }
     };

@@ -4,13 +4,23 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use switchboard_wire::client::PushTail;
-use switchboard_wire::peer::Missed;
+use switchboard_wire::close;
+use switchboard_wire::peer::{ClientState, Missed};
 
 use super::{ConnectionContext, Handle, Outbox};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::outbox::{BufferLimits, DroppedMessage, ResumePosition};
 
+/// Limits of a connected client's sent messages while replay buffers are scarce. They cover the
+/// messages on their way in a drain.
+const SCARCE: BufferLimits = BufferLimits { messages: 256, bytes: 256 << 10 };
+
 impl ConnectionContext {
+    /// Counts a broadcast toward the size of all replay buffers, once for all of its receivers.
+    pub(crate) fn charge(&self, tail: &PushTail) {
+        tail.charge(&self.replay_bytes);
+    }
+
     /// Time that a client has to resume, in milliseconds. With 0 there are no replay buffers.
     pub(crate) fn resume_window_ms(&self) -> u64 {
         self.resume_window_ms
@@ -44,9 +54,30 @@ impl Handle {
         if self.kind.is_native() { self.context.current_replay_limits() } else { BufferLimits::default() }
     }
 
+    /// Limits of the replay buffer while the client is connected. Most of these clients have their
+    /// messages, so half of the gateway's budget is reserved for detached ones.
+    pub(super) fn sent_limits(&self) -> BufferLimits {
+        let BufferLimits { messages, bytes } = self.replay_limits();
+        match self.context.replay_bytes() > self.context.replay_bytes_max / 2 {
+            true => BufferLimits { messages: messages.min(SCARCE.messages), bytes: bytes.min(SCARCE.bytes) },
+            false => BufferLimits { messages, bytes },
+        }
+    }
+
+    /// Records that a push for a client that is detached, or about to be, was not kept. Returns
+    /// `false` if the client has resumed with another connection, or can't resume.
+    pub(crate) fn record_miss(&self) -> bool {
+        self.change(Outbox::record_miss)
+    }
+
     /// Records that the socket has stopped. The client may resume until `until_ms`, or not at all.
     pub(crate) fn stop(&self, until_ms: Option<u64>) {
         self.change(|outbox| outbox.stop(until_ms, self.replay_limits()));
+    }
+
+    /// Whether the gateway closes the socket of a client that is expected back.
+    pub(crate) fn is_about_to_detach(&self) -> bool {
+        self.kind.is_native() && self.close_reason().is_some_and(|reason| close::reconnect(reason.number()))
     }
 
     /// Whether the client can still resume from here: it has not resumed elsewhere, and its time is
@@ -70,17 +101,18 @@ impl Handle {
         self.change(|outbox| outbox.store_broadcast(tail, until_ms, self.replay_limits()))
     }
 
-    /// Returns the messages after `seq` to a client that is back on another socket, and closes this
-    /// connection.
-    pub(crate) fn hand_over(&self, seq: u64) -> Missed {
+    /// Returns the messages after `seq` and the state of a client that is back on another socket,
+    /// and closes this connection.
+    pub(crate) fn hand_over(&self, seq: u64) -> (Missed, ClientState) {
         self.close(if self.is_drained() { CloseReason::overtaken() } else { CloseReason::resumed() });
-        let (missed, dropped) = self.change(|outbox| {
-            let mut missed = outbox.hand_over(seq, self.context.now_ms());
+        let now_ms = self.context.now_ms();
+        let (missed, state, dropped) = self.change(|outbox| {
+            let (state, mut missed) = (outbox.client_state(now_ms), outbox.hand_over(seq, now_ms));
             let dropped = outbox.count_attempt(seq, &mut missed);
-            (missed, dropped)
+            (missed, state, dropped)
         });
         self.note_dropped(dropped);
-        missed
+        (missed, state)
     }
 
     /// Records that the client closed its socket because of a message.
@@ -146,6 +178,7 @@ impl Handle {
 
     /// Ends a resume: the client continues at this position, and gets the missed messages next.
     pub(crate) fn resume(&self, start: ResumePosition, missed: Missed) {
+        missed.tails.iter().for_each(|tail| self.context.charge(tail));
         self.change(|outbox| outbox.resume(start, missed));
         self.wake();
     }

@@ -33,7 +33,8 @@ impl Handle {
         if !is_served {
             return Some(expires_ms.min(now_ms + RECHECK_MS));
         }
-        let silent_ms = self.heartbeat.over_ms(self.context.heartbeat);
+        let timing = self.heartbeat.timing(self.context.heartbeat);
+        let silent_ms = self.heartbeat.over_ms(timing);
         let register_ms = match (outbox.grant(), outbox.pending_ms()) {
             (Some(_), _) => u64::MAX,
             (None, Some(since_ms)) => since_ms + self.context.pending_wait_ms,
@@ -44,19 +45,19 @@ impl Handle {
         if let Some((_, code)) = over.into_iter().find(|(due_ms, _)| now_ms >= *due_ms) {
             drop(outbox);
             self.close(match code {
-                CloseCode::NoPong => CloseReason::silent(self.heartbeat.silence_ms(self.context.heartbeat)),
+                CloseCode::NoPong => CloseReason::silent(self.heartbeat.silence_ms(timing)),
                 code => code.into(),
             });
             return None;
         }
-        let (pings, ping_ms) = self.heartbeat.beat(now_ms, self.context.heartbeat);
+        let (pings, ping_ms) = self.heartbeat.beat(now_ms, timing);
         if pings.is_any() {
             outbox.ping(pings);
             self.wake();
         }
         let recheck_ms = if outbox.grant().is_some() { u64::MAX } else { now_ms + RECHECK_MS };
         // A ping can start the time for an answer.
-        let silent_ms = self.heartbeat.over_ms(self.context.heartbeat);
+        let silent_ms = self.heartbeat.over_ms(timing);
         Some(ping_ms.min(silent_ms).min(register_ms).min(drain_ms).min(recheck_ms).min(expires_ms))
     }
 

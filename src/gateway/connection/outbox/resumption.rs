@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use switchboard_directory::Revision;
 use switchboard_wire::client::PushTail;
-use switchboard_wire::peer::{Ack, KEYED_PREFIX, Missed, TargetStatus};
+use switchboard_wire::peer::{Ack, ClientState, KEYED_PREFIX, Missed, TargetStatus};
 
 use super::{BufferLimits, Outbox, Push, QueueSize, settle};
 use crate::connection::close_reason::CloseReason;
@@ -43,6 +43,8 @@ pub(super) enum Resumption {
         known_at: Revision,
         /// Replayed messages. Copies of them may still arrive for this connection.
         replayed: Box<[Arc<PushTail>]>,
+        /// Number and bytes of the replayed messages that are not written yet.
+        backlog: (u32, u32),
     },
 }
 
@@ -55,6 +57,26 @@ impl Resumption {
         match self {
             Self::None | Self::InProgress => 0,
             Self::Done { known_at, .. } => *known_at,
+        }
+    }
+
+    /// Replayed messages in the queue. They do not count for its limits: a client that has missed
+    /// much is not slow.
+    pub(super) fn backlog(&self) -> QueueSize {
+        match *self {
+            Self::None | Self::InProgress => QueueSize::default(),
+            Self::Done { backlog: (messages, bytes), .. } => {
+                QueueSize { messages: messages as usize, bytes: bytes as usize }
+            }
+        }
+    }
+
+    /// Records messages that have left the queue. The replayed ones leave first.
+    pub(super) fn note_written(&mut self, messages: usize, bytes: usize) {
+        let mut left = self.backlog();
+        left.subtract(messages, bytes);
+        if let Self::Done { backlog, .. } = self {
+            *backlog = left.narrow();
         }
     }
 
@@ -197,6 +219,18 @@ impl Outbox {
         self.may_resume()
     }
 
+    /// Records that a push for a client that is detached, or about to be, was not kept. Returns
+    /// `false` if the client can't resume from here.
+    pub(crate) fn record_miss(&mut self) -> bool {
+        self.replay.buffer_or_new().map(ReplayBuffer::record_miss).is_some()
+    }
+
+    /// State that follows the client to its next connection.
+    pub(crate) fn client_state(&self, now_ms: u64) -> ClientState {
+        let has_missed = self.replay.buffer().is_some_and(|buffer| buffer.has_miss(now_ms));
+        ClientState { has_missed, decisions: self.decisions.all() }
+    }
+
     /// Whether the client has resumed here from another gateway, or is about to.
     pub(crate) fn is_resumed(&self) -> bool {
         self.resumption.is_in_progress() || self.resumption.known_at() > 0
@@ -250,8 +284,8 @@ impl Outbox {
             self.since = start.since;
         }
         let Missed { tails: missed, before, .. } = missed;
-        let replayed = missed.iter().cloned().chain(before).take(REPLAYED_MAX).collect();
-        self.resumption = Resumption::Done { known_at: start.known_at, replayed };
+        let replayed = missed.iter().rev().cloned().chain(before).take(REPLAYED_MAX).collect();
+        let mut backlog = QueueSize::default();
         // Pushes to the user during the resume may have arrived at both connections.
         let mut here = std::mem::take(&mut self.pushes);
         for tail in missed {
@@ -269,8 +303,11 @@ impl Outbox {
                 }
                 false => ticket,
             };
-            self.append(Push { publication: None, tail, epoch: grant.epoch, ticket });
+            let push = Push { publication: None, tail, epoch: grant.epoch, ticket };
+            backlog = backlog.plus(&push);
+            self.append(push);
         }
+        self.resumption = Resumption::Done { known_at: start.known_at, replayed, backlog: backlog.narrow() };
         for push in here {
             if self.is_due(&push.tail) {
                 self.pushes.push_back(push);
@@ -297,7 +334,7 @@ impl Outbox {
 
     /// Whether the client gets this message at its next resume.
     fn holds(&self, tail: &PushTail) -> bool {
-        self.pushes.iter().any(|push| push.tail.id() == tail.id())
+        self.pushes.iter().rev().take(REPLAYED_MAX).any(|push| push.tail.id() == tail.id())
             || self.replay.buffer().is_some_and(|buffer| buffer.holds(tail))
     }
 

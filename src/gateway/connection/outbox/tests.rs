@@ -360,3 +360,30 @@ fn replayed_messages_that_were_not_sent_are_replayed_again() {
     let missed = outbox.hand_over(2, 0);
     assert_eq!((missed.complete, missed.tails), (true, tails()[1..].to_vec()));
 }
+
+#[tokio::test]
+async fn a_push_whose_sender_has_stopped_waiting_stays_for_the_client() {
+    let wide = BufferLimits { messages: 10, bytes: 10_000 };
+    let (answers, mut outbox) = (DeliveryResults::new(2), granted_in(5));
+    outbox.add(5, &named("a"), Some((answers.ticket(0), Ack::Written)), wide);
+    let stalled = outbox.take(1 << 20, wide);
+    outbox.add(5, &named("b"), Some((answers.ticket(1), Ack::Written)), wide);
+    assert_eq!(answers.wait(Duration::ZERO).await, [TargetStatus::Timeout; 2]);
+    outbox.close(CloseCode::NoPong.into());
+    outbox.unsent(stalled.sent);
+    outbox.stop(Some(100), wide);
+    assert_eq!(ids(&outbox.hand_over(0, 0)), Some(["a", "b"].map(String::from).to_vec()));
+}
+
+#[test]
+fn a_long_replay_makes_no_slow_consumer() {
+    let mut outbox = granted_in(5);
+    let tails = (0..10).map(|n| named(&n.to_string())).collect();
+    outbox.resume(ResumePosition::default(), Missed { complete: true, tails, ..Missed::default() });
+    for _ in 0..2 {
+        let outcomes = ["a", "b", "c", "d"].map(|id| outbox.add(5, &named(id), None, LIMITS));
+        assert_eq!(outcomes.map(|outcome| outcome == EnqueueOutcome::Queued), [true, true, true, false]);
+        let burst = outbox.take(1 << 20, REPLAY);
+        outbox.written(burst.sent, 10);
+    }
+}

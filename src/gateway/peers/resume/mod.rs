@@ -33,12 +33,13 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Policy, Revision, Serial, Session};
 use switchboard_push::view::View;
 use switchboard_wire::client::ResumeFrom;
-use switchboard_wire::peer::{FRAME_BYTES_MAX, GatewayAnswer, GatewayAsk, Missed, Onward, Pick, Proof};
+use switchboard_wire::peer::{ClientState, GatewayAnswer, GatewayAsk, Missed, Onward, Pick, Proof, TopicDecisions};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::context::PeerContext;
 use super::queries;
+use crate::connection::MISSED_BYTES_MAX;
 use crate::connection::handle::Handle;
 use crate::connection::outbox::ResumePosition;
 use crate::lease::Lease;
@@ -77,10 +78,6 @@ const KNOWN_WITHIN: Duration = Duration::from_secs(1);
 /// First and longest pause between two reports of late broadcasts to a gateway.
 const TELL_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
-/// Bytes of all messages that a client missed. They fit into a frame between gateways with room to
-/// spare.
-const MISSED_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
-
 /// Client that may resume.
 #[derive(Debug)]
 pub(crate) struct ResumableClient {
@@ -93,6 +90,7 @@ pub(crate) struct ResumableClient {
     pub(crate) topics: Vec<Arc<str>>,
     /// Topics whose subscribers are shown to the client.
     pub(crate) seen: Vec<Arc<str>>,
+    pub(crate) decisions: TopicDecisions,
 }
 
 /// Resume token for a client, unless resumption is disabled.
@@ -121,13 +119,13 @@ pub(crate) async fn look(
     let (serial, proof) = (token.serial, token.proof);
     let stops = !has_room_beside(&context.replica, user, policy).await;
     let ask = GatewayAsk::Resumable { serial, proof, user: Arc::clone(user), stops };
-    match queries::ask(context, epoch, &session, ask, ASK_WITHIN).await? {
-        GatewayAnswer::Resumable(Some(named)) => {
-            let (topics, seen) = split_topics(named);
-            Some(ResumableClient { token, seq: from.seq, epoch, session, topics, seen })
-        }
-        _ => None,
-    }
+    let (named, decisions) = match queries::ask(context, epoch, &session, ask, ASK_WITHIN).await? {
+        GatewayAnswer::ResumableWith(named, decisions) => (named, decisions),
+        GatewayAnswer::Resumable(Some(named)) => (named, TopicDecisions::new()),
+        _ => return None,
+    };
+    let (topics, seen) = split_topics(named);
+    Some(ResumableClient { token, seq: from.seq, epoch, session, topics, seen, decisions })
 }
 
 /// Separates the topics from those whose subscribers are shown to the client. The old gateway names
@@ -154,15 +152,16 @@ async fn has_room_beside(replica: &Replica, user: &str, policy: Policy) -> bool 
     }
 }
 
-/// Fetches the messages that a client missed before its connection was `granted` here, and the
-/// position at which it resumes. If not all of them can be had, the client starts without replay.
+/// Fetches the messages that a client missed before its connection was `granted` here, the
+/// position at which it resumes, and its state. If not all of the messages can be had, the client
+/// starts without replay.
 pub(crate) async fn fetch(
     context: &PeerContext,
     back: ResumableClient,
     user: &Arc<str>,
     connection: ConnectionId,
     granted: Revision,
-) -> (ResumePosition, Missed) {
+) -> (ResumePosition, Missed, ClientState) {
     let ResumableClient { token: ResumeToken { gateway: _, serial, proof }, seq, epoch, session, .. } = back;
     // A broadcast whose sender knew of the grant was sent after the client came. So the client
     // can't have it already, however old this replica is.
@@ -174,20 +173,23 @@ pub(crate) async fn fetch(
     let gateway = context.settings.id.as_str().into();
     let onward = Onward { connection, gateway, known_at: known_at.unwrap_or_default() };
     let ask = GatewayAsk::Resume { serial, proof, user: Arc::clone(user), seq, onward };
-    let answer = queries::ask(context, epoch, &session, ask, ASK_WITHIN).await;
-    let Some(GatewayAnswer::Resumed(mut missed)) = answer else {
-        return (ResumePosition::default(), Missed::default());
+    // An earlier release does not know whether a push is missing.
+    let unknown = ClientState { has_missed: true, ..ClientState::default() };
+    let (mut missed, state) = match queries::ask(context, epoch, &session, ask, ASK_WITHIN).await {
+        Some(GatewayAnswer::ResumedWith(missed, state)) => (missed, state),
+        Some(GatewayAnswer::Resumed(missed)) => (missed, unknown),
+        _ => (Missed::default(), unknown),
     };
     match known_at.filter(|_| missed.complete) {
         Some(known_at) => {
             // A move between connections of the same gateway does not change this revision.
             let known_at = known_at.max(missed.known_at);
-            (ResumePosition { seq, since: missed.since, known_at }, missed)
+            (ResumePosition { seq, since: missed.since, known_at }, missed, state)
         }
         None => {
             missed.complete = false;
             missed.tails.retain(|tail| !tail.is_shared());
-            (ResumePosition::default(), missed)
+            (ResumePosition::default(), missed, ClientState { has_missed: true, ..state })
         }
     }
 }
@@ -223,14 +225,15 @@ async fn is_in_use(handle: &Handle, usual: Policy) -> bool {
     handle.responds(Deadline::after(ANSWERS_WITHIN)).await
 }
 
-/// Answers `Resumable`: the topics of a connection. With `stops`, also closes that connection and
-/// waits until the directory has forgotten it, if that is possible in time.
+/// Answers `Resumable`: the topics of a connection, and the decisions about them. With `stops`,
+/// also closes that connection and waits until the directory has forgotten it, if that is possible in
+/// time.
 pub(crate) async fn resumable(
     context: &PeerContext,
     (serial, proof): (u64, &Proof),
     user: &str,
     stops: bool,
-) -> Option<Vec<Arc<str>>> {
+) -> Option<(Vec<Arc<str>>, TopicDecisions)> {
     let deadline = Deadline::after(MAKE_ROOM_WITHIN);
     let handle = connection_of(context, (serial, proof), user)?;
     if is_in_use(&handle, context.settings.policy).await {
@@ -246,7 +249,7 @@ pub(crate) async fn resumable(
         // If there still is no room, the registration of the new connection fails.
         let _ = context.replica.is_forgotten(ConnectionId { epoch: bound.epoch, serial }, deadline).await;
     }
-    Some(topics)
+    Some((topics, handle.decisions()))
 }
 
 /// Answers `Resume`: the messages that a client missed after `seq`. The client now has another
@@ -257,14 +260,14 @@ pub(crate) async fn hand_over(
     user: &str,
     seq: u64,
     onward: Onward,
-) -> Missed {
+) -> (Missed, ClientState) {
     let (to, stays) = (onward.connection, is_here(&context.lease, onward.connection.epoch));
     if !stays {
         sleep(STRAGGLERS).await;
     }
     // A gateway that was frozen has to learn first whether it still has its session.
     let _ = Deadline::after(HELD_WITHIN).limit(context.lease.held()).await;
-    let Some(handle) = connection_of(context, token, user) else { return Missed::default() };
+    let Some(handle) = connection_of(context, token, user) else { return Default::default() };
     if !handle.grant().is_some_and(|bound| context.lease.serves(bound.epoch)) {
         handle.record_gap();
     }
@@ -278,13 +281,13 @@ pub(crate) async fn hand_over(
         context.table.late_broadcasts().left(gone, until_ms, context.settings.clients.connections_max);
     }
     context.table.detached().moved(user, serial, to, until_ms);
-    let missed = handle.hand_over(seq);
+    let (missed, state) = handle.hand_over(seq);
     context.table.subscriptions().leave(serial);
     // Messages that do not fit into one answer are dropped together, and the client starts without
     // replay.
     match missed.tails.iter().map(|tail| tail.bytes()).sum::<usize>() <= MISSED_BYTES_MAX {
-        true => missed,
-        false => Missed::default(),
+        true => (missed, state),
+        false => (Missed::default(), state),
     }
 }
 

@@ -8,13 +8,13 @@ use std::task::{Context, Poll, ready};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use serde_json::value::{RawValue, to_raw_value};
 use switchboard_directory::Revision;
 use switchboard_directory::limits::is_name;
 use switchboard_wire::client::RawValueEq;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::goim::CLIENTS_TOPIC;
-use tokio::sync::oneshot;
 
 use super::accepts::{Accepts, read_list};
 use super::admission::{self, AdmittedClient, KEY_POLICY};
@@ -25,7 +25,7 @@ use crate::connection::handle::{ClientInfo, Handle};
 use crate::connection::outbox::{Burst, GrantNotice, OutgoingPush};
 use crate::connection::reply::{Reply, SubscriptionError};
 use crate::driver::{self, Arrival, Connection, DisconnectCause, Newcomer, Protocol, Step};
-use crate::session::requests::submit;
+use crate::session::requests::{confirmed, submit};
 use crate::session::subscription::UnconfirmedSubscription;
 use crate::transport::frames::Frames;
 use crate::transport::{ClientMessage, Transport};
@@ -39,7 +39,7 @@ struct GoimClient<'a> {
     accepts: Accepts,
     room: Option<Arc<str>>,
     /// Requests to change the room, which wait for the directory.
-    room_changes: VecDeque<(Frame, oneshot::Receiver<Result<Revision, SubscriptionError>>)>,
+    room_changes: VecDeque<(Frame, BoxFuture<'a, Result<Revision, SubscriptionError>>)>,
 }
 
 /// Serves one client until its connection ends.
@@ -141,7 +141,7 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
 
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
         for reply in burst.replies.drain(..) {
-            if let Reply::Answer(_, Err(error)) = reply {
+            if let Reply::Refusal(_, error) = reply {
                 return Err(without_room(error));
             }
         }
@@ -164,7 +164,7 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
 
     fn poll_work(&mut self, context: &mut Context<'_>) -> Poll<Step<Frame>> {
         let Some((_, committed)) = self.room_changes.front_mut() else { return Poll::Pending };
-        let result = ready!(committed.poll_unpin(context)).unwrap_or_else(|_| Err(SubscriptionError::no_leader()));
+        let result = ready!(committed.poll_unpin(context));
         let (request, _) = self.room_changes.pop_front().expect("the first one was polled");
         self.room_changes.shrink_to_fit();
         Poll::Ready(result.map(|_| request).map_err(without_room))
@@ -240,7 +240,9 @@ impl GoimClient<'_> {
             let (subscription, committed) =
                 asked.map_err(|error| closed(CloseCode::RateLimited, error.into_parts().1))?;
             submit(&peers.table, &peers.commands, subscription);
-            self.room_changes.push_back((frame.clone(), committed));
+            let room = [Arc::clone(room)];
+            let confirmed = async move { confirmed(&*peers.replica, committed, &room).await };
+            self.room_changes.push_back((frame.clone(), confirmed.boxed()));
         }
         let is_done = room.is_none();
         if let Some(left) = std::mem::replace(&mut self.room, room).filter(|left| **left != *CLIENTS_TOPIC) {

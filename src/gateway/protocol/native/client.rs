@@ -9,15 +9,17 @@ use switchboard_wire::client::ServerFrame;
 use switchboard_wire::close::CloseCode;
 
 use super::hello::{identify, introduce};
-use super::json_frames::{self, ClientRequest, ConnectRequest};
+use super::json_frames::{self, ClientRequest, ConnectRequest, Continuity};
 use super::{Native, credentials, follow, subscribe};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
-use crate::connection::outbox::{Burst, GrantNotice, OutgoingPush};
+use crate::connection::outbox::{Burst, ConnectionGrant, GrantNotice, OutgoingPush};
 use crate::connection::reply::{Notice, Reply, UserChanges, answer_frame};
 use crate::driver::closing::{ProtocolViolation, text_of};
 use crate::driver::{self, Arrival, Connection, DisconnectCause, Newcomer, Protocol, Step};
+use crate::peers::context::PeerContext;
 use crate::peers::resume::{self, ResumableClient};
+use crate::peers::service_topics;
 use crate::transport::frames::Frames;
 use crate::transport::{ClientMessage, Transport};
 use crate::upstream::{self, RequestAttributes};
@@ -36,6 +38,9 @@ struct NativeClient<'a> {
     native: &'a Native,
     /// Earlier connection that the client resumes.
     resumed: Option<Box<ResumableClient>>,
+    /// Whether the client came with a resume token.
+    is_returning: bool,
+    wants_topic_events: bool,
 }
 
 /// Serves one client until its socket is closed.
@@ -46,7 +51,9 @@ pub(super) fn serve(
     arrival: Box<Arrival<OpeningRequest>>,
 ) -> impl Future<Output = ()> + Send {
     async move {
-        driver::serve(&native.driver, &mut socket, &mut NativeClient { native: &native, resumed: None }, arrival).await;
+        let mut client =
+            NativeClient { native: &native, resumed: None, is_returning: false, wants_topic_events: false };
+        driver::serve(&native.driver, &mut socket, &mut client, arrival).await;
     }
 }
 
@@ -68,16 +75,20 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         let connect = authenticated
             .map_err(|denied| DisconnectCause::Closed(credentials::rejection(driver.meters(), &denied)))?;
         let who = identify(&connect, newcomer.remote.take()).map_err(DisconnectCause::Closed)?;
-        let handle = driver.handle_of(who, connect.grant.as_deref());
+        let handle = driver.handle_of(who, connect.grant.as_deref()).with_heartbeat(connect.options.heartbeat_ms);
+        (self.is_returning, self.wants_topic_events) = (connect.resume.is_some(), connect.options.topic_events);
         if let Some(from) = &connect.resume {
             let policy = handle.policy(driver.peers.settings.policy);
             self.resumed = resume::look(&driver.peers, from, &handle.client.user, policy).await.map(Box::new);
+        }
+        for (topic, decision) in self.resumed.iter().flat_map(|earlier| &earlier.decisions) {
+            handle.decide(std::slice::from_ref(topic), Some(*decision));
         }
         let mut topics = subscribe::initial_topics(&handle, connect.id, connect.topics);
         match &self.resumed {
             Some(earlier) => {
                 handle.await_resumption();
-                topics = subscribe::restore_topics(&handle, topics, &earlier.topics);
+                topics = subscribe::restore_topics(&handle, topics, earlier);
             }
             None if connect.resume.is_some() => driver.meters().came_back(false),
             None => {}
@@ -87,19 +98,17 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
 
     /// For a client that resumes, also fetches the messages that it missed; they are sent next.
     async fn announce(&mut self, handle: &Arc<Handle>, notice: GrantNotice, frames: &mut Frames) -> Step {
-        let (peers, mut is_resumed) = (&self.native.driver.peers, false);
-        if let Some(mut earlier) = self.resumed.take() {
-            let seen = std::mem::take(&mut earlier.seen);
-            let to = ConnectionId { epoch: notice.grant.epoch, serial: handle.serial() };
-            let (start, missed) = resume::fetch(peers, *earlier, &handle.client.user, to, notice.grant.granted).await;
-            is_resumed = missed.complete;
-            peers.common.meters.came_back(is_resumed);
-            handle.resume(start, missed);
-            for topic in seen.iter().filter(|topic| peers.presence.has_room(topic)) {
-                peers.presence.show(topic, handle.serial());
+        let peers = &self.native.driver.peers;
+        let continuity = match self.resumed.take() {
+            Some(earlier) => resume_here(peers, handle, *earlier, notice.grant).await,
+            None => Continuity { resumed: false, missed: self.is_returning },
+        };
+        frames.text(&json_frames::announce(peers, handle, notice, continuity));
+        if self.wants_topic_events && self.is_returning && notice.is_welcome() {
+            for changes in subscribe::standing_decisions(peers, handle).iter().filter(|of| !of.topics.is_empty()) {
+                frames.text(&json_frames::topic_changes(changes));
             }
         }
-        frames.text(&json_frames::announce(peers, handle, notice, is_resumed).to_json());
         Ok(())
     }
 
@@ -108,7 +117,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
     }
 
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
-        burst.replies.drain(..).for_each(|reply| add_reply(frames, reply));
+        burst.replies.drain(..).for_each(|reply| add_reply(frames, reply, self.wants_topic_events));
         frames.append(burst.frames.take());
         if burst.pings.frame {
             frames.text(&ServerFrame::Ping.to_json());
@@ -163,13 +172,33 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
     }
 }
 
+/// Takes over the messages and the state of a client's earlier connection.
+async fn resume_here(
+    peers: &PeerContext,
+    handle: &Arc<Handle>,
+    mut earlier: ResumableClient,
+    grant: ConnectionGrant,
+) -> Continuity {
+    let (seen, known) = (std::mem::take(&mut earlier.seen), std::mem::take(&mut earlier.decisions));
+    let to = ConnectionId { epoch: grant.epoch, serial: handle.serial() };
+    let (start, missed, state) = resume::fetch(peers, earlier, &handle.client.user, to, grant.granted).await;
+    let resumed = missed.complete;
+    peers.common.meters.came_back(resumed);
+    handle.resume(start, missed);
+    let lacks_pushes = service_topics::catch_up(peers, handle, &known, state.decisions).await;
+    for topic in seen.iter().filter(|topic| peers.presence.has_room(topic)) {
+        peers.presence.show(topic, handle.serial());
+    }
+    Continuity { resumed, missed: state.has_missed || lacks_pushes }
+}
+
 /// Handles a request, and writes its answer unless that follows later.
 async fn answer<T: Transport>(native: &Native, connection: &mut Connection<'_, T>, request: ClientRequest) -> Step {
     let (driver, handle) = (&native.driver, &connection.handle);
     let answer = match request {
         ClientRequest::Pong | ClientRequest::Ack(..) => None,
         ClientRequest::Answer(answer) => Some(*answer),
-        ClientRequest::Topics(request) => subscribe::take(&driver.peers, handle, request),
+        ClientRequest::Topics(request) => subscribe::take(native, handle, request).await,
         ClientRequest::Follow(request) => follow::take(&native.following, driver.replica(), handle, request),
         ClientRequest::Send(sent) => upstream::take(driver.upstream.as_ref(), handle, *sent),
         ClientRequest::Refresh(refresh) => credentials::refresh(&native.authenticator, handle, *refresh).await,
@@ -182,15 +211,19 @@ async fn answer<T: Transport>(native: &Native, connection: &mut Connection<'_, T
     connection.write(frames).await
 }
 
-fn add_reply(frames: &mut Frames, reply: Reply) {
+fn add_reply(frames: &mut Frames, reply: Reply, wants_topic_events: bool) {
     let frame = match reply {
-        Reply::Answer(re, result) => answer_frame(re, result),
+        Reply::Subscribed(re, revision, _) => answer_frame(re, Ok(revision)),
+        Reply::Refusal(re, why) => answer_frame(re, Err(why)),
+        Reply::Notice(Notice::Topics(changes)) if wants_topic_events => {
+            return frames.text(&json_frames::topic_changes(&changes));
+        }
         Reply::Notice(Notice::Frame(text)) => return frames.text(&text),
         Reply::Notice(Notice::Users(users)) => {
             let UserChanges { online, offline, revision } = Arc::unwrap_or_clone(users);
             Some(ServerFrame::Users { online, offline, revision })
         }
-        Reply::Notice(Notice::Channel(_)) => None,
+        Reply::Notice(Notice::Channel(_) | Notice::Topics(_)) => None,
     };
     frame.into_iter().for_each(|frame| frames.text(&frame.to_json()));
 }

@@ -113,8 +113,14 @@ impl PartialEq for RefreshRequest {
     }
 }
 
-/// Checks the new credentials of a connected client and returns its new permissions.
-async fn renewed(authenticator: &Authenticator, handle: &Handle, token: Option<&str>) -> Result<Grant, AdmissionError> {
+/// Checks further credentials of a connected client, and returns their permissions. An
+/// authorization service also learns the `topics` that the client wants.
+async fn check(
+    authenticator: &Authenticator,
+    handle: &Handle,
+    token: Option<&str>,
+    topics: &[String],
+) -> Result<Grant, AdmissionError> {
     let grant = match (&authenticator.admission, &authenticator.tokens, token) {
         (Some(admission), ..) => {
             let id = |bound: ConnectionGrant| ConnectionId { epoch: bound.epoch, serial: handle.serial() }.to_string();
@@ -124,7 +130,7 @@ async fn renewed(authenticator: &Authenticator, handle: &Handle, token: Option<&
                 app: scope::app_of(&who.user),
                 user: Some(scope::bare(&who.user)),
                 device: Some(&*who.device).filter(|device| !device.is_empty()),
-                topics: &[],
+                topics,
                 connection: handle.grant().map(id),
                 foreign: None,
             };
@@ -142,6 +148,29 @@ async fn renewed(authenticator: &Authenticator, handle: &Handle, token: Option<&
     if user == handle.client.user { Ok(grant) } else { Err(TokenError::OtherUser.into()) }
 }
 
+/// Like [`check`], and counts a refusal. `None` if the connection is closed meanwhile.
+pub(super) async fn check_while_open(
+    authenticator: &Authenticator,
+    handle: &Handle,
+    token: Option<&str>,
+    topics: &[String],
+) -> Option<Result<Grant, AdmissionError>> {
+    let checked = tokio::select! {
+        biased;
+        checked = check(authenticator, handle, token, topics) => Some(checked),
+        () = handle.until_ending() => None,
+    };
+    // The wait for the end has consumed wake-ups that were meant for the socket task.
+    handle.wake();
+    Some(checked?.inspect_err(|denied| authenticator.meters.auth_failed(denied.reason)))
+}
+
+/// Error frame for credentials that were refused.
+pub(super) fn refusal(id: Option<&RawValue>, denied: &AdmissionError) -> ServerFrame {
+    let code = if denied.kind == AdmissionErrorKind::Forbidden { "forbidden" } else { "unauthorized" };
+    json_frames::refusal(id, code, denied.to_string(), denied.kind == AdmissionErrorKind::ForNow)
+}
+
 /// Replaces the token of a client by a newer one of the same user. Returns no answer if the request
 /// succeeded and has no id, or if the connection is closed meanwhile.
 pub(super) async fn refresh(
@@ -153,14 +182,7 @@ pub(super) async fn refresh(
     if token.is_none() && authenticator.admission.is_none() {
         return Some(json_frames::error(id.as_deref(), "bad_request", "a refresh brings a token"));
     }
-    let renewed = tokio::select! {
-        biased;
-        renewed = renewed(authenticator, handle, token.as_deref()) => Some(renewed),
-        () = handle.until_ending() => None,
-    };
-    // The wait for the end has consumed wake-ups that were meant for the socket task.
-    handle.wake();
-    match renewed? {
+    match check_while_open(authenticator, handle, token.as_deref(), &[]).await? {
         Ok(grant) => {
             handle.permissions.renew(&grant);
             id.map(|id| ServerFrame::Ok {
@@ -169,15 +191,6 @@ pub(super) async fn refresh(
                 data: None,
             })
         }
-        Err(denied) => {
-            authenticator.meters.auth_failed(denied.reason);
-            let code = if denied.kind == AdmissionErrorKind::Forbidden { "forbidden" } else { "unauthorized" };
-            Some(json_frames::refusal(
-                id.as_deref(),
-                code,
-                denied.to_string(),
-                denied.kind == AdmissionErrorKind::ForNow,
-            ))
-        }
+        Err(denied) => Some(refusal(id.as_deref(), &denied)),
     }
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+use serde_json::json;
 use serde_json::value::RawValue;
 use switchboard_directory::{App, ConnectionId, scope};
 use switchboard_runtime::clock::millis;
@@ -14,6 +16,7 @@ use super::subscribe::SubscriptionRequest;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
 use crate::connection::outbox::{GrantNotice, OutgoingPush};
+use crate::connection::reply::TopicChanges;
 use crate::peers::context::PeerContext;
 use crate::peers::resume;
 use crate::settings::ClientLimits;
@@ -23,19 +26,33 @@ use crate::upstream::SendRequest;
 
 /// Builds the frame that asks the client for a `connect` frame.
 pub(crate) fn hello(limits: &ClientLimits) -> ServerFrame {
-    let (heartbeat_ms, timeout_ms) = times(limits);
+    let (heartbeat_ms, timeout_ms) = (millis(limits.heartbeat), millis(limits.pong_timeout));
     ServerFrame::Hello { heartbeat_ms, timeout_ms, frame_bytes_max: limits.frame_bytes_max as u64 }
 }
 
-/// Builds the `welcome` or `rebound` frame.
-pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNotice, resumed: bool) -> ServerFrame {
+/// Relation of a connection to the earlier one of its client.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Continuity {
+    pub(crate) resumed: bool,
+    /// Whether a push for the client will not arrive.
+    pub(crate) missed: bool,
+}
+
+/// Encodes the `welcome` or `rebound` frame.
+pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNotice, continuity: Continuity) -> String {
+    /// The released [`ServerFrame`] has no place for further fields.
+    #[derive(Serialize)]
+    struct Welcome {
+        #[serde(flatten)]
+        frame: ServerFrame,
+        missed: bool,
+    }
     let GrantNotice { grant, revision, .. } = announce;
     let connection = ConnectionId { epoch: grant.epoch, serial: handle.serial() }.to_string();
     if !announce.is_welcome() {
-        return ServerFrame::Rebound { connection, epoch: grant.epoch, granted: grant.granted, revision };
+        return ServerFrame::Rebound { connection, epoch: grant.epoch, granted: grant.granted, revision }.to_json();
     }
-    let (heartbeat_ms, timeout_ms) = times(&peers.settings.clients);
-    ServerFrame::Welcome {
+    let frame = ServerFrame::Welcome {
         connection,
         epoch: grant.epoch,
         granted: grant.granted,
@@ -43,10 +60,17 @@ pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNoti
         gateway: peers.settings.id.clone(),
         revision,
         resume: resume::token_for(peers, handle),
-        resumed,
-        heartbeat_ms,
-        timeout_ms,
-    }
+        resumed: continuity.resumed,
+        heartbeat_ms: handle.heartbeat_ms(),
+        timeout_ms: millis(peers.settings.clients.pong_timeout),
+    };
+    serde_json::to_string(&Welcome { frame, missed: continuity.missed }).expect("every frame has a JSON form")
+}
+
+/// Encodes the frame about subscriptions that a service has begun or ended.
+pub(super) fn topic_changes(TopicChanges { begins, topics }: &TopicChanges) -> String {
+    let topics: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();
+    format!(r#"{{"type":"{}","topics":{}}}"#, if *begins { "subscribed" } else { "unsubscribed" }, json!(topics))
 }
 
 /// Adds a push. A client wants every one.
@@ -123,6 +147,7 @@ pub(super) fn read(text: &str) -> ClientRequest {
             begins: kind == "subscribe",
             topics: frame.topics.unwrap_or_default(),
             presence: frame.presence,
+            token: frame.token,
         }),
         (kind @ ("follow" | "unfollow"), _) => ClientRequest::Follow(FollowRequest {
             id: frame.id.map(|id| RawValueEq(id.to_owned())),
@@ -177,6 +202,43 @@ pub(crate) struct ConnectRequest {
     pub(crate) id: Option<Box<RawValue>>,
     /// Earlier connection that the client wants to resume.
     pub(crate) resume: Option<ResumeFrom>,
+    pub(crate) options: ConnectOptions,
+}
+
+/// Wishes of a client. A value of another type counts as absent, because released gateways ignore
+/// these names; `welcome` shows the heartbeat that applies.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct ConnectOptions {
+    pub(crate) heartbeat_ms: Option<u64>,
+    /// Whether the client knows the frames `subscribed` and `unsubscribed`.
+    pub(crate) topic_events: bool,
+}
+
+impl ConnectOptions {
+    /// Takes a parameter, or the JSON text of a field.
+    pub(super) fn take(&mut self, name: &str, value: &str) {
+        match name {
+            "heartbeat_ms" => self.heartbeat_ms = value.parse().ok().filter(|ms| *ms > 0),
+            "topic_events" => self.topic_events = value == "1" || value.eq_ignore_ascii_case("true"),
+            _ => {}
+        }
+    }
+
+    fn of_frame(text: &str) -> Self {
+        #[derive(Default, Deserialize)]
+        struct Fields<'a> {
+            #[serde(borrow)]
+            heartbeat_ms: Option<&'a RawValue>,
+            #[serde(borrow)]
+            topic_events: Option<&'a RawValue>,
+        }
+        let (Fields { heartbeat_ms, topic_events }, mut options) =
+            (serde_json::from_str(text).unwrap_or_default(), Self::default());
+        for (name, value) in [("heartbeat_ms", heartbeat_ms), ("topic_events", topic_events)] {
+            options.take(name, value.map_or("", RawValue::get));
+        }
+        options
+    }
 }
 
 impl ConnectRequest {
@@ -197,6 +259,10 @@ impl ConnectRequest {
             device: self.device.or(query.device),
             resume: self.resume.or(query.resume),
             claimed_app: query.claimed_app,
+            options: ConnectOptions {
+                heartbeat_ms: self.options.heartbeat_ms.or(query.options.heartbeat_ms),
+                topic_events: self.options.topic_events || query.options.topic_events,
+            },
             topics,
             ..self
         }
@@ -218,11 +284,8 @@ pub(super) fn read_connect(frame_text: &str) -> Option<ConnectRequest> {
         topics: frame.topics.unwrap_or_default(),
         id: frame.id.map(ToOwned::to_owned),
         resume: frame.resume,
+        options: ConnectOptions::of_frame(frame_text),
     })
-}
-
-fn times(limits: &ClientLimits) -> (u64, u64) {
-    (millis(limits.heartbeat), millis(limits.pong_timeout))
 }
 
 #[cfg(test)]

@@ -5,19 +5,25 @@
 //! subscription is answered immediately: after that answer the client receives nothing from the
 //! topic, even if other processes still send its messages to this gateway.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::value::RawValue;
 use switchboard_directory::scope;
 use switchboard_push::view::View;
 use switchboard_wire::client::{RawValueEq, ServerFrame};
+use switchboard_wire::peer::TopicDecision;
 
+use super::{Native, credentials, json_frames};
+use crate::admission::authenticator::Authenticator;
 use crate::connection::handle::Handle;
-use crate::connection::reply::{Reply, SubscriptionError, answer_frame};
+use crate::connection::reply::{Reply, SubscriptionError, TopicChanges, answer_frame};
 use crate::peers::context::PeerContext;
+use crate::peers::resume::ResumableClient;
 use crate::presence::topics::Presence;
 use crate::session::requests::submit;
 use crate::session::subscription::{Requester, UnconfirmedSubscription};
+use crate::upstream::AdmissionErrorKind;
 
 /// Request of a client to start or end subscriptions.
 #[derive(Debug, PartialEq)]
@@ -28,33 +34,84 @@ pub(crate) struct SubscriptionRequest {
     pub(crate) topics: Vec<String>,
     /// Whether to show the other subscribers to the client.
     pub(crate) presence: bool,
+    /// Token for topics that the one of the connection does not allow.
+    pub(crate) token: Option<String>,
 }
 
 /// Handles a request of a client. Returns `None` if the answer follows later.
-pub(crate) fn take(context: &PeerContext, handle: &Arc<Handle>, request: SubscriptionRequest) -> Option<ServerFrame> {
-    let SubscriptionRequest { id, begins, topics, presence } = request;
-    let id = id.map(|id| id.0);
-    let checked = names(handle, topics).and_then(|topics| if begins { allowed(handle, topics) } else { Ok(topics) });
-    let topics = match checked {
+pub(crate) async fn take(native: &Native, handle: &Arc<Handle>, request: SubscriptionRequest) -> Option<ServerFrame> {
+    let SubscriptionRequest { id, begins, topics, presence, token } = request;
+    let (context, id) = (&native.driver.peers, id.map(|id| id.0));
+    let topics = match names(handle, topics) {
         Ok(topics) => topics,
         Err(why) => return answer_frame(id, Err(why)),
     };
     if !begins {
         context.table.subscriptions().unsubscribe(handle.serial(), &topics);
+        handle.decide(&topics, None);
         return answer_frame(id, Ok(context.replica.revision()));
+    }
+    let beyond: Vec<_> = topics.iter().filter(|topic| !handle.may_subscribe(topic)).cloned().collect();
+    if let Err(refusal) = authorize(&native.authenticator, handle, &beyond, token.as_deref(), id.as_deref()).await {
+        return refusal;
     }
     if presence && !topics.iter().all(|topic| context.presence.has_room(topic)) {
         let why = "this gateway has reached its limit of topics with presence; subscribe without presence";
         return answer_frame(id, Err(SubscriptionError::for_now("limit", why)));
     }
-    match UnconfirmedSubscription::enter(&context.table, Arc::clone(handle), topics, Requester::Client(id.clone())) {
-        Ok(subscribe) if presence => {
-            submit(&context.table, &context.commands, subscribe.then(show(&context.presence)));
-        }
-        Ok(subscribe) => submit(&context.table, &context.commands, subscribe),
-        Err(why) => return answer_frame(id, Err(why)),
-    }
+    let subscribe =
+        match UnconfirmedSubscription::enter(&context.table, Arc::clone(handle), topics, Requester::Client(id.clone()))
+        {
+            Ok(subscribe) if presence => subscribe.then(show(&context.presence)),
+            Ok(subscribe) => subscribe,
+            Err(why) => return answer_frame(id, Err(why)),
+        };
+    handle.decide(&decided(handle, &subscribe.added, TopicDecision::Unsubscribed), None);
+    handle.decide(&beyond, Some(TopicDecision::Authorized));
+    submit(&context.table, &context.commands, subscribe);
     None
+}
+
+/// Checks topics beyond the rights of a connection, by a further token or by the authorization
+/// service. The error is the answer to the request `id`, unless the connection is closed meanwhile.
+async fn authorize(
+    authenticator: &Authenticator,
+    handle: &Handle,
+    topics: &[Arc<str>],
+    token: Option<&str>,
+    id: Option<&RawValue>,
+) -> Result<(), Option<ServerFrame>> {
+    let mut refused: Vec<String> = topics.iter().map(|topic| scope::bare(topic).to_owned()).collect();
+    if !refused.is_empty() && (token.is_some() || authenticator.admission.is_some()) {
+        match credentials::check_while_open(authenticator, handle, token, &refused).await.ok_or(None)? {
+            Ok(grant) => refused.retain(|topic| !grant.rights.may_subscribe(topic)),
+            // The client has shown no credentials, so only the topic can be wrong.
+            Err(denied) if token.is_none() && denied.kind != AdmissionErrorKind::ForNow => {}
+            Err(denied) if token.is_none() => {
+                return Err(Some(json_frames::refusal(id, "forbidden", denied.to_string(), true)));
+            }
+            Err(denied) => return Err(Some(credentials::refusal(id, &denied))),
+        }
+    }
+    match refused.first() {
+        Some(topic) => Err(answer_frame(id.map(RawValue::to_owned), Err(forbidden(topic)))),
+        None => Ok(()),
+    }
+}
+
+/// Those of the topics with this decision.
+fn decided(handle: &Handle, topics: &[Arc<str>], decision: TopicDecision) -> Vec<Arc<str>> {
+    topics.iter().filter(|topic| handle.decision(topic) == Some(decision)).cloned().collect()
+}
+
+/// Decisions of services that a client learns again when it resumes: a frame about them may have
+/// been lost with its socket.
+pub(super) fn standing_decisions(context: &PeerContext, handle: &Handle) -> [TopicChanges; 2] {
+    let topics: Vec<_> = handle.decisions().into_keys().collect();
+    let mut subscribed = decided(handle, &topics, TopicDecision::Subscribed);
+    subscribed.retain(|topic| context.table.subscriptions().has(handle.serial(), topic));
+    let unsubscribed = decided(handle, &topics, TopicDecision::Unsubscribed);
+    [TopicChanges { begins: true, topics: subscribed }, TopicChanges { begins: false, topics: unsubscribed }]
 }
 
 /// Shows the other subscribers of these topics to a client.
@@ -64,7 +121,8 @@ fn show(presence: &Arc<Presence>) -> impl FnOnce(&Handle, &[Arc<str>]) + Send + 
 }
 
 /// Returns the topics of a connect request. If one of them is invalid or forbidden, or there are
-/// too many, returns none, and the client receives an error after `welcome`.
+/// too many, returns none, and the client receives an error after `welcome`. Topics from which a
+/// service has unsubscribed the client are left out.
 pub(super) fn initial_topics(handle: &Handle, id: Option<Box<RawValue>>, topics: Vec<String>) -> Vec<Arc<str>> {
     let max = handle.subscriptions_max();
     let fits = |topics: Vec<Arc<str>>| match topics.len() {
@@ -74,19 +132,26 @@ pub(super) fn initial_topics(handle: &Handle, id: Option<Box<RawValue>>, topics:
     if topics.is_empty() {
         return Vec::new();
     }
-    names(handle, topics).and_then(|topics| allowed(handle, topics)).and_then(fits).unwrap_or_else(|why| {
-        handle.reply(Reply::refusal(id, why));
+    let wanted = |mut topics: Vec<Arc<str>>| {
+        topics.retain(|topic| handle.decision(topic) != Some(TopicDecision::Unsubscribed));
+        allowed(handle, topics)
+    };
+    names(handle, topics).and_then(wanted).and_then(fits).unwrap_or_else(|why| {
+        handle.reply(Reply::Refusal(id, why));
         Vec::new()
     })
 }
 
-/// Adds the topics of the earlier connection. The client receives an error for each topic that its
-/// token no longer allows.
-pub(crate) fn restore_topics(handle: &Handle, mut topics: Vec<Arc<str>>, before: &[Arc<str>]) -> Vec<Arc<str>> {
-    for topic in before.iter().filter(|topic| !topics.contains(topic)).cloned().collect::<Vec<_>>() {
+/// Adds the topics of the earlier connection, and those of services. The client receives an error
+/// for each topic that it may no longer have.
+pub(crate) fn restore_topics(handle: &Handle, mut topics: Vec<Arc<str>>, earlier: &ResumableClient) -> Vec<Arc<str>> {
+    let of_services = earlier.decisions.iter().filter(|(_, decision)| **decision == TopicDecision::Subscribed);
+    let mut before: BTreeSet<_> = earlier.topics.iter().chain(of_services.map(|(topic, _)| topic)).cloned().collect();
+    before.retain(|topic| !topics.contains(topic) && handle.decision(topic) != Some(TopicDecision::Unsubscribed));
+    for topic in before {
         match allowed(handle, vec![topic]) {
             Ok(allowed) => topics.extend(allowed),
-            Err(why) => handle.reply(Reply::refusal(None, why)),
+            Err(why) => handle.reply(Reply::Refusal(None, why)),
         }
     }
     topics.truncate(handle.subscriptions_max());
@@ -114,10 +179,12 @@ pub(super) fn bad_topic(bytes_max: usize) -> String {
 }
 
 fn allowed(handle: &Handle, topics: Vec<Arc<str>>) -> Result<Vec<Arc<str>>, SubscriptionError> {
-    match topics.iter().map(|topic| scope::bare(topic)).find(|topic| !handle.permissions.may_subscribe(topic)) {
-        Some(topic) => {
-            Err(SubscriptionError::new("forbidden", format!("the token does not allow a subscription to {topic:?}")))
-        }
+    match topics.iter().find(|topic| !handle.may_subscribe(topic)) {
+        Some(topic) => Err(forbidden(scope::bare(topic))),
         None => Ok(topics),
     }
+}
+
+fn forbidden(topic: &str) -> SubscriptionError {
+    SubscriptionError::new("forbidden", format!("the token does not allow a subscription to {topic:?}"))
 }

@@ -108,7 +108,8 @@ impl Bench {
         tasks.spawn(Arc::clone(&native.authenticator).keep_keys(never()));
         let limits = ServeLimits { proxies: settings.proxies.clone(), ..ServeLimits::default() };
         tasks.spawn(serve(listener, router(Arc::clone(&native)), limits, never()));
-        let deliveries = Deliveries::new(table, lease, replica, meters, settings.peers.clone());
+        let deliveries =
+            Deliveries::new(table, lease, replica, Arc::clone(&driver.peers.common), settings.peers.clone());
         Self { driver, native, ours, world, deliveries, address, session, epoch: 0, _tasks: tasks }
     }
 

@@ -18,7 +18,7 @@ use switchboard_wire::http::ErrorCode;
 use super::Native;
 use super::client::{self, OpeningRequest};
 use super::credentials::{authenticate, bearer, has_bearer};
-use super::json_frames::ConnectRequest;
+use super::json_frames::{ConnectOptions, ConnectRequest};
 use super::subscribe::bad_topic;
 use crate::admission::handshake::{client_address, handshake_key, protocols, switching};
 use crate::admission::health;
@@ -182,6 +182,7 @@ pub(crate) struct UpgradeQuery {
     topics: Vec<String>,
     resume: Option<String>,
     seq: u64,
+    options: ConnectOptions,
 }
 
 impl UpgradeQuery {
@@ -197,7 +198,7 @@ impl UpgradeQuery {
                 "topics" => query.topics.extend(value.split(',').filter(|topic| !topic.is_empty()).map(str::to_owned)),
                 "resume" => query.resume = Some(value),
                 "seq" => query.seq = value.parse().ok()?,
-                _ => {}
+                name => query.options.take(name, &value),
             }
         }
         Some(query)
@@ -206,9 +207,9 @@ impl UpgradeQuery {
     /// Converts the parameters into a connect request. Without a user and a token the gateway waits
     /// for a `connect` frame.
     pub(crate) fn connect(self) -> ConnectRequest {
-        let Self { app: claimed_app, user, device, token, topics, resume, seq } = self;
+        let Self { app: claimed_app, user, device, token, topics, resume, seq, options } = self;
         let resume = resume.map(|token| ResumeFrom { token, seq });
-        ConnectRequest { user, device, claimed_app, token, topics, resume, ..ConnectRequest::default() }
+        ConnectRequest { user, device, claimed_app, token, topics, resume, options, ..ConnectRequest::default() }
     }
 }
 

@@ -89,7 +89,7 @@ impl Bench {
     async fn asks_for(&self, known: &ConnectedClient) -> bool {
         let ask =
             GatewayAsk::Resumable { serial: known.serial, proof: known.proof(), user: "alice".into(), stops: false };
-        matches!(queries::answer(&self.driver.peers, ask).await, GatewayAnswer::Resumable(Some(_)))
+        matches!(queries::answer(&self.driver.peers, ask).await, GatewayAnswer::ResumableWith(..))
     }
 
     /// Fetches the missed messages as another gateway. Senders know of the move from `known_at` on.
@@ -99,7 +99,7 @@ impl Bench {
         let (serial, proof) = (known.serial, known.proof());
         let ask = GatewayAsk::Resume { serial, proof, user: "alice".into(), seq: 0, onward };
         match queries::answer(&self.driver.peers, ask).await {
-            GatewayAnswer::Resumed(missed) => missed,
+            GatewayAnswer::ResumedWith(missed, _) => missed,
             other => panic!("{other:?}"),
         }
     }
@@ -488,4 +488,21 @@ async fn a_client_that_reconnects_often_misses_no_message_of_its_topic() {
         done.store(true, Ordering::Relaxed);
     };
     tokio::join!(pushing, coming_and_going);
+}
+
+#[tokio::test]
+async fn connected_clients_leave_half_of_the_budget_to_detached_ones() {
+    const BUDGET: i64 = 80_000;
+    let bench = Bench::with_itself(|settings| settings.clients.resume_bytes_in_all_max = BUDGET as usize).await;
+    let (mut listens, _) = bench.come("topics=room").await;
+    for n in 0..1000 {
+        bench.push_to_topic("room", &n.to_string()).await;
+        listens.heard().await;
+    }
+    let used = || bench.driver.peers.common.replay_bytes();
+    assert!((BUDGET / 8..BUDGET / 2 + 100).contains(&used()), "{}", used());
+    listens.client.say(r#"{"type":"ack","seq":1000}"#).await;
+    listens.client.say(r#"{"type":"unsubscribe","id":1,"topics":["room"]}"#).await;
+    listens.client.expect("ok").await;
+    assert_eq!(used(), 0, "the last receiver frees a broadcast");
 }

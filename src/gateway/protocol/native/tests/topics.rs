@@ -75,7 +75,7 @@ async fn subscriptions_that_can_not_be_had_are_refused_and_change_nothing() {
     let ClientRequest::Topics(request) = json_frames::read(r#"{"type":"subscribe","topics":["room:7","news"]}"#) else {
         panic!()
     };
-    let refused = subscribe::take(&bench.driver.peers, &handle, request).unwrap().to_json();
+    let refused = subscribe::take(&bench.native, &handle, request).await.unwrap().to_json();
     assert!(refused.contains("forbidden") && refused.contains("news"), "{refused}");
 }
 

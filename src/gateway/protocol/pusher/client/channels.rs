@@ -5,23 +5,20 @@ use std::time::Duration;
 
 use serde_json::json;
 use switchboard_api::pusher::cache;
-use switchboard_api::pusher::events::VIEW_AGE_MAX;
 use switchboard_api::pusher::names::{USER_CHANNEL, is_cache};
+use switchboard_directory::AppEvent;
 use switchboard_directory::scope::{self, Membership};
-use switchboard_directory::{AppEvent, Revision};
 use switchboard_push::view::View;
 use switchboard_wire::close::CloseCode;
-use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::work::Confirmation;
 use super::{Client, Connection, Socket, send};
 use crate::connection::handle::Handle;
-use crate::connection::reply::SubscriptionError;
 use crate::driver::{DisconnectCause, Step};
 use crate::protocol::pusher::requests::Subscribe;
 use crate::protocol::pusher::{Pusher, authorization, frames};
-use crate::session::requests::submit;
+use crate::session::requests::{Commit, confirmed, submit};
 use crate::session::subscription::UnconfirmedSubscription;
 use crate::transport::Transport;
 use crate::transport::frames::Frames;
@@ -184,7 +181,6 @@ impl Client<'_> {
             return Ok(());
         };
         let (pusher, name, mut out) = (self.pusher, scope::bare(topic), Socket::frames());
-        pusher.driver.peers.table.subscriptions().set_settled(topic);
         out.text(&match membership.as_deref().and_then(Membership::of) {
             Some(own) => pusher.presence.enter(topic, own, &connection.handle),
             None => frames::subscribed(name, None),
@@ -247,13 +243,10 @@ async fn settle(
     topic: Arc<str>,
     number: u64,
     is_member: bool,
-    committed: oneshot::Receiver<Result<Revision, SubscriptionError>>,
+    committed: Commit,
 ) -> Result<Confirmation, DisconnectCause> {
     let (peers, failed) = (&pusher.driver.peers, || DisconnectCause::Closed(CloseCode::Overloaded.into()));
-    let Ok(Ok(revision)) = committed.await else { return Err(failed()) };
-    if is_member || !peers.table.subscriptions().is_settled(&topic) {
-        sleep(VIEW_AGE_MAX).await;
-    }
+    let revision = confirmed(&*peers.replica, committed, std::slice::from_ref(&topic)).await.map_err(|_| failed())?;
     if is_member {
         peers.replica.reach(revision, peers.settings.registrar.register_wait).await.map_err(|_| failed())?;
     }

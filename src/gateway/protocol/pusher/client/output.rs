@@ -55,7 +55,7 @@ impl Client<'_> {
                     notice.frames.iter().for_each(|frame| out.text(frame));
                 });
             }
-            Reply::Notice(Notice::Frame(_)) | Reply::Answer(..) => {}
+            Reply::Notice(Notice::Frame(_) | Notice::Topics(_)) | Reply::Subscribed(..) | Reply::Refusal(..) => {}
         }
     }
 

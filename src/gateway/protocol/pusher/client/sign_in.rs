@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use switchboard_api::pusher::events::VIEW_AGE_MAX;
 use switchboard_directory::{Serial, scope};
 
 use super::{Client, Connection, POLICY, send};
@@ -38,10 +37,6 @@ impl Client<'_> {
             return send(connection, &frames::error(None, "The connection is signed in as another user")).await;
         }
         let serial = self.list_as(connection, &user.id).await?;
-        if self.user.is_none() {
-            // Senders that know other connections of the user have to learn of this one.
-            tokio::time::sleep(VIEW_AGE_MAX).await;
-        }
         self.user = Some(Box::new(user));
         send(connection, &frames::signed_in(&request.user_data)).await?;
         if watchlist.is_empty() {

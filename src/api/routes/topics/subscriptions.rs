@@ -1,0 +1,113 @@
+//! Change of a user's subscriptions by a service, at the gateways of the user's clients.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
+use switchboard_push::view::{LINEARIZE_MAX, LocatedConnection};
+use switchboard_wire::http::{Applied, ErrorCode, SubscribeAnswer, SubscribeRefused};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Subscribed};
+
+use crate::{Api, Error};
+
+/// Largest number of moves of one client that a change follows.
+const MOVES_MAX: usize = 3;
+
+/// Topics that begin or end.
+pub(super) struct SubscriptionChange {
+    pub(super) topics: Vec<Arc<str>>,
+    pub(super) begins: bool,
+}
+
+/// Connections by the present session of their gateway.
+type Groups = BTreeMap<Epoch, (Arc<Session>, Vec<ConnectionId>)>;
+
+/// Changes the subscriptions of the connections that were `found` at this revision, and of the
+/// user's detached clients, which would otherwise resume with their former topics.
+pub(super) async fn change(
+    api: &Api,
+    user: &str,
+    mut found: Vec<LocatedConnection>,
+    change: &SubscriptionChange,
+    revision: Revision,
+) -> Result<SubscribeAnswer, Error> {
+    let mut answer = SubscribeAnswer { connections: 0, refused: Vec::new(), unanswered: Vec::new(), revision };
+    let (view, mut asked, mut is_unknown) = (api.backend.view(), BTreeSet::new(), false);
+    for _ in 0..=MOVES_MAX {
+        let groups = groups(api, user, &found, &mut asked);
+        let asks = groups.iter().map(|(epoch, (session, ids))| ask(api, (*epoch, session), ids, change));
+        let mut has_moved = false;
+        for ((session, ids), results) in groups.values().zip(join_all(asks).await) {
+            let Some(results) = results else {
+                is_unknown |= found.iter().any(|found| ids.contains(&found.id));
+                answer.unanswered.push(session.gateway.to_string());
+                continue;
+            };
+            has_moved |= results.contains(&Subscribed::Gone);
+            ids.iter().zip(results).for_each(|(id, result)| add(&mut answer, *id, result));
+        }
+        if !has_moved || view.refresh(LINEARIZE_MAX).await.is_err() {
+            break;
+        }
+        found = view.user(user).await.map(|at| at.value).unwrap_or_default();
+    }
+    answer.unanswered.sort();
+    answer.unanswered.dedup();
+    if answer.connections == 0 && is_unknown {
+        let why = format!("{} did not answer; the request may have taken effect there", answer.unanswered.join(", "));
+        return Err(Error::new(ErrorCode::Unavailable, why).applied(Applied::Unknown));
+    }
+    Ok(answer)
+}
+
+/// Groups the live and the former connections of a user that were not `asked` yet.
+fn groups(api: &Api, user: &str, found: &[LocatedConnection], asked: &mut BTreeSet<ConnectionId>) -> Groups {
+    let (view, mut groups) = (api.backend.view(), Groups::new());
+    let live = found.iter().map(|found| (found.id, found.id.epoch, Arc::clone(&found.session)));
+    let former = view.departed().of_user(user).into_iter().filter_map(|former| {
+        let is_its = |session: &Session| session.gateway == former.gateway && session.addresses.peer.is_some();
+        let (epoch, session, _) = view.sessions().value.into_iter().find(|(_, session, _)| is_its(session))?;
+        Some((former.id, epoch, session))
+    });
+    for (id, epoch, session) in live.chain(former).filter(|(id, ..)| asked.insert(*id)) {
+        groups.entry(epoch).or_insert((session, Vec::new())).1.push(id);
+    }
+    groups
+}
+
+/// Asks one gateway. Returns a result for each connection; `None` without an answer.
+async fn ask(
+    api: &Api,
+    (epoch, session): (Epoch, &Session),
+    ids: &[ConnectionId],
+    SubscriptionChange { topics, begins }: &SubscriptionChange,
+) -> Option<Vec<Subscribed>> {
+    if session.addresses.peer.is_none() {
+        let why =
+            format!("{} is a custom gateway, which keeps the subscriptions of its clients itself", session.gateway);
+        return Some(vec![Subscribed::Refused { code: String::from("unsupported"), why, temporary: false }; ids.len()]);
+    }
+    // The same as for a push, because an entry has to be committed.
+    let within = api.limits.push_timeout;
+    let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
+    let ask = GatewayAsk::Subscribe { connections: ids.to_vec(), topics: topics.clone(), begins: *begins, timeout_ms };
+    // Longer than `timeout_ms`, so that the gateway can report its own timeout.
+    match api.backend.ask_gateway(epoch, session, ask, within + api.limits.gateway_timeout).await? {
+        GatewayAnswer::Subscribed(results) if results.len() == ids.len() => Some(results),
+        _ => None,
+    }
+}
+
+fn add(answer: &mut SubscribeAnswer, id: ConnectionId, result: Subscribed) {
+    match result {
+        Subscribed::At(revision) => {
+            answer.connections += 1;
+            answer.revision = answer.revision.max(revision);
+        }
+        Subscribed::Gone => {}
+        Subscribed::Refused { code, why, temporary } => {
+            answer.refused.push(SubscribeRefused { connection: id.to_string(), code, message: why, temporary });
+        }
+    }
+}

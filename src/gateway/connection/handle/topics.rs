@@ -1,0 +1,35 @@
+//! Rights of a client to topics: those of its token, and decisions about single topics.
+
+use std::sync::Arc;
+
+use switchboard_directory::scope;
+use switchboard_wire::peer::{TopicDecision, TopicDecisions};
+
+use super::Handle;
+
+impl Handle {
+    /// Whether the client may subscribe to the topic with this stored name.
+    pub(crate) fn may_subscribe(&self, topic: &str) -> bool {
+        self.permissions.may_subscribe(scope::bare(topic))
+            || matches!(self.decision(topic), Some(TopicDecision::Subscribed | TopicDecision::Authorized))
+    }
+
+    pub(crate) fn decision(&self, topic: &str) -> Option<TopicDecision> {
+        self.outbox().decisions.of(topic)
+    }
+
+    pub(crate) fn decisions(&self) -> TopicDecisions {
+        self.outbox().decisions.all()
+    }
+
+    /// Replaces the decisions about topics. Returns `false` if the client has gone on without them.
+    /// Only clients of our protocol keep decisions, because only they resume.
+    pub(crate) fn decide(&self, topics: &[Arc<str>], decision: Option<TopicDecision>) -> bool {
+        let mut outbox = self.outbox();
+        for topic in topics.iter().filter(|_| self.kind.is_native()) {
+            // As many as the client can have topics, and as many that it has lost.
+            outbox.decisions.set(topic, decision, 2 * self.subscriptions_max());
+        }
+        outbox.may_resume()
+    }
+}

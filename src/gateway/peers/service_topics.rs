@@ -1,0 +1,111 @@
+//! Subscriptions that a service begins or ends for a client. Each is a decision that follows the
+//! client to its next connection, and the client is told of it.
+
+use std::sync::Arc;
+
+use switchboard_deadline::Deadline;
+use switchboard_directory::{ConnectionId, Revision};
+use switchboard_push::view::View;
+use switchboard_wire::peer::{Subscribed, TopicDecision, TopicDecisions};
+
+use super::context::PeerContext;
+use crate::connection::handle::Handle;
+use crate::connection::reply::{Notice, SubscriptionError, TopicChanges};
+use crate::session::requests::{confirmed, submit};
+use crate::session::subscription::UnconfirmedSubscription;
+
+/// Answers `Subscribe` for one connection. A detached client counts as gone, and gets the change
+/// when it resumes.
+pub(super) async fn change(
+    context: &PeerContext,
+    id: ConnectionId,
+    topics: &[Arc<str>],
+    begins: bool,
+    deadline: Deadline,
+) -> Subscribed {
+    let found = context.table.get(id.serial).or_else(|| context.table.detached().get(id.serial));
+    let Some(handle) = found.filter(|handle| handle.belongs_to(id.epoch)) else { return Subscribed::Gone };
+    let mut changed = topics.to_vec();
+    let decision = if begins { TopicDecision::Subscribed } else { TopicDecision::Unsubscribed };
+    let is_subscribed = |topic: &Arc<str>| context.table.subscriptions().has(id.serial, topic);
+    if !begins {
+        changed.retain(|topic| is_subscribed(topic) || handle.decision(topic).is_some());
+    }
+    let result = match begins {
+        true if handle.is_ending() => Ok(0),
+        true => subscribe(context, &handle, topics, deadline).await,
+        false => Ok(context.replica.revision()),
+    };
+    let revision = match result {
+        Ok(revision) => revision,
+        Err(why) => {
+            let (code, why, temporary) = why.into_parts();
+            return Subscribed::Refused { code: code.to_owned(), why, temporary };
+        }
+    };
+    if !begins {
+        context.table.subscriptions().unsubscribe(id.serial, topics);
+    } else if !topics.iter().all(is_subscribed) {
+        // Pushes to these topics do not wait for the detached client.
+        handle.record_miss();
+    }
+    if !handle.decide(&changed, Some(decision)) || handle.is_ending() {
+        return Subscribed::Gone;
+    }
+    if !changed.is_empty() {
+        handle.notice(Notice::Topics(Arc::new(TopicChanges { begins, topics: changed })));
+    }
+    Subscribed::At(revision)
+}
+
+/// Subscribes a connection, and waits until every push finds it.
+async fn subscribe(
+    context: &PeerContext,
+    handle: &Arc<Handle>,
+    topics: &[Arc<str>],
+    deadline: Deadline,
+) -> Result<Revision, SubscriptionError> {
+    let (subscription, commit) = UnconfirmedSubscription::asked(&context.table, Arc::clone(handle), topics.to_vec())?;
+    // A client that moves during the wait takes its new topics along.
+    let added = subscription.added.clone();
+    handle.decide(&added, Some(TopicDecision::Subscribed));
+    submit(&context.table, &context.commands, subscription);
+    if handle.is_stopped() {
+        // The socket may have ended the subscriptions of its connection before this one was
+        // entered.
+        context.table.leave_topics(handle.serial());
+    }
+    let result = deadline.limit(confirmed(&*context.replica, commit, topics)).await;
+    let refuse = |_: &SubscriptionError| {
+        handle.decide(&added, None);
+    };
+    result.map_err(|_| SubscriptionError::no_leader())?.inspect_err(refuse)
+}
+
+/// Applies the decisions that the old gateway of a client has taken since the `known` ones. Returns
+/// whether the client may have missed pushes of a new topic.
+pub(crate) async fn catch_up(
+    context: &PeerContext,
+    handle: &Arc<Handle>,
+    known: &TopicDecisions,
+    latest: TopicDecisions,
+) -> bool {
+    let mut added = Vec::new();
+    for (topic, decision) in latest.into_iter().filter(|(topic, decision)| known.get(topic) != Some(decision)) {
+        let (topics, subscriptions) = ([topic], context.table.subscriptions());
+        match decision {
+            TopicDecision::Subscribed if !subscriptions.has(handle.serial(), &topics[0]) => {
+                added.extend(topics);
+                continue;
+            }
+            TopicDecision::Unsubscribed => subscriptions.unsubscribe(handle.serial(), &topics),
+            TopicDecision::Subscribed | TopicDecision::Authorized => {}
+        }
+        handle.decide(&topics, Some(decision));
+    }
+    let deadline = Deadline::after(context.settings.registrar.register_wait);
+    if !added.is_empty() && subscribe(context, handle, &added, deadline).await.is_err() {
+        tracing::warn!(serial = handle.serial(), "a client that has resumed lacks topics of a service");
+    }
+    !added.is_empty()
+}

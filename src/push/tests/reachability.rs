@@ -1,0 +1,60 @@
+//! Tests of the waits of confirmations, and of reads ahead of pushes.
+
+use tokio::time::{Instant, advance, timeout};
+
+use super::*;
+use crate::view::{Confirmation, VIEW_AGE_MAX};
+
+impl Bench {
+    /// Time that the confirmation of a user and a topic takes.
+    async fn confirmation(&self, user: &str, topic: &str) -> Duration {
+        self.view.catch_up();
+        let (began, users, topics) = (Instant::now(), [user.into()], [topic.into()]);
+        Confirmation { revision: 0, users: &users, topics: &topics }.until_reachable(&*self.view, Duration::ZERO).await;
+        began.elapsed()
+    }
+
+    fn change_topic(&self, epoch: Epoch, op: fn(Vec<Arc<str>>) -> Op) {
+        self.view.apply(Command::Batch(Batch { epoch, seq: None, ops: vec![op(vec!["room".into()])] }));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_name_that_an_old_view_gives_to_somebody_else_waits() {
+    let bench = Bench::new();
+    let other = bench.view.open("other", Some("other:1"));
+    assert_eq!(bench.confirmation("a", "room").await, VIEW_AGE_MAX, "a new session");
+    bench.client(1, "a", "web");
+    bench.change_topic(other, |topics| Op::Join { topics });
+    assert_eq!(bench.confirmation("a", "room").await, Duration::ZERO, "the first ones");
+    bench.client(2, "a", "ios");
+    assert_eq!(bench.confirmation("b", "room").await, Duration::ZERO, "another user");
+    assert_eq!(bench.confirmation("a", "hall").await, VIEW_AGE_MAX, "a second device");
+    bench.change_topic(bench.here, |topics| Op::Join { topics });
+    assert_eq!(bench.confirmation("b", "room").await, VIEW_AGE_MAX, "a second gateway");
+    assert_eq!(bench.confirmation("b", "room").await, Duration::ZERO, "a further subscriber");
+    bench.change_topic(other, |topics| Op::Leave { topics });
+    assert_eq!(bench.confirmation("b", "room").await, VIEW_AGE_MAX, "the other gateway has just left");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_steady_load_is_read_ahead_of_and_a_single_push_is_not() {
+    let reachability = Reachability::default();
+    let gap = async || {
+        let began = Instant::now();
+        timeout(Duration::from_secs(1), reachability.read_is_due()).await.ok().map(|()| began.elapsed())
+    };
+    for _ in 0..300 {
+        reachability.note_push();
+        assert_eq!(gap().await, None);
+        reachability.note_push();
+        advance(Duration::from_millis(200)).await;
+        reachability.note_push();
+        let mut reads = 0;
+        while let Some(gap) = gap().await {
+            assert!(gap < VIEW_AGE_MAX / 2, "{gap:?}");
+            reads += 1;
+        }
+        assert!((10..20).contains(&reads), "{reads}");
+    }
+}

@@ -1,0 +1,150 @@
+//! Rule by which a push reaches every client that was confirmed before it was sent.
+//!
+//! A sender resolves its targets in a view that is at most [`VIEW_AGE_MAX`] old. A connection or a
+//! subscription is confirmed to its client that long after its commit, so every later sender sees
+//! it. The confirmation need not wait if no older view can lead a sender to somebody else under the
+//! same name: a sender that reaches nobody reads linearizably.
+//!
+//! While pushes follow each other closely, the process confirms its view ahead of them, so that no
+//! push waits for a read.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use switchboard_directory::{Event, Reason, Revision};
+use switchboard_runtime::expiring_map::ExpiringMap;
+use switchboard_runtime::lock::Lock;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until};
+
+use super::View;
+
+/// Maximum age of the view in which a sender finds its targets.
+pub const VIEW_AGE_MAX: Duration = Duration::from_millis(40);
+
+/// Interval between reads ahead of pushes. It leaves 25 ms for each read.
+const READ_EVERY: Duration = Duration::from_millis(15);
+
+/// Longest pause between two pushes of a steady load. Rarer pushes cost fewer reads on their own.
+const STEADY_PAUSE_MAX: Duration = Duration::from_millis(250);
+
+/// Changes that senders may not see yet, and the load of pushes in this process.
+#[derive(Debug, Default)]
+pub struct Reachability {
+    unseen: Lock<UnseenChanges>,
+    load: Lock<Load>,
+    has_become_steady: Notify,
+}
+
+/// Times from which every sender sees the latest changes.
+#[derive(Debug, Default)]
+struct UnseenChanges {
+    by_name: ExpiringMap<(Change, Arc<str>), Instant, Instant>,
+    /// Time for changes that can concern every name.
+    all: Option<Instant>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+enum Change {
+    /// A user got a further connection, or lost one that its gateway may still serve.
+    User,
+    Joined,
+    Left,
+}
+
+#[derive(Debug, Default)]
+struct Load {
+    last_push: Option<Instant>,
+    steady_until: Option<Instant>,
+    next_read: Option<Instant>,
+}
+
+impl Reachability {
+    /// Records changes. Call this before reads show them.
+    pub fn note(&self, events: &[Event]) {
+        for event in events {
+            let (change, name) = match event {
+                Event::Opened { connection, first: false, .. } => (Change::User, &connection.user),
+                Event::Closed { user, reason: Reason::Superseded, .. } => (Change::User, user),
+                Event::TopicJoined { topic, .. } => (Change::Joined, topic),
+                Event::TopicLeft { topic, .. } => (Change::Left, topic),
+                Event::SessionOpened { .. } | Event::SessionEnded { .. } => {
+                    self.note_gap();
+                    continue;
+                }
+                _ => continue,
+            };
+            let (now, by_name) = (Instant::now(), &mut self.unseen.lock().by_name);
+            while by_name.pop_expired(now).is_some() {}
+            by_name.insert((change, Arc::clone(name)), now + VIEW_AGE_MAX, now + VIEW_AGE_MAX);
+        }
+    }
+
+    /// Records that any name may have changed.
+    pub fn note_gap(&self) {
+        self.unseen.lock().all = Some(Instant::now() + VIEW_AGE_MAX);
+    }
+
+    fn seen_at(&self, change: Change, name: &Arc<str>) -> Option<Instant> {
+        let unseen = self.unseen.lock();
+        unseen.by_name.get(&(change, Arc::clone(name))).copied().max(unseen.all)
+    }
+
+    /// Records a push that needs a young view.
+    pub(crate) fn note_push(&self) {
+        let (now, load) = (Instant::now(), &mut *self.load.lock());
+        let is_steady = load.last_push.replace(now).is_some_and(|last| now <= last + STEADY_PAUSE_MAX);
+        if is_steady && load.steady_until.replace(now + STEADY_PAUSE_MAX) <= Some(now) {
+            self.has_become_steady.notify_one();
+        }
+    }
+
+    /// Waits until the view has to be confirmed ahead of further pushes. Cancel-safe.
+    pub async fn read_is_due(&self) {
+        while self.load.lock().steady_until <= Some(Instant::now()) {
+            self.has_become_steady.notified().await;
+        }
+        let next = self.load.lock().next_read;
+        if let Some(next) = next {
+            sleep_until(next).await;
+        }
+        self.load.lock().next_read = Some(Instant::now() + READ_EVERY);
+    }
+}
+
+/// Connections of users and subscriptions to topics that are committed, and not confirmed yet.
+#[derive(Debug, Clone, Copy)]
+pub struct Confirmation<'a> {
+    /// Revision that contains them.
+    pub revision: Revision,
+    /// Users with a new connection.
+    pub users: &'a [Arc<str>],
+    /// Topics with a new subscriber.
+    pub topics: &'a [Arc<str>],
+}
+
+impl Confirmation<'_> {
+    /// Waits until every push from then on finds them: [`VIEW_AGE_MAX`] at most, or `patience` for
+    /// a view that does not show the revision yet.
+    pub async fn until_reachable(self, view: &dyn View, patience: Duration) {
+        let latest = Instant::now() + VIEW_AGE_MAX;
+        let due = match view.reach(self.revision, patience).await {
+            Ok(()) => self.seen_at(view).min(Some(latest)),
+            Err(_) => Some(latest),
+        };
+        if let Some(due) = due.filter(|due| *due > Instant::now()) {
+            sleep_until(due).await;
+        }
+    }
+
+    fn seen_at(self, view: &dyn View) -> Option<Instant> {
+        let changes = view.reachability();
+        let of_topic = |topic: &Arc<str>| {
+            // In this order, a gateway that leaves the topic meanwhile counts in one of the two.
+            let joined = changes.seen_at(Change::Joined, topic).filter(|at| *at > Instant::now());
+            joined.filter(|_| view.subscribed(topic).value.len() > 1).max(changes.seen_at(Change::Left, topic))
+        };
+        let of_users = self.users.iter().map(|user| changes.seen_at(Change::User, user));
+        of_users.chain(self.topics.iter().map(of_topic)).max().flatten()
+    }
+}
