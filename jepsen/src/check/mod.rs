@@ -22,6 +22,7 @@ pub mod pauses;
 pub mod presence;
 pub mod processes;
 pub mod push;
+pub mod reachable;
 pub mod resume;
 #[cfg(test)]
 mod told;

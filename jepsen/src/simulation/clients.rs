@@ -21,7 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(4);
 /// Maximum wait for a welcome. A new connection may have to wait for the end of another lease.
 const WELCOME: Duration = Duration::from_secs(12);
 
-type Socket = WebSocketStream<net::Stream>;
+pub(super) type Socket = WebSocketStream<net::Stream>;
 
 /// Device of a user.
 pub(super) struct User {
@@ -41,7 +41,7 @@ impl User {
             let gateway = self.gateways[self.rng.usize(0..self.gateways.len())].clone();
             let stay = Duration::from_millis(self.rng.u64(50..6000));
             let polite = self.rng.bool();
-            if let Some(mut socket) = open(&gateway, &self.name, &self.device).await {
+            if let Some(mut socket) = open(&gateway, &format!("user={}&device={}", self.name, self.device)).await {
                 self.book.count("sockets");
                 self.stay(&mut socket, stay).await;
                 if polite {
@@ -96,10 +96,10 @@ fn told(book: &Trace, who: &str, frame: &Value) {
 }
 
 /// Opens a WebSocket at a gateway; `None` after a timeout or a refusal.
-pub(super) async fn open(gateway: &str, user: &str, device: &str) -> Option<Socket> {
+pub(super) async fn open(gateway: &str, query: &str) -> Option<Socket> {
     let opening = async {
         let stream = net::connect(gateway).await.ok()?;
-        let url = format!("ws://{gateway}/ws?user={user}&device={device}");
+        let url = format!("ws://{gateway}/ws?{query}");
         tokio_tungstenite::client_async(url, stream).await.ok().map(|(socket, _)| socket)
     };
     timeout(PATIENCE, opening).await.ok().flatten()

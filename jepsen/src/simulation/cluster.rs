@@ -84,6 +84,8 @@ const PEER: u16 = 7001;
 const API: u16 = 7000;
 /// Port of gateways for clients.
 const CLIENTS: u16 = 8001;
+/// Port of gateways for the HTTP API.
+const GATEWAY_API: u16 = 8101;
 
 /// Probe of a running process.
 type Slot<P> = Arc<Mutex<Option<P>>>;
@@ -185,6 +187,11 @@ impl Cluster {
         (0..self.shape.gateways).map(|at| address(self.shape.nodes + at, CLIENTS).to_string()).collect()
     }
 
+    pub(super) fn api_addresses(&self) -> Vec<String> {
+        let port = |host| if host < self.shape.nodes { API } else { GATEWAY_API };
+        (0..self.shape.nodes + self.shape.gateways).map(|host| address(host, port(host)).to_string()).collect()
+    }
+
     /// Sets the shortest and longest duration of a flush on a node.
     pub(super) fn set_flush(&mut self, at: usize, (least, most): (Duration, Duration)) {
         if (least, most) == self.shape.flush {
@@ -257,7 +264,7 @@ impl Cluster {
             cluster: CLUSTER.to_owned(),
             directory: self.peer_addresses(),
             listen_clients: address(host, CLIENTS).to_string(),
-            listen_api: address(host, 8101).to_string(),
+            listen_api: address(host, GATEWAY_API).to_string(),
             listen_peer: address(host, 8201).to_string(),
             policy: self.shape.policies[at % self.shape.policies.len()],
             lease: LEASE,

@@ -14,6 +14,7 @@ use super::faults::Faults;
 use super::machine::Machine;
 use super::network::Network;
 use super::planted::PlantedBug;
+use super::prober::Prober;
 use super::world::SimulatedSystem;
 use super::{randomness, warnings};
 use crate::age::Age;
@@ -125,7 +126,9 @@ impl SimulationRun {
             }
         }
         let readers = [rng.fork(), rng.fork()].map(|rng| self.reader(&names, rng));
+        let prober = Prober { gateways, apis: self.cluster.api_addresses(), book: self.book.clone(), rng: rng.fork() };
         self.clients.start(self.now, |runtime| {
+            runtime.spawn(prober.run());
             for user in users {
                 runtime.spawn(user.run());
             }
@@ -219,7 +222,7 @@ impl SimulationRun {
         let asked = self.clients.begin(|runtime| {
             runtime.spawn(async move {
                 for (at, gateway) in gateways.iter().enumerate() {
-                    let socket = open(gateway, &format!("newcomer-{at}"), "phone").await;
+                    let socket = open(gateway, &format!("user=newcomer-{at}&device=phone")).await;
                     let is_welcome = match socket {
                         Some(mut socket) => welcome(&mut socket, Duration::from_secs(3)).await,
                         None => false,

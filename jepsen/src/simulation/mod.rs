@@ -11,7 +11,7 @@
 //! | `course` | one run: start, faults, recovery, final checks |
 //! | `book` | trace of all events, and the state that follows from the log |
 //! | `checks`, `availability`, `warnings` | invariants checked after each step, and in the logs |
-//! | `cluster`, `clients` | simulated processes and users |
+//! | `cluster`, `clients`, `prober` | simulated processes, users and services |
 //! | `faults`, `planted` | random faults, and bugs planted on purpose |
 //! | `machine`, `network`, `pipes` | simulated clocks, links and sockets |
 //! | `randomness`, `world` | random numbers, and the interface to the product |
@@ -27,6 +27,7 @@ mod machine;
 mod network;
 mod pipes;
 mod planted;
+mod prober;
 mod randomness;
 mod runs;
 mod warnings;

@@ -14,6 +14,7 @@ mod presence;
 mod probes;
 mod push;
 mod pushers;
+mod reachable;
 mod register;
 mod resume;
 mod topics;
@@ -35,6 +36,7 @@ pub const WORKLOADS: &[Workload] = &[
     watch::WATCH,
     cache::CACHE,
     push::PUSH,
+    reachable::REACHABLE,
     resume::RESUME,
     topics::TOPICS,
     presence::PRESENCE,
