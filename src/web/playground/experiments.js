@@ -230,7 +230,7 @@ function afterNodeStart(action, facts) {
  */
 function ofNode(action, facts) {
   const { id, nodes, nodes_running: running } = action;
-  const count = `${running * 2 > nodes ? 'A' : 'No'} majority runs: ${String(running)} of ${String(nodes)}.`;
+  const count = `${running * 2 > nodes ? 'A' : 'No'} majority runs: ${String(running)}\u00a0of\u00a0${String(nodes)}.`;
   if (action.action === 'start') {
     return { cause: `Node ${id} starts again. ${count}`, effects: afterNodeStart(action, facts) };
   }
