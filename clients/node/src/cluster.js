@@ -94,7 +94,10 @@ export class Cluster {
     this.#preferred = (this.#preferred + 1) % this.#endpoints.length;
   }
 
-  /** Signal that aborts at `close`. */
+  /**
+   * Signal that aborts at `close`.
+   * @returns {AbortSignal}
+   */
   get closed() {
     return this.#closing.signal;
   }
