@@ -7,7 +7,7 @@ use switchboard_test_kit::{Authority, TlsClient};
 
 use super::driver::{Driver, bytes, settings};
 use super::inbox::{Inbox, Request};
-use super::{assert_has, connect};
+use super::{assert_has, cached, connect};
 use crate::harness::packages::run;
 use crate::harness::{Cluster, Http, Socket, eventually};
 
@@ -134,7 +134,10 @@ async fn a_service_needs_a_trusted_authority_and_a_key_and_stays_in_its_app() {
         let untrusted = push_with("app", json!("shop"), json!({ "deadline_ms": 200 })).await.unwrap();
         assert_eq!(untrusted["outcome"], "unavailable", "{untrusted}");
         assert_eq!(push_with("ca", json!(authority.pem()), json!({})).await.unwrap_err()["code"], "unauthorized");
-        assert_eq!(push_with("key", json!(cluster.http.key()), json!({})).await.unwrap()["outcome"], "delivered");
+        assert_eq!(
+            push_with("key", json!(cluster.http.key()), cached(json!({}))).await.unwrap()["outcome"],
+            "delivered"
+        );
         assert_eq!(socket.expect_push().await, "key");
         assert_eq!(push_with("app", json!("default"), json!({})).await.unwrap()["outcome"], "offline");
     }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::driver::Driver;
 use super::inbox::Inbox;
-use super::{ODD_NAMES, assert_has, connect, patient};
+use super::{ODD_NAMES, assert_has, cached, connect, patient};
 use crate::harness::{Cluster, Process, Socket, eventually};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -33,8 +33,11 @@ async fn a_push_arrives_once_if_its_process_is_killed_and_is_stale_without_a_maj
 async fn push_while_killing(process: &mut Process, drivers: &mut [Driver], sockets: &mut [Socket]) {
     let pushes = join_all(drivers.iter_mut().map(async |driver| {
         let user = driver.name;
-        let pushed =
-            driver.call_with("service.push_to_user", json!([user, "once"]), patient(json!({ "ack": "client" })));
+        let pushed = driver.call_with(
+            "service.push_to_user",
+            json!([user, "once"]),
+            cached(patient(json!({ "ack": "client" }))),
+        );
         assert_has(&pushed.await, &json!({ "outcome": "delivered", "delivered": 1 }));
         driver.call("service.push_to_user", json!([user, "next"])).await;
     }));

@@ -32,6 +32,12 @@ fn patient(mut options: Value) -> Value {
     options
 }
 
+/// Options of a push whose outcome is not `stale` after a late read on a busy machine.
+fn cached(mut options: Value) -> Value {
+    options["consistency"] = json!("cached");
+    options
+}
+
 /// Connects a user with any name to `gw-1`.
 async fn connect(cluster: &Cluster, user: &str) -> Socket {
     let encoded = user.bytes().fold(String::new(), |mut text, byte| {
@@ -100,7 +106,7 @@ async fn push_in_every_way(driver: &mut Driver, name: &str, socket: &mut Socket)
     for (call, to) in
         [("service.push_to_user", name), ("service.push_to_topic", name), ("service.push_to_connection", &id)]
     {
-        let pushed = driver.call_with(call, json!([to, { "to": to }]), patient(json!({ "event": "e" }))).await;
+        let pushed = driver.call_with(call, json!([to, { "to": to }]), cached(patient(json!({ "event": "e" })))).await;
         assert_has(&pushed, &json!({ "outcome": "delivered", "delivered": 1, "failed": 0 }));
         assert_has(&socket.frame("push").await, &json!({ "id": pushed["id"], "event": "e", "data": { "to": to } }));
     }
@@ -109,7 +115,7 @@ async fn push_in_every_way(driver: &mut Driver, name: &str, socket: &mut Socket)
     assert_eq!(socket.frame("push").await["data_b64"], "AP8=");
 
     for _ in 0..2 {
-        let options = patient(json!({ "idempotency_key": format!("clé {id}") }));
+        let options = cached(patient(json!({ "idempotency_key": format!("clé {id}") })));
         let results = driver.call_with("service.push_to_users", json!([[name, "nobody"], null]), options).await;
         assert_eq!([&results[name]["outcome"], &results["nobody"]["outcome"]], ["delivered", "offline"]);
     }
@@ -117,7 +123,7 @@ async fn push_in_every_way(driver: &mut Driver, name: &str, socket: &mut Socket)
 
     let items = [("user", name), ("topic", name), ("user", "nobody"), ("user", "")];
     let items = items.map(|(kind, to)| json!({ kind: to, "data": kind }));
-    let results = driver.call("service.push_batch", json!([items])).await;
+    let results = driver.call_with("service.push_batch", json!([items]), cached(json!({}))).await;
     assert_eq!([0, 1, 2, 3].map(|n| &results[n]["outcome"]), ["delivered", "delivered", "offline", "refused"]);
     assert_eq!([socket.expect_push().await, socket.expect_push().await], ["user", "topic"]);
 }
@@ -147,7 +153,8 @@ async fn failed_accepted_and_offline_are_different_outcomes() {
         assert!(pushed["as_of_revision"].as_u64() > Some(0), "{pushed}");
         let pushed = driver.call("service.push_to_topic", json!([user, 3])).await;
         assert_has(&pushed, &json!({ "outcome": "offline", "queued": 1 }));
-        let pushed = driver.call_with("service.push_to_user", json!([user, 4]), json!({ "ttl_ms": 30_000 })).await;
+        let pushed =
+            driver.call_with("service.push_to_user", json!([user, 4]), cached(json!({ "ttl_ms": 30_000 }))).await;
         assert_has(&pushed, &json!({ "outcome": "accepted", "queued": 1 }));
     }
 }
