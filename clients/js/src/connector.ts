@@ -52,6 +52,7 @@ export function createConnector(
   let attempt: { _since: number; _link?: Link; _greeting?: { token: string | undefined } } | undefined;
   /** Connection in use, if its gateway does not answer. An attempt looks for another gateway. */
   let suspect: Link | undefined;
+  let suspectedAt = 0;
   /** URL that the next attempt skips. */
   let silentUrl = '';
   /** Number of stops. A listener of the application may stop the client at any event. */
@@ -164,6 +165,7 @@ export function createConnector(
     // After `goodbye` a move is under way.
     if (link._goodbye) return;
     suspect = isSuspect ? link : undefined;
+    suspectedAt = Date.now();
     silentUrl = suspect?._url ?? '';
     failures = 0;
     if (isSuspect) dialIn((Math.random() * minReconnectDelay) / 2);
@@ -171,10 +173,16 @@ export function createConnector(
   };
 
   const greet = (link: Link): void => {
-    // The network works, so the silence is that of the old connection.
-    if (suspect) {
-      limitAttempt(timeoutMs);
-      suspect._giveUp();
+    if (suspect && attempt) {
+      // After a slow handshake the silence may be that of a large message on a busy network.
+      const handshakeMs = Date.now() - attempt._since;
+      if (handshakeMs * limits.SILENT_HANDSHAKES > Date.now() - suspectedAt + limits.STREAM_GAP_MS + limits.ANSWER_MS) {
+        failures += 1;
+        dialIn(limits.HELLO_MS);
+      } else {
+        limitAttempt(timeoutMs);
+        suspect._giveUp();
+      }
     }
     if (attempt?._link !== link) return;
     attempt._greeting = { token: credentials._token };

@@ -33,6 +33,9 @@ export const ANSWER_MS = 2500;
 /** Shortest wait for `hello` of that other gateway. A load balancer may pick the frozen one. */
 export const HELLO_MS = 1000;
 
+/** Shortest silence that ends a connection, as a multiple of the handshake with that gateway. */
+export const SILENT_HANDSHAKES = 6;
+
 /** Default resume window of gateways. Reconnect delays do not jump over its end. */
 export const RESUME_WINDOW_MS = 30_000;
 

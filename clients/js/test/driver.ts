@@ -53,6 +53,23 @@ function follow(Client: typeof Switchboard, report: Report, { urls, options, roo
   client.connect();
 }
 
+/**
+ * Returns the `Report` of a page. DevTools may lose the last lines of a page that goes away, so
+ * lines have numbers, and the next page repeats them.
+ */
+function reportInPage(): Report {
+  const lines = JSON.parse(sessionStorage.getItem('lines') ?? '[]') as { number: number }[];
+  for (const line of lines) console.log(JSON.stringify(line));
+  addEventListener('pagehide', () => {
+    sessionStorage.setItem('lines', JSON.stringify(lines));
+  });
+  return (fields) => {
+    const line = { ...fields, number: (lines.at(-1)?.number ?? 0) + 1 };
+    if (lines.push(line) > 200) lines.shift();
+    console.log(JSON.stringify(line));
+  };
+}
+
 type Commands = Record<string, () => Promise<unknown>>;
 
 /** Serves a page with the client on a free port. */
@@ -63,7 +80,7 @@ async function servePage(settings: Settings): Promise<string> {
     '/main.js': [
       'text/javascript',
       `import { Switchboard } from '/switchboard.js';
-      (${follow.toString()})(Switchboard, (line) => console.log(JSON.stringify(line)), ${JSON.stringify(settings)});`,
+      (${follow.toString()})(Switchboard, (${reportInPage.toString()})(), ${JSON.stringify(settings)});`,
     ],
   };
   const server = createServer((request, response) => {
@@ -77,7 +94,12 @@ async function servePage(settings: Settings): Promise<string> {
 
 /** Starts a client in a page, and returns the commands for it. */
 async function followInPage(executablePath: string, settings: Settings): Promise<Commands> {
-  const { send, close } = await openPage(executablePath, console.log);
+  let printed = 0;
+  const { send, close } = await openPage(executablePath, (line) => {
+    const { number } = JSON.parse(line) as { number?: number };
+    if (number === undefined || number > printed) console.log(line);
+    printed = Math.max(printed, number ?? 0);
+  });
   await send('Page.navigate', { url: await servePage(settings) });
   const connect = (offline: boolean) =>
     send('Network.emulateNetworkConditions', { offline, latency: 0, downloadThroughput: -1, uploadThroughput: -1 });

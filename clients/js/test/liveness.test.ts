@@ -137,3 +137,19 @@ test('a stalled network is no reason to leave, and gets more time when it stalls
   assert.deepEqual(events.filter((event) => !event.startsWith('push')), ['connecting 0', 'connected']);
   assert.ok((await untilReconnect()) > 10);
 });
+
+test('a large message on a busy network is no reason to leave', async () => {
+  const [, events] = await start({}, URLS);
+  const socket = latest();
+  await socket.welcome();
+  await stream(1, 10);
+  await untilReconnect();
+  for (const handshakeMs of [900, 1900]) {
+    await pass(handshakeMs);
+    await latest().receive({ type: 'hello', frame_bytes_max: 65_536 });
+    assert.deepEqual([latest().sent, socket.isClosed], [[], false]);
+    await untilReconnect();
+  }
+  await socket.receive(push(11), ANSWER);
+  assert.deepEqual([events.slice(-2), sockets.filter(({ isClosed }) => !isClosed)], [['push 10', 'push 11'], [socket]]);
+});

@@ -4,7 +4,9 @@
 //! Numbers are pushed to the client all the time. Each must arrive once and in order, unless the
 //! client has told the application that pushes are missing.
 
+mod applications;
 mod network;
+mod outages;
 mod program;
 
 use axum::http::Method;
@@ -17,8 +19,7 @@ use crate::harness::{Cluster, Http, Process, in_time, pause};
 use network::Network;
 use program::{Client, built};
 
-/// Pauses between two pushes. The replay buffer of a gateway has to last until the client notices a
-/// dead connection.
+/// Pauses between two pushes.
 const PAUSES: usize = 6;
 
 /// Pushes numbers to a user until `progress` is closed. Returns those that the cluster accepted.
@@ -199,6 +200,19 @@ async fn a_client_in_node_resumes_after_its_network_is_gone() {
     }
     load.check(&client).await;
     client.seen(|events| assert_eq!(events.iter().filter(|event| starts_over(event)).count(), 1, "{events:?}"));
+}
+
+/// The gateways would send their next heartbeat long after the test has given up.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_client_with_a_short_heartbeat_leaves_a_frozen_gateway() {
+    let Some(folder) = built().await else { return };
+    let cluster = start(2, "10m").await;
+    let settings = json!({ "urls": urls(&cluster), "options": { "user": "ida", "heartbeat": 1000 } });
+    let client = Client::start(&folder, "node", &settings);
+    let frozen = client.gateway_after(0).await;
+    let since = client.count();
+    cluster.gateway(&frozen).freeze();
+    assert_ne!(client.gateway_after(since).await, frozen);
 }
 
 /// The heartbeats of this cluster are minutes apart, so the client notices by the events of the

@@ -1,0 +1,47 @@
+//! Tests in `clients/js/test` that need a cluster with client tokens.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use serde_json::json;
+use tokio::process::Command;
+
+use super::program::built;
+use super::urls;
+use crate::harness::packages::{chromium, run_program};
+use crate::harness::{Cluster, patience};
+use crate::logout::token_secret;
+
+async fn run_with_cluster(folder: &Path, script: &str, browser: Option<PathBuf>) {
+    let mut cluster = Cluster::found(1);
+    let secret = token_secret(&cluster);
+    cluster.start_node(1).await;
+    for gateway in ["gw-1", "gw-2"] {
+        cluster
+            .start_gateway_with(gateway, &["--client-token-hmac-secret-file", &secret, "--drain-grace", "20s"])
+            .await;
+    }
+    cluster.wait_ready().await;
+    let description = json!({
+        "api": cluster.node(1).api(),
+        "urls": urls(&cluster),
+        "secretFile": secret,
+        "browser": browser,
+        "patienceMs": patience().as_millis(),
+    });
+    let mut node = Command::new("node");
+    node.arg(script).current_dir(folder).env("CLUSTER", description.to_string());
+    run_program(&mut node, Duration::from_secs(120)).await.unwrap_or_else(|output| panic!("{script}: {output}"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn logins_and_rights_change_on_a_live_client() {
+    let Some(folder) = built().await else { return };
+    run_with_cluster(&folder, "target/rights.cluster.js", None).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_hooks_work_in_the_strict_mode_of_react() {
+    let (Some(folder), Some(browser)) = (built().await, chromium()) else { return };
+    run_with_cluster(&folder, "target/react.cluster.js", Some(browser)).await;
+}
