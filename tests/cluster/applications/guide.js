@@ -1,0 +1,125 @@
+/** Run of the commands of a guide in a new checkout, with addresses of the test's own. */
+import assert from 'node:assert/strict';
+import { execFileSync, spawn } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdirSync, mkdtempSync, readFileSync, readdirSync, symlinkSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { createInterface } from 'node:readline';
+import { Network } from './network.js';
+
+/** @type {{ project: string, program: string, browser: string, leaseMs: number, patienceMs: number }} */
+export const settings = JSON.parse(process.env.SETTINGS ?? '');
+
+/** @typedef {{ id: string, api: string, clients: string }} Gateway */
+
+/** Stand-in for Cargo, which runs the built program on free ports. */
+const CARGO = `cargo() {
+  [ "$1 $2 $3 $4" = 'run --profile quick --' ]
+  shift 4
+  exec target/quick/switchboard "$@" --ports auto --directories 1 --lease ${settings.leaseMs}ms
+}`;
+
+const checkout = mkdtempSync(join(tmpdir(), 'checkout-'));
+
+/**
+ * Starts the cluster and the back end. The pages reach the gateways through `network`.
+ * @param {string} name of the guide and of its example
+ */
+export async function followGuide(name) {
+  const page = readFileSync(join(settings.project, `docs/guides/${name}.md`), 'utf8');
+  const [first = '', second = '', ...more] = [...page.matchAll(/^```sh\n(.*?)^```$/gms)].map((block) => block[1] ?? '');
+  checkOut(`clients/js clients/node examples/${name}`);
+
+  const dev = terminal(`${CARGO}\n${first}`);
+  /** @type {{ gateways: Gateway[] }} */
+  const { gateways } = JSON.parse(await lineOf(dev, /"ready":true/));
+  const network = new Network();
+  const urls = await Promise.all(gateways.map(async ({ clients }) => `ws://${await network.route(clients)}/ws`));
+  const addresses = { SWITCHBOARD_API: gateways.map(({ api }) => `http://${api}`).join() };
+  const backEnd = terminal(second, { ...addresses, SWITCHBOARD_WS: urls.join(), PORT: '0' });
+  const url = (await lineOf(backEnd, /^Open /)).slice('Open '.length);
+
+  return {
+    url,
+    urls,
+    network,
+    /** Blocks of commands after the first two. */
+    more,
+    /** @param {string} commands */
+    async run(commands) {
+      const shell = terminal(commands, addresses);
+      shell.stdout.pipe(process.stdout);
+      assert.deepEqual(await once(shell, 'exit'), [0, null], commands);
+    },
+    /** @param {string} id */
+    kill: (id) => process.kill(processOf(dev.pid, gateways.find((gateway) => gateway.id === id)), 'SIGKILL'),
+    /** @param {string} path */
+    async lookUp(path) {
+      const answers = gateways.map(({ api }) => fetch(`http://${api}/v1/${path}`).then((answer) => answer.json()));
+      return /** @type {Promise<{ connections: { id: string, gateway: string }[] }>} */ (Promise.any(answers));
+    },
+  };
+}
+
+/** @param {string} folders */
+function checkOut(folders) {
+  const copy = `tar -cf - --exclude=node_modules --exclude=target ${folders} | tar -xf - -C "$0"`;
+  execFileSync('sh', ['-c', copy, checkout], { cwd: settings.project });
+  mkdirSync(join(checkout, 'target/quick'), { recursive: true });
+  symlinkSync(settings.program, join(checkout, 'target/quick/switchboard'));
+}
+
+/** @param {string} commands @param {Record<string, string>} [variables] */
+function terminal(commands, variables) {
+  const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('SWITCHBOARD_'));
+  const env = {
+    ...Object.fromEntries(inherited),
+    SWITCHBOARD_PROFILES: join(checkout, 'profiles.toml'),
+    npm_config_prefer_offline: 'true',
+    npm_config_audit: 'false',
+    npm_config_update_notifier: 'false',
+    ...variables,
+  };
+  return spawn('sh', ['-ec', `exec 2>&1\n${commands}`], { cwd: checkout, env, stdio: ['ignore', 'pipe', 'inherit'] });
+}
+
+/**
+ * Copies the output of a shell to the log, and waits for a line in it.
+ * @param {ReturnType<typeof terminal>} shell
+ * @param {RegExp} pattern
+ * @returns {Promise<string>}
+ */
+function lineOf(shell, pattern) {
+  return new Promise((resolve, reject) => {
+    shell.on('exit', () => reject(new Error(`the commands have ended without ${pattern}`)));
+    createInterface(shell.stdout).on('line', (line) => {
+      console.log(line);
+      if (line.includes('EBADENGINE')) reject(new Error(line));
+      if (pattern.test(line)) resolve(line);
+    });
+  });
+}
+
+/**
+ * Child of `dev` that runs a gateway. Only its environment names its addresses.
+ * @param {number | undefined} dev
+ * @param {Gateway | undefined} gateway
+ */
+function processOf(dev, gateway) {
+  assert(gateway);
+  const tasks = readdirSync(`/proc/${dev}/task`);
+  const children = tasks.flatMap((task) => childrenOf(`/proc/${dev}/task/${task}`));
+  const child = children.find((id) => readFileSync(`/proc/${id}/environ`, 'utf8').includes(`"${gateway.clients}"`));
+  assert(child, `no process of ${gateway.id}`);
+  return Number(child);
+}
+
+/** @param {string} task folder of a thread, which may have ended */
+function childrenOf(task) {
+  try {
+    return readFileSync(`${task}/children`, 'utf8').match(/\d+/g) ?? [];
+  } catch {
+    return [];
+  }
+}

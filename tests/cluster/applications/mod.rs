@@ -1,0 +1,58 @@
+//! Chat and streamed answer of `examples/`. A script in this folder runs the commands of a guide,
+//! and then uses the page in Chromium.
+
+use std::fs::File;
+use std::process::Stdio;
+use std::time::Duration;
+
+use rustix::process::{Pid, Signal, kill_process_group};
+use serde_json::json;
+use tokio::process::Command;
+use tokio::time::timeout;
+
+use crate::harness::packages::{Packages, chromium, project_file};
+use crate::harness::{LEASE, PROGRAM, patience, scaled};
+
+/// Time limit of a script, with its installation of packages.
+const SCRIPT_TIMEOUT: Duration = Duration::from_secs(240);
+
+static SCRIPTS: Packages = Packages::of("tests/cluster/applications");
+static CHAT: Packages = Packages::of("examples/chat");
+static STREAMING: Packages = Packages::of("examples/streaming");
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_chat_starts_as_printed_and_keeps_rooms_and_users_apart() {
+    follow_guide("chat.js", &CHAT).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_streamed_answer_starts_as_printed_and_stays_whole_through_failures() {
+    follow_guide("streaming.js", &STREAMING).await;
+}
+
+async fn follow_guide(script: &str, example: &Packages) {
+    // The installed copy of the example leaves its packages in the cache of npm.
+    let (Some(browser), Some(folder), Some(_)) = (chromium(), SCRIPTS.folder().await, example.folder().await) else {
+        return;
+    };
+    let scratch = tempfile::tempdir().unwrap();
+    let settings = json!({
+        "project": project_file(""),
+        "program": PROGRAM,
+        "browser": browser,
+        "leaseMs": scaled(LEASE).as_millis(),
+        "patienceMs": patience().as_millis(),
+    });
+    let log = scratch.path().join("output");
+    let output = File::create(&log).unwrap();
+    let mut node = Command::new("node");
+    node.arg(script).current_dir(folder).env("SETTINGS", settings.to_string()).env("TMPDIR", scratch.path());
+    node.process_group(0).stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
+    let mut node = node.spawn().unwrap();
+    let group = Pid::from_raw(node.id().unwrap().try_into().unwrap()).unwrap();
+    let ended = timeout(scaled(SCRIPT_TIMEOUT), node.wait()).await;
+    // The group has the cluster and the back end, which the script leaves running.
+    let _ = kill_process_group(group, Signal::KILL);
+    let output = std::fs::read_to_string(log).unwrap();
+    assert!(matches!(ended, Ok(Ok(status)) if status.success()), "{script}: {ended:?}\n{output}");
+}
