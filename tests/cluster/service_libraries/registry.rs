@@ -72,7 +72,7 @@ impl Server {
             json!([["acks", "ask", 3], ["plain", "push", 3], ["plain", "push", 3], ["acks", "ask", 3]])
         );
 
-        // The cluster would give up at about the same time, so the registry gets this push directly.
+        // The cluster would give up at about the same time, so this push bypasses it.
         let push = json!({ "id": "m-1", "all": true, "data": 4, "ack": "client", "timeout_ms": 500 });
         let answer = self.driver.call("registry.deliver", json!([push])).await;
         assert_eq!(answer, json!({ "delivered": 2, "acked": 1, "failed": 1, "excepted": 0 }));
