@@ -74,6 +74,11 @@ impl ClientPermissions {
         self.rights().as_ref().is_none_or(|rights| rights.may_subscribe(topic))
     }
 
+    /// Whether the authorization service wants to decide about further topics.
+    pub(crate) fn asks_on_subscribe(&self) -> bool {
+        self.rights().as_ref().is_some_and(|rights| rights.asks_on_subscribe)
+    }
+
     /// Whether the client may follow the online state of a user.
     pub(crate) fn may_follow(&self, user: &str) -> bool {
         self.rights().as_ref().is_none_or(|rights| rights.may_follow(user))

@@ -62,6 +62,8 @@ pub struct TokenRights {
     pub subscribe: Vec<Pattern>,
     /// `follow`: patterns of users whom the client may follow.
     pub follow: Vec<Pattern>,
+    /// `ask_on_subscribe`: whether the authorization service decides about further topics.
+    pub asks_on_subscribe: bool,
 }
 
 impl Grant {
@@ -202,6 +204,7 @@ impl Claims {
             topics: topics.into_iter().map(Arc::from).collect(),
             subscribe: subscribe.iter().map(|text| pattern_of(text, user)).collect(),
             follow: follow.iter().map(|text| pattern_of(text, user)).collect(),
+            asks_on_subscribe: self.0.get("ask_on_subscribe") == Some(&Value::Bool(true)),
         };
         Ok(if rights == TokenRights::default() { Arc::clone(&NO_RIGHTS) } else { Arc::new(rights) })
     }

@@ -72,7 +72,8 @@ async fn a_further_token_authorizes_one_subscription_which_survives_a_move() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_authorization_service_decides_about_a_further_topic() {
     let decide = async |Json(asked): Json<Value>| {
-        Json(json!({ "user": "alice", "subscribe": if asked["topics"] == json!(["dm:7"]) { "dm:*" } else { "room" } }))
+        let allowed = if asked["topics"] == json!(["dm:7"]) { "dm:*" } else { "room" };
+        Json(json!({ "user": "alice", "subscribe": allowed, "ask_on_subscribe": true }))
     };
     let (listener, mut service) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), JoinSet::new());
     let url = format!("http://{}/", listener.local_addr().unwrap());

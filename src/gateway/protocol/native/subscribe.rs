@@ -82,7 +82,8 @@ async fn authorize(
     id: Option<&RawValue>,
 ) -> Result<(), Option<ServerFrame>> {
     let mut refused: Vec<String> = topics.iter().map(|topic| scope::bare(topic).to_owned()).collect();
-    if !refused.is_empty() && (token.is_some() || authenticator.admission.is_some()) {
+    let asks_service = authenticator.admission.is_some() && handle.permissions.asks_on_subscribe();
+    if !refused.is_empty() && (token.is_some() || asks_service) {
         match credentials::check_while_open(authenticator, handle, token, &refused).await.ok_or(None)? {
             Ok(grant) => refused.retain(|topic| !grant.rights.may_subscribe(topic)),
             // The client has shown no credentials, so only the topic can be wrong.
