@@ -496,8 +496,9 @@ impl Outbox {
         self.received(self.pinged_seq);
     }
 
+    /// Frees sent messages. A drained client may have told its next gateway an earlier position.
     fn received(&mut self, seq: u64) {
-        if let Replay::Possible(Some(buffer)) = &mut self.replay {
+        if let (Replay::Possible(Some(buffer)), None) = (&mut self.replay, &self.drain) {
             buffer.received(self.last_seq.saturating_sub(seq));
         }
     }

@@ -387,3 +387,14 @@ fn a_long_replay_makes_no_slow_consumer() {
         outbox.written(burst.sent, 10);
     }
 }
+
+#[test]
+fn a_drained_client_may_acknowledge_what_it_then_asks_for_again() {
+    let mut outbox = granted_in(5);
+    assert!(outbox.drain(CloseCode::Drain.into(), 100));
+    outbox.add(5, &named("a"), None, LIMITS);
+    let burst = outbox.take(1 << 20, REPLAY);
+    outbox.written(burst.sent, 10);
+    outbox.acked(1, None);
+    assert_eq!(ids(&outbox.hand_over(0, 0)), Some(vec![String::from("a")]));
+}
