@@ -63,8 +63,13 @@ struct DeliveryRequest<'a> {
     #[serde(flatten)]
     body: &'a DeliverBody,
     /// Present if the sender waits for the acknowledgements of clients.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ack: Option<Ack>,
+    #[serde(flatten)]
+    terms: Option<AckTerms>,
+}
+
+#[derive(Serialize)]
+struct AckTerms {
+    ack: Ack,
     /// Time for the answer, without its way back.
     timeout_ms: u32,
 }
@@ -154,8 +159,9 @@ impl CustomGateways {
         message: &Message,
         body: &DeliverBody,
     ) -> Result<A, NoAnswer> {
-        let (ack, within) = (Some(message.ack).filter(|ack| *ack == Ack::Client), message.timeout_ms);
-        let request = DeliveryRequest { body, ack, timeout_ms: within - (within / 10).min(100) };
+        let (ack, within) = (message.ack, message.timeout_ms);
+        let terms = (ack == Ack::Client).then_some(AckTerms { ack, timeout_ms: within - (within / 10).min(100) });
+        let request = DeliveryRequest { body, terms };
         let answer = match self.backlogs.is_stalled(epoch).await {
             true => Err(Failure::Unreachable),
             false => post(&self.backlogs.http, url, &request, Duration::from_millis(within.into())).await,

@@ -33,6 +33,11 @@ fn has_left(result: &TargetResult) -> bool {
     matches!(result.status, TargetStatus::Gone | TargetStatus::Slow)
 }
 
+/// Whether a push has a final result for a connection.
+fn has_result(pushed: &PushReport, id: ConnectionId) -> bool {
+    pushed.results.iter().any(|result| result.id == id && !has_left(result))
+}
+
 impl<V: View, L: Local> Router<V, L> {
     /// Whether a push with this answer may concern detached clients.
     pub(super) fn may_miss_detached(&self, order: &Order, answer: &Result<PushReport, PushRefused>) -> bool {
@@ -61,11 +66,11 @@ impl<V: View, L: Local> Router<V, L> {
             }
             Err(_) => return answer,
         };
-        let mut just_left: Vec<_> = pushed.results.extract_if(.., |result| has_left(result)).collect();
+        let just_left = pushed.results.iter().filter(|result| has_left(result));
         let (mut sought, mut passed) = (self.departed(order, pushed.revision), Vec::new());
-        sought.extend(just_left.iter().map(|result| (result.id, Arc::clone(&result.gateway))));
+        sought.extend(just_left.map(|result| (result.id, Arc::clone(&result.gateway))));
         for _ in 0..MOVES_MAX {
-            sought.retain(|id, _| !pushed.results.iter().any(|result| result.id == *id));
+            sought.retain(|id, _| !has_result(&pushed, *id));
             if sought.is_empty() {
                 break;
             }
@@ -85,13 +90,12 @@ impl<V: View, L: Local> Router<V, L> {
                         passed.push(id);
                     }
                 }
-                just_left.retain(|result| result.id != id);
+                pushed.results.retain(|result| result.id != id || !has_left(result));
             }
-            moved.retain(|to| !pushed.results.iter().any(|result| result.id == *to));
+            moved.retain(|to| !has_result(&pushed, *to));
             sought = self.follow(order, moved, &mut pushed).await;
         }
         passed.into_iter().for_each(|id| self.view.departed().set_notified(id, self.view.revision()));
-        pushed.results.extend(just_left);
         match is_offline && pushed.results.is_empty() {
             true => Err(PushRefused::Offline { as_of: pushed.revision, queued: 0 }),
             false => Ok(pushed),
@@ -110,7 +114,7 @@ impl<V: View, L: Local> Router<V, L> {
         let _ = self.look_for(&order, sought).await;
     }
 
-    /// Former connections whose gateways have to hear of an order that was resolved at this revision.
+    /// Former connections whose gateways have to hear of an order, resolved at this revision.
     fn departed(&self, order: &Order, resolved: Revision) -> DetachedCandidates {
         let former = match &order.target {
             Target::User(user) => self.view.departed().of_user(user),

@@ -203,7 +203,8 @@ async fn a_push_is_told_by_its_targets() {
     let body = got.json();
     assert_eq!(
         (got.status, &body["outcome"], &body["delivered"], &body["failed"]),
-        (200, &json!("delivered"), &json!(2), &json!(0))
+        (200, &json!("failed"), &json!(0), &json!(2)),
+        "written is not acknowledged"
     );
     assert_eq!(body["results"][0], json!({"connection": ids[0], "gateway": "gw", "epoch": epoch, "status": "written"}));
     assert!(body["id"].as_str().is_some_and(|id| id.starts_with("m-") && id.len() == 18), "{body}");

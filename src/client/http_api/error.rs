@@ -16,7 +16,7 @@ const EXCERPT_CHARS_MAX: usize = 200;
 ///
 /// | error | took effect | what helps |
 /// |---|---|---|
-/// | [`Offline`](Self::Offline) | no, but a broadcast waits for detached clients | another way to the user; the answer is exact |
+/// | [`Offline`](Self::Offline) | no, but a broadcast may wait | another way to the user |
 /// | [`Refused`](Self::Refused) | no | another request: a repetition gets the same answer |
 /// | [`Unavailable`](Self::Unavailable) | no | the same request, later |
 /// | [`Unknown`](Self::Unknown) | perhaps | the same idempotency key, or a look at the state |

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use serde::de::value::Error;
 use serde::de::{
-    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, SeqAccess,
+    DeserializeOwned, DeserializeSeed, Deserializer, EnumAccess, Error as _, IntoDeserializer, MapAccess, SeqAccess,
     VariantAccess, Visitor,
 };
 
@@ -78,7 +78,7 @@ impl<'de> Deserializer<'de> for &mut RandomValues {
         deserialize_i64 visit_i64 i64;
     }
 
-    serde::forward_to_deserialize_any! { i8 i16 i32 f32 f64 char unit unit_struct map identifier ignored_any }
+    serde::forward_to_deserialize_any! { i8 i16 i32 f32 f64 char unit unit_struct identifier ignored_any }
 
     fn deserialize_any<V: Visitor<'de>>(self, _: V) -> Result<V::Value, Error> {
         Err(Error::custom("no wire type has this shape"))
@@ -117,6 +117,11 @@ impl<'de> Deserializer<'de> for &mut RandomValues {
         self.deserialize_tuple(length, visitor)
     }
 
+    fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
+        let left = self.rng.usize(0..4);
+        visitor.visit_map(Elements { values: self, left })
+    }
+
     fn deserialize_tuple<V: Visitor<'de>>(self, length: usize, visitor: V) -> Result<V::Value, Error> {
         visitor.visit_seq(Elements { values: self, left: length })
     }
@@ -145,7 +150,7 @@ impl<'de> Deserializer<'de> for &mut RandomValues {
     }
 }
 
-/// Elements of a list, a tuple or a struct.
+/// Elements of a list, a map, a tuple or a struct.
 struct Elements<'a> {
     values: &'a mut RandomValues,
     left: usize,
@@ -158,6 +163,18 @@ impl<'de> SeqAccess<'de> for Elements<'_> {
         let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
         self.left = left;
         seed.deserialize(&mut *self.values).map(Some)
+    }
+}
+
+impl<'de> MapAccess<'de> for Elements<'_> {
+    type Error = Error;
+
+    fn next_key_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<Option<T::Value>, Error> {
+        self.next_element_seed(seed)
+    }
+
+    fn next_value_seed<T: DeserializeSeed<'de>>(&mut self, seed: T) -> Result<T::Value, Error> {
+        seed.deserialize(&mut *self.values)
     }
 }
 

@@ -64,11 +64,7 @@ async fn a_written_message_is_no_acknowledged_one_and_a_subscription_is_refused_
         let (_, answer) = post(&cluster, &format!("/v1/{target}/push"), body).await;
         assert_eq!(answer["outcome"], outcome, "{target} with {ack}: {answer}");
         let request = gateway.requests.lock().unwrap().pop().unwrap();
-        assert_eq!(
-            (request["ack"] == "client", &request["timeout_ms"]),
-            (ack == "client", &json!(29_900)),
-            "{request}"
-        );
+        assert_eq!(request["ack"] == "client" && request["timeout_ms"] == 29_900, ack == "client", "{request}");
     }
     let (status, answer) = post(&cluster, "/v1/users/carl/subscribe", json!({ "topics": ["hall"] })).await;
     let refused = &answer["refused"][0];

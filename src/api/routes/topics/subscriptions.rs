@@ -83,18 +83,17 @@ async fn ask(
     ids: &[ConnectionId],
     SubscriptionChange { topics, begins }: &SubscriptionChange,
 ) -> Option<Vec<Subscribed>> {
-    if session.addresses.peer.is_none() {
-        let why =
-            format!("{} is a custom gateway, which keeps the subscriptions of its clients itself", session.gateway);
-        return Some(vec![Subscribed::Refused { code: String::from("unsupported"), why, temporary: false }; ids.len()]);
-    }
     // The same as for a push, because an entry has to be committed.
     let within = api.limits.push_timeout;
     let timeout_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
     let ask = GatewayAsk::Subscribe { connections: ids.to_vec(), topics: topics.clone(), begins: *begins, timeout_ms };
     // Longer than `timeout_ms`, so that the gateway can report its own timeout.
-    match api.backend.ask_gateway(epoch, session, ask, within + api.limits.gateway_timeout).await? {
-        GatewayAnswer::Subscribed(results) if results.len() == ids.len() => Some(results),
+    match api.backend.ask_gateway(epoch, session, ask, within + api.limits.gateway_timeout).await {
+        Some(GatewayAnswer::Subscribed(results)) if results.len() == ids.len() => Some(results),
+        None if session.addresses.peer.is_none() => {
+            let why = format!("{} is a custom gateway, which keeps the topics of its clients itself", session.gateway);
+            Some(vec![Subscribed::Refused { code: String::from("unsupported"), why, temporary: false }; ids.len()])
+        }
         _ => None,
     }
 }

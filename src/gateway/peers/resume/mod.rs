@@ -226,8 +226,7 @@ async fn is_in_use(handle: &Handle, usual: Policy) -> bool {
 }
 
 /// Answers `Resumable`: the topics of a connection, and the decisions about them. With `stops`,
-/// also closes that connection and waits until the directory has forgotten it, if that is possible in
-/// time.
+/// also closes that connection, and waits for a while until the directory has forgotten it.
 pub(crate) async fn resumable(
     context: &PeerContext,
     (serial, proof): (u64, &Proof),
