@@ -21,7 +21,7 @@ export interface PresenceOwner {
 
 const differ = (one: unknown, other: unknown): boolean => JSON.stringify(one) !== JSON.stringify(other);
 
-/** A user stays a member for `graceMs` after the last connection, so that a reload does not show. */
+/** A user stays a member for `graceMs` after the last connection, which hides a reload. */
 export function createPresence(graceMs: number, owner: PresenceOwner): Presence {
   const connections = new Map<string, Member>();
   const members = new Map<string, Member>();

@@ -85,8 +85,12 @@ export function createSession(store: Store | undefined, mayRestore?: boolean): S
       return true;
     },
     _save(topics) {
-      if (!last?._token) store?._put(saved);
-      else store?._put({ user: last._user, subject: last._subject, token: last._token, seq: last._pushes._seq, ids: [...ids], topics });
+      if (last?._token) {
+        const { _user: user, _subject: subject, _token: token, _pushes: pushes } = last;
+        store?._put({ user, subject, token, seq: pushes._seq, ids: [...ids], topics });
+      } else {
+        store?._put(saved);
+      }
     },
   };
 }

@@ -215,7 +215,8 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
         const topic = wanted.get(name) ?? parked.get(name);
         unrepeated.delete(name);
         // A request of the application that is not answered yet is newer than the decision.
-        if (type === 'subscribed' ? registrations._isLeaving(name) : topic && !topic._confirmations && !covered.has(topic)) continue;
+        const isJoining = topic && !topic._confirmations && !covered.has(topic);
+        if (type === 'subscribed' ? registrations._isLeaving(name) : isJoining) continue;
         const isNews = decisions.get(name) !== type;
         if (type === 'unsubscribed') revoke(topic, name);
         decisions.set(name, type);

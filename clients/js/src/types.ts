@@ -47,7 +47,7 @@ export interface Options extends Identity {
   device?: string;
   /** Topics of the first subscriptions. */
   topics?: readonly string[];
-  /** Heartbeat to ask the gateway for, in milliseconds, from 1,000; default: that of the gateway. */
+  /** Heartbeat to ask the gateway for, in milliseconds, from 1,000; default: the gateway's. */
   heartbeat?: number;
   /** Time for which `members` keeps a user without a connection, in milliseconds; default 5,000. */
   presenceGrace?: number;
