@@ -6,7 +6,11 @@ use super::{Program, assert_none, for_each_release};
 use crate::harness::Cluster;
 
 /// Changes that the changelog announces, as entries of [`promises`].
-const ANNOUNCED: [&str; 1] = ["directory --webhook-dead-after default 1h"];
+const ANNOUNCED: [&str; 3] = [
+    "directory --webhook-dead-after default 1h",
+    "gateway --resume-bytes-max default 256KiB",
+    "gateway --resume-messages-max default 256",
+];
 
 /// Names of the commands in a help text.
 fn commands(help: &str) -> Vec<&str> {
