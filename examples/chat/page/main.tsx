@@ -56,6 +56,8 @@ function Chat({ session: { user, rooms }, reload }: Props) {
   const state = useConnectionState();
   useClientEvent('push', ({ event }) => event === 'rooms' && reload());
   useClientEvent('connected', ({ resumed }) => resumed || reload());
+  // A removal ends the subscription, also if a new invitation keeps the room in the list.
+  useClientEvent('unsubscribed', (left) => setTopic((chosen) => (chosen === left.topic ? undefined : chosen)));
   // A logout in another tab closes this connection, too.
   useClientEvent('disconnected', reload);
 

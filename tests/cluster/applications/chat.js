@@ -1,5 +1,6 @@
 /** Chat of two browsers: presence, a private room, a killed gateway, and a change of the user. */
 import assert from 'node:assert/strict';
+import { once } from 'node:events';
 import { eventually, inBrowser } from './browser.js';
 import { followGuide } from './guide.js';
 
@@ -112,11 +113,22 @@ await inBrowser(async (newProfile) => {
   const ids = (/** @type {{ id: string }[]} */ connections) => connections.map(({ id }) => id).sort();
   assert.deepEqual(ids(await connectionsOf(GUEST)), ids(before));
 
+  console.log('A page that learns of a removal and an invitation together closes the room');
+  const invitation = new EventTarget();
+  const isInvited = once(invitation, 'done');
+  await guest.route(`${url}api/session`, (route) => isInvited.then(() => route.continue()));
+  for (const change of ['remove', 'invite']) assert.equal(await post(owner, `${room}/${change}`, GUEST), 200);
+  invitation.dispatchEvent(new Event('done'));
+  await shows(guest, 'Messages', lobby);
+  await guest.unrouteAll({ behavior: 'wait' });
+  await click(guest, 'plans');
+  await shows(guest, 'Messages', secrets);
+
   console.log('A removal also ends the subscription of a client that ignores it');
   const token = await (await guest.request.get(`${url}api/${room}/token`)).json();
   const byHand = await subscribeByHand(secondTab, topic, token);
   await eventually(async () => assert.match(await byHand(), /"type":"ok"/));
-  await click(owner, 'Remove');
+  assert.equal(await post(owner, `${room}/remove`, GUEST), 200);
   await eventually(async () => assert.match(await byHand(), /"type":"unsubscribed"/));
   const again = await subscribeByHand(secondTab, topic, token);
   await eventually(async () => assert.match(await again(), /"type":"unsubscribed"|"code":"unauthorized"/), EVICTION_MS);
