@@ -141,7 +141,7 @@ export class Switchboard extends Emitter<ClientEvents> {
   /** Subscribes to a topic. Each call returns a handle of its own. */
   subscribe(topic: string, options: SubscribeOptions = {}): Subscription {
     const handle = this._topics._subscribe(topic, options);
-    this._initial.get(topic)?.unsubscribe();
+    this._initial.get(topic)?.release();
     this._initial.delete(topic);
     return handle;
   }

@@ -137,7 +137,7 @@ export function useSubscription(topic: string | null | undefined, options: UseSu
     client.on('connecting', update).on('disconnected', update);
     return () => {
       client.off('connecting', update).off('disconnected', update);
-      handle.off('unsubscribed').unsubscribe();
+      handle.off('unsubscribed').release();
       show(undefined);
     };
   }, [client, topic, presence, token, hasGetToken, latest]);

@@ -17,8 +17,8 @@ export class Subscription extends Emitter<SubscriptionEvents> {
   readonly _since: number;
   /** @internal */
   readonly _shared: Topic;
-  /** @internal */
-  _isReleased = false;
+  /** Round of the topic to which the handle belongs, or -1 after its release. */
+  private _round: number;
 
   /** @internal */
   constructor(shared: Topic) {
@@ -28,16 +28,29 @@ export class Subscription extends Emitter<SubscriptionEvents> {
     this.members = shared._presence._members;
     this._since = shared._confirmations + (shared._state === 'subscribed' ? 0 : 1);
     this._shared = shared;
+    this._round = shared._round;
+  }
+
+  /** @internal */
+  get _isReleased(): boolean {
+    return this._round !== this._shared._round;
   }
 
   get state(): SubscriptionState {
     return this._isReleased ? 'unsubscribed' : this._shared._state;
   }
 
-  /** Ends this handle. The client leaves the topic with its last handle. */
+  /** Leaves the topic. If this handle and another one have listeners, ends only this one. */
   unsubscribe(): void {
+    const { _listening: listening } = this._shared;
+    if (listening.has(this) && listening.size > 1) this.release();
+    else if (this.state !== 'unsubscribed') this._shared._releaseAll();
+  }
+
+  /** Ends only this handle. The client leaves the topic with its last one. */
+  release(): void {
     if (this.state === 'unsubscribed') return;
-    this._isReleased = true;
+    this._round = -1;
     this._shared._release(this);
     this._emit('unsubscribed', { reason: 'unsubscribe called' });
   }

@@ -18,6 +18,8 @@ export class Topic implements Registration {
   /** Handles with listeners. Others are only counted, so that a dropped one takes no memory. */
   readonly _listening = new Set<Subscription>();
   _handles = 0;
+  /** Grows when all handles end at once. */
+  _round = 0;
   _state: SubscriptionState = 'subscribing';
   _confirmations = 0;
   /** Pushes that came after a reload, before the page subscribed. */
@@ -57,13 +59,20 @@ export class Topic implements Registration {
     return handle;
   }
 
-  /** The topic outlives its last handle by the current task, in which React subscribes again. */
   _release(handle: Subscription): void {
     this._listening.delete(handle);
     this._handles -= 1;
-    soon(() => {
-      if (!this._handles) this._end('unsubscribe called');
-    });
+    this._endIfUnused();
+  }
+
+  _releaseAll(): void {
+    const listening = [...this._listening];
+    const called = new Set();
+    this._listening.clear();
+    this._handles = 0;
+    this._round += 1;
+    this._endIfUnused();
+    for (const handle of listening) handle._emit('unsubscribed', { reason: 'unsubscribe called' }, called);
   }
 
   /** Calls the listeners of all handles, each function once, and returns their results. */
@@ -93,6 +102,13 @@ export class Topic implements Registration {
     this._presence._stop();
     this._leave();
     this._emit('unsubscribed', { reason });
+  }
+
+  /** The topic outlives its last handle by the current task, in which React subscribes again. */
+  private _endIfUnused(): void {
+    soon(() => {
+      if (!this._handles) this._end('unsubscribe called');
+    });
   }
 
   /** Tells a new handle what happened before it. Listeners of older handles know that. */

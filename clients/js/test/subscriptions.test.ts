@@ -82,6 +82,34 @@ test('a second call still finds the state, the presence and the listeners of the
   assert.deepEqual(asked('unsubscribe').slice(-2).sort(), ['news', 'room']);
 });
 
+test('programs that treat all handles as one subscription still leave the topic', async () => {
+  const client = await connected();
+  const ended: string[] = [];
+  const listen = (topic: string) => client.subscribe(topic).on('unsubscribed', () => ended.push(topic));
+  const [byLookup, byFirst, bare] = [listen('lookup'), listen('first'), client.subscribe('bare')];
+  await latest().confirmAll();
+  client.subscribe('lookup').unsubscribe();
+  assert.equal(client.subscribe('first').state, 'subscribed');
+  byFirst.unsubscribe();
+  client.subscribe('bare').unsubscribe();
+  assert.deepEqual([ended, byLookup.state, bare.state], [['lookup', 'first'], 'unsubscribed', 'unsubscribed']);
+  await settled();
+  await latest().confirmAll();
+  assert.deepEqual(asked('unsubscribe').sort(), ['bare', 'first', 'lookup']);
+});
+
+test('a released handle leaves the topic to a handle without listeners', async () => {
+  const client = await connected();
+  const bare = client.subscribe('room');
+  await latest().confirmAll();
+  client.subscribe('room').on('push', () => undefined).release();
+  await settled();
+  assert.deepEqual([bare.state, asked('unsubscribe')], ['subscribed', []]);
+  bare.release();
+  await settled();
+  assert.deepEqual(asked('unsubscribe'), ['room']);
+});
+
 test('members are users, and stay through a reload', async () => {
   const client = await connected();
   const room = client.subscribe('room', { presence: true });

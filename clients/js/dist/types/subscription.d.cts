@@ -7,9 +7,13 @@ export declare class Subscription extends Emitter<SubscriptionEvents> {
     readonly presence: ReadonlyMap<string, Member>;
     /** Subscribers by user. A user stays for `presenceGrace` after the last connection. */
     readonly members: ReadonlyMap<string, Member>;
+    /** Round of the topic to which the handle belongs, or -1 after its release. */
+    private _round;
     get state(): SubscriptionState;
-    /** Ends this handle. The client leaves the topic with its last handle. */
+    /** Leaves the topic. If this handle and another one have listeners, ends only this one. */
     unsubscribe(): void;
+    /** Ends only this handle. The client leaves the topic with its last one. */
+    release(): void;
     /** Removes a listener, also if another handle of the topic has it, or all of this handle. */
     off<Name extends keyof SubscriptionEvents>(event: Name, listener?: Listener<SubscriptionEvents[Name]>): this;
 }
