@@ -237,7 +237,7 @@ impl Supervisor {
         if status.code().is_some_and(|code| code != 0) {
             return Err(format!("the process of {name} has ended: {status}"));
         }
-        tracing::info!(%status, "the process of {name} has ended; the playground can start it again");
+        tracing::info!(%status, "the process of {name} has ended");
         self.thaw_at = None;
         self.show(ProcessState::Ended);
         Ok(())
