@@ -30,7 +30,8 @@ mod http_api;
 mod worker;
 
 pub use http_api::{
-    Change, ChangeKind, Client, ClientBuilder, ConnectionFilter, ConnectionPages, Error, Push, To, Watch, WatchItem,
+    Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter, ConnectionPages, Error, Push, To, Watch,
+    WatchItem,
 };
 #[cfg(feature = "directory")]
 pub use switchboard_peer::{

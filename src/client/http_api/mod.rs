@@ -24,7 +24,7 @@ pub use builder::ClientBuilder;
 pub use change::{Change, ChangeKind};
 pub use error::Error;
 pub use lookups::{ConnectionFilter, ConnectionPages};
-pub use push::{Push, To};
+pub use push::{Checked, Push, To};
 pub use watch::{Watch, WatchItem};
 
 pub(crate) use requests::Call;

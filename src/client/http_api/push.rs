@@ -5,10 +5,11 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hyper::{HeaderMap, Method};
-use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 
-use super::{Call, Client, Error, encoded, header, json, query};
+use super::{Call, Client, Error, encoded, header, json, query, read};
 use switchboard_wire::http::{Ack, PushAnswer, PushBody, UsersPushAnswer, UsersPushBody};
 
 /// Receivers of a push.
@@ -155,6 +156,22 @@ impl Push {
     }
 }
 
+/// Answer to a push, and whether it speaks for all receivers.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Checked<A> {
+    /// Results for the known receivers.
+    pub answer: A,
+    /// The cluster had no majority, so the push may have missed new clients.
+    pub is_stale: bool,
+}
+
+#[derive(Deserialize)]
+struct StaleMark {
+    #[serde(default)]
+    stale: bool,
+}
+
 impl Client {
     /// Pushes a message.
     ///
@@ -163,6 +180,14 @@ impl Client {
     /// push that reached only some receivers, or none that is connected, is no error:
     /// [`PushAnswer::outcome`] tells.
     pub async fn push(&self, to: To<'_>, push: &Push) -> Result<PushAnswer, Error> {
+        Ok(self.push_checked(to, push).await?.answer)
+    }
+
+    /// Like [`push`](Self::push), and tells whether new clients may have been missed.
+    ///
+    /// # Errors
+    /// Those of [`push`](Self::push).
+    pub async fn push_checked(&self, to: To<'_>, push: &Push) -> Result<Checked<PushAnswer>, Error> {
         self.post(&to.path(), push, &push.body).await
     }
 
@@ -171,6 +196,19 @@ impl Client {
     /// # Errors
     /// See [`Error`]. An offline user is no error here.
     pub async fn push_to_users<U: AsRef<str>>(&self, users: &[U], push: &Push) -> Result<UsersPushAnswer, Error> {
+        Ok(self.push_to_users_checked(users, push).await?.answer)
+    }
+
+    /// Like [`push_to_users`](Self::push_to_users), and tells whether new clients may have been
+    /// missed.
+    ///
+    /// # Errors
+    /// Those of [`push_to_users`](Self::push_to_users).
+    pub async fn push_to_users_checked<U: AsRef<str>>(
+        &self,
+        users: &[U],
+        push: &Push,
+    ) -> Result<Checked<UsersPushAnswer>, Error> {
         let PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s } =
             push.body.clone();
         if rate_per_s > 0 {
@@ -181,12 +219,12 @@ impl Client {
         self.post("/v1/users:push", push, &body).await
     }
 
-    async fn post<A: serde::de::DeserializeOwned>(
+    async fn post<A: DeserializeOwned>(
         &self,
         path: &str,
         push: &Push,
         body: &impl Serialize,
-    ) -> Result<A, Error> {
+    ) -> Result<Checked<A>, Error> {
         let fresh: Vec<_> = self.freshness.iter().map(|(name, value)| (*name, Some(value.as_str()))).collect();
         let call = Call {
             method: Method::POST,
@@ -196,7 +234,8 @@ impl Client {
             within: self.within + Duration::from_millis(push.body.timeout_ms.unwrap_or(2000)),
             is_repeatable: push.key.is_some(),
         };
-        self.ask(&call).await
+        let response = self.apis.send(&call).await?;
+        Ok(Checked { answer: read(&call, &response)?, is_stale: read::<StaleMark>(&call, &response)?.stale })
     }
 }
 

@@ -5,6 +5,7 @@ mod replay;
 mod rights;
 
 use serde_json::{Value, json};
+use switchboard_client::{Client, Push, To};
 
 use crate::harness::{Cluster, Socket, eventually};
 
@@ -46,8 +47,12 @@ async fn without_a_majority_an_answer_says_that_its_view_was_old() {
     };
     let expect = async |stale| (is_stale("/v1/users/alice/push", json!({ "data": 1 })).await == stale).then_some(());
     eventually("the view is young", async || expect(false).await).await;
+    let (sdk, push) = (Client::new(&api).unwrap(), Push::json(&1).unwrap());
+    let is_stale_in_sdk = async || sdk.push_checked(To::User("alice"), &push).await.unwrap().is_stale;
+    eventually("the SDK sees a young view", async || (!is_stale_in_sdk().await).then_some(())).await;
     cluster.nodes.get_mut(&1).unwrap().kill();
     eventually("the view is old", async || expect(true).await).await;
+    assert!(is_stale_in_sdk().await && sdk.push_to_users_checked(&["alice"], &push).await.unwrap().is_stale);
     assert!(is_stale("/v1/topics/room/push", json!({ "data": 1 })).await);
     assert!(is_stale("/v1/users:push", json!({ "users": ["alice"], "data": 1 })).await);
     assert!(is_stale("/v1/push:batch", json!({ "items": [{ "user": "alice", "data": 1 }] })).await);
