@@ -4,8 +4,10 @@
 use std::slice;
 use std::sync::Arc;
 
+use switchboard_deadline::Deadline;
 use switchboard_directory::{Policy, Reason};
 use switchboard_push::view::Confirmation;
+use tokio::sync::oneshot;
 
 use super::{Connection, DisconnectCause, Step, closing};
 use crate::connection::close_reason::CloseReason;
@@ -76,9 +78,13 @@ impl<T> Connection<'_, T> {
         let (upstream, alias) = (self.driver.upstream.as_ref(), self.add_alias(who, policy).await?);
         if !std::mem::replace(&mut self.aliases.get_or_insert_default().are_listed, true) {
             upstream::disconnected(upstream, &self.handle, Reason::Closed, || NORMAL_CLOSURE);
-            let succeed = RegistrarCommand::Succeed { former: Arc::clone(&self.handle), alias: Arc::clone(&alias) };
+            let (done, replaced) = oneshot::channel();
+            let succeed =
+                RegistrarCommand::Succeed { former: Arc::clone(&self.handle), alias: Arc::clone(&alias), done };
             // Without a registrar the gateway is ending.
             let _ = self.driver.peers.commands.send(succeed).await;
+            // A slower directory lists both names for a while, and pushes reach the client anyway.
+            let _ = Deadline::after(self.driver.limits().commit_wait).limit(replaced).await;
         }
         upstream::announced(upstream, &alias, None);
         Ok(alias)

@@ -63,8 +63,8 @@ pub(crate) enum RegistrarCommand {
     /// released when the directory has forgotten the connection, or its session is over.
     Unregister(Arc<Handle>, Reason, oneshot::Sender<()>),
     /// Unregisters a connection whose registered alias stands for it from now on. The connection
-    /// keeps its serial and its topics.
-    Succeed { former: Arc<Handle>, alias: Arc<Handle> },
+    /// keeps its serial and its topics. `done` ends when the directory has removed it.
+    Succeed { former: Arc<Handle>, alias: Arc<Handle>, done: oneshot::Sender<()> },
     /// Unregisters a connection that the directory has and this gateway does not have.
     Forget(ConnectionId),
     /// Repeats the registrations that wait for ownership: the watch may have missed a grant.
@@ -200,7 +200,7 @@ impl<A: DirectoryClient> Registrar<A> {
             RegistrarCommand::RegisterWith(handle, topics) => self.register_with(&handle, topics),
             RegistrarCommand::Subscribe(subscribe) => self.subscribed(*subscribe),
             RegistrarCommand::Unregister(handle, reason, done) => self.unregister(&handle, reason, done),
-            RegistrarCommand::Succeed { former, alias } => self.succeed(&former, alias),
+            RegistrarCommand::Succeed { former, alias, done } => self.succeed(&former, alias, done),
             RegistrarCommand::Forget(id) => self.forget_one(id),
             RegistrarCommand::AskAgain => {
                 self.again = self.table.all().into_iter().filter(|handle| handle.is_pending()).collect();
@@ -247,7 +247,7 @@ impl<A: DirectoryClient> Registrar<A> {
         }
     }
 
-    fn succeed(&mut self, former: &Handle, alias: Arc<Handle>) {
+    fn succeed(&mut self, former: &Handle, alias: Arc<Handle>, done: oneshot::Sender<()>) {
         let serial = former.serial();
         if self.table.get(serial).is_none() {
             return;
@@ -256,7 +256,7 @@ impl<A: DirectoryClient> Registrar<A> {
         let Some(epoch) = self.epoch else { return };
         match self.registers.remove(&serial) {
             Some(_) => grant_unlisted(former, epoch),
-            None => self.unregisters.push_back(Unregistration { serial, reason: Reason::Closed, done: None }),
+            None => self.unregisters.push_back(Unregistration { serial, reason: Reason::Closed, done: Some(done) }),
         }
     }
 
