@@ -188,7 +188,7 @@ fn documents_name_what_exists() {
         // Tests are named by their functions, which read as sentences; metrics by their prefix.
         for name in text.split('`').skip(1).step_by(2).filter(|name| is_sentence(name)) {
             let mark = if name.starts_with("switchboard_") { format!("\"{name}\"") } else { format!("fn {name}(") };
-            if !code.contains(&mark) && !code.contains(&format!("pub {name}:")) {
+            if ![mark, format!("fn {name}<"), format!("pub {name}:")].iter().any(|mark| code.contains(mark)) {
                 findings.push(format!("{path}: names `{name}`, which is not in the code"));
             }
         }
