@@ -256,14 +256,22 @@ async fn gateways_tell_how_many_are_subscribed_and_who() {
     let (gateway, ask) = api.backend.asked.lock().unwrap().pop().unwrap();
     let GatewayAsk::Subscribe { topics, begins: true, .. } = ask else { panic!("{ask:?}") };
     assert_eq!((&*gateway, topics), ("gw-a", vec!["b".into(), "room:7".into()]));
-    api.register(&two, &["carol"]).await;
-    let unknown = api.post("/v1/users/carol/unsubscribe", json!({"topics": ["b"]})).await;
-    assert_eq!(unknown.error(), (503, "unavailable".into()));
     let nobody = api.post("/v1/users/nobody/unsubscribe", json!({"topics": ["b"]})).await.json();
     assert_eq!(nobody["connections"], 0);
     for body in [json!({"topics": []}), json!({"topics": [""]}), json!({})] {
         assert_eq!(api.post("/v1/users/alice/subscribe", body).await.error(), (400, "bad_request".into()));
     }
+}
+
+#[tokio::test]
+async fn only_a_gateway_that_can_change_subscriptions_makes_their_failure_temporary() {
+    let api = Api::start().await;
+    api.register(&api.session("gw-a").await.0, &["carol"]).await;
+    let unsubscribe = async || api.post("/v1/users/carol/unsubscribe", json!({"topics": ["b"]})).await;
+    let refused = unsubscribe().await.json()["refused"][0].take();
+    assert_eq!((&refused["code"], &refused["temporary"]), (&json!("unsupported"), &json!(false)));
+    api.backend.tell(|told| told.of_gateways = Some(|_, _| Some(GatewayAnswer::Subscribed(Vec::new()))));
+    assert_eq!(unsubscribe().await.error(), (503, "unavailable".into()));
 }
 
 #[tokio::test]
