@@ -234,6 +234,10 @@ pub struct Cluster {
     violations: Vec<String>,
 }
 
+fn http_client(credentials: Option<&Credentials>) -> HttpClient {
+    credentials.map_or_else(HttpClient::default, |known| HttpClient::trusting(&known.tls()))
+}
+
 impl Cluster {
     /// Starts a cluster and waits until all processes are ready. Data and logs go to `folder`.
     ///
@@ -292,7 +296,7 @@ impl Cluster {
             shims: BTreeMap::new(),
             group: Group::new(&addresses.nodes),
             addresses,
-            http: credentials.as_ref().map_or_else(HttpClient::default, |known| HttpClient::trusting(&known.tls())),
+            http: http_client(credentials.as_ref()),
             credentials,
             plan: plan.clone(),
             // Processes receive this path as an argument, so it must not depend on their working
@@ -349,6 +353,11 @@ impl Cluster {
     /// HTTP client that trusts the listeners.
     pub fn http(&self) -> &HttpClient {
         &self.http
+    }
+
+    /// Closes the idle connections of the HTTP client.
+    pub fn close_connections(&mut self) {
+        self.http = http_client(self.credentials.as_ref());
     }
 
     /// Process id of a process that runs.

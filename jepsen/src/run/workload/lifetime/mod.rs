@@ -140,6 +140,8 @@ async fn live(cluster: &mut Cluster, recorder: &Recorder, short: bool) -> Result
             break;
         }
         nemesis::note_position(operator.cluster, recorder).await;
+        // An idle connection of ours would count as a file and a task of a process.
+        operator.cluster.close_connections();
         usage::measure(&operator, stage).await;
     }
     Ok(())
