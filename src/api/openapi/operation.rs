@@ -105,6 +105,8 @@ fn plain_schema(media_type: &str) -> Value {
     match media_type {
         BYTES => json!({"type": "string", "format": "binary"}),
         JSON => json!({"type": "object", "additionalProperties": true}),
+        // Some tools apply this schema to the whole text, and others to each parsed event.
+        "text/event-stream" => json!({"description": "Server-sent events with `id` and `data`."}),
         _ => json!({"type": "string"}),
     }
 }
