@@ -69,7 +69,7 @@ verdict() {
 
 # stage NAME BUDGET COMMAND...
 # The budget, in seconds, ends a stage that hangs, so it suits the slowest machine. No stage runs
-# past `time_limit`. The summary repeats the lines of the output that have SKIPPED or a failed test.
+# past `time_limit`. The summary repeats lines with SKIPPED, failed tests and their messages.
 stage() {
     local name=$1 budget=$2 left=$((time_limit - SECONDS)) began=$SECONDS log=$scratch/$1.log status=0 pid line
     shift 2
@@ -90,6 +90,7 @@ stage() {
     {
         echo "$line"
         grep -aoE 'SKIPPED .*|^test .* FAILED$' "$log" | sort -u | sed 's/^/    /' || true
+        awk '/^---- .* stdout ----$/ { left = 40 } left-- > 0 && NF { print "        " substr($0, 1, 400) }' "$log" | head -n 120 || true
     } >>"$scratch/summary"
 }
 

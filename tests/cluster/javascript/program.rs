@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -27,7 +27,7 @@ pub struct Client {
     events: Arc<Mutex<Vec<Value>>>,
     commands: ChildStdin,
     _reader: JoinSet<()>,
-    _process: Child,
+    process: Child,
 }
 
 impl Client {
@@ -39,7 +39,7 @@ impl Client {
         let events = Arc::<Mutex<Vec<Value>>>::default();
         let mut reader = JoinSet::new();
         reader.spawn(read(process.stdout.take().unwrap(), Arc::clone(&events)));
-        Self { events, commands: process.stdin.take().unwrap(), _reader: reader, _process: process }
+        Self { events, commands: process.stdin.take().unwrap(), _reader: reader, process }
     }
 
     /// Reads the events so far.
@@ -71,6 +71,18 @@ impl Client {
         let since = self.count();
         self.commands.write_all(format!("{command}\n").as_bytes()).await.unwrap();
         self.until(command, |events| events[since..].iter().any(|event| event["event"] == "done")).await;
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let events = self.events.lock().unwrap_or_else(PoisonError::into_inner);
+            let last = events.len().saturating_sub(3);
+            let shown = events.iter().enumerate().filter(|(at, event)| *at >= last || event["event"] != "push");
+            eprintln!("events of the client, whose process has the status {:?}:", self.process.try_wait());
+            shown.for_each(|(at, event)| eprintln!("{at}: {:.200}", event.to_string()));
+        }
     }
 }
 
