@@ -17,6 +17,7 @@ mod bans;
 mod batch;
 mod changes;
 mod command;
+mod connection_map;
 mod drains;
 mod expiring;
 mod former_gateways;
@@ -59,6 +60,7 @@ pub use command::{
     Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8,
     GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
 };
+pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};
 pub use keys::{ApiKey, ApiKeys, KeyHash, KeyRefused, NotARole, Role};
 pub use outcome::{

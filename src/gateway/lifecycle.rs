@@ -356,7 +356,9 @@ impl Parts {
         let rest = || ends.rest.clone();
         let mut tasks = JoinSet::new();
         tasks.spawn(registrar.run(rest()));
-        tasks.spawn(replica::follow(replica, directory.clone(), news, rest()));
+        let owner =
+            replica::Owner { gateway: settings.id.as_str().into(), is_draining: driver.table().draining.follow() };
+        tasks.spawn(replica::follow(replica, directory.clone(), owner, news, rest()));
         serve_clients(&mut tasks, &native, rest);
         tasks.spawn(removed_apps::enforce(peers, Arc::clone(&deliveries.sockets), rest()));
         let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());

@@ -53,7 +53,7 @@ mod webhook_secrets;
 mod webhooks;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
-pub use testing::LoneNode;
+pub use testing::{LoneFilter, LoneNode};
 
 use std::io;
 use std::net::SocketAddr;

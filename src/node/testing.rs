@@ -9,12 +9,15 @@ use tokio::time::Instant;
 #[cfg(test)]
 use crate::changes::hub::RetentionStats;
 use crate::changes::hub::{Retention, WatchHub};
+use crate::changes::interests::Interest;
 use crate::feed::{Feeds, history};
-use crate::requests::find::find;
-use crate::streams::watch;
+use crate::streams::watch::{lookups, snapshot};
 use switchboard_api::{Feed, FeedError, FeedRequest, History};
 use switchboard_directory::{Applied, Directory, Entry, Revision};
-use switchboard_wire::peer::{FoundUsers, WatchFrame, Who};
+use switchboard_push::view::FormerConnections;
+use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::peer::WatchFrame;
+use switchboard_wire::watch::{WatchAnswer, WatchRequest};
 
 /// Longest time that the node serves feeds without a confirmed read.
 pub(crate) const CONFIRM_WITHIN: Duration = Duration::from_secs(2);
@@ -25,6 +28,9 @@ pub struct LoneNode {
     hub: Arc<WatchHub>,
     feeds: Arc<Feeds>,
 }
+
+/// Filter of a watch at a [`LoneNode`].
+pub struct LoneFilter(Interest);
 
 impl LoneNode {
     pub fn new(retain_events: usize) -> Self {
@@ -104,28 +110,41 @@ impl LoneNode {
         self.hub.last_seen(&[user])[0]
     }
 
-    /// Watch frames with the changes after `cursor`, for at most `limit` revisions. If the later
-    /// revisions changed nothing, a progress frame. The error is the floor: changes up to that
+    /// Creates the filter of a new watch.
+    pub fn filter(&self) -> LoneFilter {
+        LoneFilter(Interest::new(&self.hub.interests))
+    }
+
+    /// Watch frames with the changes after `cursor`, for at most `limit` retained revisions, and a
+    /// progress frame if no later one has changes. The error is the floor: changes up to that
     /// revision are no longer retained.
-    pub fn frames(&self, cursor: Revision, limit: usize) -> Result<Vec<WatchFrame>, Revision> {
+    pub fn frames(&self, filter: &LoneFilter, cursor: Revision, limit: usize) -> Result<Vec<WatchFrame>, Revision> {
         let applied = self.directory.revision();
         if cursor >= applied {
             return Ok(Vec::new());
         }
-        let changes = self.hub.after(cursor, limit).map_err(|compacted| compacted.floor)?;
-        if changes.is_empty() {
-            return Ok(vec![WatchFrame::Progress { revision: applied, stamp: None }]);
-        }
-        Ok(changes.iter().map(|change| postcard::from_bytes(&change.frame()[4..]).expect("it was encoded")).collect())
+        let (frames, until): (Vec<_>, _) = match filter.0.take(cursor, applied) {
+            Ok(routed) => (routed.into_iter().map(|change| change.into_frame()).collect(), Some(applied)),
+            Err(until) => {
+                let mut changes = self.hub.after(cursor, limit).map_err(|compacted| compacted.floor)?;
+                changes.retain(|change| change.revision <= until);
+                (changes.iter().map(|change| change.frame().clone()).collect(), changes.is_empty().then_some(until))
+            }
+        };
+        let frames = frames.iter().map(|frame| match frame.decoded() {
+            WatchMessage::Directory(frame) => frame,
+            other => unreachable!("a change is no {other:?}"),
+        });
+        Ok(frames.chain(until.map(|revision| WatchFrame::Progress { revision, stamp: None })).collect())
     }
 
     /// Frames of a snapshot, as a watch sends them.
     pub fn snapshot(&self, with_connections: bool) -> Vec<WatchFrame> {
-        let mut frames = vec![watch::sessions(&self.directory, &crate::log::url_cipher::UrlCipher::default())];
+        let mut frames = vec![snapshot::sessions(&self.directory, &crate::log::url_cipher::UrlCipher::default())];
         let mut topics = self.directory.topics("");
-        frames.extend(std::iter::from_fn(|| watch::topics(&mut topics)));
+        frames.extend(std::iter::from_fn(|| snapshot::topics(&mut topics)));
         let mut after = None;
-        while with_connections && let Some((last, chunk)) = watch::chunk(&self.directory, after) {
+        while with_connections && let Some((last, chunk)) = snapshot::chunk(&self.directory, after) {
             frames.push(chunk);
             after = Some(last);
         }
@@ -133,9 +152,25 @@ impl LoneNode {
         frames
     }
 
-    /// Answer of a node with this state to a lookup.
-    pub fn find(state: &Directory, whom: &[Who]) -> FoundUsers {
-        find(state, whom).expect("there are few")
+    /// Carries out a request of a watcher, with pages of `page` connections.
+    pub fn take(
+        &self,
+        LoneFilter(interest): &mut LoneFilter,
+        request: WatchRequest,
+        page: usize,
+    ) -> Option<WatchAnswer> {
+        match request {
+            WatchRequest::Stamp(_) | WatchRequest::IdleStamp(_) | WatchRequest::Reach(_) => {}
+            WatchRequest::Load(after) => return Some(snapshot::page(&self.directory, after, page)),
+            WatchRequest::Find { whom, keep } => {
+                let departed = FormerConnections::default();
+                return Some(lookups::answer(&self.directory, &departed, whom, keep.then_some(interest)));
+            }
+            WatchRequest::Keep(users) => interest.keep(&users),
+            WatchRequest::Forget(users) => interest.forget(&users),
+            WatchRequest::Filter(gateway) => interest.filter(gateway),
+        }
+        None
     }
 
     #[cfg(test)]

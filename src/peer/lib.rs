@@ -21,4 +21,4 @@ pub use directory::{Directory, Settings};
 pub use keys::KeyRing;
 pub use revoked::RevokedTokens;
 pub use trouble::{Cause, Trouble};
-pub use watch::{Stamper, WatchStream};
+pub use watch::{Stamper, WatchItem, WatchStream};

@@ -4,15 +4,19 @@ use std::io;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_runtime::net::ReadHalf;
-use switchboard_runtime::net::framed::{self, Encoded, FrameReader, LIVELY_SILENCE_MAX};
+use switchboard_runtime::net::framed::{self, Encoded, Frame, FrameReader, LIVELY_SILENCE_MAX};
+use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use super::Directory;
 use switchboard_wire::frames::{EarlierWatchMessage, WatchMessage};
 use switchboard_wire::peer::{ClusterMark, Hello, Purpose, Stamp, WatchFrame, WatchFrom};
-use switchboard_wire::versions::{CONFIRMED_WATCHES, KEYS};
+use switchboard_wire::versions::{CONFIRMED_WATCHES, KEYS, WATCH_REQUESTS};
+use switchboard_wire::watch::{WatchAnswer, WatchRequest};
+
+/// Requests that wait for the writer.
+const REQUESTS_MAX: usize = 256;
 
 /// Maximum time of a write. After it the node counts as not reading.
 const WRITE_STALL: Duration = Duration::from_secs(5);
@@ -23,7 +27,7 @@ const WRITE_STALL: Duration = Duration::from_secs(5);
 pub struct WatchStream {
     reader: FrameReader<ReadHalf>,
     version: u8,
-    stamps: mpsc::Sender<Encoded<Stamp>>,
+    requests: Stamper,
     node: String,
     cluster: Option<ClusterMark>,
     /// Gets the leaders, revocations, keys and apps that the watch reports.
@@ -33,16 +37,71 @@ pub struct WatchStream {
     _writer: JoinSet<()>,
 }
 
-/// Sender of stamps from the watcher's clock, which the node echoes.
+/// Frame of a watch that is meant for the watcher.
+#[derive(Debug)]
+pub enum WatchItem {
+    /// Snapshot, change or progress of the directory.
+    Frame(WatchFrame),
+    /// Answer to a request.
+    Answer(WatchAnswer),
+}
+
+/// Sender of stamps from the watcher's clock, which the node echoes, and of other requests.
 #[derive(Debug, Clone)]
-pub struct Stamper(mpsc::Sender<Encoded<Stamp>>);
+pub struct Stamper(Queue);
+
+#[derive(Debug, Clone)]
+enum Queue {
+    /// To a node of an earlier release.
+    Stamps(mpsc::Sender<Encoded<Stamp>>),
+    Requests(mpsc::Sender<Encoded<WatchRequest>>),
+}
 
 impl Stamper {
     /// Sends a stamp, unless too many are waiting; then a later one serves the same purpose.
     /// Returns whether it was sent.
-    pub fn try_send(&self, stamp: Stamp) -> bool {
-        self.0.try_send(framed::encode(&stamp)).is_ok()
+    pub fn try_send(&self, Stamp(stamp): Stamp) -> bool {
+        self.try_request(&WatchRequest::Stamp(stamp))
     }
+
+    /// Whether the node takes other requests than stamps.
+    pub fn takes_requests(&self) -> bool {
+        matches!(self.0, Queue::Requests(_))
+    }
+
+    /// Sends a request, unless too many are waiting. Returns whether it is done with. A node of an
+    /// earlier release gets only stamps.
+    pub fn try_request(&self, request: &WatchRequest) -> bool {
+        match (&self.0, request) {
+            (Queue::Requests(to), _) => to.try_reserve().map(|room| room.send(framed::encode(request))).is_ok(),
+            (Queue::Stamps(to), WatchRequest::Stamp(stamp) | WatchRequest::IdleStamp(stamp)) => {
+                to.try_send(framed::encode(&Stamp(*stamp))).is_ok()
+            }
+            (Queue::Stamps(_), _) => true,
+        }
+    }
+
+    /// Waits until a request has room.
+    ///
+    /// # Errors
+    /// If the node does not read.
+    pub async fn room(&self) -> io::Result<()> {
+        let is_open = match &self.0 {
+            Queue::Stamps(to) => to.reserve().await.is_ok(),
+            Queue::Requests(to) => to.reserve().await.is_ok(),
+        };
+        is_open.then_some(()).ok_or_else(framed::closed)
+    }
+}
+
+/// Starts the writer of a watch.
+fn start_writer<T: Frame + 'static>(to: WriteHalf, tasks: &mut JoinSet<()>) -> mpsc::Sender<Encoded<T>> {
+    let (queue, mut waiting) = mpsc::channel(REQUESTS_MAX);
+    tasks.spawn(async move {
+        // The reader notices a broken stream, too.
+        let _ = framed::write_all(to, &mut waiting, WRITE_STALL).await;
+    });
+    queue
 }
 
 impl WatchStream {
@@ -66,14 +125,13 @@ impl WatchStream {
         if version < KEYS {
             directory.keys().learn_of_earlier_release();
         }
-        let (stamps, mut waiting) = mpsc::channel(16);
         let mut tasks = JoinSet::new();
-        tasks.spawn(async move {
-            // The reader notices a broken stream, too.
-            let _ = framed::write_all(dialed.writer, &mut waiting, WRITE_STALL).await;
+        let requests = Stamper(match version {
+            WATCH_REQUESTS.. => Queue::Requests(start_writer(dialed.writer, &mut tasks)),
+            _ => Queue::Stamps(start_writer(dialed.writer, &mut tasks)),
         });
         let reader = dialed.reader;
-        Ok(Self { reader, version, stamps, node, cluster, directory, lists_revocations: false, _writer: tasks })
+        Ok(Self { reader, version, requests, node, cluster, directory, lists_revocations: false, _writer: tasks })
     }
 
     /// Waits for the next frame. Cancel-safe.
@@ -81,6 +139,18 @@ impl WatchStream {
     /// # Errors
     /// If the node is gone or silent for too long.
     pub async fn next(&mut self) -> io::Result<WatchFrame> {
+        loop {
+            if let WatchItem::Frame(frame) = self.next_item().await? {
+                return Ok(frame);
+            }
+        }
+    }
+
+    /// Like [`Self::next`], for a watcher that sends requests.
+    ///
+    /// # Errors
+    /// If the node is gone or silent for too long.
+    pub async fn next_item(&mut self) -> io::Result<WatchItem> {
         loop {
             let read = match self.version {
                 CONFIRMED_WATCHES.. => self.reader.expect().await,
@@ -97,7 +167,7 @@ impl WatchStream {
     ///
     /// # Errors
     /// If the frame is invalid.
-    pub fn buffered(&mut self) -> io::Result<Option<WatchFrame>> {
+    pub fn buffered(&mut self) -> io::Result<Option<WatchItem>> {
         loop {
             let message = match self.version {
                 CONFIRMED_WATCHES.. => self.reader.buffered()?,
@@ -112,14 +182,15 @@ impl WatchStream {
 
     /// Returns a frame for the watcher. Reports of leaders, revocations, keys and apps go to the
     /// client instead.
-    fn take(&mut self, message: WatchMessage) -> Option<WatchFrame> {
+    fn take(&mut self, message: WatchMessage) -> Option<WatchItem> {
         if let WatchMessage::Revocations(revocations) = &message {
             self.lists_revocations |= revocations.anew;
         } else if std::mem::take(&mut self.lists_revocations) {
             self.directory.revoked().end_list();
         }
         match message {
-            WatchMessage::Directory(frame) => return Some(frame),
+            WatchMessage::Directory(frame) => return Some(WatchItem::Frame(frame)),
+            WatchMessage::Answer(answer) => return Some(WatchItem::Answer(answer)),
             WatchMessage::Leader(leader) => self.directory.learn_leader(leader),
             WatchMessage::Revocations(revocations) => self.directory.revoked().learn(revocations),
             WatchMessage::Keys(changes) => self.directory.keys().learn(changes),
@@ -130,7 +201,7 @@ impl WatchStream {
 
     /// Returns a sender of stamps.
     pub fn stamper(&self) -> Stamper {
-        Stamper(self.stamps.clone())
+        self.requests.clone()
     }
 
     /// Cluster of the node, and its revision when the watch began.

@@ -84,7 +84,6 @@ impl<V: View, L: Local> Router<V, L> {
     pub(super) fn skips_a_gateway(&self, orders: &[Order]) -> bool {
         let is_empty = |(_, session, count): &(_, Arc<Session>, u64)| *count == 0 && session.addresses.peer.is_none();
         orders.iter().any(|order| order.target == Target::All && order.message.topic.is_none())
-            && self.view.holds_all()
             && self.view.sessions().value.iter().any(is_empty)
     }
 
@@ -103,17 +102,19 @@ impl<V: View, L: Local> Router<V, L> {
                 AtRevision { value: value.into_iter().map(gateway).collect(), revision }
             }
             _ => {
+                let held_all = self.view.holds_all();
                 let AtRevision { mut value, revision } = self.view.sessions();
+                let holds_all = held_all && self.view.holds_all();
                 if order.message.topic.is_some() {
                     // Custom gateways have only clients of the default app.
                     value.retain(|(_, session, _)| session.addresses.peer.is_some());
                 }
-                if self.view.holds_all() {
+                if holds_all {
                     // A gateway that can't be reached does not matter if it has no connections.
                     value.retain(|(_, session, count)| *count > 0 || session.addresses.peer.is_some());
                 }
                 // Only a full view knows the number of connections of each gateway.
-                let counts = self.view.holds_all().then(|| value.iter().map(|(.., count)| count).sum::<u64>());
+                let counts = holds_all.then(|| value.iter().map(|(.., count)| count).sum::<u64>());
                 let everybody = value.len() as u64;
                 let gateway = |(epoch, session, count)| {
                     let rate_per_s = counts.map_or_else(|| part(1, everybody), |all| part(count, all));

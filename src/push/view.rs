@@ -108,7 +108,8 @@ pub trait View: Send + Sync + 'static {
 
     /// Whether this process holds the whole directory in memory. If not, [`View::scan`],
     /// [`View::sessions`] and [`View::counts`] cover only the held part, and complete lists and
-    /// counts need a request to another process.
+    /// counts need a request to another process. The answer changes when a gateway loads its copy,
+    /// so callers ask before and after their read.
     fn holds_all(&self) -> bool {
         true
     }

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | start of every stream | [`Hello`] | [`HelloAnswer`] |
 //! | control, leases | [`RequestFrame`](super::request::RequestFrame) | [`Reply`] |
-//! | watch | [`Stamp`] | [`WatchMessage`] |
+//! | watch | [`WatchRequest`], before version 11 [`Stamp`] | [`WatchMessage`] |
 //! | link | [`Deliver`] | [`Delivered`] |
 //! | queries | [`GatewayRequest`] | [`GatewayResponse`] |
 
@@ -16,7 +16,10 @@ use super::peer::{
     Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader, Response, Stamp,
     Term, WatchFrame,
 };
-use super::watch::{APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, Revocations};
+use super::watch::{
+    ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, Revocations, WatchAnswer,
+    WatchRequest,
+};
 
 /// Implements [`Frame`] for types whose frames are their plain postcard form.
 macro_rules! plain_frames {
@@ -37,7 +40,7 @@ macro_rules! plain_frames {
 
 plain_frames! {
     "hello": Hello, HelloAnswer;
-    "watch": Stamp;
+    "watch": Stamp, WatchRequest;
     "link": Deliver, Delivered;
     "queries": GatewayRequest, GatewayResponse;
 }
@@ -84,6 +87,8 @@ pub enum WatchMessage {
     Keys(KeyChanges),
     /// Apps. Since version 7.
     Apps(AppChanges),
+    /// Answer to a request of the watcher. Since version 11.
+    Answer(WatchAnswer),
 }
 
 impl From<WatchFrame> for WatchMessage {
@@ -102,6 +107,7 @@ impl Frame for WatchMessage {
             Self::Revocations(revocations) => to_extend(&(REVOCATIONS_FRAME, revocations), bytes),
             Self::Keys(changes) => to_extend(&(KEYS_FRAME, changes), bytes),
             Self::Apps(changes) => to_extend(&(APPS_FRAME, changes), bytes),
+            Self::Answer(answer) => to_extend(&(ANSWER_FRAME, answer), bytes),
         }
     }
 
@@ -111,6 +117,7 @@ impl Frame for WatchMessage {
             [REVOCATIONS_FRAME, revocations @ ..] => take_as(Self::Revocations, revocations),
             [KEYS_FRAME, changes @ ..] => take_as(Self::Keys, changes),
             [APPS_FRAME, changes @ ..] => take_as(Self::Apps, changes),
+            [ANSWER_FRAME, answer @ ..] => take_as(Self::Answer, answer),
             frame => take_as(Self::Directory, frame),
         }
     }

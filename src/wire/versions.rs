@@ -24,3 +24,6 @@ pub const CLIENT_STATES: u8 = 10;
 
 /// First version in which gateways pass on the answers of clients to a message.
 pub const REPLIES: u8 = 5;
+
+/// First version in which a watcher sends requests, and not only stamps.
+pub const WATCH_REQUESTS: u8 = 11;

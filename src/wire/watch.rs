@@ -1,10 +1,12 @@
-//! Frames of a watch about revoked tokens, keys and apps. Each begins with a number that no
-//! variant of a [`WatchFrame`](super::peer::WatchFrame) has.
+//! Frames of a watch about revoked tokens, keys and apps, and the requests of a watcher. Each frame
+//! of a node begins with a number that no variant of a [`WatchFrame`](super::peer::WatchFrame) has.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use switchboard_directory::{ApiKey, AppChange, Revision, Revocation};
+use switchboard_directory::{ApiKey, AppChange, Connection, ConnectionId, Revision, Revocation};
+
+use super::peer::{FoundUsers, Who};
 
 /// First byte of a frame with [`Revocations`] in a watch.
 pub const REVOCATIONS_FRAME: u8 = 126;
@@ -14,6 +16,9 @@ pub const KEYS_FRAME: u8 = 125;
 
 /// First byte of a frame with [`AppChanges`] in a watch.
 pub const APPS_FRAME: u8 = 124;
+
+/// First byte of a frame with a [`WatchAnswer`].
+pub const ANSWER_FRAME: u8 = 123;
 
 /// Users with revoked tokens. A watch starts with all of them, in one or several frames, and
 /// continues with changes. A revocation that is over has the times 0.
@@ -60,4 +65,70 @@ pub struct AppChanges {
     pub revision: Revision,
     /// Changes, with plain secrets.
     pub changes: Vec<AppChange>,
+}
+
+/// Frame from a watcher to its node. Before version 11 a watcher sends only a
+/// [`Stamp`](super::peer::Stamp).
+///
+/// The node counts how often it was asked to keep each user: a filtered watch has the changes of a
+/// user while that number is above 0.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WatchRequest {
+    /// Stamp, which the node echoes after a linearizable read.
+    Stamp(u64),
+    /// Stamp that no reader waits for. The node echoes it after its next read, and begins none.
+    IdleStamp(u64),
+    /// Asks for a frame that shows this revision, also if the filter hides its changes.
+    Reach(Revision),
+    /// Asks for the [`WatchAnswer::Page`] after this connection.
+    Load(Option<ConnectionId>),
+    /// Asks for users, and is answered with [`WatchAnswer::Found`] or [`WatchAnswer::TooMany`].
+    Find {
+        /// Users to find.
+        whom: Vec<Who>,
+        /// Whether to keep each user that the answer names.
+        keep: bool,
+    },
+    /// Keeps these users once more.
+    Keep(Vec<Arc<str>>),
+    /// Keeps these users once less.
+    Forget(Vec<Arc<str>>),
+    /// Leaves out changes of connections, except those of this gateway, those of kept users, and
+    /// takeovers. `None` ends the filter.
+    Filter(Option<Arc<str>>),
+}
+
+/// Answer to a [`WatchRequest`], in the order of the requests. It follows all changes up to its
+/// revision, and precedes all later ones.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum WatchAnswer {
+    /// Live connections, ordered by id.
+    Page {
+        /// Revision of the page.
+        revision: Revision,
+        /// Connections after the requested one, without a gap.
+        connections: Vec<(ConnectionId, Arc<Connection>)>,
+        /// Whether more connections follow.
+        more: bool,
+    },
+    /// Connections of users.
+    Found {
+        /// Live connections.
+        users: FoundUsers,
+        /// Connections of these users that ended recently.
+        former: Vec<EndedConnection>,
+    },
+    /// The users have more connections than one frame holds.
+    TooMany,
+}
+
+/// Connection that ended recently, and whose client may resume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EndedConnection {
+    /// Former id of the connection.
+    pub id: ConnectionId,
+    /// User of the connection.
+    pub user: Arc<str>,
+    /// Name of its gateway.
+    pub gateway: Arc<str>,
 }

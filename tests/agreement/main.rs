@@ -38,6 +38,8 @@ struct Coverage {
     online: usize,
     offline: usize,
     not_held: usize,
+    /// Checks of full replicas that showed a part of their pages.
+    loading: usize,
 }
 
 /// Directory node with its position in the log.
@@ -68,8 +70,8 @@ async fn replicas_and_feeds_show_what_the_log_says() {
         println!("SWITCHBOARD_SEED={seed}");
         seen = Run::new(seed, seen).run().await;
     }
-    let Coverage { lines, marks, compacted, histories, online, offline, not_held } = seen;
-    let all = [lines, marks, compacted, histories, online, offline, not_held];
+    let Coverage { lines, marks, compacted, histories, online, offline, not_held, loading } = seen;
+    let all = [lines, marks, compacted, histories, online, offline, not_held, loading];
     assert!(all.iter().all(|count| *count > effort(0, 20)), "{seen:?}");
 }
 

@@ -4,19 +4,18 @@ use std::collections::VecDeque;
 
 use switchboard_directory::Revision;
 use switchboard_gateway::LoneReplica;
-use switchboard_node::LoneNode;
-use switchboard_wire::peer::{FoundUsers, WatchFrame, WatchFrom, Who};
+use switchboard_node::LoneFilter;
+use switchboard_peer::WatchItem;
+use switchboard_wire::peer::{WatchFrame, WatchFrom};
 
 use super::log::{RandomLog, USERS};
 use super::{Coverage, LaggingNode};
 
-/// Replica with its watch and its pending answers.
+/// Replica with its watch.
 pub(super) struct ReplicaRun {
     replica: LoneReplica,
     users_max: Option<usize>,
     watch: Option<Watch>,
-    /// Pending answers to lookups, the oldest first.
-    answers: VecDeque<FoundUsers>,
 }
 
 /// Watch at one of the nodes.
@@ -24,33 +23,55 @@ struct Watch {
     node: usize,
     /// Number of snapshots that the node had installed at the start of the watch.
     installed: usize,
+    /// Whether the node is of this release.
+    takes_requests: bool,
+    filter: LoneFilter,
     /// Revision up to which everything was sent.
     cursor: Revision,
-    sent: VecDeque<WatchFrame>,
+    sent: VecDeque<WatchItem>,
+}
+
+impl Watch {
+    /// Sends further changes. Returns `false` if they are no longer retained.
+    fn send_changes(&mut self, node: &LaggingNode, limit: usize, seen: &mut Coverage) -> bool {
+        let frames = node.node.frames(&self.filter, self.cursor, limit);
+        let is_retained = frames.is_ok();
+        seen.compacted += usize::from(!is_retained);
+        self.send(frames.unwrap_or_else(|oldest| vec![WatchFrame::Compacted { oldest }]));
+        is_retained
+    }
+
+    fn send(&mut self, frames: Vec<WatchFrame>) {
+        for frame in frames {
+            if let WatchFrame::Events { revision, .. }
+            | WatchFrame::Progress { revision, .. }
+            | WatchFrame::SnapshotEnd { revision } = &frame
+            {
+                self.cursor = *revision;
+            }
+            self.sent.push_back(WatchItem::Frame(frame));
+        }
+    }
 }
 
 impl ReplicaRun {
     pub(super) fn new(users_max: Option<usize>) -> Self {
-        Self { replica: LoneReplica::new(users_max), users_max, watch: None, answers: VecDeque::new() }
+        Self { replica: LoneReplica::new(users_max), users_max, watch: None }
     }
 
     /// Follows the watch for a while, interrupts it or starts another one. Also looks users up, and
-    /// delays the answers.
+    /// delays requests and answers.
     pub(super) fn step(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2], seen: &mut Coverage) {
         if log.rng.u8(0..10) == 0 {
             self.watch = None;
         }
-        for _ in 0..log.rng.usize(0..12) {
+        for _ in 0..log.rng.usize(0..16) {
             self.follow(log, nodes, seen);
             if log.rng.u8(0..3) == 0 {
                 self.ask(log, seen);
             }
-            if log.rng.u8(0..3) == 0
-                && let Some(answer) = self.answers.pop_front()
-            {
-                self.replica.answered(answer);
-            }
-            self.check(log);
+            while log.rng.u8(0..4) > 0 && self.request(log, nodes, seen) {}
+            self.check(log, seen);
         }
     }
 
@@ -59,7 +80,7 @@ impl ReplicaRun {
         let end = log.state().revision();
         for turn in 0.. {
             assert!(turn < 10_000, "a replica does not get to {end}: {:?}", self.replica.revision());
-            if self.replica.revision() == Some(end) {
+            if self.replica.revision() == Some(end) && self.replica.holds_all() == self.users_max.is_none() {
                 return;
             }
             self.step(log, nodes, seen);
@@ -68,7 +89,7 @@ impl ReplicaRun {
 
     fn follow(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2], seen: &mut Coverage) {
         let Some(watch) = &mut self.watch else {
-            self.watch = Some(self.begin(log.rng.usize(0..2), nodes));
+            self.watch = self.begin(log, nodes);
             return;
         };
         let node = &nodes[watch.node];
@@ -77,36 +98,40 @@ impl ReplicaRun {
             return;
         }
         if watch.sent.is_empty() {
-            match node.node.frames(watch.cursor, log.rng.usize(1..5)) {
-                Ok(frames) => watch.sent.extend(frames),
-                Err(oldest) => {
-                    seen.compacted += 1;
-                    watch.sent.push_back(WatchFrame::Compacted { oldest });
-                }
-            }
+            watch.send_changes(node, log.rng.usize(1..5), seen);
         }
-        let Some(frame) = watch.sent.pop_front() else { return };
-        if let WatchFrame::Events { revision, .. }
-        | WatchFrame::Progress { revision, .. }
-        | WatchFrame::SnapshotEnd { revision } = &frame
-        {
-            watch.cursor = *revision;
-        }
-        if !self.replica.take(frame) {
+        if watch.sent.pop_front().is_some_and(|item| !self.replica.take(item)) {
             self.watch = None;
         }
     }
 
-    fn begin(&mut self, node: usize, nodes: &[LaggingNode; 2]) -> Watch {
+    /// Passes the next request to the node, which answers after its changes. Returns whether there
+    /// was one.
+    fn request(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2], seen: &mut Coverage) -> bool {
+        let Some(watch) = self.watch.as_mut().filter(|watch| watch.takes_requests) else { return false };
+        let (node, applied) = (&nodes[watch.node], nodes[watch.node].node.directory.revision());
+        if node.installed != watch.installed || applied < watch.cursor {
+            return false;
+        }
+        let Some(request) = self.replica.next_request() else { return false };
+        if let Some(answer) = node.node.take(&mut watch.filter, request, log.rng.usize(1..4)) {
+            while watch.cursor < applied && watch.send_changes(node, 4, seen) {}
+            watch.sent.push_back(WatchItem::Answer(answer));
+        }
+        true
+    }
+
+    fn begin(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2]) -> Option<Watch> {
+        let (node, takes_requests) = (log.rng.usize(0..2), log.rng.u8(0..8) > 0);
         let of = &nodes[node];
-        let from = self.replica.begin();
-        let (cursor, sent) = match from {
+        let (cursor, frames) = match self.replica.begin() {
             WatchFrom::After(revision) => (revision, Vec::new()),
-            WatchFrom::Snapshot => (0, of.node.snapshot(true)),
-            WatchFrom::Sessions => (0, of.node.snapshot(false)),
+            from => (0, of.node.snapshot(from == WatchFrom::Snapshot)),
         };
-        assert_eq!(from == WatchFrom::Snapshot, !sent.is_empty() && self.users_max.is_none());
-        Watch { node, installed: of.installed, cursor, sent: sent.into() }
+        let (installed, filter, sent) = (of.installed, of.node.filter(), VecDeque::new());
+        let mut watch = Watch { node, installed, takes_requests, filter, cursor, sent };
+        watch.send(frames);
+        self.replica.open(takes_requests, "gw-0").then_some(watch)
     }
 
     /// Looks up a random user like a push does, and asks a node if the user is not held.
@@ -117,15 +142,14 @@ impl ReplicaRun {
             Some(_) => seen.online += 1,
             None => {
                 seen.not_held += 1;
-                // The linearizable read of a node shows the end of the log.
-                self.answers.push_back(LoneNode::find(log.state(), &[Who::User(user.into())]));
+                self.replica.ask(user);
             }
         }
     }
 
     /// Checks that the replica shows the state at its revision, and that a partial one holds only
     /// the allowed number of users.
-    fn check(&self, log: &RandomLog) {
+    fn check(&self, log: &RandomLog, seen: &mut Coverage) {
         let Some(revision) = self.replica.revision() else { return };
         assert_eq!(*self.replica.drains(), log.drains(revision), "at {revision}");
         let mut held = 0;
@@ -144,7 +168,11 @@ impl ReplicaRun {
             assert_eq!(shown.value, log.connections(user, shown.revision), "{user} at {revision}");
         }
         match self.users_max {
-            None => assert_eq!(held, USERS.len(), "a full replica holds everybody"),
+            None if self.replica.holds_all() => assert_eq!(held, USERS.len(), "a full replica holds everybody"),
+            None => {
+                assert_eq!(held, 0, "a replica that loads knows no user for certain");
+                seen.loading += 1;
+            }
             Some(max) => {
                 let (users, connections) = self.replica.held();
                 assert!(users <= max as u64 && connections <= 5 * max, "{users} users, {connections} connections");

@@ -176,7 +176,7 @@ fn compare_replica(cluster: &Cluster, at: usize) {
     let seat = &cluster.gateways[at];
     let Some(probe) = seat.probe() else { return };
     let replica = probe.replica();
-    if !replica.is_loaded() {
+    if !replica.holds_all() {
         return;
     }
     let shown = seat.machine.look(|| (replica.scan(None, usize::MAX), replica.sessions()));

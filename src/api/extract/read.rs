@@ -1,5 +1,6 @@
 //! Freshness of reads: parameters, waiting for a fresh view, and headers of the answer.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use axum::http::{Uri, header};
@@ -106,6 +107,25 @@ impl Freshness {
         let staleness = view.staleness();
         self.refuse_stale(staleness)?;
         Ok((value, revision, RevisionHeaders { revision: Some(revision), staleness }))
+    }
+
+    /// Like [`Self::read_found`], for a read of all connections. `None` if the view does not hold
+    /// them, before the read or after it.
+    pub(crate) async fn read_whole<T>(
+        &self,
+        view: &dyn View,
+        look: impl Future<Output = Result<AtRevision<T>, FreshnessError>>,
+    ) -> Result<Option<(T, Revision, RevisionHeaders)>, Error> {
+        if !view.holds_all() {
+            return Ok(None);
+        }
+        let held_all = AtomicBool::new(false);
+        let look = async {
+            held_all.store(view.holds_all(), Ordering::Relaxed);
+            look.await
+        };
+        let found = self.read_found(view, look).await?;
+        Ok((held_all.into_inner() && view.holds_all()).then_some(found))
     }
 
     /// Waits until the view is fresh enough for these pushes, and tells them if it stays as it is.

@@ -67,10 +67,10 @@ async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) ->
     if let Some(topic) = query.text("topic") {
         return of_topic(&api, &fresh, &wanted, &caller.tenant.topic(topic)?).await;
     }
-    if !view.holds_all() {
+    let Some((page, revision, shows)) = fresh.read_whole(view, wanted.page(view, api.limits.page_scan_max)).await?
+    else {
         return api.pass_on(&uri, &fresh).await;
-    }
-    let (page, revision, shows) = fresh.read_found(view, wanted.page(view, api.limits.page_scan_max)).await?;
+    };
     let connections = page.found.iter().map(body_with_user).collect();
     let next_cursor = page.next.map(|next| next.to_string());
     Ok(shows.json(StatusCode::OK, &ConnectionList { connections, next_cursor, unknown: Vec::new(), revision }))

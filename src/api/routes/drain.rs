@@ -62,7 +62,7 @@ async fn begin(State(api): State<Api>, id: Segment, request: Request) -> Result<
     let shown = view.holds_all() && view.reach(revision, SHOWN_WITHIN).await.is_ok();
     let sessions = view.sessions().value;
     let live = sessions.iter().find(|(_, session, _)| session.gateway == gateway);
-    let connections = live.map(|(.., connections)| *connections).filter(|_| shown);
+    let connections = live.map(|(.., connections)| *connections).filter(|_| shown && view.holds_all());
     let answer = DrainAnswer { gateway: gateway.to_string(), live: live.is_some(), connections, plan, revision };
     Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
 }

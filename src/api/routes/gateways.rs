@@ -61,12 +61,14 @@ pub(crate) const ROUTES: &[Route] = &[
 async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let is_of_app = !wants_all_apps(&caller, &query)? && caller.tenant.is_named();
-    if !api.backend.view().holds_all() || (is_of_app && !api.holds_state()) {
+    if is_of_app && !api.holds_state() {
         return api.pass_on(&uri, &fresh).await;
     }
-    let look =
-        |view: &dyn View| if is_of_app { sessions_of(&api.state(), caller.tenant.app()) } else { view.sessions() };
-    let (sessions, revision, shows) = fresh.read(api.backend.view(), look).await?;
+    let view = api.backend.view();
+    let look = async { Ok(if is_of_app { sessions_of(&api.state(), caller.tenant.app()) } else { view.sessions() }) };
+    let Some((sessions, revision, shows)) = fresh.read_whole(view, look).await? else {
+        return api.pass_on(&uri, &fresh).await;
+    };
     let drains = api.backend.view().drains();
     let gateways = bodies(&sessions, &drains, &leases(&*api.backend).await);
     let absent = drains.keys().filter(|name| gateways.iter().all(|gateway| gateway.id != ***name));
@@ -82,10 +84,10 @@ async fn stats(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -
     if let Some(relayed) = relay(&api, &query, &uri).await? {
         return Ok(relayed);
     }
-    if !api.backend.view().holds_all() {
+    let view = api.backend.view();
+    let Some(((counts, sessions), revision, shows)) = fresh.read_whole(view, async { Ok(count(view)) }).await? else {
         return api.pass_on(&uri, &fresh).await;
-    }
-    let ((counts, sessions), revision, shows) = fresh.read(api.backend.view(), count).await?;
+    };
     // Checked after the read, which may have brought the first app.
     if is_of_app && (caller.tenant.app().is_some() || !api.backend.apps().is_empty()) {
         let Some(state) = api.backend.state() else { return api.pass_on(&uri, &fresh).await };

@@ -101,7 +101,11 @@ impl Deliveries {
     }
 
     async fn enter_each(&self, message: Arc<Message>, targets: Vec<ConnectionId>, resolved: Revision) -> PendingPush {
-        if self.replica.revision() < resolved {
+        let is_granted = |target: &ConnectionId| {
+            let grant = self.sockets.table.get(target.serial).and_then(|handle| handle.grant());
+            grant.is_some_and(|grant| grant.epoch == target.epoch)
+        };
+        if self.replica.revision() < resolved && !targets.iter().all(is_granted) {
             // If the replica is late, the table may know the target nevertheless: it has every
             // connection of this gateway from the request for its registration on.
             let within = Duration::from_millis(message.timeout_ms.into()).min(self.sockets.limits.reach);

@@ -203,9 +203,12 @@ pub(crate) async fn keep_telling(
             sleep(WINDOW).await;
             if swept.elapsed() >= SWEEP_EVERY {
                 following.sweep(|client| table.get(client).is_some());
+                let state = following.state();
+                replica.retain_pins(|user| state.users.contains_key(user));
                 swept = Instant::now();
             }
             for users in following.take_dirty().chunks(LOOKUP_BATCH) {
+                replica.pin(users);
                 tell(&following, &table, &replica, users).await;
             }
         }

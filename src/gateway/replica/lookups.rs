@@ -1,105 +1,89 @@
-//! Lookups of users that a partial replica does not hold, at a directory node.
+//! Lookups of users that a replica does not hold. The node answers them along the watch, so that an
+//! answer shows exactly what a full replica would.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::Arc;
 use std::time::Duration;
 
+use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, Session};
-use switchboard_peer::Directory;
-use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection};
+use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
 use switchboard_wire::peer::{Answer, Failure, FoundUser, FoundUsers, Who};
 use switchboard_wire::request::DirectoryRequest;
-use tokio::sync::Notify;
+use tokio::sync::oneshot;
+
+use super::Replica;
 
 /// Users in one request.
 const WHOM_MAX: usize = 256;
 
-/// Longest wait for an answer. An election fits into it.
-const WITHIN: Duration = Duration::from_secs(2);
+/// Time from the last confirmation of the replica until lookups give up. The change from a frozen
+/// node to another one fits into it.
+const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Answers that wait to enter the replica. Further ones still reach their askers, but the users are
-/// looked up again the next time.
-const ANSWERS_MAX: usize = 1024;
+/// Wait of a lookup after that time.
+const WAIT_MIN: Duration = Duration::from_millis(250);
 
-/// Sender of lookups. Collects the answers for the replica.
+/// Connections of each requested user.
+type Located = Vec<AtRevision<Vec<LocatedConnection>>>;
+
+/// Lookup that waits for the watch. The watch of an earlier release drops it.
 #[derive(Debug)]
-pub(super) struct UserLookups {
-    directory: Directory,
-    users_max: usize,
-    /// Answers that wait to enter the replica.
-    answers: Mutex<VecDeque<FoundUsers>>,
-    /// Notified of each new answer.
-    pub(super) answered: Notify,
+pub(super) struct Lookup {
+    pub(super) whom: Vec<Who>,
+    /// Gets `None` if the users have too many connections for one answer.
+    pub(super) asker: oneshot::Sender<Option<FoundUsers>>,
 }
 
-impl UserLookups {
-    pub(super) fn new(directory: Directory, users_max: usize) -> Self {
-        Self { directory, users_max, answers: Mutex::default(), answered: Notify::new() }
+/// Adds a lookup to a queue. Now and then this drops those whose askers have given up.
+pub(super) fn enqueue(queue: &mut VecDeque<Lookup>, lookup: Lookup) {
+    if queue.len() == queue.capacity() {
+        queue.retain(|lookup| !lookup.asker.is_closed());
+        queue.reserve(queue.len());
     }
+    queue.push_back(lookup);
+}
 
-    /// Number of users that the replica may hold.
-    pub(super) fn users_max(&self) -> usize {
-        self.users_max
-    }
-
-    /// Finds connections by linearizable reads. Returns one value for each entry of `whom`, in
-    /// order.
-    pub(super) async fn find(&self, whom: &[Who]) -> Result<Vec<AtRevision<Vec<LocatedConnection>>>, FreshnessError> {
+impl Replica {
+    /// Finds connections at a directory node. Returns one value for each entry of `whom`, in order.
+    pub(super) async fn find(&self, whom: &[Who]) -> Result<Located, FreshnessError> {
         let mut found = Vec::with_capacity(whom.len());
         for whom in whom.chunks(WHOM_MAX) {
-            let answer = match self.ask(whom).await {
-                // Together these users have more connections than fit into one answer.
+            match self.ask(whom).await {
                 Err(FreshnessError::TooMany) if whom.len() > 1 => {
                     for who in whom {
-                        found.extend(self.keep(self.ask(std::slice::from_ref(who)).await?));
+                        found.extend(self.ask(std::slice::from_ref(who)).await?);
                     }
-                    continue;
                 }
-                answer => answer?,
-            };
-            found.extend(self.keep(answer));
+                answer => found.extend(answer?),
+            }
         }
         Ok(found)
     }
 
-    async fn ask(&self, whom: &[Who]) -> Result<FoundUsers, FreshnessError> {
-        match self.directory.ask(DirectoryRequest::Find(whom.to_vec()), WITHIN).await {
-            Ok(Answer::Found(found)) if found.users.len() == whom.len() => Ok(found),
-            Err(Failure::Refused { .. }) => Err(FreshnessError::TooMany),
-            Ok(_) | Err(_) => Err(FreshnessError::NoQuorum),
-        }
-    }
-
-    /// Passes an answer on to the replica, and decodes it.
-    pub(super) fn keep(&self, answer: FoundUsers) -> Vec<AtRevision<Vec<LocatedConnection>>> {
-        let found = read(&answer);
-        let mut answers = self.answers();
-        if answers.len() < ANSWERS_MAX {
-            answers.push_back(answer);
-            self.answered.notify_one();
-        }
-        found
-    }
-
-    /// Takes the answers since the last call.
-    pub(super) fn take(&self) -> VecDeque<FoundUsers> {
-        std::mem::take(&mut *self.answers())
-    }
-
-    fn answers(&self) -> MutexGuard<'_, VecDeque<FoundUsers>> {
-        self.answers.lock().expect("no code panics while holding this lock")
+    async fn ask(&self, whom: &[Who]) -> Result<Located, FreshnessError> {
+        let (asker, answer) = oneshot::channel();
+        self.requests.look_up(Lookup { whom: whom.to_vec(), asker });
+        let deadline = Deadline::after(PATIENCE.saturating_sub(self.staleness().unwrap_or_default()).max(WAIT_MIN));
+        let found = match deadline.limit(answer).await.map_err(|_| self.obstacle())? {
+            Ok(found) => found.ok_or(FreshnessError::TooMany)?,
+            Err(_) => match self.directory.ask(DirectoryRequest::Find(whom.to_vec()), deadline.left()).await {
+                Ok(Answer::Found(found)) => found,
+                Err(Failure::Refused { .. }) => return Err(FreshnessError::TooMany),
+                Ok(_) | Err(_) => return Err(FreshnessError::NoQuorum),
+            },
+        };
+        if found.users.len() == whom.len() { Ok(locate(found)) } else { Err(FreshnessError::NoQuorum) }
     }
 }
 
-fn read(answer: &FoundUsers) -> Vec<AtRevision<Vec<LocatedConnection>>> {
-    let sessions: BTreeMap<Epoch, &Arc<Session>> =
-        answer.sessions.iter().map(|(epoch, session)| (*epoch, session)).collect();
-    let of_user = |user: &FoundUser| {
-        let found = user.connections.iter().filter_map(|(id, connection)| {
-            let session = Arc::clone(sessions.get(&id.epoch)?);
-            Some(LocatedConnection { id: *id, connection: Arc::clone(connection), session })
+fn locate(FoundUsers { revision, sessions, users }: FoundUsers) -> Located {
+    let sessions: BTreeMap<Epoch, Arc<Session>> = sessions.into_iter().collect();
+    let of_user = |user: FoundUser| {
+        let found = user.connections.into_iter().filter_map(|(id, connection)| {
+            Some(LocatedConnection { id, connection, session: Arc::clone(sessions.get(&id.epoch)?) })
         });
-        AtRevision { value: found.collect(), revision: answer.revision }
+        AtRevision { value: found.collect(), revision }
     };
-    answer.users.iter().map(of_user).collect()
+    users.into_iter().map(of_user).collect()
 }

@@ -1,16 +1,11 @@
 //! Users that a partial replica holds, and the order of their eviction.
 
-use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use papaya::HashMap;
-use switchboard_directory::Revision;
 use switchboard_runtime::chance::Hashing;
-
-/// Changes that are remembered, so that the replica can use an answer that is older than its state.
-/// These cover a second of the busiest cluster, in 2 MB.
-const CHANGES_MAX: usize = 65_536;
 
 /// Users in memory, for readers. Each lookup records its time.
 #[derive(Debug, Default)]
@@ -55,6 +50,10 @@ impl EvictionOrder {
         Self { users_max, order: BTreeSet::new() }
     }
 
+    pub(super) fn users(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.order.iter().map(|(_, user)| user)
+    }
+
     /// Adds a user. Returns the evicted users, whose last use is the longest ago.
     pub(super) fn add(&mut self, held: &CachedUsers, user: &Arc<str>) -> Vec<Arc<str>> {
         let used = held.uses.fetch_add(1, Ordering::Relaxed);
@@ -72,38 +71,6 @@ impl EvictionOrder {
             }
         }
         gone
-    }
-}
-
-/// Users of the latest changes. An answer that was read before such a change is outdated for its
-/// user.
-#[derive(Debug, Default)]
-pub(super) struct RecentChanges {
-    changes: VecDeque<(Revision, Arc<str>)>,
-    /// All changes after this revision are remembered.
-    floor: Revision,
-}
-
-impl RecentChanges {
-    /// Starts anew: only changes after this revision follow.
-    pub(super) fn begin(&mut self, revision: Revision) {
-        self.changes.clear();
-        self.floor = revision;
-    }
-
-    pub(super) fn note(&mut self, revision: Revision, user: &Arc<str>) {
-        if self.changes.len() == CHANGES_MAX
-            && let Some((dropped, _)) = self.changes.pop_front()
-        {
-            self.floor = dropped;
-        }
-        self.changes.push_back((revision, Arc::clone(user)));
-    }
-
-    /// Users who have changed after `revision`. `None` if not all of these changes are remembered.
-    pub(super) fn changed_after(&self, revision: Revision) -> Option<HashSet<&str>> {
-        let after = self.changes.partition_point(|(at, _)| *at <= revision);
-        (revision >= self.floor).then(|| self.changes.range(after..).map(|(_, user)| &**user).collect())
     }
 }
 
@@ -125,23 +92,5 @@ mod tests {
         assert_eq!(add("f"), "a");
         assert_eq!(add("g"), "e");
         assert_eq!(held.len(), 3);
-    }
-
-    #[test]
-    fn what_changed_lately_is_known_as_far_back_as_it_is_remembered() {
-        let mut recent = RecentChanges::default();
-        recent.begin(10);
-        let (a, b): (Arc<str>, Arc<str>) = ("a".into(), "b".into());
-        recent.note(12, &a);
-        recent.note(15, &b);
-        assert_eq!(recent.changed_after(15), Some(HashSet::new()));
-        assert_eq!(recent.changed_after(12), Some(HashSet::from(["b"])));
-        assert_eq!(recent.changed_after(10), Some(HashSet::from(["a", "b"])));
-        assert_eq!(recent.changed_after(9), None);
-        for revision in 20..20 + CHANGES_MAX as u64 {
-            recent.note(revision, &a);
-        }
-        assert_eq!(recent.changed_after(15), Some(HashSet::from(["a"])));
-        assert_eq!(recent.changed_after(14), None);
     }
 }

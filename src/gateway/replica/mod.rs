@@ -1,30 +1,30 @@
 //! Replica: a copy of the directory in the memory of a gateway, which follows a watch and knows its
 //! own age.
 //!
-//! *Modes.* A full replica holds all users. A partial one (`lru:N`) holds at most N users, the most
-//! recently looked up. It finds any other user by a linearizable read at a directory node, and
-//! keeps that user up to date by the same watch from then on. A user who is missing in a partial
-//! replica may be online; a user who is held without connections is offline. Both kinds hold all
-//! topics with the sessions that have subscribers, because there are few of them compared with
-//! connections.
+//! *Modes.* A full replica holds all users once it has loaded them. A partial one (`lru:N`) holds
+//! at most N users, the most recently looked up, and its node leaves most other changes out of the
+//! watch. Both kinds ask the node for a user that they do not hold, who may be online; a user who
+//! is held without connections is offline. Both hold all topics with the sessions that have
+//! subscribers, because there are few of them compared with connections.
 //!
 //! *Freshness.* A stamp is an increasing number from this process's clock. The gateway sends stamps
 //! along the watch. For each stamp, the node starts a linearizable read, sends all changes up to
 //! that read, and then echoes the stamp. So after the echo, reads show everything that was
 //! acknowledged anywhere before the stamp was taken.
 
-pub(super) mod follow;
+mod follow;
 mod health;
 mod lookups;
 mod lru;
 mod members;
+mod requests;
 mod routes;
 mod store;
+mod stream;
 #[cfg(any(test, feature = "testing"))]
 mod testing;
 #[cfg(test)]
 mod tests;
-mod user_connections;
 mod user_count;
 
 use std::sync::Arc;
@@ -37,11 +37,12 @@ use switchboard_deadline::Deadline;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-pub(super) use follow::{WatchNews, follow};
+pub(super) use follow::WatchNews;
 use health::ReplicaHealth;
-use lookups::UserLookups;
 pub(super) use members::MemberChange;
+use requests::PendingRequests;
 use store::{Store, Writer};
+pub(super) use stream::{Owner, follow};
 #[cfg(any(test, feature = "testing"))]
 pub use testing::LoneReplica;
 
@@ -76,8 +77,9 @@ pub struct Replica {
     echoed: watch::Sender<u64>,
     /// Notified when a reader needs a new stamp.
     wanted: Notify,
-    /// Lookups of users that a partial replica does not hold.
-    asked: Option<UserLookups>,
+    requests: PendingRequests,
+    /// Number of users that a partial replica may hold.
+    users_max: Option<usize>,
     pub(super) health: ReplicaHealth,
     directory: Directory,
     meters: GatewayMetrics,
@@ -85,9 +87,9 @@ pub struct Replica {
 
 impl Replica {
     pub(super) fn new(meters: GatewayMetrics, mode: ReplicaMode, directory: Directory) -> Self {
-        let asked = match mode {
+        let users_max = match mode {
             ReplicaMode::Full => None,
-            ReplicaMode::Lru(users) => Some(UserLookups::new(directory.clone(), users)),
+            ReplicaMode::Lru(users) => Some(users),
         };
         Self {
             store: ArcSwap::default(),
@@ -101,7 +103,8 @@ impl Replica {
             stamped: AtomicU64::new(0),
             echoed: watch::Sender::new(0),
             wanted: Notify::new(),
-            asked,
+            requests: PendingRequests::default(),
+            users_max,
             health: ReplicaHealth::default(),
             directory,
             meters,
@@ -131,7 +134,7 @@ impl Replica {
 
     /// Creates an empty state, to be filled before readers see it or shown at once.
     fn empty(&self) -> Writer {
-        Writer::new(self.asked.as_ref().map(UserLookups::users_max))
+        Writer::new(self.users_max)
     }
 
     /// Updates the gauges of the replica.
@@ -142,16 +145,23 @@ impl Replica {
         self.meters.cache_users(self.store.load().users_held());
     }
 
-    /// Whether the directory has this connection of this gateway. A partial replica may not know
-    /// connections of other gateways.
-    fn shows(&self, id: ConnectionId) -> bool {
-        self.store.load().connection(id).is_some_and(|at| at.value.is_some())
+    /// Makes the watch of a partial replica show the changes of these users, from the next lookup
+    /// of each one on.
+    pub(super) fn pin(&self, users: &[Arc<str>]) {
+        if self.users_max.is_some() {
+            self.requests.pin(users);
+        }
+    }
+
+    /// Ends [`Self::pin`] for the users that are no longer needed.
+    pub(super) fn retain_pins(&self, is_needed: impl Fn(&str) -> bool) {
+        self.requests.retain_pins(is_needed);
     }
 
     /// Waits until the replica no longer shows a connection. Returns `false` if that takes too
     /// long.
     pub(super) async fn is_forgotten(&self, id: ConnectionId, deadline: Deadline) -> bool {
-        while self.shows(id) {
+        while self.connection(id).await.map_or(true, |at| at.value.is_some()) {
             if deadline.has_passed() {
                 return false;
             }
@@ -196,7 +206,9 @@ impl Replica {
     /// Shows an empty directory.
     #[cfg(test)]
     pub(super) fn load_nothing(&self) {
-        self.show(&Arc::default());
+        let writer = self.empty();
+        writer.end_load();
+        self.show(&writer.store);
     }
 
     /// Shows a gateway with this session and this URL for clients.
@@ -206,7 +218,8 @@ impl Replica {
         let (gateway, nonce) = (gateway.into(), "n".into());
         let session = Session { gateway, nonce, attempt: 1, lease_ms: 3000, addresses };
         let mut writer = self.empty();
-        writer.load(vec![(epoch, Arc::new(session))], Vec::new(), Vec::new());
+        writer.load_sessions(vec![(epoch, Arc::new(session))], Vec::new());
+        writer.end_load();
         self.show(&writer.store);
     }
 
@@ -230,10 +243,11 @@ impl Replica {
 }
 
 impl Replica {
-    fn look(&self, store: &Store, user: &str) -> AtRevision<Vec<LocatedConnection>> {
-        let at = store.user(user).expect("a full replica holds everybody");
-        self.meters.looked_up(!at.value.is_empty());
-        at
+    /// Connections of a user, if the replica holds the user.
+    fn look(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
+        let found = self.store.load().user(user);
+        self.meters.looked_up(found.as_ref().is_some_and(|at| self.users_max.is_some() || !at.value.is_empty()));
+        found
     }
 }
 
@@ -243,21 +257,24 @@ impl View for Replica {
         users: &'a [&'a str],
     ) -> BoxFuture<'a, Result<Vec<AtRevision<Vec<LocatedConnection>>>, FreshnessError>> {
         Box::pin(async move {
-            let store = self.store.load_full();
-            let Some(asked) = &self.asked else {
-                return Ok(users.iter().map(|user| self.look(&store, user)).collect());
-            };
-            let mut found: Vec<_> = users.iter().map(|user| store.user(user)).collect();
+            let mut found: Vec<_> = users.iter().map(|user| self.look(user)).collect();
             let missing: Vec<usize> = (0..users.len()).filter(|at| found[*at].is_none()).collect();
-            found.iter().for_each(|found| self.meters.looked_up(found.is_some()));
-            let whom: Vec<Who> = missing.iter().map(|at| Who::User(users[*at].into())).collect();
-            if whom.is_empty() {
-                return Ok(found.into_iter().flatten().collect());
-            }
-            for (at, answer) in missing.into_iter().zip(Box::pin(asked.find(&whom)).await?) {
-                found[at] = Some(answer);
+            if !missing.is_empty() {
+                let whom: Vec<Who> = missing.iter().map(|at| Who::User(users[*at].into())).collect();
+                for (at, answer) in missing.into_iter().zip(Box::pin(self.find(&whom)).await?) {
+                    found[at] = Some(answer);
+                }
             }
             Ok(found.into_iter().map(|found| found.expect("all that were missing were asked for")).collect())
+        })
+    }
+
+    fn user<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>> {
+        Box::pin(async move {
+            match self.look(user) {
+                Some(found) => Ok(found),
+                None => Box::pin(self.find(&[Who::User(user.into())])).await?.pop().ok_or(FreshnessError::NoQuorum),
+            }
         })
     }
 
@@ -267,22 +284,18 @@ impl View for Replica {
     ) -> BoxFuture<'_, Result<AtRevision<Option<LocatedConnection>>, FreshnessError>> {
         Box::pin(async move {
             let found = self.store.load().connection(id);
-            let held = found.as_ref().is_some_and(|at| self.asked.is_some() || at.value.is_some());
-            self.meters.looked_up(held);
-            match (found, &self.asked) {
-                (Some(at), _) => Ok(at),
-                (None, Some(asked)) => {
-                    let answers = Box::pin(asked.find(&[Who::Holder(id)])).await?;
-                    let AtRevision { value, revision } = answers.into_iter().next().ok_or(FreshnessError::NoQuorum)?;
-                    Ok(AtRevision { value: value.into_iter().find(|found| found.id == id), revision })
-                }
-                (None, None) => Ok(AtRevision { value: None, revision: self.revision() }),
+            self.meters.looked_up(found.as_ref().is_some_and(|at| self.users_max.is_some() || at.value.is_some()));
+            if let Some(found) = found {
+                return Ok(found);
             }
+            let found = Box::pin(self.find(&[Who::Holder(id)])).await?.pop();
+            let AtRevision { value, revision } = found.ok_or(FreshnessError::NoQuorum)?;
+            Ok(AtRevision { value: value.into_iter().find(|found| found.id == id), revision })
         })
     }
 
     fn holds_all(&self) -> bool {
-        self.asked.is_none()
+        self.store.load().is_whole()
     }
 
     fn scan(&self, after: Option<ConnectionId>, limit: usize) -> AtRevision<Vec<LocatedConnection>> {
@@ -347,6 +360,9 @@ impl View for Replica {
         Box::pin(async move {
             if self.revision() >= revision {
                 return Ok(());
+            }
+            if self.users_max.is_some() {
+                self.requests.reach(revision);
             }
             let mut shown = self.revisions.subscribe();
             match Deadline::after(within).limit(shown.wait_for(|shown| *shown >= revision)).await {

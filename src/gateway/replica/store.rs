@@ -1,54 +1,42 @@
-//! State of a replica. All threads read it, mostly without locks; one task writes it.
+//! State of a replica, in the packed form of the directory. All threads read it; one task writes
+//! it, and holds its lock for one revision or one page at a time.
 //!
-//! *Consistent reads.* The writer makes `version` odd during a change, and even again afterwards. A
-//! reader that sees the same even version before and after its read has read exactly one revision.
-//! A reader that meets the writer too often waits for the lock of `order`, at most for one
-//! revision: the writer holds that lock while the version is odd.
-//!
-//! *Ended sessions.* Removing a session from `sessions` hides its connections from all reads at
-//! once. Their memory is reclaimed later, in slices, which no reader notices.
+//! Removing a session from `sessions` hides its connections from all reads at once. Their memory is
+//! reclaimed later, in slices, which no reader notices.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::sync::atomic::{AtomicU64, Ordering, fence};
-use std::sync::{Arc, RwLock};
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use arc_swap::ArcSwap;
-use papaya::HashMap;
-use switchboard_directory::{Connection, ConnectionId, DrainMark, Epoch, Event, Revision, Session};
+use switchboard_directory::{Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Revision, Session};
 use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, LocatedConnection};
-use switchboard_runtime::chance::Hashing;
 
 use super::lru::{CachedUsers, EvictionOrder};
 use super::members::MemberWriter;
 use super::routes::{SessionTopics, TopicSessions};
-use super::user_connections::UserConnections;
 use super::user_count::UserCount;
-
-/// Attempts of a reader to find the writer idle. After that the reader waits for the writer.
-const TRIES: usize = 64;
 
 /// State for readers.
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    sessions: HashMap<Epoch, Arc<SessionEntry>, Hashing>,
-    connections: HashMap<ConnectionId, Arc<Connection>, Hashing>,
-    users: HashMap<Arc<str>, UserConnections, Hashing>,
-    order: RwLock<BTreeSet<ConnectionId>>,
+    state: RwLock<State>,
+    /// Topics and the revision change under the lock of `state`, and can be read without it.
     topics: TopicSessions,
     revision: AtomicU64,
-    version: AtomicU64,
-    live: AtomicU64,
-    users_live: AtomicU64,
     drains: ArcSwap<BTreeMap<Arc<str>, DrainMark>>,
+    /// Whether all connections are loaded.
+    is_whole: AtomicBool,
     /// Users that a partial replica holds. `None` for a full replica.
     held: Option<CachedUsers>,
 }
 
-/// Live session, with the number of its connections.
-#[derive(Debug)]
-struct SessionEntry {
-    session: Arc<Session>,
-    connections: AtomicU64,
+#[derive(Debug, Default)]
+struct State {
+    /// Live sessions, each with the number of its connections.
+    sessions: BTreeMap<Epoch, (Arc<Session>, u64)>,
+    connections: ConnectionMap,
+    census: UserCount,
 }
 
 impl Store {
@@ -56,62 +44,48 @@ impl Store {
         self.revision.load(Ordering::Acquire)
     }
 
-    /// Connections of a user. `None` if the replica does not hold the user.
-    pub(super) fn user(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
-        let at = self.exact(|store| {
-            if store.held.as_ref().is_some_and(|held| !held.uses(user)) {
-                return None;
-            }
-            let users = store.users.pin();
-            let mut found: Vec<LocatedConnection> = users.get(user).map_or_else(Vec::new, |held| {
-                held.iter().filter_map(|(id, connection)| store.found(id, connection)).collect()
-            });
-            found.sort_unstable_by_key(|found| (found.connection.granted, found.id));
-            Some(found)
-        });
-        at.value.map(|value| AtRevision { value, revision: at.revision })
+    pub(super) fn is_whole(&self) -> bool {
+        self.is_whole.load(Ordering::Acquire)
     }
 
-    /// Connection with this id. The outer `None` means that a partial replica does not know whether
-    /// it exists.
+    /// Connections of a user. `None` if the replica does not hold the user.
+    pub(super) fn user(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
+        let state = self.state();
+        if !self.held.as_ref().map_or_else(|| self.is_whole(), |held| held.uses(user)) {
+            return None;
+        }
+        let mut value = state.connections.of_user(user, |id, connection| state.locate(id, connection));
+        value.sort_unstable_by_key(|found| (found.connection.granted, found.id));
+        Some(self.now(value))
+    }
+
+    /// Connection with this id. The outer `None` means that the replica does not know whether it
+    /// exists.
     pub(super) fn connection(&self, id: ConnectionId) -> Option<AtRevision<Option<LocatedConnection>>> {
-        let at = self.exact(|store| {
-            let connections = store.connections.pin();
-            let connection = connections.get(&id);
-            if let (Some(held), Some(connection)) = (&store.held, connection) {
-                held.uses(&connection.user);
-            }
-            (connection.is_some() || store.held.is_none())
-                .then(|| connection.and_then(|connection| store.found(id, connection)))
-        });
-        at.value.map(|value| AtRevision { value, revision: at.revision })
+        let state = self.state();
+        let Some(connection) = state.connections.get(id) else { return self.is_whole().then(|| self.now(None)) };
+        if let Some(held) = &self.held {
+            held.uses(&connection.user);
+        }
+        Some(self.now(state.locate(id, connection)))
     }
 
     /// Number of users in memory. A partial replica also holds users who are offline.
     pub(super) fn users_held(&self) -> u64 {
-        self.held.as_ref().map_or_else(|| self.users_live.load(Ordering::Relaxed), |held| held.len() as u64)
+        self.held.as_ref().map_or_else(|| self.state().census.users(), |held| held.len() as u64)
     }
 
     pub(super) fn scan(&self, after: Option<ConnectionId>, limit: usize) -> AtRevision<Vec<LocatedConnection>> {
-        let order = self.order.read().expect("no code panics while holding this lock");
-        let connections = self.connections.pin();
-        let from = after.map_or(std::ops::Bound::Unbounded, std::ops::Bound::Excluded);
-        let live = order
-            .range((from, std::ops::Bound::Unbounded))
-            .filter_map(|id| connections.get(id).and_then(|connection| self.found(*id, connection)));
-        AtRevision { value: live.take(limit).collect(), revision: self.revision() }
+        let state = self.state();
+        let live = state.sessions.range(after.map_or(0, |id| id.epoch)..).flat_map(|(epoch, _)| {
+            state.connections.scan(*epoch, after.filter(|id| id.epoch == *epoch).map(|id| id.serial))
+        });
+        self.now(live.filter_map(|(id, connection)| state.locate(id, connection)).take(limit).collect())
     }
 
     pub(super) fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
-        self.exact(|store| {
-            let sessions = store.sessions.pin();
-            let mut all: Vec<_> = sessions
-                .iter()
-                .map(|(epoch, held)| (*epoch, Arc::clone(&held.session), held.connections.load(Ordering::Relaxed)))
-                .collect();
-            all.sort_unstable_by_key(|(epoch, ..)| *epoch);
-            all
-        })
+        let state = self.state();
+        self.now(state.sessions.iter().map(|(epoch, (session, count))| (*epoch, Arc::clone(session), *count)).collect())
     }
 
     /// Gateways that are drained.
@@ -121,49 +95,64 @@ impl Store {
 
     /// Live sessions with subscribers of a topic.
     pub(super) fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {
-        self.exact(|store| {
-            let sessions = store.sessions.pin();
-            let of_topic = store.topics.sessions(topic);
-            of_topic.iter().filter_map(|epoch| Some((*epoch, Arc::clone(&sessions.get(epoch)?.session)))).collect()
-        })
+        let state = self.state();
+        let live = |epoch: &Epoch| Some((*epoch, Arc::clone(&state.sessions.get(epoch)?.0)));
+        self.now(self.topics.sessions(topic).iter().filter_map(live).collect())
     }
 
     /// Topics with this prefix and with subscribers. Changes during the call may or may not show.
     pub(super) fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
-        self.topics.names(prefix, |epoch| self.is_live(epoch))
+        let live: Vec<Epoch> = self.state().sessions.keys().copied().collect();
+        self.topics.names(prefix, |epoch| live.binary_search(&epoch).is_ok())
     }
 
     pub(super) fn counts(&self) -> AtRevision<ConnectionCounts> {
-        self.exact(|store| ConnectionCounts {
-            connections: store.live.load(Ordering::Relaxed),
-            users: store.users_live.load(Ordering::Relaxed),
-        })
+        let state = self.state();
+        let connections = state.sessions.values().map(|(_, count)| count).sum();
+        self.now(ConnectionCounts { connections, users: state.census.users() })
     }
 
-    fn found(&self, id: ConnectionId, connection: &Arc<Connection>) -> Option<LocatedConnection> {
-        let sessions = self.sessions.pin();
-        let held = sessions.get(&id.epoch)?;
-        Some(LocatedConnection { id, connection: Arc::clone(connection), session: Arc::clone(&held.session) })
+    /// Adds the revision to a value. The caller still holds the lock under which it read the value.
+    fn now<T>(&self, value: T) -> AtRevision<T> {
+        AtRevision { value, revision: self.revision() }
     }
 
-    fn exact<T>(&self, read: impl Fn(&Self) -> T) -> AtRevision<T> {
-        for _ in 0..TRIES {
-            let before = self.version.load(Ordering::Acquire);
-            if before.is_multiple_of(2) {
-                let at = AtRevision { value: read(self), revision: self.revision.load(Ordering::Relaxed) };
-                fence(Ordering::Acquire);
-                if self.version.load(Ordering::Relaxed) == before {
-                    return at;
-                }
-            }
-            std::hint::spin_loop();
+    fn state(&self) -> RwLockReadGuard<'_, State> {
+        self.state.read().expect("no code panics while holding this lock")
+    }
+}
+
+impl State {
+    fn locate(&self, id: ConnectionId, connection: Connection) -> Option<LocatedConnection> {
+        let session = Arc::clone(&self.sessions.get(&id.epoch)?.0);
+        Some(LocatedConnection { id, connection: Arc::new(connection), session })
+    }
+
+    /// Adds a connection of a live session, or replaces its data.
+    fn put(&mut self, id: ConnectionId, connection: &Connection) {
+        let before = self.sessions_of(&connection.user);
+        let Some((_, count)) = self.sessions.get_mut(&id.epoch) else { return };
+        *count += u64::from(self.connections.put(id, connection));
+        if let Err(place) = before.binary_search(&id.epoch) {
+            self.census.moved(&before, &[&before[..place], &[id.epoch], &before[place..]].concat());
         }
-        let _no_writer = self.order.read().expect("no code panics while holding this lock");
-        AtRevision { value: read(self), revision: self.revision() }
     }
 
-    fn is_live(&self, epoch: Epoch) -> bool {
-        self.sessions.pin().contains_key(&epoch)
+    fn remove(&mut self, id: ConnectionId) {
+        let Some(connection) = self.connections.remove(id) else { return };
+        let Some((_, count)) = self.sessions.get_mut(&id.epoch) else { return };
+        *count -= 1;
+        let after = self.sessions_of(&connection.user);
+        if let Err(place) = after.binary_search(&id.epoch) {
+            self.census.moved(&[&after[..place], &[id.epoch], &after[place..]].concat(), &after);
+        }
+    }
+
+    /// Live sessions that hold connections of a user, in order.
+    fn sessions_of(&self, user: &str) -> Vec<Epoch> {
+        let mut epochs = self.connections.epochs_of(user);
+        epochs.retain(|epoch| self.sessions.contains_key(epoch));
+        epochs
     }
 }
 
@@ -173,7 +162,8 @@ pub(super) struct Writer {
     pub(super) store: Arc<Store>,
     /// Eviction order of a partial replica.
     ages: Option<EvictionOrder>,
-    census: UserCount,
+    /// Connection up to which a full replica has loaded its pages.
+    pub(super) loaded_to: Option<ConnectionId>,
     routes: SessionTopics,
     pub(super) presence: MemberWriter,
     /// Ended sessions with connections or topics that are still in memory.
@@ -183,56 +173,58 @@ pub(super) struct Writer {
 impl Writer {
     /// Creates an empty state for all users, or for at most `users_max`.
     pub(super) fn new(users_max: Option<usize>) -> Self {
-        let store = Store { held: users_max.map(|_| CachedUsers::default()), ..Store::default() };
-        let ages = users_max.map(EvictionOrder::new);
         Self {
-            store: Arc::new(store),
-            ages,
-            census: UserCount::default(),
+            store: Arc::new(Store { held: users_max.map(|_| CachedUsers::default()), ..Store::default() }),
+            ages: users_max.map(EvictionOrder::new),
+            loaded_to: None,
             routes: SessionTopics::default(),
             presence: MemberWriter::default(),
             dead: VecDeque::new(),
         }
     }
 
-    /// Holds a user from now on. The user has these connections at the present revision.
-    pub(super) fn hold(&mut self, user: &Arc<str>, connections: &[(ConnectionId, Arc<Connection>)]) {
-        self.change(|writer, order| {
-            let store = Arc::clone(&writer.store);
-            let (Some(held), Some(ages)) = (&store.held, &mut writer.ages) else { return };
+    /// Holds a user who has these connections at the present revision. Returns the evicted users,
+    /// or this one if it was held already.
+    pub(super) fn hold(&mut self, user: &Arc<str>, connections: &[(ConnectionId, Arc<Connection>)]) -> Vec<Arc<str>> {
+        self.change(|writer, state| {
+            let (Some(held), Some(ages)) = (&writer.store.held, &mut writer.ages) else { return Vec::new() };
             if held.contains(user) {
-                return;
+                return vec![Arc::clone(user)];
             }
-            let gone = ages.add(held, user);
-            for (id, connection) in connections.iter().filter(|(id, _)| store.is_live(id.epoch)) {
-                writer.put(order, *id, Arc::clone(connection));
+            connections.iter().for_each(|(id, connection)| state.put(*id, connection));
+            let evicted = ages.add(held, user);
+            for user in &evicted {
+                state.connections.of_user(user, |id, _| Some(id)).into_iter().for_each(|id| state.remove(id));
             }
-            for user in gone {
-                writer.forget(order, &user);
-            }
-        });
+            evicted
+        })
     }
 
-    /// Adds a part of a snapshot, before readers see the state.
-    pub(super) fn load(
-        &mut self,
-        sessions: Vec<(Epoch, Arc<Session>)>,
-        drains: Vec<(Arc<str>, DrainMark)>,
-        connections: Vec<(ConnectionId, Arc<Connection>)>,
-    ) {
-        self.change(|writer, order| {
-            for (epoch, session) in sessions {
-                writer.open(epoch, session);
-            }
-            for (gateway, mark) in drains {
-                writer.set_drain(gateway, Some(mark));
-            }
-            for (id, connection) in connections {
-                if writer.wants(&connection.user) {
-                    writer.put(order, id, connection);
-                }
-            }
+    /// Users that a partial replica holds.
+    pub(super) fn held(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.ages.iter().flat_map(EvictionOrder::users)
+    }
+
+    /// Adds the sessions and drains of a snapshot, before readers see the state.
+    pub(super) fn load_sessions(&mut self, sessions: Vec<(Epoch, Arc<Session>)>, drains: Vec<(Arc<str>, DrainMark)>) {
+        self.change(|_, state| {
+            state.sessions.extend(sessions.into_iter().map(|(epoch, session)| (epoch, (session, 0))));
         });
+        for (gateway, mark) in drains {
+            self.set_drain(gateway, Some(mark));
+        }
+    }
+
+    /// Adds the next connections, as they are at the present revision. Changes may have brought
+    /// some of them before.
+    pub(super) fn load_connections(&mut self, connections: &[(ConnectionId, Arc<Connection>)]) {
+        self.change(|_, state| connections.iter().for_each(|(id, connection)| state.put(*id, connection)));
+        self.loaded_to = self.loaded_to.max(connections.last().map(|(id, _)| *id));
+    }
+
+    /// Records that all connections are loaded.
+    pub(super) fn end_load(&self) {
+        self.store.is_whole.store(true, Ordering::Release);
     }
 
     /// Adds topics of a snapshot, before readers see the state.
@@ -256,23 +248,11 @@ impl Writer {
         }
     }
 
-    fn wants(&self, user: &str) -> bool {
-        self.store.held.as_ref().is_none_or(|held| held.contains(user))
-    }
-
-    /// Removes a user and all of the user's connections from memory.
-    fn forget(&mut self, order: &mut BTreeSet<ConnectionId>, user: &Arc<str>) {
-        let of_user = self.store.users.pin().get(user).cloned();
-        for (id, _) in of_user.iter().flat_map(UserConnections::iter) {
-            self.remove(order, id, user);
-        }
-    }
-
     /// Applies all changes of one revision.
     pub(super) fn apply(&mut self, revision: Revision, events: Vec<Event>) {
-        self.change(|writer, order| {
+        self.change(|writer, state| {
             for event in events {
-                writer.apply_one(order, event);
+                writer.apply_one(state, event);
             }
             writer.store.revision.store(revision, Ordering::Release);
         });
@@ -292,57 +272,41 @@ impl Writer {
     /// Frees at most `limit` connections and `limit` topics of an ended session.
     pub(super) fn reclaim(&mut self, limit: usize) {
         let Some(&epoch) = self.dead.front() else { return };
-        let range = ConnectionId { epoch, serial: 0 }..=ConnectionId { epoch, serial: u64::MAX };
-        let slice: Vec<ConnectionId> = {
-            let mut order = self.store.order.write().expect("no code panics while holding this lock");
-            let slice: Vec<_> = order.range(range).take(limit).copied().collect();
-            for id in &slice {
-                order.remove(id);
-            }
-            slice
-        };
-        let connections = self.store.connections.pin();
-        for id in &slice {
-            if let Some(connection) = connections.remove(id) {
-                self.set_user(&connection.user, |held| held.without(*id));
-            }
-        }
+        let freed = self.change(|_, state| {
+            let slice: Vec<ConnectionId> = state.connections.scan(epoch, None).take(limit).map(|(id, _)| id).collect();
+            slice.into_iter().filter_map(|id| state.connections.remove(id)).count()
+        });
         let topics_left = self.routes.reclaim(&self.store.topics, epoch, limit);
-        if slice.len() < limit && !topics_left {
+        if freed < limit && !topics_left {
             self.dead.pop_front();
         }
     }
 
-    fn change(&mut self, change: impl FnOnce(&mut Self, &mut BTreeSet<ConnectionId>)) {
+    fn change<T>(&mut self, change: impl FnOnce(&mut Self, &mut State) -> T) -> T {
         let store = Arc::clone(&self.store);
-        let mut order = store.order.write().expect("no code panics while holding this lock");
-        let version = store.version.load(Ordering::Relaxed);
-        store.version.store(version + 1, Ordering::Relaxed);
-        fence(Ordering::Release);
-        change(self, &mut order);
-        store.users_live.store(self.census.users(), Ordering::Relaxed);
-        store.version.store(version + 2, Ordering::Release);
+        let mut state = store.state.write().expect("no code panics while holding this lock");
+        change(self, &mut state)
     }
 
-    fn apply_one(&mut self, order: &mut BTreeSet<ConnectionId>, event: Event) {
-        if event.user().is_some_and(|user| !self.wants(user)) {
+    fn apply_one(&mut self, state: &mut State, event: Event) {
+        if event.user().zip(self.store.held.as_ref()).is_some_and(|(user, held)| !held.contains(user)) {
             return;
         }
         match event {
-            Event::SessionOpened { epoch, session } => self.open(epoch, session),
-            Event::SessionEnded { epoch, gateway, .. } => self.end(epoch, &gateway),
-            Event::Opened { id, connection, .. } => self.put(order, id, connection),
-            Event::Closed { id, user, .. } => self.remove(order, id, &user),
-            Event::MetaChanged { id, meta, version, .. } => self.set_meta(id, &meta, version),
+            Event::SessionOpened { epoch, session } => drop(state.sessions.insert(epoch, (session, 0))),
+            Event::SessionEnded { epoch, gateway, .. } => self.end(state, epoch, gateway),
+            Event::Opened { id, connection, .. } => state.put(id, &connection),
+            Event::Closed { id, .. } => state.remove(id),
+            Event::MetaChanged { id, meta, version, .. } => {
+                if let Some(former) = state.connections.get(id) {
+                    state.put(id, &Connection { meta: Some(meta), meta_version: version, ..former });
+                }
+            }
             Event::Drained { gateway, mark, .. } => self.set_drain(gateway, mark),
             Event::TopicJoined { topic, epoch, .. } => self.join(&topic, epoch),
             Event::TopicLeft { topic, epoch, .. } => self.leave(&topic, epoch),
             Event::ReleaseAsked { .. } => {}
         }
-    }
-
-    fn open(&mut self, epoch: Epoch, session: Arc<Session>) {
-        self.store.sessions.pin().insert(epoch, Arc::new(SessionEntry { session, connections: AtomicU64::new(0) }));
     }
 
     fn set_drain(&self, gateway: Arc<str>, mark: Option<DrainMark>) {
@@ -354,66 +318,13 @@ impl Writer {
         self.store.drains.store(Arc::new(drains));
     }
 
-    fn end(&mut self, epoch: Epoch, gateway: &Arc<str>) {
-        if self.store.drains.load().get(gateway).is_some_and(|mark| mark.session == Some(epoch)) {
-            self.set_drain(Arc::clone(gateway), None);
+    fn end(&mut self, state: &mut State, epoch: Epoch, gateway: Arc<str>) {
+        if self.store.drains.load().get(&gateway).is_some_and(|mark| mark.session == Some(epoch)) {
+            self.set_drain(gateway, None);
         }
-        if let Some(held) = self.store.sessions.pin().remove(&epoch) {
-            self.store.live.fetch_sub(held.connections.load(Ordering::Relaxed), Ordering::Relaxed);
-            self.census.ended(epoch);
+        if state.sessions.remove(&epoch).is_some() {
+            state.census.ended(epoch);
             self.dead.push_back(epoch);
         }
-    }
-
-    fn put(&mut self, order: &mut BTreeSet<ConnectionId>, id: ConnectionId, connection: Arc<Connection>) {
-        let before = self.sessions_of(&connection.user);
-        let user = Arc::clone(&connection.user);
-        self.set_user(&user, |held| held.with(id, Arc::clone(&connection)));
-        self.store.connections.pin().insert(id, connection);
-        if order.insert(id)
-            && let Some(held) = self.store.sessions.pin().get(&id.epoch)
-        {
-            held.connections.fetch_add(1, Ordering::Relaxed);
-            self.store.live.fetch_add(1, Ordering::Relaxed);
-        }
-        self.census.moved(&before, &self.sessions_of(&user));
-    }
-
-    fn remove(&mut self, order: &mut BTreeSet<ConnectionId>, id: ConnectionId, user: &Arc<str>) {
-        let before = self.sessions_of(user);
-        self.set_user(user, |held| held.without(id));
-        self.store.connections.pin().remove(&id);
-        if order.remove(&id)
-            && let Some(held) = self.store.sessions.pin().get(&id.epoch)
-        {
-            held.connections.fetch_sub(1, Ordering::Relaxed);
-            self.store.live.fetch_sub(1, Ordering::Relaxed);
-        }
-        self.census.moved(&before, &self.sessions_of(user));
-    }
-
-    fn set_meta(&mut self, id: ConnectionId, meta: &Arc<str>, version: u32) {
-        let connections = self.store.connections.pin();
-        let Some(old) = connections.get(&id) else { return };
-        let new = Arc::new(Connection { meta: Some(Arc::clone(meta)), meta_version: version, ..(**old).clone() });
-        self.set_user(&new.user, |held| held.with(id, Arc::clone(&new)));
-        connections.insert(id, new);
-    }
-
-    fn set_user(&self, user: &Arc<str>, change: impl FnOnce(&UserConnections) -> UserConnections) {
-        let users = self.store.users.pin();
-        let held = change(users.get(user).unwrap_or(&UserConnections::default()));
-        if held.is_empty() {
-            users.remove(user);
-        } else {
-            users.insert(Arc::clone(user), held);
-        }
-    }
-
-    /// Live sessions that hold connections of a user, sorted, without duplicates.
-    fn sessions_of(&self, user: &str) -> Vec<Epoch> {
-        let users = self.store.users.pin();
-        let Some(held) = users.get(user) else { return Vec::new() };
-        held.epochs().filter(|epoch| self.store.is_live(*epoch)).collect()
     }
 }

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use switchboard_directory::{Connection, ConnectionId, Epoch, Revision};
-use switchboard_peer::{self as client, Directory};
+use switchboard_peer::WatchItem;
 use switchboard_push::view::{AtRevision, Drains, View};
-use switchboard_wire::peer::{FoundUsers, WatchFrame, WatchFrom};
+use switchboard_wire::peer::{WatchFrom, Who};
+use switchboard_wire::watch::WatchRequest;
+use tokio::sync::oneshot;
 
 use super::Replica;
 use super::follow::WatchFollower;
+use super::lookups::Lookup;
 use crate::settings::ReplicaMode;
 
 /// Replica without a watch.
@@ -21,8 +24,7 @@ impl LoneReplica {
     /// Creates a replica for all users, or for at most `users_max`.
     pub fn new(users_max: Option<usize>) -> Self {
         let replica = Arc::new(Replica::alone(users_max.map_or(ReplicaMode::Full, ReplicaMode::Lru)));
-        let nobody = client::Settings { cluster: "test".into(), name: "a test".into(), nodes: Vec::new() };
-        Self { follower: WatchFollower::new(Arc::clone(&replica), Directory::new(nobody)), replica }
+        Self { follower: WatchFollower::new(Arc::clone(&replica)), replica }
     }
 
     /// Position at which the next watch begins.
@@ -30,19 +32,36 @@ impl LoneReplica {
         self.follower.begin()
     }
 
+    /// Starts a watch at a node of this release or an earlier one. Returns `false` if the watch
+    /// can't go on.
+    pub fn open(&mut self, takes_requests: bool, gateway: &str) -> bool {
+        let goes_on = self.follower.open(takes_requests).is_ok();
+        self.follower.filter(Some(gateway.into()));
+        goes_on
+    }
+
     /// Applies a frame. Returns `false` if the watch can't go on.
-    pub fn take(&mut self, frame: WatchFrame) -> bool {
-        let goes_on = self.follower.take(frame).is_ok();
+    pub fn take(&mut self, item: WatchItem) -> bool {
+        let goes_on = self.follower.take(item).is_ok();
         self.follower.reclaim(2);
         goes_on
     }
 
-    /// Delivers the answer of a directory node to a lookup.
-    pub fn answered(&mut self, answer: FoundUsers) {
-        if let Some(asked) = &self.replica.asked {
-            asked.keep(answer);
-        }
-        self.follower.take_answers();
+    /// Asks for a user who is not held.
+    pub fn ask(&mut self, user: &str) {
+        let (asker, _answer) = oneshot::channel();
+        self.replica.requests.look_up(Lookup { whom: vec![Who::User(user.into())], asker });
+        self.follower.collect();
+    }
+
+    /// Next request for the node.
+    pub fn next_request(&mut self) -> Option<WatchRequest> {
+        self.follower.outgoing.pop_front()
+    }
+
+    /// Whether all connections are loaded.
+    pub fn holds_all(&self) -> bool {
+        self.replica.holds_all()
     }
 
     /// Revision that is shown; `None` before the first snapshot.

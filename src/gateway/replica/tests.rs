@@ -7,7 +7,7 @@ use switchboard_directory::{
     Batch, Command, ConnectionId, Directory, Entry, Event, GatewayAddresses, Op, OpenSession, Policy, Reason, Register,
     Revision,
 };
-use switchboard_peer as client;
+use switchboard_peer::WatchItem;
 use switchboard_push::view::{FreshnessError, View};
 use switchboard_wire::peer::{WatchFrame, WatchFrom};
 
@@ -132,14 +132,20 @@ impl RandomDirectory {
 
 fn replica() -> (Arc<Replica>, WatchFollower) {
     let replica = Arc::new(Replica::alone(ReplicaMode::Full));
-    let directory =
-        client::Directory::new(client::Settings { cluster: "test".into(), name: "a test".into(), nodes: Vec::new() });
-    (Arc::clone(&replica), WatchFollower::new(replica, directory))
+    let mut follower = WatchFollower::new(Arc::clone(&replica));
+    meet_earlier_release(&mut follower);
+    (replica, follower)
+}
+
+/// Makes the follower ask for a whole snapshot. The agreement tests load pages.
+fn meet_earlier_release(follower: &mut WatchFollower) {
+    assert_eq!(follower.begin(), WatchFrom::Sessions);
+    assert_eq!(follower.open(false), Err(WatchEnd::NoPages));
 }
 
 fn take_all(follower: &mut WatchFollower, frames: Vec<WatchFrame>) {
     for frame in frames {
-        follower.take(frame).unwrap();
+        follower.take(WatchItem::Frame(frame)).unwrap();
     }
 }
 
@@ -156,7 +162,7 @@ fn a_replica_shows_what_the_directory_shows_at_every_revision() {
         world.check(&replica, "after the snapshot");
         for step in 0..120 {
             let frame = world.step();
-            follower.take(frame).unwrap();
+            follower.take(WatchItem::Frame(frame)).unwrap();
             if world.rng.bool() {
                 follower.reclaim(2);
             }
@@ -176,7 +182,8 @@ fn a_new_snapshot_replaces_what_is_shown_only_when_it_is_complete_and_not_older(
     let missed: Vec<WatchFrame> = (0..20).map(|_| world.step()).collect();
     let (replica, mut follower) = replica();
     take_all(&mut follower, world.snapshot());
-    assert_eq!(follower.take(WatchFrame::Compacted { oldest: 1 }), Err(WatchEnd::Compacted));
+    assert_eq!(follower.take(WatchItem::Frame(WatchFrame::Compacted { oldest: 1 })), Err(WatchEnd::Compacted));
+    meet_earlier_release(&mut follower);
     assert_eq!(follower.begin(), WatchFrom::Snapshot);
     // The next node lags behind: its snapshot is older than the shown state.
     take_all(&mut follower, old);
@@ -186,7 +193,7 @@ fn a_new_snapshot_replaces_what_is_shown_only_when_it_is_complete_and_not_older(
     take_all(&mut follower, missed);
     world.check(&replica, "caught up");
     let frame = world.step();
-    follower.take(frame).unwrap();
+    follower.take(WatchItem::Frame(frame)).unwrap();
     world.check(&replica, "and goes on");
 }
 
@@ -228,11 +235,11 @@ async fn a_linearizable_read_waits_for_a_stamp_that_was_taken_after_it_began() {
         async move { replica.linearize().await }
     });
     replica.wanted.notified().await;
-    follower.take(WatchFrame::Progress { revision: 4, stamp: Some(early) }).unwrap();
+    follower.take(WatchItem::Frame(WatchFrame::Progress { revision: 4, stamp: Some(early) })).unwrap();
     tokio::task::yield_now().await;
     assert!(!reader.is_finished(), "that stamp may have been read before the call");
     let late = replica.take_stamp();
-    follower.take(WatchFrame::Progress { revision: 5, stamp: Some(late) }).unwrap();
+    follower.take(WatchItem::Frame(WatchFrame::Progress { revision: 5, stamp: Some(late) })).unwrap();
     assert_eq!(reader.await.unwrap(), Ok(()));
     assert_eq!(replica.revision(), 5);
     tokio::time::advance(Duration::from_millis(700)).await;
@@ -249,7 +256,9 @@ async fn reaching_a_revision_ends_with_it_or_in_time() {
     take_all(&mut follower, RandomDirectory::new(1).snapshot());
     assert_eq!(replica.reach(9, Duration::from_secs(1)).await, Err(FreshnessError::Timeout));
     let (reached, ()) = tokio::join!(replica.reach(9, Duration::from_secs(1)), async {
-        follower.take(WatchFrame::Events { revision: 9, at_ms: 0, events: Vec::<Event>::new() }).unwrap();
+        follower
+            .take(WatchItem::Frame(WatchFrame::Events { revision: 9, at_ms: 0, events: Vec::<Event>::new() }))
+            .unwrap();
     });
     assert_eq!(reached, Ok(()));
     let far: Revision = 9;

@@ -3,12 +3,13 @@
 use std::collections::HashMap;
 
 use switchboard_directory::Epoch;
+use switchboard_runtime::chance::Hashing;
 
 /// Counts users by the set of live sessions that hold their connections. There are few such sets:
 /// one for each session, and one for each pair or triple that the devices of some user share.
 #[derive(Debug, Default)]
 pub(super) struct UserCount {
-    by_sessions: HashMap<Box<[Epoch]>, u64>,
+    by_sessions: HashMap<Box<[Epoch]>, u64, Hashing>,
     users: u64,
 }
 
@@ -35,7 +36,7 @@ impl UserCount {
             self.users -= 1;
         }
         if !after.is_empty() {
-            self.add(after.into(), 1);
+            self.add(after, 1);
             self.users += 1;
         }
     }
@@ -48,12 +49,15 @@ impl UserCount {
             if rest.is_empty() {
                 self.users -= users;
             } else {
-                self.add(rest, users);
+                self.add(&rest, users);
             }
         }
     }
 
-    fn add(&mut self, sessions: Box<[Epoch]>, users: u64) {
-        *self.by_sessions.entry(sessions).or_default() += users;
+    fn add(&mut self, sessions: &[Epoch], users: u64) {
+        match self.by_sessions.get_mut(sessions) {
+            Some(count) => *count += users,
+            None => drop(self.by_sessions.insert(sessions.into(), users)),
+        }
     }
 }

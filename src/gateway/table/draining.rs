@@ -86,6 +86,11 @@ impl DrainingClients {
         *self.draining.borrow()
     }
 
+    /// Subscribes to [`Self::is_draining`].
+    pub(crate) fn follow(&self) -> watch::Receiver<bool> {
+        self.draining.subscribe()
+    }
+
     /// Waits until the gateway is draining.
     pub(crate) async fn begun(&self) {
         // The sender belongs to `self`, so the wait can't fail.

@@ -1,35 +1,29 @@
 //! Changes that a node retains, for watches, feeds and histories.
 //!
-//! A watcher is a cursor into the retained changes and costs nothing else. A watcher that falls
-//! behind them gets an error, so it never skips a change unnoticed.
+//! A watcher is a cursor into the retained changes. A watcher that falls behind them gets an error,
+//! so it never skips a change unnoticed.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, Mutex};
 
-use postcard::ser_flavors;
 use switchboard_directory::{Directory, Event, Revision, SessionEnd, scope};
-use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_runtime::threads;
-use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::peer::WatchFrame;
 use tokio::sync::{Notify, watch};
 
+use super::change::Change;
 use super::closed_connections::RetainedSessionEnd;
 use super::event_json;
-use super::user_index::{EventIndex, EventPlace, STEP_BYTES};
+use super::interests::Interests;
+use super::user_index::{EventIndex, EventPlace};
 
-/// Maximum events that the publisher frees itself. The end of a large session can displace hundreds
+/// Maximum changes that the publisher frees itself. The end of a large session can displace hundreds
 /// of thousands at once, and applying must not wait for that.
 const FREED_AT_ONCE: usize = 2048;
 
-/// Estimated memory of an event without its texts: the event, its allocations, and its step in the
-/// index.
-const EVENT_BYTES: usize = size_of::<Event>() + 64 + STEP_BYTES;
+/// Latest events that also stay decoded, for the readers that keep up.
+const DECODED_MAX: usize = 4096;
 
-/// Maximum index steps that one published change removes. [`WatchHub::settle`] removes the rest.
-const TRIM: usize = 4096;
-
-/// Index steps added, removed or read under one lock, which takes well under a millisecond.
+/// Index steps added or read under one lock, which takes well under a millisecond.
 const SLICE: usize = 1024;
 
 /// Limits of the retained changes, of which the first one reached applies. With 0 events nothing is
@@ -40,64 +34,6 @@ pub(crate) struct Retention {
     pub(crate) events: usize,
     /// Maximum estimated bytes.
     pub(crate) bytes: usize,
-}
-
-/// The changes of one revision.
-#[derive(Debug)]
-pub(crate) struct Change {
-    pub(crate) revision: Revision,
-    pub(crate) at_ms: u64,
-    pub(crate) events: Vec<Event>,
-    /// Ends of sessions among the events, in order.
-    pub(crate) ends: Vec<RetainedSessionEnd>,
-    frame: OnceLock<Encoded<WatchMessage>>,
-}
-
-impl Change {
-    fn new(revision: Revision, at_ms: u64, events: Vec<Event>, ends: Vec<SessionEnd>) -> Self {
-        let ends = ends.into_iter().map(RetainedSessionEnd::new).collect();
-        Self { revision, at_ms, events, ends, frame: OnceLock::new() }
-    }
-
-    /// Frame for watchers. The first watcher encodes it, all others share it.
-    pub(crate) fn frame(&self) -> &Encoded<WatchMessage> {
-        let encode = || {
-            let events = self.events.clone();
-            framed::encode(&WatchFrame::Events { revision: self.revision, at_ms: self.at_ms, events }.into())
-        };
-        self.frame.get_or_init(encode)
-    }
-
-    /// Details of an event that is the end of a session.
-    pub(crate) fn end(&self, event: usize) -> Option<&RetainedSessionEnd> {
-        self.ends.iter().find(|end| end.event == event)
-    }
-
-    /// Number of the first line of an event. All ends of sessions before it must be listed.
-    pub(crate) fn number(&self, event: usize) -> u32 {
-        let lines: u32 = self.events[..event].iter().map(event_json::count).sum();
-        let ends = self.ends.iter().filter(|end| end.event < event).filter_map(RetainedSessionEnd::listed);
-        lines + ends.map(|listed| listed.lines()).sum::<u32>()
-    }
-
-    fn is_settled(&self) -> bool {
-        self.ends.iter().all(|end| end.listed().is_some())
-    }
-
-    /// Estimated bytes. Texts count twice, because the frame has them, too.
-    fn bytes(&self) -> usize {
-        let events: usize = self.events.iter().map(|event| EVENT_BYTES + 2 * wire_bytes(event)).sum();
-        let closed = |end: &RetainedSessionEnd| {
-            let rows = end.listed().map_or(end.expected(), |listed| listed.len());
-            size_of::<RetainedSessionEnd>() + end.bytes() + rows * STEP_BYTES
-        };
-        size_of::<Self>() + events + self.ends.iter().map(closed).sum::<usize>()
-    }
-}
-
-/// Length of an event on the wire, which includes all its texts.
-fn wire_bytes(event: &Event) -> usize {
-    postcard::serialize_with_flavor(event, ser_flavors::Size::default()).expect("an event has a binary form")
 }
 
 /// Store of the retained changes, with the position of the state machine.
@@ -111,6 +47,7 @@ pub(crate) struct WatchHub {
     /// Values that take milliseconds to free, which applying must not wait for.
     dropped: Mutex<Vec<Garbage>>,
     retention: Retention,
+    pub(crate) interests: Arc<Interests>,
 }
 
 /// Values that only wait to be freed.
@@ -130,9 +67,11 @@ pub(crate) struct Position {
     pub(crate) restarts: u64,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct RetainedChanges {
     changes: VecDeque<RetainedChange>,
+    /// Events of the latest changes, and their number.
+    decoded: (VecDeque<Arc<Vec<Event>>>, usize),
     /// All changes after this revision are retained.
     floor: Revision,
     events: usize,
@@ -169,12 +108,13 @@ pub(crate) struct RetentionStats {
 impl WatchHub {
     pub(crate) fn new(retention: Retention) -> Self {
         Self {
-            held: Mutex::default(),
+            held: Mutex::new(RetainedChanges::new(0, retention)),
             applied: watch::Sender::default(),
             unsettled: watch::Sender::new(Revision::MAX),
             work: Notify::new(),
             dropped: Mutex::default(),
             retention,
+            interests: Arc::default(),
         }
     }
 
@@ -183,20 +123,21 @@ impl WatchHub {
         if self.retention.events == 0 {
             self.held().floor = revision;
         } else if !events.is_empty() {
-            let change = Arc::new(Change::new(revision, at_ms, events, ends));
+            let (change, events) = Change::new(revision, at_ms, events, ends);
             let bytes = change.bytes();
             let mut held = self.held();
-            held.index(&change);
-            held.events += change.events.len();
+            held.index(&change, &events);
+            held.events += change.len();
             held.bytes += bytes;
             if !change.is_settled() {
                 held.unsettled.push_back(Arc::clone(&change));
                 self.work.notify_one();
             }
-            held.changes.push_back(RetainedChange { change, bytes });
+            held.changes.push_back(RetainedChange { change: Arc::clone(&change), bytes });
             self.shrink(&mut held);
             self.tell_unsettled(&held);
-            held.trim(TRIM);
+            drop(held);
+            self.interests.route(&change, &events);
         }
         self.advance(revision);
     }
@@ -209,14 +150,15 @@ impl WatchHub {
         while (held.events > events || held.bytes > bytes) && held.changes.len() > 1 {
             let RetainedChange { change, bytes } = held.changes.pop_front().expect("there is more than one");
             held.floor = change.revision;
-            held.events -= change.events.len();
+            held.events -= change.len();
             held.bytes -= bytes;
-            freed += change.events.len();
+            freed += 1;
             held.unsettled.pop_front_if(|front| Arc::ptr_eq(front, &change));
             if !change.ends.is_empty() || freed > FREED_AT_ONCE {
                 later.push(change);
             }
         }
+        held.trail.trim(held.floor);
         if !later.is_empty() {
             self.free_later(Garbage::Changes { _changes: later });
         }
@@ -231,8 +173,7 @@ impl WatchHub {
     pub(crate) fn restart(&self, revision: Revision) {
         let former = {
             let mut held = self.held();
-            let former =
-                std::mem::replace(&mut *held, RetainedChanges { floor: revision, ..RetainedChanges::default() });
+            let former = std::mem::replace(&mut *held, RetainedChanges::new(revision, self.retention));
             self.tell_unsettled(&held);
             former
         };
@@ -240,6 +181,7 @@ impl WatchHub {
         self.applied.send_modify(|position| {
             *position = Position { applied: revision, restarts: position.restarts + 1 };
         });
+        self.interests.restart(revision);
     }
 
     /// Subscribes to the position of the state machine.
@@ -327,9 +269,8 @@ impl WatchHub {
     /// Places of the retained events about a user, in order.
     pub(crate) async fn places(&self, user: &str) -> Vec<EventPlace> {
         let mut places = Vec::new();
-        let mut next = self.held().trail.latest(user);
-        while let Some(from) = next {
-            next = self.held().trail.walk(from, SLICE, &mut places);
+        let mut walk = self.held().trail.begin_walk(user);
+        while self.held().trail.walk(&mut walk, SLICE, &mut places) {
             tokio::task::yield_now().await;
         }
         places.sort_unstable();
@@ -374,9 +315,6 @@ impl WatchHub {
             }
             self.settled_one(&change);
         }
-        while self.held().trim(SLICE) {
-            tokio::task::yield_now().await;
-        }
         let dropped = std::mem::take(&mut *self.dropped());
         if dropped.is_empty() { Ok(()) } else { threads::apart(move || drop(dropped)).await }
     }
@@ -418,10 +356,17 @@ impl WatchHub {
 }
 
 impl RetainedChanges {
-    /// Removes at most `limit` steps of dropped changes from the index. Returns whether there may
-    /// be more.
-    fn trim(&mut self, limit: usize) -> bool {
-        self.trail.trim(self.floor, limit)
+    fn new(floor: Revision, retention: Retention) -> Self {
+        Self {
+            changes: VecDeque::new(),
+            decoded: (VecDeque::new(), 0),
+            floor,
+            events: 0,
+            bytes: 0,
+            trail: EventIndex::new(retention.events),
+            unsettled: VecDeque::new(),
+            app_starts: BTreeMap::new(),
+        }
     }
 
     fn position(&self, revision: Revision) -> Option<usize> {
@@ -430,12 +375,14 @@ impl RetainedChanges {
 
     /// Indexes the events of a change. The connections of ended sessions follow once they are
     /// listed.
-    fn index(&mut self, change: &Change) {
-        for (event, of) in (0..).zip(&change.events) {
-            if let Some(user) = of.user() {
-                let closed = event_json::is_close(of).then_some((change.revision, change.at_ms));
-                self.trail.add(user, EventPlace { revision: change.revision, event, row: None }, closed);
-            }
+    fn index(&mut self, change: &Change, events: &Arc<Vec<Event>>) {
+        let first = EventPlace { revision: change.revision, event: 0, row: None };
+        self.trail.add(first, events.iter().map(|event| Some((&**event.user()?, event_json::is_close(event)))));
+        let (decoded, count) = &mut self.decoded;
+        *count += events.len();
+        decoded.push_back(Arc::clone(events));
+        while *count > DECODED_MAX && decoded.len() > 1 {
+            *count -= decoded.pop_front().map_or(0, |events| events.len());
         }
     }
 
@@ -447,18 +394,17 @@ impl RetainedChanges {
             return false;
         }
         let narrow = |number: usize| u32::try_from(number).expect("an entry changes far less than 2^32 connections");
-        for row in rows {
-            let place = EventPlace { revision: change.revision, event: narrow(event), row: Some(narrow(row)) };
-            self.trail.add(listed.row(row).0, place, Some((change.revision, change.at_ms)));
-        }
+        let first = EventPlace { revision: change.revision, event: narrow(event), row: Some(narrow(rows.start)) };
+        self.trail.add(first, rows.map(|row| Some((&**listed.row(row).0, true))));
         true
     }
 
     fn last_close(&self, user: &str) -> Option<u64> {
         let in_end = |change: &&Arc<Change>| change.ends.iter().any(|end| end.closed_one_of(user));
-        let unsettled = self.unsettled.iter().rev().find(in_end).map(|change| (change.revision, change.at_ms));
-        let (revision, at_ms) = self.trail.closed(user).max(unsettled)?;
-        (revision > self.floor.max(self.start_of(scope::app_of(user)))).then_some(at_ms)
+        let unsettled = self.unsettled.iter().rev().find(in_end).map(|change| change.revision);
+        let revision = self.trail.closed(user).max(unsettled)?;
+        let at = self.position(revision).filter(|_| revision > self.start_of(scope::app_of(user)))?;
+        Some(self.changes[at].change.at_ms)
     }
 
     fn start_of(&self, app: Option<&str>) -> Revision {

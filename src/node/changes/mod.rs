@@ -1,6 +1,8 @@
 //! Changes that a node retains, for watches, feeds and histories.
 
+pub(super) mod change;
 pub(super) mod closed_connections;
 pub(super) mod event_json;
 pub(super) mod hub;
+pub(super) mod interests;
 pub(super) mod user_index;

@@ -1,16 +1,27 @@
 //! Index of the retained changes by user, so that neither a history nor a user's last-seen time
 //! needs a scan of all changes.
 //!
-//! Every step points to the user's previous step, and the user's name leads to the latest one. So a
-//! change costs one lookup when it is added and one when it is dropped, however many there are.
+//! The index is a hash table whose chains run through a queue with one step for each event. Every
+//! step points to the previous one of its bucket, so dropping the oldest steps needs no lookup.
+//! Steps hold no names, but 63 bits of a hash with a random key.
 
-use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::collections::VecDeque;
+use std::hash::{DefaultHasher, Hasher};
 
 use switchboard_directory::Revision;
+use switchboard_runtime::chance;
 
-/// Estimated memory of one change in the index: its step, and the user's entry in the map.
-pub(super) const STEP_BYTES: usize = size_of::<Step>() + size_of::<(Arc<str>, Tail)>() * 3 / 2;
+/// Memory of one event in the index: its step, and its share of the buckets.
+pub(super) const STEP_BYTES: usize = size_of::<Step>() + size_of::<u64>() / EVENTS_PER_BUCKET;
+
+/// Memory of one change in the index, besides its events.
+pub(super) const RUN_BYTES: usize = size_of::<Run>();
+
+const EVENTS_PER_BUCKET: usize = 4;
+const BUCKETS_MAX: usize = 1 << 24;
+
+/// Bit of a tag that marks the close of a connection.
+const CLOSE: u64 = 1 << 63;
 
 /// Position of an event among the retained changes, with the same order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,85 +33,125 @@ pub(crate) struct EventPlace {
     pub(crate) row: Option<u32>,
 }
 
-/// Revision and time at which a connection was closed, in milliseconds since 1970 by the clock of
-/// the proposer.
-pub(crate) type Close = (Revision, u64);
-
-/// Index of events by user.
-#[derive(Debug, Default)]
+/// Index of events by user. Steps are numbered from 1.
+#[derive(Debug)]
 pub(super) struct EventIndex {
-    users: HashMap<Arc<str>, Tail>,
+    key: u64,
+    /// Number of the latest step of each bucket.
+    buckets: Vec<u64>,
     steps: VecDeque<Step>,
+    runs: VecDeque<Run>,
     /// Number of the oldest step.
     first: u64,
 }
 
 #[derive(Debug)]
-struct Tail {
-    /// Number of the user's latest step.
-    latest: u64,
-    closed: Option<Close>,
+struct Step {
+    tag: u64,
+    /// Number of the previous step of the bucket, which may be gone.
+    before: u64,
 }
 
+/// Consecutive steps for consecutive events or rows.
 #[derive(Debug)]
-struct Step {
-    user: Arc<str>,
-    /// Number of the user's previous step, which may be gone.
-    before: Option<u64>,
+struct Run {
+    /// Number and place of the first step.
+    number: u64,
     place: EventPlace,
 }
 
+/// Search for the events of one user, from the latest to the oldest.
+#[derive(Debug)]
+pub(super) struct Walk {
+    hash: u64,
+    next: u64,
+}
+
 impl EventIndex {
-    /// Adds an event. Events come in order, except for the connections that the end of a session
-    /// closed, which come when they are listed.
-    pub(super) fn add(&mut self, user: &Arc<str>, place: EventPlace, closed: Option<Close>) {
-        let number = self.first + self.steps.len() as u64;
-        let before = match self.users.get_mut(user) {
-            Some(tail) => {
-                tail.closed = tail.closed.max(closed);
-                Some(std::mem::replace(&mut tail.latest, number))
-            }
-            None => {
-                self.users.insert(Arc::clone(user), Tail { latest: number, closed });
-                None
-            }
-        };
-        self.steps.push_back(Step { user: Arc::clone(user), before, place });
+    /// Creates an index for about this many events.
+    pub(super) fn new(events: usize) -> Self {
+        let buckets = vec![0; (events / EVENTS_PER_BUCKET).clamp(1, BUCKETS_MAX).next_power_of_two()];
+        Self { key: chance::number(), buckets, steps: VecDeque::new(), runs: VecDeque::new(), first: 1 }
     }
 
-    /// Removes at most `limit` steps up to revision `floor`, the oldest first. Returns whether
-    /// there may be more.
-    pub(super) fn trim(&mut self, floor: Revision, limit: usize) -> bool {
-        for _ in 0..limit {
-            let Some(step) = self.steps.pop_front_if(|step| step.place.revision <= floor) else { return false };
-            if self.users.get(&step.user).is_some_and(|tail| tail.latest == self.first) {
-                self.users.remove(&step.user);
+    /// Adds consecutive events or rows from `place` on: the user of each, if any, and whether it
+    /// closes a connection. Events come in order; rows come when they are listed.
+    pub(super) fn add<'a>(&mut self, place: EventPlace, users: impl Iterator<Item = Option<(&'a str, bool)>>) {
+        let number = self.first + self.steps.len() as u64;
+        self.runs.push_back(Run { number, place });
+        for (number, user) in (number..).zip(users) {
+            let step = user.map_or(Step { tag: 0, before: 0 }, |(user, is_close)| {
+                let hash = self.hash(user);
+                let bucket = self.bucket(hash);
+                let before = std::mem::replace(&mut self.buckets[bucket], number);
+                Step { tag: if is_close { hash | CLOSE } else { hash }, before }
+            });
+            self.steps.push_back(step);
+        }
+    }
+
+    /// Removes the oldest steps up to revision `floor`.
+    pub(super) fn trim(&mut self, floor: Revision) {
+        while self.runs.pop_front_if(|run| run.place.revision <= floor).is_some() {}
+        let count = self.runs.front().map_or(self.steps.len(), |run| (run.number - self.first) as usize);
+        self.steps.drain(..count);
+        self.first += count as u64;
+    }
+
+    /// Revision of the latest recorded close of a user's connection.
+    pub(super) fn closed(&self, user: &str) -> Option<Revision> {
+        let (mut walk, mut latest) = (self.begin_walk(user), None);
+        while let Some((number, tag)) = self.step(&mut walk) {
+            if tag == walk.hash | CLOSE {
+                let place = self.place(number);
+                latest = latest.max(Some(place.revision));
+                // A row may have come after later events.
+                if place.row.is_none() {
+                    break;
+                }
             }
-            self.first += 1;
+        }
+        latest
+    }
+
+    pub(super) fn begin_walk(&self, user: &str) -> Walk {
+        let hash = self.hash(user);
+        Walk { hash, next: self.buckets[self.bucket(hash)] }
+    }
+
+    /// Collects the places among the next `limit` steps. Returns whether there may be more.
+    pub(super) fn walk(&self, walk: &mut Walk, limit: usize, places: &mut Vec<EventPlace>) -> bool {
+        for _ in 0..limit {
+            let Some((number, tag)) = self.step(walk) else { return false };
+            places.extend((tag & !CLOSE == walk.hash).then(|| self.place(number)));
         }
         true
     }
 
-    /// Latest recorded close of a user's connection.
-    pub(super) fn closed(&self, user: &str) -> Option<Close> {
-        self.users.get(user)?.closed
+    /// Number and tag of the next step of a bucket.
+    fn step(&self, walk: &mut Walk) -> Option<(u64, u64)> {
+        let step = self.steps.get(usize::try_from(walk.next.checked_sub(self.first)?).ok()?)?;
+        Some((std::mem::replace(&mut walk.next, step.before), step.tag))
     }
 
-    /// Number of the user's latest step, from which [`Self::walk`] starts.
-    pub(super) fn latest(&self, user: &str) -> Option<u64> {
-        self.users.get(user).map(|tail| tail.latest)
-    }
-
-    /// Collects places from a step backwards, at most `limit` of them. Returns the next step, if
-    /// there is one.
-    pub(super) fn walk(&self, from: u64, limit: usize, places: &mut Vec<EventPlace>) -> Option<u64> {
-        let mut next = Some(from);
-        for _ in 0..limit {
-            let step = self.steps.get(usize::try_from(next?.checked_sub(self.first)?).ok()?)?;
-            places.push(step.place);
-            next = step.before;
+    fn place(&self, number: u64) -> EventPlace {
+        let Run { number: first, place } = self.runs[self.runs.partition_point(|run| run.number <= number) - 1];
+        let offset = (number - first) as u32;
+        match place.row {
+            Some(row) => EventPlace { row: Some(row + offset), ..place },
+            None => EventPlace { event: place.event + offset, ..place },
         }
-        next
+    }
+
+    fn hash(&self, user: &str) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        hasher.write_u64(self.key);
+        hasher.write(user.as_bytes());
+        hasher.finish() & !CLOSE
+    }
+
+    fn bucket(&self, hash: u64) -> usize {
+        hash as usize & (self.buckets.len() - 1)
     }
 }
 
@@ -108,40 +159,39 @@ impl EventIndex {
 mod tests {
     use super::*;
 
-    fn place(revision: Revision) -> EventPlace {
-        EventPlace { revision, event: 0, row: None }
-    }
-
     fn revisions(trail: &EventIndex, user: &str) -> Vec<Revision> {
-        let mut places = Vec::new();
-        let mut next = trail.latest(user);
-        while let Some(from) = next {
-            next = trail.walk(from, 2, &mut places);
-        }
+        let (mut walk, mut places) = (trail.begin_walk(user), Vec::new());
+        while trail.walk(&mut walk, 2, &mut places) {}
         places.iter().map(|place| place.revision).collect()
     }
 
     #[test]
     fn every_user_has_a_trail_of_what_is_retained() {
-        let mut trail = EventIndex::default();
-        let (a, b): (Arc<str>, Arc<str>) = ("a".into(), "b".into());
+        // All users share one bucket.
+        let mut trail = EventIndex::new(1);
         for revision in 1..=9 {
-            let closed = (revision % 4 == 0).then_some((revision, revision * 10));
-            trail.add(if revision % 3 == 0 { &b } else { &a }, place(revision), closed);
+            let user = if revision % 3 == 0 { "b" } else { "a" };
+            let events = [None, Some((user, revision % 4 == 0))];
+            trail.add(EventPlace { revision, event: 0, row: None }, events.into_iter());
         }
         assert_eq!(revisions(&trail, "a"), [8, 7, 5, 4, 2, 1]);
         assert_eq!(revisions(&trail, "b"), [9, 6, 3]);
-        assert_eq!((trail.closed("a"), trail.closed("b"), trail.closed("c")), (Some((8, 80)), None, None));
+        assert_eq!((trail.closed("a"), trail.closed("b"), trail.closed("c")), (Some(8), None, None));
         // Connections that are listed late are older than the changes before them.
-        trail.add(&b, place(5), Some((5, 50)));
-        trail.add(&a, place(6), Some((6, 60)));
-        assert_eq!((trail.closed("a"), trail.closed("b")), (Some((8, 80)), Some((5, 50))));
+        trail.add(
+            EventPlace { revision: 5, event: 0, row: Some(3) },
+            [Some(("b", true)), Some(("a", true))].into_iter(),
+        );
+        assert_eq!((trail.closed("a"), trail.closed("b")), (Some(8), Some(5)));
+        let mut places = Vec::new();
+        trail.walk(&mut trail.begin_walk("a"), 4, &mut places);
+        let expected =
+            [(5, 0, Some(4)), (8, 1, None)].map(|(revision, event, row)| EventPlace { revision, event, row });
+        assert_eq!(places, expected);
 
-        assert!(trail.trim(6, 3));
-        assert_eq!(revisions(&trail, "a"), [6, 8, 7, 5, 4]);
-        assert!(!trail.trim(6, 100));
-        assert_eq!((revisions(&trail, "a"), revisions(&trail, "b")), (vec![6, 8, 7], vec![5, 9]));
-        assert!(!trail.trim(9, 100));
-        assert!(trail.users.is_empty() && trail.steps.is_empty());
+        trail.trim(6);
+        assert_eq!((revisions(&trail, "a"), revisions(&trail, "b")), (vec![5, 8, 7], vec![5, 9]));
+        trail.trim(9);
+        assert!(trail.runs.is_empty() && trail.steps.is_empty() && revisions(&trail, "a").is_empty());
     }
 }

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use switchboard_api::History;
-use switchboard_directory::{Revision, scope};
+use switchboard_directory::{Event, Revision, scope};
 use switchboard_runtime::clock;
 use switchboard_wire::http::EventLine;
 
+use crate::changes::change::Change;
 use crate::changes::closed_connections::RetainedSessionEnd;
 use crate::changes::event_json;
-use crate::changes::hub::{Change, WatchHub};
+use crate::changes::hub::WatchHub;
 use crate::changes::user_index::EventPlace;
 
 /// Maximum changes in one history. A longer history has only the newest, and says where it begins.
@@ -26,13 +27,15 @@ pub(crate) async fn of(hub: &WatchHub, user: &str, revision: Revision) -> Histor
     let mut places = hub.places(user).await;
     let cut = newest(&mut places);
     let mut found = Vec::new();
-    let mut change: Option<Arc<Change>> = None;
+    let mut change: Option<(Arc<Change>, Arc<Vec<Event>>)> = None;
     for (index, place) in places.iter().enumerate() {
-        if change.as_ref().is_none_or(|change| change.revision != place.revision) {
-            change = hub.change(place.revision);
+        if change.as_ref().is_none_or(|(change, _)| change.revision != place.revision) {
+            // Decoding a change takes up to a millisecond.
+            tokio::task::yield_now().await;
+            change = hub.change(place.revision).map(|change| (Arc::clone(&change), change.events()));
         }
-        if let Some(change) = &change {
-            lines_of(change, place, &mut found);
+        if let Some((change, events)) = &change {
+            lines_of(change, events, user, place, &mut found);
         }
         if index % SLICE == SLICE - 1 {
             tokio::task::yield_now().await;
@@ -54,18 +57,22 @@ fn newest(places: &mut Vec<EventPlace>) -> Revision {
     places.drain(..from).next_back().map_or(0, |last| last.revision)
 }
 
-fn lines_of(change: &Change, place: &EventPlace, found: &mut Vec<(Revision, Bytes)>) {
+fn lines_of(change: &Change, events: &[Event], user: &str, place: &EventPlace, found: &mut Vec<(Revision, Bytes)>) {
     let at = clock::rfc3339(change.at_ms);
     let event = place.event as usize;
-    let before = change.number(event);
+    let before = change.number(&events[..event]);
     let listed =
         place.row.and_then(|row| Some((change.end(event).and_then(RetainedSessionEnd::listed)?, row as usize)));
     let closed = listed.map(|(listed, row)| (listed.event(row), listed.row(row).1));
     let (event, first) = match &closed {
         // The line about the end of the session comes first.
-        Some((closed, rows_before)) => (closed, before + event_json::count(&change.events[event]) + rows_before),
-        None => (&change.events[event], before),
+        Some((closed, rows_before)) => (closed, before + event_json::count(&events[event]) + rows_before),
+        None => (&events[event], before),
     };
+    // The index knows users by their hashes.
+    if event.user().is_none_or(|named| **named != *user) {
+        return;
+    }
     let lines = event_json::lines(event, change.revision, &at);
     found.extend(
         (first..).zip(lines).map(|(n, line)| (change.revision, event_json::encode(&EventLine { n: Some(n), ..line }))),

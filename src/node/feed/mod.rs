@@ -25,9 +25,10 @@ use switchboard_wire::http::EventLine;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::changes::change::Change;
 use crate::changes::closed_connections::ClosedConnections;
 use crate::changes::event_json;
-use crate::changes::hub::{Change, Position, WatchHub};
+use crate::changes::hub::{Position, WatchHub};
 use crate::log::view::LastConfirmedRead;
 use crate::metrics::WatchGauge;
 use offline_grace::{Absence, Absences};
@@ -90,6 +91,7 @@ struct FeedReader {
 /// Revision that is shown in part.
 struct Expansion {
     change: Arc<Change>,
+    events: Arc<Vec<Event>>,
     /// Position of the next event.
     event: usize,
     /// Number of the next line.
@@ -190,7 +192,7 @@ impl FeedReader {
                 continue;
             }
             if let Some(change) = self.changes.pop_front() {
-                self.expanding = Some(Expansion { change, event: 0, n: 0, closing: None });
+                self.expanding = Some(Expansion { events: change.events(), change, event: 0, n: 0, closing: None });
                 continue;
             }
             let Position { applied, restarts } = *self.position.borrow_and_update();
@@ -234,7 +236,7 @@ impl FeedReader {
     /// `None` if the reader is so slow that the revision is no longer retained.
     async fn expand(&mut self) -> Option<()> {
         let mut expansion = self.expanding.take().expect("the caller has just seen it");
-        let change = Arc::clone(&expansion.change);
+        let (change, events) = (Arc::clone(&expansion.change), Arc::clone(&expansion.events));
         let at = clock::rfc3339(change.at_ms);
         if let Some((closings, row)) = expansion.closing.take() {
             // The reader keeps the whole list in memory, which may have no other use any more.
@@ -246,7 +248,7 @@ impl FeedReader {
                 self.show(&mut expansion, &closings.event(row), &at);
             }
             expansion.closing = (slice.end < closings.len()).then_some((closings, slice.end));
-        } else if let Some(event) = change.events.get(expansion.event) {
+        } else if let Some(event) = events.get(expansion.event) {
             self.show(&mut expansion, event, &at);
             if let Some(end) = change.end(expansion.event) {
                 expansion.closing = Some((end.closings().await.ok()?, 0));

@@ -272,14 +272,14 @@ async fn what_is_retained_is_bounded_in_bytes_with_the_texts_that_it_has() {
         assert!(node.retained().bytes <= 1 << 20);
         most = most.max(node.retained().events);
     }
-    assert!((60..140).contains(&most), "each has its text twice, here and in the frame: {most}");
+    assert!((230..262).contains(&most), "each has its text once, in the frame: {most}");
     // The end of a session counts with the connections that it closed.
     assert!(node.retained().events > 1);
     apply(&mut node, Command::EndSession { epoch, reason: Reason::Died, fenced: true });
     let guessed = node.retained();
     node.settle().await;
     let listed = node.retained();
-    assert!(listed.bytes > 2000 * 100 && listed.bytes <= 1 << 20, "{guessed:?} {listed:?}");
+    assert!(listed.bytes > 2000 * 80 && listed.bytes <= 1 << 20, "{guessed:?} {listed:?}");
 }
 
 #[tokio::test]

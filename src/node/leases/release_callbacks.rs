@@ -92,7 +92,8 @@ impl ReleaseCallbacks {
             && let Some(last) = changes.last()
         {
             cursor = last.revision;
-            for event in changes.iter().flat_map(|change| &change.events) {
+            let events: Vec<_> = changes.iter().map(|change| change.events()).collect();
+            for event in events.iter().flat_map(|events| events.iter()) {
                 if let Event::ReleaseAsked { id, release, .. } = event
                     && let Some(url) = self.deliver_url(id.epoch)
                     && !queue.add(*id, url, release)

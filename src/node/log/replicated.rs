@@ -248,6 +248,10 @@ impl StateMachine for ReplicatedDirectory {
             }
         }
         self.hub.publish(index, entry.at_ms, applied.events, applied.ends);
+        if entry.commands.iter().any(|command| !matches!(command, Command::Batch(_))) {
+            // Keys, logouts and apps change without events.
+            self.hub.interests.wake_all();
+        }
         self.pace.applied(entry.commands.iter().map(Command::size).sum(), began.elapsed());
         Ok(())
     }

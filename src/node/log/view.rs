@@ -1,6 +1,6 @@
 //! View of the state machine for readers.
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -12,6 +12,7 @@ use switchboard_push::view::{
     Reachability, View,
 };
 use switchboard_raft::Raft;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::replicated::ReplicatedDirectory;
@@ -34,25 +35,26 @@ pub(crate) struct NodeView {
 /// Start of the latest confirmed read.
 #[derive(Debug, Default)]
 pub(crate) struct LastConfirmedRead {
-    began: Mutex<Option<Instant>>,
+    began: watch::Sender<Option<Instant>>,
     outage: Outage,
 }
 
 impl LastConfirmedRead {
     /// Records the start of a confirmed read.
     pub(crate) fn note(&self, began: Instant) {
-        let mut latest = self.latest();
-        *latest = (*latest).max(Some(began));
+        self.began.send_modify(|latest| *latest = (*latest).max(Some(began)));
         self.outage.end();
     }
 
     /// Time since the latest confirmed read began; `None` if there was none.
     pub(crate) fn age(&self) -> Option<Duration> {
-        self.latest().map(|began| began.elapsed())
+        self.began.borrow().map(|began| began.elapsed())
     }
 
-    fn latest(&self) -> std::sync::MutexGuard<'_, Option<Instant>> {
-        self.began.lock().expect("no code panics while holding this lock")
+    /// Waits until a read is confirmed that began after `time`.
+    pub(crate) async fn after(&self, time: Instant) {
+        // The sender lives as long as `self`.
+        let _ = self.began.subscribe().wait_for(|began| *began > Some(time)).await;
     }
 }
 

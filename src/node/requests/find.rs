@@ -22,7 +22,6 @@ const ANSWER_BYTES_MAX: usize = 2 << 20;
 impl Requests {
     /// Looks up users in a state that covers everything acknowledged before the call.
     pub(crate) async fn find(&self, whom: &[Who]) -> Result<Answer, Failure> {
-        check_count(whom.len())?;
         match Deadline::after(WITHIN).limit(self.raft.read_index()).await {
             Ok(Ok(_)) => find(&self.state.read(), whom).map(Answer::Found),
             Ok(Err(_)) | Err(_) => Err(Failure::NoQuorum),
@@ -48,6 +47,7 @@ fn check_count(count: usize) -> Result<(), Failure> {
 
 /// Looks up users in this state.
 pub(crate) fn find(directory: &Directory, whom: &[Who]) -> Result<FoundUsers, Failure> {
+    check_count(whom.len())?;
     let (mut sessions, mut users, mut bytes) = (BTreeMap::new(), Vec::with_capacity(whom.len()), 0);
     for who in whom {
         let user = match who {

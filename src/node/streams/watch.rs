@@ -5,46 +5,49 @@
 //! other nodes: connections, keys, revocations, apps, members and the leader.
 
 mod access;
+pub(crate) mod lookups;
+pub(crate) mod snapshot;
+mod stamps;
 mod writer;
 
-use std::future::Future;
+use std::collections::BTreeSet;
 use std::io;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::Histogram;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Directory, Revision, Topic};
+use switchboard_directory::{Revision, Topic};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::peer::{LIVELY, Stamp, WatchFrame, WatchFrom};
-use switchboard_wire::versions::APPS;
+use switchboard_wire::peer::{LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
+use switchboard_wire::versions::{APPS, WATCH_REQUESTS};
+use switchboard_wire::watch::{WatchAnswer, WatchRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::app_secrets::AppSecrets;
 use crate::changes::hub::{CompactedError, Position, WatchHub};
+use crate::changes::interests::Interest;
 use crate::log::replicated::ReplicatedDirectory;
-use crate::log::url_cipher::UrlCipher;
 use crate::log::view::LastConfirmedRead;
 use crate::metrics::WatchGauge;
 use crate::requests::members;
 use access::SentAccess;
+use stamps::PendingStamps;
 use writer::WatchWriter;
-
-/// Maximum connections, or topics, in one chunk of a snapshot.
-const CHUNK: usize = 1024;
 
 /// Maximum memberships in one frame. With the longest texts, they take about a quarter of the
 /// largest frame.
 const MEMBERSHIPS_CHUNK: usize = 256;
 
-/// Maximum changes gathered into one write, by number and by bytes.
+/// Changes that are read from the hub at a time.
 const GATHER: usize = 256;
-const GATHER_BYTES: usize = 256 << 10;
+
+/// Maximum revisions that a watcher waits for. It learns of further ones with the next stamp.
+const AWAITED_MAX: usize = 1024;
 
 /// Longest silence on a watch, so that the watcher can tell an idle stream from a dead one.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
@@ -70,16 +73,18 @@ pub(crate) struct Watches {
     pub(crate) process: Arc<str>,
 }
 
-/// Linearizable read that was begun for a stamp. Resolves to the stamp and the revision that the
-/// read saw.
-type Confirmation = Pin<Box<dyn Future<Output = (u64, Option<Revision>)> + Send>>;
-
 /// State of one watch.
 struct Watcher<'a> {
     of: &'a Watches,
     writer: WatchWriter,
     /// Revision up to which everything was sent.
     cursor: Revision,
+    /// Revisions of which the watcher wants to learn, even without a change.
+    awaited: BTreeSet<Revision>,
+    interest: Interest,
+    stamps: PendingStamps,
+    /// Members and leader that the watcher knows.
+    group: (Vec<String>, Option<Leader>),
     position: watch::Receiver<Position>,
     restarts: u64,
     lag: Histogram,
@@ -93,7 +98,7 @@ impl Watches {
         &self,
         start: WatchFrom,
         version: u8,
-        mut stamps: FrameReader<ReadHalf>,
+        mut requests: FrameReader<ReadHalf>,
         writer: WriteHalf,
     ) -> io::Result<()> {
         let _watching = WatchGauge::begin(&self.process);
@@ -106,14 +111,30 @@ impl Watches {
             WatchFrom::After(revision) => revision,
         };
         let lag = metrics::histogram!("switchboard_watch_lag_revisions", "process" => Arc::clone(&self.process));
-        let access = SentAccess::new(version);
-        let mut watcher = Watcher { of: self, writer, cursor, position, restarts, lag, version, access };
+        let mut watcher = Watcher {
+            of: self,
+            writer,
+            cursor,
+            awaited: BTreeSet::new(),
+            interest: Interest::new(&self.hub.interests),
+            stamps: PendingStamps::default(),
+            group: (Vec::new(), None),
+            position,
+            restarts,
+            lag,
+            version,
+            access: SentAccess::new(version),
+        };
         match start {
             WatchFrom::Snapshot => watcher.send_snapshot(true).await?,
             WatchFrom::Sessions => watcher.send_snapshot(false).await?,
             WatchFrom::After(_) => {}
         }
-        watcher.follow(&mut stamps).await
+        let ended = watcher.follow(&mut requests).await;
+        while watcher.interest.forget_some() {
+            tokio::task::yield_now().await;
+        }
+        ended
     }
 
     /// Waits until this node has applied all that was committed before the call. Ends the watch if
@@ -139,7 +160,10 @@ impl Watches {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(why)) => return writer.end(&why).await,
                 Err(_) if deadline.has_passed() => return writer.end(UNCONFIRMED).await,
-                Err(_) if version >= LIVELY => writer.write([&Encoded::HEARTBEAT]).await?,
+                Err(_) if version >= LIVELY => {
+                    writer.send_frame(&Encoded::HEARTBEAT).await?;
+                    writer.flush().await?;
+                }
                 Err(_) => {}
             }
         }
@@ -151,21 +175,21 @@ impl Watcher<'_> {
     async fn send_snapshot(&mut self, with_connections: bool) -> io::Result<()> {
         let frozen = self.of.state.frozen();
         self.send_access().await?;
-        self.writer.send(sessions(&frozen, self.of.state.urls())).await?;
+        self.writer.send(snapshot::sessions(&frozen, self.of.state.urls())).await?;
         let mut of_topics = frozen.topics("");
-        while let Some(chunk) = topics(&mut of_topics) {
+        while let Some(chunk) = snapshot::topics(&mut of_topics) {
             self.writer.send(chunk).await?;
         }
         drop(of_topics);
         let mut memberships =
             frozen.members().pairs().map(|(topic, epoch)| Topic { topic: Arc::clone(topic), sessions: vec![*epoch] });
         while self.version >= APPS
-            && let Some(chunk) = topics(&mut memberships.by_ref().take(MEMBERSHIPS_CHUNK))
+            && let Some(chunk) = snapshot::topics(&mut memberships.by_ref().take(MEMBERSHIPS_CHUNK))
         {
             self.writer.send(chunk).await?;
         }
         let mut after = None;
-        while with_connections && let Some((last, chunk)) = chunk(&frozen, after) {
+        while with_connections && let Some((last, chunk)) = snapshot::chunk(&frozen, after) {
             self.writer.send(chunk).await?;
             after = Some(last);
         }
@@ -173,87 +197,104 @@ impl Watcher<'_> {
         self.writer.send(WatchFrame::SnapshotEnd { revision: self.cursor }).await
     }
 
-    /// Sends changes as they come, and answers stamps.
-    async fn follow(&mut self, stamps: &mut FrameReader<ReadHalf>) -> io::Result<()> {
-        let mut newest_stamp: Option<u64> = None;
-        let mut confirming: Option<(Instant, Confirmation)> = None;
+    /// Sends changes as they come, and answers requests. All frames of one turn share a write.
+    async fn follow(&mut self, requests: &mut FrameReader<ReadHalf>) -> io::Result<()> {
         let mut status = self.of.raft.status_changes();
         status.mark_changed();
-        let (mut known, mut leader) = (Vec::new(), None);
+        let (mut echo, mut is_silent) = (None, false);
         loop {
             if self.of.confirmed.age().is_none_or(|age| age > self.of.confirm_within) {
                 return self.writer.end(UNCONFIRMED).await;
             }
-            if let Some(why) = self.send_changes().await? {
-                return self.writer.end(why).await;
+            self.send_changes(Revision::MAX).await?;
+            let is_awaited = self.awaited.extract_if(..=self.cursor, |_| true).count() > 0;
+            if std::mem::take(&mut is_silent) || is_awaited || echo.is_some() {
+                self.writer.send(WatchFrame::Progress { revision: self.cursor, stamp: echo.take() }).await?;
             }
-            if confirming.is_none() {
-                confirming = newest_stamp.take().map(|stamp| (Instant::now(), self.confirm(stamp)));
-            }
+            self.writer.flush().await?;
+            let follows_all = !self.interest.is_filtering() || !self.awaited.is_empty();
             tokio::select! {
-                changed = self.position.changed() => {
-                    if changed.is_err() {
-                        return self.writer.end("this node is shutting down").await;
-                    }
-                }
-                changed = status.changed() => {
-                    if changed.is_err() {
-                        return self.writer.end("this node is shutting down").await;
-                    }
-                    if let Some(why) = members::shut_out(&self.of.raft) {
-                        return self.writer.end(&why).await;
-                    }
-                    let members = members::addresses(&self.of.raft);
-                    if members != known {
-                        self.writer.send(WatchFrame::Members(members.clone())).await?;
-                        known = members;
-                    }
-                    if let Some(leads) = members::leader(&self.of.raft)
-                        && self.version >= LIVELY
-                        && leader.as_ref() != Some(&leads)
-                    {
-                        leader = Some(leads.clone());
-                        self.writer.send(WatchMessage::Leader(leads)).await?;
-                    }
-                }
-                stamp = stamps.next::<Stamp>() => match stamp? {
-                    Some(Stamp(stamp)) => newest_stamp = Some(stamp),
-                    None => return Ok(()),
+                Ok(()) = self.position.changed(), if follows_all => {}
+                () = self.interest.woken() => {}
+                changed = status.changed() => match changed {
+                    Ok(()) => self.send_group().await?,
+                    Err(_) => return self.writer.end("this node is shutting down").await,
                 },
-                (stamp, seen) = until_confirmed(&mut confirming) => {
-                    let asked = confirming.take().map(|(asked, _)| asked);
-                    if let (Some(asked), Some(seen)) = (asked, seen) {
-                        self.of.confirmed.note(asked);
-                        self.answer(stamp, seen).await?;
-                    } else {
-                        newest_stamp = newest_stamp.or(Some(stamp));
+                request = next_request(requests, self.version) => {
+                    let Some(request) = request? else { return Ok(()) };
+                    self.take(request).await?;
+                    while self.version >= WATCH_REQUESTS && let Some(request) = requests.buffered()? {
+                        self.take(request).await?;
+                        tokio::task::consume_budget().await;
                     }
                 }
-                () = tokio::time::sleep_until(self.writer.written_at() + PROGRESS_EVERY) => self.progress(None).await?,
+                stamp = self.stamps.confirmed(self.of) => echo = Some(stamp),
+                () = tokio::time::sleep_until(self.writer.written_at() + PROGRESS_EVERY) => is_silent = true,
             }
         }
     }
 
-    /// Begins a linearizable read for a stamp that has arrived.
-    fn confirm(&self, stamp: u64) -> Confirmation {
-        let raft = self.of.raft.clone();
-        Box::pin(async move {
-            let seen = raft.read_index().await.ok();
-            if seen.is_none() {
-                // An election may be under way.
-                tokio::time::sleep(CONFIRM_PAUSE).await;
-            }
-            (stamp, seen)
-        })
+    /// Sends the changes of the members and of the leader.
+    async fn send_group(&mut self) -> io::Result<()> {
+        if let Some(why) = members::shut_out(&self.of.raft) {
+            return self.writer.end(&why).await;
+        }
+        let members = members::addresses(&self.of.raft);
+        if members != self.group.0 {
+            self.writer.send(WatchFrame::Members(members.clone())).await?;
+            self.group.0 = members;
+        }
+        if let Some(leader) = members::leader(&self.of.raft)
+            && self.version >= LIVELY
+            && self.group.1.as_ref() != Some(&leader)
+        {
+            self.group.1 = Some(leader.clone());
+            self.writer.send(WatchMessage::Leader(leader)).await?;
+        }
+        Ok(())
     }
 
-    /// Echoes a stamp, after everything that its read saw has been sent.
-    async fn answer(&mut self, stamp: u64, seen: Revision) -> io::Result<()> {
-        if let Some(why) = self.send_changes().await? {
-            return self.writer.end(why).await;
+    async fn take(&mut self, request: WatchRequest) -> io::Result<()> {
+        let state = &self.of.state;
+        match request {
+            WatchRequest::Stamp(stamp) => self.stamps.add(stamp, true),
+            WatchRequest::IdleStamp(stamp) => self.stamps.add(stamp, false),
+            WatchRequest::Reach(revision) => {
+                self.awaited.insert(revision);
+                if self.awaited.len() > AWAITED_MAX {
+                    self.awaited.pop_last();
+                }
+            }
+            WatchRequest::Load(after) => {
+                let page = snapshot::page(&state.frozen(), after, usize::MAX);
+                self.answer(page).await?;
+            }
+            WatchRequest::Find { whom, keep } => {
+                let found = lookups::answer(&state.read(), state.departed(), whom, keep.then_some(&mut self.interest));
+                self.answer(found).await?;
+            }
+            WatchRequest::Keep(users) => self.interest.keep(&users),
+            WatchRequest::Forget(users) => self.interest.forget(&users),
+            WatchRequest::Filter(gateway) => self.interest.filter(gateway),
         }
-        debug_assert!(self.cursor >= seen, "a read index is applied before it is given");
-        self.progress(Some(stamp)).await
+        Ok(())
+    }
+
+    /// Sends an answer at its place among the changes.
+    async fn answer(&mut self, answer: WatchAnswer) -> io::Result<()> {
+        let revision = match &answer {
+            WatchAnswer::Page { revision, .. } => *revision,
+            WatchAnswer::Found { users, .. } => users.revision,
+            WatchAnswer::TooMany => self.cursor,
+        };
+        if revision < self.cursor {
+            return self.writer.end("this node is behind the watcher").await;
+        }
+        if revision > self.cursor {
+            self.of.hub.reached(revision).await;
+            self.send_changes(revision).await?;
+        }
+        self.writer.send(WatchMessage::Answer(answer)).await
     }
 
     /// Sends the changes of revocations, keys and apps.
@@ -261,75 +302,57 @@ impl Watcher<'_> {
         self.access.update(&self.of.state, &self.of.app_secrets, &mut self.writer).await
     }
 
-    /// Sends every retained change after the cursor. Returns a sentence if the watch can't go on.
-    async fn send_changes(&mut self) -> io::Result<Option<&'static str>> {
-        loop {
-            let Position { applied, restarts } = *self.position.borrow_and_update();
-            // Revocations and keys go first, so that a watcher at a revision knows all tokens and
-            // keys revoked before it.
-            self.send_access().await?;
-            if restarts != self.restarts {
-                return Ok(Some("this node installed a snapshot"));
-            }
-            if self.cursor >= applied {
-                return Ok(None);
-            }
-            self.lag.record((applied - self.cursor) as f64);
-            let changes = match self.of.hub.after(self.cursor, GATHER) {
-                Ok(changes) => changes,
-                Err(CompactedError { floor }) => {
-                    self.writer.send(WatchFrame::Compacted { oldest: floor }).await?;
-                    return Err(io::Error::other("the watcher needs changes that are no longer retained"));
-                }
-            };
-            let mut bytes = 0;
-            let fit = changes.iter().take_while(|change| {
-                let has_room = bytes <= GATHER_BYTES;
-                bytes += if has_room { change.frame().len() } else { 0 };
-                has_room
-            });
-            let gathered = &changes[..fit.count()];
-            let Some(last) = gathered.last() else {
-                // The revisions up to the applied one changed nothing.
-                self.cursor = applied;
-                continue;
-            };
-            let frames: Vec<_> = gathered.iter().map(|change| change.frame()).collect();
-            self.writer.write(frames).await?;
-            self.cursor = last.revision;
+    /// Sends the changes after the cursor that are published now, up to `limit`.
+    async fn send_changes(&mut self, limit: Revision) -> io::Result<()> {
+        // A routed change wakes its watchers before it moves the position.
+        let routed = if self.interest.is_filtering() { self.of.hub.interests.latest() } else { 0 };
+        let Position { applied, restarts } = *self.position.borrow_and_update();
+        if restarts != self.restarts {
+            return self.writer.end("this node installed a snapshot").await;
         }
+        // Revocations and keys go first, so that a watcher at a revision knows all tokens and keys
+        // revoked before it.
+        self.send_access().await?;
+        let until = applied.max(routed).min(limit);
+        if self.cursor < until {
+            self.lag.record((until - self.cursor) as f64);
+        }
+        while self.cursor < until {
+            match self.interest.take(self.cursor, until) {
+                Ok(wanted) => {
+                    for change in wanted {
+                        self.writer.send_frame(&change.into_frame()).await?;
+                    }
+                    self.cursor = until;
+                }
+                Err(until) => self.send_retained(until).await?,
+            }
+        }
+        Ok(())
     }
 
-    async fn progress(&mut self, stamp: Option<u64>) -> io::Result<()> {
-        self.writer.send(WatchFrame::Progress { revision: self.cursor, stamp }).await
+    /// Sends some of the retained changes after the cursor, up to `until`.
+    async fn send_retained(&mut self, until: Revision) -> io::Result<()> {
+        let mut changes = match self.of.hub.after(self.cursor, GATHER) {
+            Ok(changes) => changes,
+            Err(CompactedError { floor }) => {
+                let why = "the watcher needs changes that are no longer retained";
+                return self.writer.end_with(WatchFrame::Compacted { oldest: floor }, why).await;
+            }
+        };
+        changes.retain(|change| change.revision <= until);
+        for change in &changes {
+            self.writer.send_frame(change.frame()).await?;
+        }
+        self.cursor = changes.get(GATHER - 1).map_or(until, |last| last.revision);
+        Ok(())
     }
 }
 
-/// Waits for the read that was begun, if any. The read goes on if another event comes first.
-async fn until_confirmed(confirming: &mut Option<(Instant, Confirmation)>) -> (u64, Option<Revision>) {
-    match confirming {
-        Some((_, confirmation)) => confirmation.await,
-        None => std::future::pending().await,
+/// Reads the next request of a watcher with this version. Cancel-safe.
+async fn next_request(from: &mut FrameReader<ReadHalf>, version: u8) -> io::Result<Option<WatchRequest>> {
+    match version {
+        WATCH_REQUESTS.. => from.next().await,
+        _ => Ok(from.next().await?.map(|Stamp(stamp)| WatchRequest::Stamp(stamp))),
     }
-}
-
-/// First chunk of a snapshot: sessions and drained gateways.
-pub(crate) fn sessions(frozen: &Directory, urls: &UrlCipher) -> WatchFrame {
-    let sessions = frozen.sessions().map(|live| (live.epoch, urls.plain_session(live.session))).collect();
-    let drains = frozen.drains().map(|(gateway, mark)| (Arc::clone(gateway), mark.clone())).collect();
-    WatchFrame::SnapshotChunk { sessions, drains, connections: Vec::new() }
-}
-
-/// Next chunk of topics, if any are left.
-pub(crate) fn topics(from: &mut impl Iterator<Item = Topic>) -> Option<WatchFrame> {
-    let topics: Vec<_> = from.take(CHUNK).map(|Topic { topic, sessions }| (topic, sessions)).collect();
-    (!topics.is_empty()).then_some(WatchFrame::SnapshotTopics(topics))
-}
-
-/// Chunk of the connections after `after`, and the id of the last one.
-pub(crate) fn chunk(frozen: &Directory, after: Option<ConnectionId>) -> Option<(ConnectionId, WatchFrame)> {
-    let connections: Vec<_> =
-        frozen.scan(after).take(CHUNK).map(|live| (live.id, Arc::clone(&live.connection))).collect();
-    let last = connections.last()?.0;
-    Some((last, WatchFrame::SnapshotChunk { sessions: Vec::new(), drains: Vec::new(), connections }))
 }

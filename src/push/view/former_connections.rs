@@ -9,6 +9,7 @@ use switchboard_directory::{ConnectionId, Event, Reason, Revision};
 use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
+use switchboard_wire::watch::EndedConnection;
 use tokio::time::Instant;
 
 use super::FormerConnection;
@@ -53,6 +54,13 @@ impl FormerConnections {
         }
     }
 
+    /// Adds former connections that a directory node has named.
+    pub fn learn(&self, former: Vec<EndedConnection>) {
+        for EndedConnection { id, user, gateway } in former {
+            self.0.lock().add(id, FormerEntry { user, gateway, notified_from: Revision::MAX }, Instant::now());
+        }
+    }
+
     /// Former connections of a user, in the order in which they ended.
     pub fn of_user(&self, user: &str) -> Vec<FormerConnection> {
         let state = self.0.lock();
@@ -78,6 +86,9 @@ impl FormerConnections {
 
 impl State {
     fn add(&mut self, id: ConnectionId, gone: FormerEntry, now: Instant) {
+        if self.by_id.get(&id).is_some() {
+            return;
+        }
         while let Some((oldest, FormerEntry { user, .. })) =
             self.by_id.pop_expired(now).or_else(|| self.by_id.pop_if_full(DEPARTED_MAX))
         {

@@ -33,6 +33,7 @@ fn watch_message(values: &mut RandomValues) -> WatchMessage {
         2 => WatchMessage::Revocations(values.value()),
         3 => WatchMessage::Keys(values.value()),
         4 => WatchMessage::Apps(values.value()),
+        5 => WatchMessage::Answer(values.value()),
         _ => WatchMessage::Directory(values.value()),
     }
 }
@@ -63,6 +64,7 @@ fn requests_and_replies_read_back() {
 #[test]
 fn watches_read_back() {
     round_trips(RandomValues::value::<Stamp>);
+    round_trips(RandomValues::value::<WatchRequest>);
     round_trips(watch_message);
     round_trips(|values| EarlierWatchMessage(watch_message(values)));
 }

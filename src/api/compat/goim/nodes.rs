@@ -10,7 +10,6 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_directory::{Epoch, Session};
-use switchboard_push::view::View;
 use switchboard_runtime::{chance, clock};
 
 use super::envelope::Envelope;
@@ -134,11 +133,9 @@ pub(crate) const ROUTES: &[Route] = &[
 /// gateway announces either a name or an address.
 async fn weighted(State(api): State<Api>, uri: Uri) -> Result<Response, Refusal> {
     let fresh = freshness(&api)?;
-    if !api.backend.view().holds_all() {
-        return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
-    }
     Ok(match gateways(&api, &fresh).await {
-        Ok(mut gateways) => {
+        Ok(None) => api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered),
+        Ok(Some(mut gateways)) => {
             gateways.retain(|gateway| !gateway.is_draining);
             done(Some(nodes(choose(gateways), api.limits.goim)))
         }
@@ -149,11 +146,9 @@ async fn weighted(State(api): State<Api>, uri: Uri) -> Result<Response, Refusal>
 /// `GET /goim/nodes/instances`
 async fn instances(State(api): State<Api>, tenant: Tenant, uri: Uri) -> Result<Response, Refusal> {
     let fresh = freshness(&api)?;
-    if !api.backend.view().holds_all() {
-        return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered));
-    }
     let gateways = match gateways(&api, &fresh).await {
-        Ok(gateways) => gateways,
+        Ok(Some(gateways)) => gateways,
+        Ok(None) => return Ok(api.pass_on(&uri, &fresh).await.unwrap_or_else(unanswered)),
         Err(error) => return Ok(unanswered(error)),
     };
     let mut clients = clients(&api, &tenant).await;
@@ -169,9 +164,10 @@ fn freshness(api: &Api) -> Result<Freshness, Error> {
 }
 
 /// Gateways that announce an address, without custom gateways, which do not speak goim's protocol.
-async fn gateways(api: &Api, fresh: &Freshness) -> Result<Vec<Gateway>, Error> {
+/// `None` if this process does not know their loads.
+async fn gateways(api: &Api, fresh: &Freshness) -> Result<Option<Vec<Gateway>>, Error> {
     let view = api.backend.view();
-    let (sessions, ..) = fresh.read(view, View::sessions).await?;
+    let Some((sessions, ..)) = fresh.read_whole(view, async { Ok(view.sessions()) }).await? else { return Ok(None) };
     let drains = view.drains();
     let gateway = |(epoch, session, connections): (Epoch, Arc<Session>, u64)| {
         let addresses = &session.addresses;
@@ -179,7 +175,7 @@ async fn gateways(api: &Api, fresh: &Freshness) -> Result<Vec<Gateway>, Error> {
         let is_draining = drains.contains_key(&session.gateway);
         Some(Gateway { epoch, name: Arc::clone(&session.gateway), connections, is_draining, address })
     };
-    Ok(sessions.into_iter().filter_map(gateway).collect())
+    Ok(Some(sessions.into_iter().filter_map(gateway).collect()))
 }
 
 impl ClientAddress {

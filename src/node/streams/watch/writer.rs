@@ -15,15 +15,19 @@ use tokio::time::Instant;
 /// and can come back.
 const WRITE_STALL: Duration = Duration::from_secs(10);
 
-/// Writer of the frames of one watch.
+/// Bytes that are gathered into one write.
+const GATHER_BYTES: usize = 256 << 10;
+
+/// Writer of the frames of one watch. It gathers them until a flush.
 pub(super) struct WatchWriter {
     to: WriteHalf,
+    gathered: BytesMut,
     written_at: Instant,
 }
 
 impl WatchWriter {
     pub(super) fn new(to: WriteHalf) -> Self {
-        Self { to, written_at: Instant::now() }
+        Self { to, gathered: BytesMut::new(), written_at: Instant::now() }
     }
 
     /// Time of the latest write.
@@ -32,20 +36,32 @@ impl WatchWriter {
     }
 
     pub(super) async fn send(&mut self, message: impl Into<WatchMessage>) -> io::Result<()> {
-        let frame = framed::encode(&message.into());
-        self.write([&frame]).await
+        self.send_frame(&framed::encode(&message.into())).await
     }
 
-    /// Ends the watch and tells the watcher the reason.
-    pub(super) async fn end(&mut self, why: &str) -> io::Result<()> {
-        self.send(WatchFrame::Ended { why: why.to_owned() }).await?;
+    pub(super) async fn send_frame(&mut self, frame: &Encoded<WatchMessage>) -> io::Result<()> {
+        self.gathered.extend_from_slice(frame);
+        if self.gathered.len() < GATHER_BYTES { Ok(()) } else { self.flush().await }
+    }
+
+    /// Ends the watch with this frame. Returns the error that ends the stream.
+    pub(super) async fn end_with<T>(&mut self, frame: WatchFrame, why: &str) -> io::Result<T> {
+        self.send(frame).await?;
+        self.flush().await?;
         Err(io::Error::other(why.to_owned()))
     }
 
-    /// Sends frames in one write.
-    pub(super) async fn write(&mut self, frames: impl IntoIterator<Item = &Encoded<WatchMessage>>) -> io::Result<()> {
-        let mut bytes = BytesMut::new();
-        frames.into_iter().for_each(|frame| bytes.extend_from_slice(frame));
+    /// Ends the watch and tells the watcher the reason.
+    pub(super) async fn end<T>(&mut self, why: &str) -> io::Result<T> {
+        self.end_with(WatchFrame::Ended { why: why.to_owned() }, why).await
+    }
+
+    /// Writes the gathered frames.
+    pub(super) async fn flush(&mut self) -> io::Result<()> {
+        if self.gathered.is_empty() {
+            return Ok(());
+        }
+        let mut bytes = std::mem::take(&mut self.gathered);
         let written = Deadline::after(WRITE_STALL).limit(framed::write_out(&mut self.to, &mut bytes)).await;
         self.written_at = Instant::now();
         written.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the watcher does not read"))?

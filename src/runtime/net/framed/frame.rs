@@ -14,6 +14,9 @@ use crate::net::LogThrottle;
 /// Heartbeat: a frame without content.
 pub(super) const HEARTBEAT: Bytes = Bytes::from_static(&[0; 4]);
 
+/// First capacity of a frame. Most frames fit into it.
+const FRAME_BYTES_USUAL: usize = 256;
+
 /// Limit for the warnings about undecodable frames. The streams are opened again and fail again.
 static WARNINGS: LazyLock<LogThrottle> = LazyLock::new(|| LogThrottle::every(Duration::from_secs(30)));
 
@@ -42,6 +45,22 @@ pub struct Encoded<T>(Bytes, PhantomData<fn() -> T>);
 impl<T> Encoded<T> {
     /// Frame that readers skip.
     pub const HEARTBEAT: Self = Self(HEARTBEAT, PhantomData);
+
+    /// Copy without spare capacity, for a frame that stays in memory.
+    #[must_use]
+    pub fn fitted(&self) -> Self {
+        Self(Bytes::copy_from_slice(&self.0), PhantomData)
+    }
+}
+
+impl<T: Frame> Encoded<T> {
+    /// Value that was encoded.
+    ///
+    /// # Panics
+    /// For the heartbeat.
+    pub fn decoded(&self) -> T {
+        decode(&self.0[HEARTBEAT.len()..]).expect("this process has encoded the frame")
+    }
 }
 
 impl<T> Clone for Encoded<T> {
@@ -63,7 +82,9 @@ impl<T> Deref for Encoded<T> {
 /// # Panics
 /// If the value can't be encoded or exceeds the range of a `u32`, which no wire type does.
 pub fn encode<T: Frame>(value: &T) -> Encoded<T> {
-    let mut frame = value.append_to(vec![0; 4]).expect("wire types have a binary form");
+    let mut frame = Vec::with_capacity(FRAME_BYTES_USUAL);
+    frame.extend([0; 4]);
+    let mut frame = value.append_to(frame).expect("wire types have a binary form");
     let length = u32::try_from(frame.len() - 4).expect("a frame is far shorter than 4 GiB");
     frame[..4].copy_from_slice(&length.to_be_bytes());
     Encoded(frame.into(), PhantomData)

@@ -1,0 +1,89 @@
+//! Requests of the rest of the gateway that wait for the follower of the watch.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use switchboard_directory::Revision;
+use switchboard_runtime::lock::Lock;
+use switchboard_wire::watch::WatchRequest;
+use tokio::sync::Notify;
+
+use super::lookups::{Lookup, enqueue};
+
+/// Maximum users in one request that keeps or forgets them.
+const USERS_MAX: usize = 1024;
+
+/// Requests that the follower has not taken yet.
+#[derive(Debug, Default)]
+pub(super) struct PendingRequests {
+    state: Lock<State>,
+    /// Notified of each new request.
+    pub(super) added: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    lookups: VecDeque<Lookup>,
+    /// Users whose changes the gateway needs, whether or not the replica holds them.
+    pinned: BTreeSet<Arc<str>>,
+    /// Changes of `pinned` that the node does not know yet. A user is in one set at most.
+    added: BTreeSet<Arc<str>>,
+    removed: BTreeSet<Arc<str>>,
+    /// Revisions that readers wait for.
+    awaited: BTreeSet<Revision>,
+}
+
+/// Splits users into requests.
+pub(super) fn in_requests(users: &[Arc<str>], request: fn(Vec<Arc<str>>) -> WatchRequest) -> Vec<WatchRequest> {
+    users.chunks(USERS_MAX).map(|some| request(some.to_vec())).collect()
+}
+
+impl PendingRequests {
+    pub(super) fn look_up(&self, lookup: Lookup) {
+        enqueue(&mut self.state.lock().lookups, lookup);
+        self.added.notify_one();
+    }
+
+    pub(super) fn next_lookup(&self) -> Option<Lookup> {
+        let lookups = &mut self.state.lock().lookups;
+        std::iter::from_fn(|| lookups.pop_front()).find(|lookup| !lookup.asker.is_closed())
+    }
+
+    pub(super) fn reach(&self, revision: Revision) {
+        if self.state.lock().awaited.insert(revision) {
+            self.added.notify_one();
+        }
+    }
+
+    pub(super) fn pin(&self, users: &[Arc<str>]) {
+        let State { pinned, added, removed, .. } = &mut *self.state.lock();
+        for user in users {
+            if pinned.insert(Arc::clone(user)) && !removed.remove(user) {
+                added.insert(Arc::clone(user));
+            }
+        }
+        self.added.notify_one();
+    }
+
+    pub(super) fn retain_pins(&self, is_needed: impl Fn(&str) -> bool) {
+        let State { pinned, added, removed, .. } = &mut *self.state.lock();
+        removed.extend(pinned.extract_if(.., |user| !is_needed(user)).filter(|user| !added.remove(user)));
+        self.added.notify_one();
+    }
+
+    /// Prepares for a node that knows no pins.
+    pub(super) fn begin_watch(&self) {
+        let State { pinned, added, removed, .. } = &mut *self.state.lock();
+        added.clone_from(pinned);
+        removed.clear();
+    }
+
+    /// Takes the requests that have no answer.
+    pub(super) fn take(&self) -> Vec<WatchRequest> {
+        let State { added, removed, awaited, .. } = &mut *self.state.lock();
+        let mut requests = in_requests(&Vec::from_iter(std::mem::take(added)), WatchRequest::Keep);
+        requests.extend(in_requests(&Vec::from_iter(std::mem::take(removed)), WatchRequest::Forget));
+        requests.extend(std::mem::take(awaited).into_iter().map(WatchRequest::Reach));
+        requests
+    }
+}

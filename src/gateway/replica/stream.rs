@@ -1,0 +1,117 @@
+//! Watch of a gateway: passes frames to the follower and requests to the node, and asks another
+//! node after a failure.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use switchboard_peer::{Directory, WatchStream};
+use switchboard_push::view::View;
+use switchboard_runtime::chance;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+use tokio_util::sync::CancellationToken;
+
+use super::Replica;
+use super::follow::{WatchEnd, WatchFollower, WatchNews};
+
+/// Time from the echo of a stamp to the next stamp that no reader has asked for. The node reads
+/// every 250 ms, so the stamp arrives shortly before that.
+const STAMP_AFTER: Duration = Duration::from_millis(225);
+
+/// Connections of ended sessions that are freed between two frames: well under a millisecond of
+/// work.
+const RECLAIM_SLICE: usize = 512;
+
+/// First and longest pause before another node is asked.
+const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
+
+/// Gateway of a replica.
+#[derive(Debug)]
+pub(crate) struct Owner {
+    pub(crate) gateway: Arc<str>,
+    /// A draining gateway needs all changes, to see its clients arrive elsewhere.
+    pub(crate) is_draining: watch::Receiver<bool>,
+}
+
+impl Owner {
+    fn filter(&mut self) -> Option<Arc<str>> {
+        (!*self.is_draining.borrow_and_update()).then(|| Arc::clone(&self.gateway))
+    }
+}
+
+async fn run(follower: &mut WatchFollower, owner: &mut Owner, mut watch: WatchStream) -> Result<(), WatchEnd> {
+    let lost = |error: std::io::Error| WatchEnd::Node(error.to_string());
+    let (replica, node) = (Arc::clone(&follower.replica), watch.stamper());
+    follower.open(node.takes_requests())?;
+    follower.filter(owner.filter());
+    follower.stamp(true);
+    let mut beat = std::pin::pin!(sleep(STAMP_AFTER));
+    loop {
+        follower.collect();
+        while follower.outgoing.pop_front_if(|request| node.try_request(request)).is_some() {}
+        tokio::select! {
+            item = watch.next_item() => {
+                let echoed = *replica.echoed.borrow();
+                follower.take(item.map_err(lost)?)?;
+                while let Some(item) = watch.buffered().map_err(lost)? {
+                    follower.take(item)?;
+                    tokio::task::consume_budget().await;
+                }
+                if *replica.echoed.borrow() > echoed {
+                    beat.as_mut().reset(Instant::now() + STAMP_AFTER);
+                }
+            }
+            room = node.room(), if !follower.outgoing.is_empty() => room.map_err(lost)?,
+            () = &mut beat => {
+                follower.stamp(false);
+                beat.as_mut().reset(Instant::now() + 2 * STAMP_AFTER);
+            }
+            () = replica.requests.added.notified() => {}
+            Ok(()) = owner.is_draining.changed() => follower.filter(owner.filter()),
+            () = replica.wanted.notified(), if follower.may_stamp() => follower.stamp(true),
+            () = replica.reachability.read_is_due(), if follower.may_stamp() => follower.stamp(true),
+            () = tokio::task::yield_now(), if follower.holds_dead() => follower.reclaim(RECLAIM_SLICE),
+        }
+    }
+}
+
+/// Follows the directory until `stop`, from one node after another. Calls `tell` with all news.
+pub(crate) async fn follow(
+    replica: Arc<Replica>,
+    directory: Directory,
+    mut owner: Owner,
+    tell: impl Fn(WatchNews<'_>) + Send + Sync + 'static,
+    stop: CancellationToken,
+) {
+    let mut follower = WatchFollower::new(Arc::clone(&replica)).telling(tell);
+    let mut pause = PAUSE.0;
+    let endless = async {
+        loop {
+            let (before, began) = (replica.revision(), Instant::now());
+            match directory.watch(follower.begin()).await {
+                Ok(watch) => {
+                    let node = watch.node().to_owned();
+                    let ended = run(&mut follower, &mut owner, watch).await;
+                    let why = ended.err().map_or_else(String::new, |ended| ended.to_string());
+                    let revision = replica.revision();
+                    replica.health.note_trouble(format!("its latest watch, at {node}, ended: {why}"));
+                    // Without a quorum one watch after another ends, and /readyz shows why.
+                    if revision > before {
+                        tracing::info!(%node, %why, revision, "a watch ended; asking another node");
+                    } else {
+                        tracing::debug!(%node, %why, revision, "a watch ended without a change; asking another node");
+                    }
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "a directory node does not offer a watch");
+                    replica.health.note_trouble(format!("the last node that it asked offers no watch: {error}"));
+                }
+            }
+            // A node without a majority holds a watch for a while, and serves it as soon as it can.
+            let is_worth_it = replica.revision() > before || began.elapsed() >= PAUSE.1;
+            pause = if is_worth_it { PAUSE.0 } else { (pause * 2).min(PAUSE.1) };
+            sleep(chance::jittered(pause, 0.5)).await;
+        }
+    };
+    stop.run_until_cancelled(endless).await;
+}

@@ -1,0 +1,101 @@
+//! Changes of one revision, retained as the frame that watchers get.
+
+use std::sync::{Arc, Weak};
+
+use switchboard_directory::{Event, Revision, SessionEnd};
+use switchboard_runtime::lock::Lock;
+use switchboard_runtime::net::framed::{self, Encoded};
+use switchboard_wire::frames::WatchMessage;
+use switchboard_wire::peer::WatchFrame;
+
+use super::closed_connections::RetainedSessionEnd;
+use super::event_json;
+use super::user_index::{RUN_BYTES, STEP_BYTES};
+
+/// Estimated memory of a change besides its fields: the overhead of three allocations, and its
+/// entry in the queue.
+const OVERHEAD_BYTES: usize = 96;
+
+/// The changes of one revision.
+#[derive(Debug)]
+pub(crate) struct Change {
+    pub(crate) revision: Revision,
+    pub(crate) at_ms: u64,
+    /// Ends of sessions among the events, in order.
+    pub(crate) ends: Box<[RetainedSessionEnd]>,
+    frame: Encoded<WatchMessage>,
+    len: usize,
+    /// Decoded events, which readers share as long as one of them has them.
+    events: Lock<Weak<Vec<Event>>>,
+}
+
+impl Change {
+    /// Encodes events, and returns them beside the change.
+    pub(super) fn new(
+        revision: Revision,
+        at_ms: u64,
+        events: Vec<Event>,
+        ends: Vec<SessionEnd>,
+    ) -> (Arc<Self>, Arc<Vec<Event>>) {
+        let message = WatchMessage::from(WatchFrame::Events { revision, at_ms, events });
+        let frame = framed::encode(&message).fitted();
+        let events = Arc::new(events_of(message));
+        let ends = ends.into_iter().map(RetainedSessionEnd::new).collect();
+        let (len, shared) = (events.len(), Lock::new(Arc::downgrade(&events)));
+        (Arc::new(Self { revision, at_ms, ends, frame, len, events: shared }), events)
+    }
+
+    /// Frame for watchers.
+    pub(crate) fn frame(&self) -> &Encoded<WatchMessage> {
+        &self.frame
+    }
+
+    /// Number of events.
+    pub(super) fn len(&self) -> usize {
+        self.len
+    }
+
+    /// Events, in order.
+    pub(crate) fn events(&self) -> Arc<Vec<Event>> {
+        let mut shared = self.events.lock();
+        shared.upgrade().unwrap_or_else(|| {
+            let events = Arc::new(events_of(self.frame.decoded()));
+            *shared = Arc::downgrade(&events);
+            events
+        })
+    }
+
+    /// Details of an event that is the end of a session.
+    pub(crate) fn end(&self, event: usize) -> Option<&RetainedSessionEnd> {
+        self.ends.iter().find(|end| end.event == event)
+    }
+
+    /// Number of the first line after these first events. All ends of sessions among them must be
+    /// listed.
+    pub(crate) fn number(&self, before: &[Event]) -> u32 {
+        let lines: u32 = before.iter().map(event_json::count).sum();
+        let ends = self.ends.iter().filter(|end| end.event < before.len()).filter_map(RetainedSessionEnd::listed);
+        lines + ends.map(|listed| listed.lines()).sum::<u32>()
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        self.ends.iter().all(|end| end.listed().is_some())
+    }
+
+    /// Estimated memory, with the steps in the index.
+    pub(super) fn bytes(&self) -> usize {
+        let closed = |end: &RetainedSessionEnd| {
+            let rows = end.listed().map_or(end.expected(), |listed| listed.len());
+            size_of::<RetainedSessionEnd>() + end.bytes() + rows * STEP_BYTES
+        };
+        let fixed = size_of::<Self>() + OVERHEAD_BYTES + RUN_BYTES;
+        fixed + self.frame.len() + self.len * STEP_BYTES + self.ends.iter().map(closed).sum::<usize>()
+    }
+}
+
+fn events_of(message: WatchMessage) -> Vec<Event> {
+    let WatchMessage::Directory(WatchFrame::Events { events, .. }) = message else {
+        unreachable!("a change is a frame of events")
+    };
+    events
+}

@@ -1,0 +1,58 @@
+//! Parts of a frozen state, each of which fits into a frame.
+
+use std::sync::Arc;
+
+use switchboard_directory::{Connection, ConnectionId, Directory, Topic};
+use switchboard_wire::peer::WatchFrame;
+use switchboard_wire::watch::WatchAnswer;
+
+use crate::log::url_cipher::UrlCipher;
+
+/// Maximum connections, or topics, in one frame. A gateway stores that many in about a millisecond.
+const CHUNK: usize = 1024;
+
+/// Bytes of metadata and addresses after which a frame takes no further connection.
+const CHUNK_TEXT_BYTES: usize = 256 << 10;
+
+/// First chunk of a snapshot: sessions and drained gateways.
+pub(crate) fn sessions(frozen: &Directory, urls: &UrlCipher) -> WatchFrame {
+    let sessions = frozen.sessions().map(|live| (live.epoch, urls.plain_session(live.session))).collect();
+    let drains = frozen.drains().map(|(gateway, mark)| (Arc::clone(gateway), mark.clone())).collect();
+    WatchFrame::SnapshotChunk { sessions, drains, connections: Vec::new() }
+}
+
+/// Next chunk of topics, if any are left.
+pub(crate) fn topics(from: &mut impl Iterator<Item = Topic>) -> Option<WatchFrame> {
+    let topics: Vec<_> = from.take(CHUNK).map(|Topic { topic, sessions }| (topic, sessions)).collect();
+    (!topics.is_empty()).then_some(WatchFrame::SnapshotTopics(topics))
+}
+
+/// Chunk of the connections after `after`, and the id of the last one.
+pub(crate) fn chunk(frozen: &Directory, after: Option<ConnectionId>) -> Option<(ConnectionId, WatchFrame)> {
+    let (connections, _) = connections(frozen, after, CHUNK);
+    let last = connections.last()?.0;
+    Some((last, WatchFrame::SnapshotChunk { sessions: Vec::new(), drains: Vec::new(), connections }))
+}
+
+/// Page of the connections after `after`. `limit` can make it shorter.
+pub(crate) fn page(frozen: &Directory, after: Option<ConnectionId>, limit: usize) -> WatchAnswer {
+    let (connections, more) = connections(frozen, after, limit.min(CHUNK));
+    WatchAnswer::Page { revision: frozen.revision(), connections, more }
+}
+
+/// Next connections, and whether more follow.
+fn connections(
+    frozen: &Directory,
+    after: Option<ConnectionId>,
+    limit: usize,
+) -> (Vec<(ConnectionId, Arc<Connection>)>, bool) {
+    let (mut connections, mut bytes) = (Vec::new(), 0);
+    for live in frozen.scan(after) {
+        if connections.len() == limit || bytes > CHUNK_TEXT_BYTES {
+            return (connections, true);
+        }
+        bytes += live.connection.meta.iter().chain(&live.connection.remote).map(|text| text.len()).sum::<usize>();
+        connections.push((live.id, live.connection));
+    }
+    (connections, false)
+}
