@@ -14,6 +14,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 fn main() -> ExitCode {
+    // A huge page is resident as a whole, which doubles the memory of many small objects. A kernel
+    // without the option has no such pages.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     let arguments: Vec<OsString> = std::env::args_os().collect();
     switchboard::process_list::hide_secrets(&arguments);
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();

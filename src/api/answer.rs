@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use serde::Serialize;
 use switchboard_directory::Revision;
 
@@ -11,6 +11,9 @@ pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json"
 pub(super) const X_REVISION: HeaderName = HeaderName::from_static("x-revision");
 pub(super) const X_STALENESS: HeaderName = HeaderName::from_static("x-staleness-ms");
 pub(super) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
+
+/// First capacity of a body. The answer to a push fits into it.
+const BODY_BYTES_USUAL: usize = 256;
 
 /// Headers that describe the state behind an answer.
 #[derive(Debug, Clone, Copy, Default)]
@@ -28,8 +31,12 @@ impl RevisionHeaders {
 
     /// Creates a JSON answer with these headers.
     pub(super) fn json(self, status: StatusCode, body: &impl Serialize) -> Response {
-        let body = serde_json::to_vec(body).expect("bodies of ours have a JSON form");
-        self.onto((status, [(header::CONTENT_TYPE, JSON)], body).into_response())
+        let mut text = Vec::with_capacity(BODY_BYTES_USUAL);
+        serde_json::to_writer(&mut text, body).expect("bodies of ours have a JSON form");
+        let mut response = Response::new(text.into());
+        *response.status_mut() = status;
+        response.headers_mut().insert(header::CONTENT_TYPE, JSON);
+        self.onto(response)
     }
 
     /// Adds these headers to an answer.

@@ -14,6 +14,7 @@ use switchboard_wire::peer::{Answer, Failure};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::sync::Semaphore;
 
+use crate::request_metrics::RequestMetrics;
 use crate::{ApiLimits, Backend, Error, shares, telemetry, token_bucket};
 
 /// Interval between log lines about refused strangers, and about records that were not stored.
@@ -66,6 +67,7 @@ pub(crate) struct ApiState {
     pub(crate) bodies: Arc<shares::Shares>,
     /// Value of the label `process` in metrics.
     pub(crate) process: Arc<str>,
+    pub(crate) meters: RequestMetrics,
     pub(crate) rates: Arc<token_bucket::Rates<KeyHash>>,
     /// Rates of events, by app.
     pub(crate) event_rates: Arc<token_bucket::Rates<Arc<str>>>,
@@ -79,13 +81,15 @@ pub(crate) struct ApiState {
 impl Api {
     pub(crate) fn new(backend: Arc<dyn Backend>, limits: ApiLimits) -> Self {
         let info = backend.info();
+        let process = telemetry::process_name(&info.role, &info.id);
         Self(Arc::new(ApiState {
             backend,
             watches: shares::Shares::within(limits.watches_max, limits.listener.connections_max / 2),
             asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
             bodies: shares::Shares::new(limits.bodies_bytes_max),
             limits: Arc::new(limits),
-            process: telemetry::process_name(&info.role, &info.id),
+            meters: RequestMetrics::new(Arc::clone(&process)),
+            process,
             rates: Arc::default(),
             event_rates: Arc::default(),
             audit: Arc::new(AuditLog::new(&info.role, &info.id)),

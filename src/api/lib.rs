@@ -32,6 +32,7 @@ pub mod pattern;
 mod policy;
 mod process_metrics;
 pub mod pusher;
+mod request_metrics;
 mod route;
 mod router;
 mod routes;

@@ -2,15 +2,18 @@
 
 use std::sync::Arc;
 
+use axum::extract::{Request, State};
 use axum::http::{Method, Uri};
-use axum::middleware::{from_fn, from_fn_with_state};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
 use axum::routing::MethodFilter;
 use axum::{Extension, Router};
 
-use crate::middleware::{access, cors, observe, parameters, respell, unrouted};
+use crate::middleware::observe::{self, Observation};
+use crate::middleware::{access, cors, respell, unrouted};
 use crate::route::{Group, Route, RouteTable};
-use crate::rule::Access;
-use crate::{Api, ApiLimits, Backend, catalog, compat, console, routes};
+use crate::rule::{Access, is_goim_path};
+use crate::{Api, ApiLimits, Backend, catalog, compat, console};
 
 /// Routes of the API over `backend`. Serve them with [`switchboard_runtime::net::http::serve`],
 /// which also ends watches when the listener shuts down.
@@ -41,14 +44,19 @@ pub fn routers(backend: Arc<dyn Backend>, limits: ApiLimits, taken: &[String]) -
         .fold(Router::new(), |all, route| all.merge(router_of(route)))
         .fallback(fallback(unrouted::no_path))
         .method_not_allowed_fallback(fallback(unrouted::no_method))
-        .layer(from_fn_with_state(Arc::clone(&table), parameters::check))
-        .layer(from_fn_with_state(api.clone(), routes::process::refuse_if_shut_out))
-        .layer(from_fn_with_state((api.clone(), Arc::clone(&table)), access::check))
-        .layer(from_fn(compat::goim::envelope::enclose_errors))
-        .layer(observed())
+        .layer(from_fn_with_state((api.clone(), Arc::clone(&table)), guard))
         .with_state(api.clone());
     let routes = respell::in_every_spelling(routes.merge(console.layer(observed())).merge(pusher_without(&[])));
     (if let Some(cors) = cors { routes.layer(cors) } else { routes }, pusher_without(taken))
+}
+
+/// All steps around a handler. They are one layer, because each layer clones those below it for
+/// every request.
+async fn guard(State((api, table)): State<(Api, Arc<RouteTable>)>, mut request: Request, next: Next) -> Response {
+    let observation = Observation::begin(&api, &mut request);
+    let is_for_goim = is_goim_path(request.uri().path());
+    let response = access::check(&api, &table, request, next).await;
+    observation.end(&api, if is_for_goim { compat::goim::envelope::enclose_error(response) } else { response })
 }
 
 fn router_of(route: &Route) -> Router<Api> {

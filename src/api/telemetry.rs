@@ -13,7 +13,7 @@ use std::io::{self, IsTerminal};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram};
+use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
@@ -35,7 +35,7 @@ const UPKEEP: Duration = Duration::from_secs(5);
 const QUIET: &str = "info,openraft=error,raft_log=warn,chunked_wal=error,sled=warn";
 
 /// Label that distinguishes the roles of one process.
-const PROCESS_LABEL: &str = "process";
+pub(crate) const PROCESS_LABEL: &str = "process";
 
 static METRICS: OnceLock<PrometheusHandle> = OnceLock::new();
 
@@ -261,19 +261,6 @@ pub fn process_name(role: &str, id: &str) -> Arc<str> {
     format!("{role}/{id}").into()
 }
 
-/// Records an answered HTTP request.
-pub fn http_request(process: &Arc<str>, route: &str, code: u16, took: Duration) {
-    let route: Arc<str> = route.into();
-    let labels = [
-        metrics::Label::new(PROCESS_LABEL, Arc::clone(process)),
-        metrics::Label::new("route", Arc::clone(&route)),
-        metrics::Label::new("code", code.to_string()),
-    ];
-    counter!("switchboard_http_requests_total", labels.iter()).increment(1);
-    histogram!("switchboard_http_request_duration_seconds", PROCESS_LABEL => Arc::clone(process), "route" => route)
-        .record(took);
-}
-
 /// Records a refusal or a close caused by a limit. `limit` is the name of its setting.
 pub fn limit_exceeded(process: &Arc<str>, limit: &'static str) {
     counter!("switchboard_limits_exceeded_total", PROCESS_LABEL => Arc::clone(process), "limit" => limit).increment(1);
@@ -291,18 +278,6 @@ pub fn certificate_expiry(process: &Arc<str>, name: &str, until_s: u64) {
 /// Records that the directory has not stored an audit record.
 pub fn audit_lost(process: &Arc<str>) {
     counter!("switchboard_audit_lost_total", PROCESS_LABEL => Arc::clone(process)).increment(1);
-}
-
-/// Records a push request of a service. `route` is the kind of push, such as `user` or `batch`.
-pub fn push_request(process: &Arc<str>, route: &'static str, outcome: &'static str) {
-    counter!("switchboard_push_requests_total", PROCESS_LABEL => Arc::clone(process), "route" => route, "outcome" => outcome)
-        .increment(1);
-}
-
-/// Records the time to answer a push or a batch.
-pub fn push_took(process: &Arc<str>, route: &'static str, took: Duration) {
-    histogram!("switchboard_push_duration_seconds", PROCESS_LABEL => Arc::clone(process), "route" => route)
-        .record(took);
 }
 
 /// Metrics of `process`, and those without a role, in the text format of Prometheus. Empty before
@@ -349,6 +324,7 @@ fn own_sample(line: &str, label: &str, any_label: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::request_metrics::RequestMetrics;
 
     #[test]
     fn log_filters_name_modules_whatever_package_they_are_in() {
@@ -372,7 +348,7 @@ mod tests {
         install_metrics();
         install_metrics();
         let process = process_name("gateway", "telemetry-test");
-        http_request(&process, "/v1/info", 200, Duration::from_millis(3));
+        RequestMetrics::new(Arc::clone(&process)).http_request("/v1/info", 200, Duration::from_millis(3));
         let text = render(&process);
         assert!(text.contains("switchboard_http_requests_total{route=\"/v1/info\",code=\"200\"} 1"), "{text}");
         assert!(

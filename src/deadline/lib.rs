@@ -7,6 +7,7 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 /// Substitute for a wait that exceeds the range of the clock.
@@ -58,8 +59,9 @@ impl Deadline {
     ///
     /// # Errors
     /// When the deadline passes first.
-    pub async fn limit<F: Future>(self, work: F) -> Result<F::Output, DeadlineExceeded> {
-        timeout_at(self.0, work).await.map_err(|_| DeadlineExceeded)
+    pub fn limit<F: Future>(self, work: F) -> impl Future<Output = Result<F::Output, DeadlineExceeded>> {
+        // An `async fn` would hold `work` twice, and nested limits multiply that.
+        timeout_at(self.0, work).map_err(|_| DeadlineExceeded)
     }
 }
 

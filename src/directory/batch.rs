@@ -37,6 +37,10 @@ impl Directory {
         }
         let (gateway, nonce) = (Arc::clone(&alive.session.gateway), Arc::clone(&alive.session.nonce));
         let (last_serial, topics) = (alive.last_serial, alive.topics);
+        if batch.ops.len() > 1 {
+            let newcomers = batch.ops.iter().filter_map(|op| if let Op::Register(new) = op { Some(new) } else { None });
+            self.users.prefetch(newcomers.map(|register| &*register.user));
+        }
         let mut work =
             BatchContext { epoch, gateway, nonce, last_serial, topics, counts: SessionDeltas::default(), events };
         let ops = batch.ops.iter().map(|op| self.op(&mut work, op).unwrap_or_else(OpOutcome::Refused)).collect();

@@ -22,6 +22,11 @@ impl ConnectionMap {
         is_new
     }
 
+    /// Prepares for changes of these users, which then wait less for memory.
+    pub fn prefetch<'a>(&self, users: impl Iterator<Item = &'a str>) {
+        self.users.prefetch(users);
+    }
+
     /// Removes a connection, and returns it.
     pub fn remove(&mut self, id: ConnectionId) -> Option<Connection> {
         let place = self.pages.place(id)?;

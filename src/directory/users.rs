@@ -86,6 +86,16 @@ impl UserIndex {
         self.count
     }
 
+    /// Reads the slots of these users into the cache. The reads do not wait for each other, as
+    /// those of one lookup after the other would.
+    pub(super) fn prefetch<'a>(&self, users: impl Iterator<Item = &'a str>) {
+        let hashes: Vec<u64> = users.map(hash_of).collect();
+        let shards: Vec<&[Slot]> = hashes.iter().map(|hash| self.shard(*hash)).collect();
+        for (shard, hash) in shards.into_iter().zip(hashes) {
+            std::hint::black_box(shard.get(guess(shard, Slot(Slot::tag(hash)))).copied());
+        }
+    }
+
     /// Connections of a user; `hash` is [`hash_of`] the user.
     pub(super) fn get(&self, hash: u64, user: &str, pages: &Pages) -> Option<ConnectionsOfUser<'_>> {
         let tagged = tagged(self.shard(hash), hash);
@@ -255,7 +265,7 @@ fn tagged(shard: &[Slot], hash: u64) -> &[Slot] {
 /// Index of the first slot that is not below `slot`. Hashes are evenly distributed, so the search
 /// starts at the proportional index and seldom leaves its cache line.
 fn first_from(shard: &[Slot], slot: Slot) -> usize {
-    let mut at = (((slot.0 >> 32) * shard.len() as u64) >> 32) as usize;
+    let mut at = guess(shard, slot);
     while at > 0 && shard[at - 1] >= slot {
         at -= 1;
     }
@@ -263,6 +273,10 @@ fn first_from(shard: &[Slot], slot: Slot) -> usize {
         at += 1;
     }
     at
+}
+
+fn guess(shard: &[Slot], slot: Slot) -> usize {
+    (((slot.0 >> 32) * shard.len() as u64) >> 32) as usize
 }
 
 /// Positions among these slots that belong to the user.

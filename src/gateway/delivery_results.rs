@@ -1,8 +1,8 @@
 //! Results of one delivery, collected from the sockets of its targets without a task for any of
 //! them.
 
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
@@ -12,10 +12,20 @@ use tokio::sync::Notify;
 /// Repetitions that wait for one message at one connection. Further ones time out at once.
 const FOLLOWERS_MAX: usize = 64;
 
+/// All statuses, in the order of their declaration.
+const STATUSES: [TargetStatus; TargetStatus::Refused as usize + 1] = {
+    use TargetStatus::{Acked, Fenced, Gone, Queued, Refused, Slow, Timeout, Unreachable, Written};
+    [Acked, Written, Gone, Fenced, Slow, Unreachable, Timeout, Queued, Refused]
+};
+
+/// Code of a target that is not settled.
+const OPEN: u8 = u8::MAX;
+
 /// Results of one delivery. Thousands of sockets settle theirs at once, so there is no lock.
 #[derive(Debug)]
 pub(super) struct DeliveryResults {
-    statuses: Box<[OnceLock<TargetStatus>]>,
+    /// Position of each status in [`STATUSES`], or [`OPEN`].
+    statuses: Box<[AtomicU8]>,
     open: AtomicUsize,
     /// Replies of clients, by target. Few clients send one.
     replies: Mutex<Vec<(usize, Arc<str>)>>,
@@ -28,7 +38,7 @@ impl DeliveryResults {
     /// Creates the results of this number of targets, none of which is settled.
     pub(super) fn new(targets: usize) -> Arc<Self> {
         Arc::new(Self {
-            statuses: (0..targets).map(|_| OnceLock::new()).collect(),
+            statuses: (0..targets).map(|_| AtomicU8::new(OPEN)).collect(),
             open: AtomicUsize::new(targets),
             replies: Mutex::default(),
             over: AtomicBool::new(false),
@@ -43,7 +53,8 @@ impl DeliveryResults {
 
     /// Settles one target. The first status counts.
     pub(super) fn settle(&self, target: usize, status: TargetStatus) {
-        if self.statuses[target].set(status).is_ok() && self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
+        let is_first = self.statuses[target].compare_exchange(OPEN, status as u8, Ordering::AcqRel, Ordering::Acquire);
+        if is_first.is_ok() && self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.complete.notify_one();
         }
     }
@@ -61,7 +72,8 @@ impl DeliveryResults {
             let _ = Deadline::after(within).limit(self.complete.notified()).await;
         }
         self.over.store(true, Ordering::Release);
-        self.statuses.iter().map(|status| status.get().copied().unwrap_or(TargetStatus::Timeout)).collect()
+        let status = |code: &AtomicU8| STATUSES.get(usize::from(code.load(Ordering::Acquire))).copied();
+        self.statuses.iter().map(|code| status(code).unwrap_or(TargetStatus::Timeout)).collect()
     }
 }
 

@@ -235,7 +235,7 @@ impl GatewayMetrics {
     }
 
     /// Counts the result of a delivery to one connection of this gateway.
-    pub(super) fn target(&self, status: TargetStatus) {
+    pub(super) fn targets(&self, status: TargetStatus, count: u64) {
         let counter = match status {
             TargetStatus::Acked => &self.0.acked,
             TargetStatus::Written => &self.0.written,
@@ -247,7 +247,7 @@ impl GatewayMetrics {
             TargetStatus::Queued => &self.0.queued,
             TargetStatus::Refused => &self.0.refused,
         };
-        counter.increment(1);
+        counter.increment(count);
     }
 }
 

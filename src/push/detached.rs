@@ -44,10 +44,15 @@ impl<V: View, L: Local> Router<V, L> {
         match answer {
             Ok(pushed) if pushed.results.iter().any(has_left) => true,
             Ok(PushReport { revision, .. }) | Err(PushRefused::Offline { as_of: revision, .. }) => {
-                !self.departed(order, *revision).is_empty()
+                self.has_departed(order, *revision)
             }
             Err(refused) => matches!(refused, PushRefused::Unavailable(_)),
         }
+    }
+
+    /// Whether gateways of former connections have to hear of an order, resolved at this revision.
+    pub(super) fn has_departed(&self, order: &Order, resolved: Revision) -> bool {
+        !self.departed(order, resolved).is_empty()
     }
 
     /// Leaves a message for those targets that are detached, and adds them to the results of the

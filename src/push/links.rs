@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_peer::streams::{BrokenStream, PendingRequest, PersistentStream, RequestStream, Routes, TaggedAnswer};
+use switchboard_runtime::chance::Hashing;
 use switchboard_wire::peer::{
     Deliver, Delivered, Delivery, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Hello, Purpose,
 };
@@ -39,7 +40,7 @@ pub struct Streams<A: TaggedAnswer> {
 }
 
 /// Slots of all gateways, by address.
-type Slots<A> = HashMap<Arc<str>, Arc<Slot<A>>>;
+type Slots<A> = HashMap<Arc<str>, Arc<Slot<A>>, Hashing>;
 
 impl<A: TaggedAnswer> Clone for Streams<A> {
     fn clone(&self) -> Self {

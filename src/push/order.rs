@@ -38,7 +38,9 @@ impl Order {
             return Vec::new();
         }
         let meant = resolved.iter().filter(|found| self.means_device(found) && !self.except.contains(&found.id));
-        meant.cloned().collect()
+        let mut selected = Vec::with_capacity(resolved.len());
+        selected.extend(meant.cloned());
+        selected
     }
 
     /// Epoch of the connection, if the order requires another one.

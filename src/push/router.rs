@@ -75,8 +75,8 @@ pub struct Router<V, L> {
     process: Arc<str>,
 }
 
-/// Connections of each target, or the reason why they are unknown.
-type ResolvedTargets = BTreeMap<Target, Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>>;
+/// Connections of an order's target, or the reason why they are unknown.
+type Resolved = Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>;
 
 impl<V: View, L: Local> Router<V, L> {
     /// Creates a router that reads `view`. It delivers to `local` sockets directly, to gateways
@@ -93,10 +93,9 @@ impl<V: View, L: Local> Router<V, L> {
     pub async fn push(&self, order: Order) -> Result<PushReport, PushRefused> {
         let (ack, is_stale) = (order.message.ack, !self.freshen(std::slice::from_ref(&order)).await);
         let pushed = match order.target.is_many() {
-            true => self.spread(&[order]).await,
-            false => self.push_together(vec![order]).await,
+            true => only(Box::pin(self.spread(std::slice::from_ref(&order))).await),
+            false => self.push_alone(&order).await,
         };
-        let pushed = pushed.into_iter().next().expect("there is one answer per order");
         pushed.map(|pushed| PushReport { ack, is_stale, ..pushed })
     }
 
@@ -143,20 +142,24 @@ impl<V: View, L: Local> Router<V, L> {
     /// As `push_many`, without broadcasts.
     async fn push_to_users(&self, orders: Vec<Order>) -> Vec<Result<PushReport, PushRefused>> {
         if is_list(&orders) {
-            return self.push_together(orders).await;
+            return self.push_together(&orders).await;
         }
         let owners = self.owners(&orders).await;
-        let mut groups: BTreeMap<Target, (Vec<usize>, Vec<Order>)> = BTreeMap::new();
-        for (position, order) in orders.into_iter().enumerate() {
-            let subject = owners.get(&order.target).unwrap_or(&order.target).clone();
-            let group = groups.entry(subject).or_default();
-            group.0.push(position);
-            group.1.push(order);
-        }
-        let pushed = groups.into_values().map(|(positions, orders)| async move {
-            positions.into_iter().zip(self.push_together(orders).await).collect::<Vec<_>>()
+        let subject = |position: &usize| owners.get(&orders[*position].target).unwrap_or(&orders[*position].target);
+        let mut positions: Vec<usize> = (0..orders.len()).collect();
+        positions.sort_by_key(subject);
+        let orders = &orders;
+        let pushed = positions.chunk_by(|one, next| subject(one) == subject(next)).map(|group| async move {
+            match group {
+                [position] => vec![self.push_alone(&orders[*position]).await],
+                _ => {
+                    let group: Vec<Order> = group.iter().map(|position| orders[*position].clone()).collect();
+                    Box::pin(self.push_together(&group)).await
+                }
+            }
         });
-        let mut answers: Vec<_> = join_all(pushed).await.into_iter().flatten().collect();
+        let pushed = join_all(pushed.collect::<Vec<_>>()).await;
+        let mut answers: Vec<_> = positions.iter().zip(pushed.into_iter().flatten()).collect();
         answers.sort_unstable_by_key(|(position, _)| *position);
         answers.into_iter().map(|(_, answer)| answer).collect()
     }
@@ -187,8 +190,52 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Carries out pushes for one user, for one connection, or of one message for a list of users.
-    async fn push_together(&self, orders: Vec<Order>) -> Vec<Result<PushReport, PushRefused>> {
-        let mut answers = self.push_and_keep(&orders).await;
+    async fn push_together(&self, orders: &[Order]) -> Vec<Result<PushReport, PushRefused>> {
+        let at = self.resolve_all(orders).await;
+        let first = self.attempt(orders.iter().zip(&at).map(|(order, at)| targets_of(order, at))).await;
+        self.finish(orders, &at, first).await
+    }
+
+    /// Like [`Self::push_together`], for one order. Most pushes go to one gateway and arrive, and
+    /// these need no lists.
+    async fn push_alone(&self, order: &Order) -> Result<PushReport, PushRefused> {
+        let at = self.resolve(&order.target).await;
+        let (_, resolved, targets) = targets_of(order, &at);
+        let tried = match targets.first().is_some_and(|first| targets.iter().all(|of| of.id.epoch == first.id.epoch)) {
+            true => self.start(order, resolved, targets).await.await,
+            false => only(Box::pin(self.attempt([(order, resolved, targets)].into_iter())).await),
+        };
+        if let (Ok(at), true) = (&at, tried.iter().all(|(_, outcome)| has_arrived(*outcome)) && !tried.is_empty())
+            && !self.has_departed(order, at.revision)
+        {
+            let mut report = pushed(at.revision, tried);
+            order.replies.conclude(&mut report);
+            return Ok(report);
+        }
+        only(Box::pin(self.finish(std::slice::from_ref(order), &[at], vec![tried])).await)
+    }
+
+    /// Turns the first attempts into answers, after a retry and a search for detached clients where
+    /// these are needed.
+    async fn finish(
+        &self,
+        orders: &[Order],
+        at: &[Resolved],
+        first: Vec<Vec<TargetAttempt>>,
+    ) -> Vec<Result<PushReport, PushRefused>> {
+        let mut answers = match at.iter().zip(&first).all(|(at, tried)| at.is_err() || is_settled(tried)) {
+            true => orders.iter().zip(at).zip(first).map(|((order, at), tried)| conclude(order, at, tried)).collect(),
+            false => Box::pin(self.retry(orders, at, first)).await,
+        };
+        if orders.iter().zip(&answers).any(|(order, answer)| self.may_miss_detached(order, answer)) {
+            // Messages for one client have to keep their order.
+            let at_once = if is_list(orders) { LOOKED_FOR_AT_ONCE } else { 1 };
+            let mut kept = Vec::with_capacity(orders.len());
+            for (order, answer) in orders.iter().zip(answers) {
+                kept.push(self.keep(order, answer).boxed());
+            }
+            answers = stream::iter(kept).buffered(at_once).collect().await;
+        }
         for (order, answer) in orders.iter().zip(&mut answers) {
             if let Ok(pushed) = answer {
                 order.replies.conclude(pushed);
@@ -197,41 +244,11 @@ impl<V: View, L: Local> Router<V, L> {
         answers
     }
 
-    async fn push_and_keep(&self, orders: &[Order]) -> Vec<Result<PushReport, PushRefused>> {
-        let answers = self.push_to_those_there(orders).await;
-        let is_complete = |(order, answer)| !self.may_miss_detached(order, answer);
-        if orders.iter().zip(&answers).all(is_complete) {
-            return answers;
-        }
-        // Messages for one client have to keep their order.
-        let at_once = if is_list(orders) { LOOKED_FOR_AT_ONCE } else { 1 };
-        let mut kept = Vec::with_capacity(orders.len());
-        for (order, answer) in orders.iter().zip(answers) {
-            kept.push(self.keep(order, answer).boxed());
-        }
-        stream::iter(kept).buffered(at_once).collect().await
-    }
-
-    async fn push_to_those_there(&self, orders: &[Order]) -> Vec<Result<PushReport, PushRefused>> {
-        let at = self.resolve_all(orders).await;
-        let first = self.attempt(orders.iter().map(|order| match &at[&order.target] {
-            Ok(at) => (order, at.revision, order.select(&at.value)),
-            Err(_) => (order, 0, Vec::new()),
-        }));
-        let first = first.await;
-        let is_done = |(order, tried): (&Order, &Vec<TargetAttempt>)| at[&order.target].is_err() || is_settled(tried);
-        if orders.iter().zip(&first).all(is_done) {
-            let answers = orders.iter().zip(first);
-            return answers.map(|(order, tried)| conclude(order, &at[&order.target], tried)).collect();
-        }
-        Box::pin(self.retry(orders, &at, first)).await
-    }
-
     /// Reads linearizably, and sends the messages again to targets that did not get them.
     async fn retry(
         &self,
         orders: &[Order],
-        before: &ResolvedTargets,
+        before: &[Resolved],
         first: Vec<Vec<TargetAttempt>>,
     ) -> Vec<Result<PushReport, PushRefused>> {
         self.count_reresolve(reason(&first));
@@ -239,24 +256,24 @@ impl<V: View, L: Local> Router<V, L> {
             Ok(()) => Ok(self.resolve_all(orders).await),
             Err(stale) => Err(stale),
         };
-        let at = |order: &Order| match &confirmed {
-            Ok(at) => at[&order.target].as_ref().map_err(|stale| *stale),
+        let at = |position: usize| match &confirmed {
+            Ok(at) => at[position].as_ref().map_err(|stale| *stale),
             Err(stale) => Err(*stale),
         };
-        let again = orders.iter().zip(&first).map(|(order, tried)| {
+        let again = orders.iter().zip(&first).enumerate().map(|(position, (order, tried))| {
             let settled =
                 |id: ConnectionId| tried.iter().any(|(found, outcome)| found.id == id && !wants_retry(*outcome));
-            let Ok(at) = at(order) else { return (order, 0, Vec::new()) };
+            let Ok(at) = at(position) else { return (order, 0, Vec::new()) };
             let wanted = order.select(&at.value).into_iter().filter(|found| !settled(found.id));
             (order, at.revision, wanted.collect())
         });
         let second = self.attempt(again).await;
-        let answers = orders.iter().zip(first.into_iter().zip(second));
+        let answers = orders.iter().zip(first.into_iter().zip(second)).enumerate();
         answers
-            .map(|(order, (first, second))| {
-                let at = match at(order) {
+            .map(|(position, (order, (first, second)))| {
+                let at = match at(position) {
                     Ok(at) => at,
-                    Err(stale) => return conclude_unconfirmed(order, &before[&order.target], first, stale),
+                    Err(stale) => return conclude_unconfirmed(order, &before[position], first, stale),
                 };
                 // A target that was not reached at first, and does not exist any more, was none.
                 let mut tried: Vec<TargetAttempt> =
@@ -272,28 +289,28 @@ impl<V: View, L: Local> Router<V, L> {
         metrics::counter!("switchboard_push_reresolve_total", &labels).increment(1);
     }
 
-    /// Resolves each target once.
-    async fn resolve_all(&self, orders: &[Order]) -> ResolvedTargets {
+    /// Resolves the target of each order, and each target once.
+    async fn resolve_all(&self, orders: &[Order]) -> Vec<Resolved> {
         if is_list(orders) {
             return self.resolve_list(orders).await;
         }
-        let mut resolved = ResolvedTargets::new();
+        let mut resolved: BTreeMap<&Target, Resolved> = BTreeMap::new();
         for Order { target, .. } in orders {
             if !resolved.contains_key(target) {
-                resolved.insert(target.clone(), self.resolve(target).await);
+                resolved.insert(target, self.resolve(target).await);
             }
         }
-        resolved
+        orders.iter().map(|order| resolved[&order.target].clone()).collect()
     }
 
     /// Resolves all users of a list at once.
-    async fn resolve_list(&self, orders: &[Order]) -> ResolvedTargets {
+    async fn resolve_list(&self, orders: &[Order]) -> Vec<Resolved> {
         let users = orders.iter().filter_map(|order| match &order.target {
             Target::User(user) => Some(&**user),
             _ => None,
         });
         let users: Vec<&str> = users.collect();
-        let found: Vec<_> = match self.view.users(&users).await {
+        match self.view.users(&users).await {
             Ok(found) => found.into_iter().map(Ok).collect(),
             // Some users are not in memory, and no node can be asked for them. The others are still
             // known.
@@ -301,11 +318,10 @@ impl<V: View, L: Local> Router<V, L> {
                 let known = |user: &&str| self.view.user(user).now_or_never().unwrap_or(Err(stale));
                 users.iter().map(known).collect()
             }
-        };
-        orders.iter().map(|order| order.target.clone()).zip(found).collect()
+        }
     }
 
-    pub(super) async fn resolve(&self, target: &Target) -> Result<AtRevision<Vec<LocatedConnection>>, FreshnessError> {
+    pub(super) async fn resolve(&self, target: &Target) -> Resolved {
         match target {
             Target::User(user) => self.view.user(user).await,
             Target::Connection(id) => {
@@ -388,6 +404,20 @@ impl<V: View, L: Local> Router<V, L> {
     }
 }
 
+/// Answer to a single order.
+fn only<T>(mut answers: Vec<T>) -> T {
+    answers.pop().expect("there is one answer per order")
+}
+
+/// Order with the revision of its resolution and its targets.
+fn targets_of<'o>(order: &'o Order, at: &Resolved) -> (&'o Order, Revision, Vec<LocatedConnection>) {
+    at.as_ref().map_or((order, 0, Vec::new()), |at| (order, at.revision, order.select(&at.value)))
+}
+
+fn has_arrived(outcome: Outcome) -> bool {
+    matches!(outcome, Outcome::Status(TargetStatus::Written | TargetStatus::Acked))
+}
+
 /// Groups targets by session. The sessions may come in any order; the targets keep theirs.
 fn by_gateway(mut targets: Vec<LocatedConnection>) -> impl Iterator<Item = Vec<LocatedConnection>> {
     targets.sort_by_key(|found| found.id.epoch);
@@ -444,11 +474,7 @@ fn reason(first: &[Vec<TargetAttempt>]) -> &'static str {
     }
 }
 
-fn conclude(
-    order: &Order,
-    at: &Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>,
-    tried: Vec<TargetAttempt>,
-) -> Result<PushReport, PushRefused> {
+fn conclude(order: &Order, at: &Resolved, tried: Vec<TargetAttempt>) -> Result<PushReport, PushRefused> {
     match at {
         Ok(at) => conclude_at(order, at, tried),
         Err(stale) => Err(PushRefused::Unavailable(*stale)),
@@ -481,7 +507,7 @@ fn conclude_at(
 /// stays, because the gateway itself has said so and has written nothing.
 fn conclude_unconfirmed(
     order: &Order,
-    at: &Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>,
+    at: &Resolved,
     tried: Vec<TargetAttempt>,
     stale: FreshnessError,
 ) -> Result<PushReport, PushRefused> {

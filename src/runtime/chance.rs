@@ -31,7 +31,16 @@ pub fn seed(seed: u64) {
 
 /// Unique text of 16 letters and digits.
 pub fn nonce() -> String {
-    RNG.with_borrow_mut(|rng| (0..16).map(|_| rng.alphanumeric()).collect())
+    nonce_after("")
+}
+
+/// Like [`nonce`], after a prefix.
+pub fn nonce_after(prefix: &str) -> String {
+    const LENGTH: usize = 16;
+    let mut text = String::with_capacity(prefix.len() + LENGTH);
+    text.push_str(prefix);
+    RNG.with_borrow_mut(|rng| text.extend((0..LENGTH).map(|_| rng.alphanumeric())));
+    text
 }
 
 /// Unpredictable bytes from the operating system. In a simulation they follow from the seed, too.

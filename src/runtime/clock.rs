@@ -18,6 +18,13 @@ pub fn boottime() -> Duration {
     Duration::new(now.tv_sec.unsigned_abs(), u32::try_from(now.tv_nsec).expect("a kernel keeps nanoseconds below 10^9"))
 }
 
+/// Waits for the next multiple of `period` on a clock that all tasks share. Periodic checks then
+/// wake a thread together, and waking costs more than they do.
+pub async fn tick(period: Duration) {
+    let into = boottime().as_nanos().checked_rem(period.as_nanos()).unwrap_or_default();
+    tokio::time::sleep(period - Duration::from_nanos(into as u64)).await;
+}
+
 /// Wall clock, in milliseconds since 1970. Only for display and for times that people set, such as
 /// the end of a ban or a token.
 pub fn wall_ms() -> u64 {

@@ -121,7 +121,7 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 25] = [
 ];
 
 /// Parts of `src/api/` that each part may import.
-const API_ARROWS: [(&str, &[&str]); 31] = [
+const API_ARROWS: [(&str, &[&str]); 32] = [
     ("answer", &[]),
     ("app_metrics", &[]),
     ("courier", &[]),
@@ -138,8 +138,9 @@ const API_ARROWS: [(&str, &[&str]); 31] = [
     ("error", &["answer"]),
     ("limits", &["policy"]),
     ("telemetry", &["process_metrics"]),
+    ("request_metrics", &["telemetry"]),
     ("console", &["backend", "error"]),
-    ("context", &["backend", "error", "limits", "shares", "telemetry", "token_bucket"]),
+    ("context", &["backend", "error", "limits", "request_metrics", "shares", "telemetry", "token_bucket"]),
     ("marks", &["error"]),
     ("pusher", &["app_metrics", "backend", "courier", "telemetry"]),
     ("testing", &["backend"]),

@@ -3,6 +3,7 @@
 pub(crate) mod body;
 pub(crate) mod body_budget;
 pub(crate) mod caller;
+pub(crate) mod event_stream;
 pub(crate) mod read;
 pub(crate) mod request;
 pub(crate) mod strict;

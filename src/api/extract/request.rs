@@ -160,6 +160,9 @@ impl<S: Send + Sync> FromRequestParts<S> for Query {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
+        if parts.uri.query().is_none() {
+            return Ok(Self::default());
+        }
         let query: Result<axum::extract::Query<Vec<(String, String)>>, QueryRejection> =
             axum::extract::Query::from_request_parts(parts, state).await;
         match query {

@@ -8,26 +8,29 @@ mod browsers;
 mod connections;
 pub(crate) mod credentials;
 
-use std::sync::Arc;
-
-use axum::extract::{FromRequestParts, MatchedPath, Request, State};
+use axum::extract::{FromRequestParts, MatchedPath, Request};
 use axum::http::request::Parts;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use switchboard_directory::{Role, scope};
-use switchboard_wire::http::ErrorCode;
+use switchboard_wire::http::{Applied, ErrorCode};
 
 pub(crate) use connections::check_connection;
 pub(crate) use credentials::end_of_key;
 
-use super::unrouted;
+use super::{parameters, unrouted};
 use crate::audit::{AuditTarget, AuditedRequest};
 use crate::extract::caller::Caller;
+use crate::extract::event_stream;
 use crate::extract::request::{self, Segment};
 use crate::extract::tenant;
+use crate::extract::unknown_names::UnknownNames;
 use crate::route::RouteTable;
-use crate::rule::{Access, Reach, Rule};
+use crate::rule::{Access, Reach, Rule, is_goim_path};
 use crate::{AccessPolicy, Api, Error, KeyPolicy};
+
+/// Route that stays available if the process must not answer for the cluster.
+const ABOUT_ITSELF: &str = "/v1/info";
 
 /// Extension of a request that arrived over an authenticated stream between processes. Such a
 /// request has all rights: the process that sent it has checked its caller.
@@ -36,17 +39,16 @@ pub struct TrustedProcess;
 
 /// Applies the rule of the route to every request, and reports control and admin requests to the
 /// audit log.
-pub(crate) async fn check(
-    State((api, table)): State<(Api, Arc<RouteTable>)>,
-    request: Request,
-    next: Next,
-) -> Response {
+pub(crate) async fn check(api: &Api, table: &RouteTable, mut request: Request, next: Next) -> Response {
     let Some(path) = request.extensions().get::<MatchedPath>() else {
         // Without a route, only the answer 404 follows.
-        return next.run(request).await;
+        return match admit(api, table, &mut request) {
+            Ok(_) => next.run(request).await,
+            Err(refused) => refused.into_response(),
+        };
     };
     let Some(route) = table.find(path.as_str(), request.method()) else {
-        return unrouted::no_method(&table, request.method(), request.uri());
+        return unrouted::no_method(table, request.method(), request.uri());
     };
     let rule = &route.rule;
     let (mut parts, body) = request.into_parts();
@@ -59,25 +61,45 @@ pub(crate) async fn check(
         true => Segment::from_request_parts(&mut parts, &()).await.ok(),
         false => None,
     };
-    let caller = identify(&api, rule, &parts);
-    let entry = AuditedRequest::new(&api, rule, caller.as_ref().ok(), segment.as_ref(), &mut parts);
+    let caller = identify(api, rule, &parts);
+    let entry = AuditedRequest::new(api, rule, caller.as_ref().ok(), segment.as_ref(), &mut parts);
     let permitted = match caller {
-        Ok(caller) => permit(&api, rule, caller, segment.as_ref(), &mut parts).await,
+        Ok(caller) => permit(api, rule, caller, segment.as_ref(), &mut parts).await,
         Err(refused) => Err(refused),
     };
-    let answer = async move {
-        match permitted {
-            Ok(caller) => {
-                parts.extensions.insert(caller);
-                next.run(Request::from_parts(parts, body)).await
-            }
-            Err(refused) => refused.into_response(),
-        }
-    };
+    let mut request = Request::from_parts(parts, body);
+    let admitted = permitted.and_then(|caller| {
+        request.extensions_mut().insert(caller);
+        admit(api, table, &mut request)
+    });
     match entry {
-        Some(entry) => entry.report(api, answer).await,
-        None => answer.await,
+        Some(entry) => Box::pin(entry.report(api.clone(), run(admitted, request, next))).await,
+        None => run(admitted, request, next).await,
     }
+}
+
+/// Checks that this process may answer, and the parameters.
+fn admit(api: &Api, table: &RouteTable, request: &mut Request) -> Result<UnknownNames, Error> {
+    let path = request.uri().path();
+    if (path.starts_with("/v1/") || is_goim_path(path))
+        && path != ABOUT_ITSELF
+        && !event_stream::is_watch(request)
+        && let Some(why) = api.backend.shut_out()
+    {
+        return Err(Error::new(ErrorCode::Unavailable, why).temporary(false).applied(Applied::No));
+    }
+    parameters::check(table, request)
+}
+
+/// Runs the handler of a request, unless the request is refused.
+async fn run(admitted: Result<UnknownNames, Error>, request: Request, next: Next) -> Response {
+    let unknown = match admitted {
+        Ok(unknown) => unknown,
+        Err(refused) => return refused.into_response(),
+    };
+    let mut response = next.run(request).await;
+    unknown.report(response.headers_mut());
+    response
 }
 
 /// Finds the caller of a request by its key.

@@ -3,6 +3,6 @@
 pub(crate) mod access;
 pub(crate) mod cors;
 pub(crate) mod observe;
-pub(crate) mod parameters;
+mod parameters;
 pub(crate) mod respell;
 pub(crate) mod unrouted;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, MatchedPath, Request, State};
-use axum::http::{HeaderMap, HeaderName, HeaderValue, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use switchboard_runtime::chance;
@@ -22,31 +22,54 @@ const NO_ROUTE: &str = "none";
 /// Maximum length of a request id from a caller.
 const REQUEST_ID_BYTES_MAX: usize = 128;
 
+/// Middleware for routes without further steps.
 pub(crate) async fn observe(State(api): State<Api>, mut request: Request, next: Next) -> Response {
-    let began = Instant::now();
-    let id = request_id(request.headers());
-    request.extensions_mut().insert(RequestId(id.clone()));
-    let method = request.method().clone();
-    let route = request.extensions().get::<MatchedPath>().cloned();
-    let from = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
-    // Without the query, which may contain secrets. So may a path without a route: anything can be
-    // pasted into a URL by mistake.
-    let shows_path = route.is_some() && tracing::enabled!(tracing::Level::DEBUG);
-    let path = shows_path.then(|| request.uri().path().to_owned());
+    let observation = Observation::begin(&api, &mut request);
+    observation.end(&api, next.run(request).await)
+}
 
-    let _share = BodyShare::attach(&api.bodies, &mut request);
-    let mut response = next.run(request).await;
+/// Method, path and caller of a request.
+type Logged = (Method, Option<String>, Option<SocketAddr>);
 
-    let route = route.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);
-    let status = response.status().as_u16();
-    telemetry::http_request(&api.process, route, status, began.elapsed());
-    if let Some(Error { limit: Some(limit), .. }) = response.extensions().get() {
-        telemetry::limit_exceeded(&api.process, limit);
+/// Request that is being answered.
+pub(crate) struct Observation {
+    began: Instant,
+    id: HeaderValue,
+    route: Option<MatchedPath>,
+    /// `None` if requests are not logged.
+    logged: Option<Box<Logged>>,
+    _share: Option<BodyShare>,
+}
+
+impl Observation {
+    pub(crate) fn begin(api: &Api, request: &mut Request) -> Self {
+        let (began, id) = (Instant::now(), request_id(request.headers()));
+        request.extensions_mut().insert(RequestId(id.clone()));
+        let route = request.extensions().get::<MatchedPath>().cloned();
+        let logged = tracing::enabled!(tracing::Level::DEBUG).then(|| {
+            // Without the query, which may contain secrets. So may a path without a route: anything
+            // can be pasted into a URL by mistake.
+            let path = route.is_some().then(|| request.uri().path().to_owned());
+            let from = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
+            Box::new((request.method().clone(), path, from))
+        });
+        Self { began, id, route, logged, _share: BodyShare::attach(&api.bodies, request) }
     }
-    tracing::debug!(%method, path, route, status, took = ?began.elapsed(), from = ?from, request_id = ?id, "request");
-    response.headers_mut().insert(X_REQUEST_ID, id);
-    instruct_proxies(&mut response);
-    response
+
+    pub(crate) fn end(self, api: &Api, mut response: Response) -> Response {
+        let route = self.route.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);
+        let (status, took) = (response.status().as_u16(), self.began.elapsed());
+        api.meters.http_request(route, status, took);
+        if let Some(Error { limit: Some(limit), .. }) = response.extensions().get() {
+            telemetry::limit_exceeded(&api.process, limit);
+        }
+        if let Some((method, path, from)) = self.logged.as_deref() {
+            tracing::debug!(%method, path, route, status, ?took, ?from, request_id = ?self.id, "request");
+        }
+        response.headers_mut().insert(X_REQUEST_ID, self.id);
+        instruct_proxies(&mut response);
+        response
+    }
 }
 
 /// Adds headers for proxies. Caches must not store answers, because an answer is true only when it

@@ -2,12 +2,8 @@
 //! names](crate::extract::unknown_names). The interface of goim has parameters of its own, and
 //! ignores others as goim does.
 
-use std::sync::Arc;
-
-use axum::extract::{MatchedPath, Query, Request, State};
+use axum::extract::{MatchedPath, Query, Request};
 use axum::http::Method;
-use axum::middleware::Next;
-use axum::response::Response;
 
 use crate::extract::tenant::IgnoredApp;
 use crate::extract::unknown_names::UnknownNames;
@@ -15,12 +11,8 @@ use crate::route::RouteTable;
 use crate::rule::is_goim_path;
 use crate::{Error, spelling};
 
-/// Checks the parameters of a request, and adds the warnings about unknown names to its answer.
-pub(crate) async fn check(
-    State(table): State<Arc<RouteTable>>,
-    mut request: Request,
-    next: Next,
-) -> Result<Response, Error> {
+/// Checks the parameters of a request. The result collects the warnings for its answer.
+pub(super) fn check(table: &RouteTable, request: &mut Request) -> Result<UnknownNames, Error> {
     let unknown = UnknownNames::of(request.headers());
     if request.uri().query().is_some_and(|query| !query.is_empty())
         && let Some(path) = request.extensions().get::<MatchedPath>()
@@ -36,9 +28,7 @@ pub(crate) async fn check(
         check_names(&names, &known, &unknown).map_err(|why| Error::bad_request(format!("query: {why}")))?;
     }
     request.extensions_mut().insert(unknown.clone());
-    let mut response = next.run(request).await;
-    unknown.report(response.headers_mut());
-    Ok(response)
+    Ok(unknown)
 }
 
 fn check_names(names: &[&str], known: &[&str], unknown: &UnknownNames) -> Result<(), String> {

@@ -37,8 +37,11 @@ pub(crate) async fn remember(backend: &dyn Backend, orders: &[Order]) {
             last.insert(topic, CachedEvent { message: Arc::clone(message), at_ms: clock::wall_ms() });
         }
     }
+    if last.is_empty() {
+        return;
+    }
     let stores: Vec<_> = last.into_iter().map(|(topic, event)| ask(backend, topic, Some(event))).collect();
-    join_all(stores).await;
+    Box::pin(join_all(stores)).await;
 }
 
 /// Last event of a channel, if a gateway has it.

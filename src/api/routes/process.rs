@@ -1,8 +1,7 @@
 //! Routes for the process itself, and for the state of the group.
 
-use axum::extract::{Request, State};
+use axum::extract::State;
 use axum::http::{StatusCode, Uri, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use axum::routing::on;
 use schemars::JsonSchema;
@@ -10,38 +9,16 @@ use serde::Serialize;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_wire::http::Info;
-use switchboard_wire::http::{Applied, Cluster, ErrorCode};
+use switchboard_wire::http::{Cluster, ErrorCode};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
 use super::relay::relay;
-use super::watch::event_source;
 use crate::answer::{self, RevisionHeaders};
 use crate::extract::request::Query;
 use crate::route::{Route, Success, failure, parameter};
-use crate::rule::is_goim_path;
 use crate::rule::{Access, Reach, Rule, Tenancy};
 use crate::{Api, Error, telemetry};
-
-/// Route that stays available if the process must not answer for the cluster.
-const ABOUT_ITSELF: &str = "/v1/info";
-
-/// Refuses requests about the cluster if this process no longer belongs to it.
-pub(crate) async fn refuse_if_shut_out(
-    State(api): State<Api>,
-    request: Request,
-    next: Next,
-) -> Result<Response, Error> {
-    let path = request.uri().path();
-    if (path.starts_with("/v1/") || is_goim_path(path))
-        && path != ABOUT_ITSELF
-        && !event_source::is_watch(&request)
-        && let Some(why) = api.backend.shut_out()
-    {
-        return Err(Error::new(ErrorCode::Unavailable, why).temporary(false).applied(Applied::No));
-    }
-    Ok(next.run(request).await)
-}
 
 /// Answer to `GET /livez`.
 #[derive(Debug, Serialize, JsonSchema)]

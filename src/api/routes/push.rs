@@ -38,7 +38,7 @@ use crate::middleware::access;
 use crate::pusher::cache;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
-use crate::{Api, ApiLimits, Error, telemetry};
+use crate::{Api, ApiLimits, Error};
 
 /// Maximum length of an `Idempotency-Key`, in bytes.
 pub(crate) const KEY_BYTES_MAX: usize = 128;
@@ -185,10 +185,10 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
         let why = format!("items: {}; at most {} a batch", items.len(), api.limits.push_items_max);
         return Err(Error::too_large(why).beyond("push_items_max"));
     }
-    let mut orders = Vec::with_capacity(items.len());
+    let (batch, mut orders) = (caller.tenant.stored("batch"), Vec::with_capacity(items.len()));
     let mut results = Vec::with_capacity(items.len());
     for (index, item) in items.into_iter().enumerate() {
-        let id = message_id(&headers, &[&caller.tenant.stored("batch"), &index.to_string()])?;
+        let id = message_id(&headers, &[&batch, itoa::Buffer::new().format(index)])?;
         let order = item_order(item, id, &caller.tenant, &api);
         let permitted = match order {
             Ok(order) => check_target(&api, &caller, &order.target).await.map(|()| order),
@@ -227,10 +227,7 @@ pub(crate) async fn within_or_timeout(
     cache::remember(&*api.backend, &orders).await;
     let pushed = Deadline::after(within).limit(api.backend.push_many(orders)).await;
     let pushed = pushed.unwrap_or_else(|_| vec![Err(PushRefused::Timeout); count]);
-    telemetry::push_took(&api.process, route, began.elapsed());
-    for pushed in &pushed {
-        telemetry::push_request(&api.process, route, outcome_label(pushed));
-    }
+    api.meters.pushes(route, began.elapsed(), pushed.iter().map(outcome_label));
     pushed
 }
 
@@ -246,8 +243,7 @@ async fn push(api: &Api, mut order: Order, fresh: &Freshness) -> Result<Response
     let within = Duration::from_millis(order.message.timeout_ms.into()) + RESOLVE;
     cache::remember(&*api.backend, std::slice::from_ref(&order)).await;
     let pushed = Deadline::after(within).limit(api.backend.push(order)).await.unwrap_or(Err(PushRefused::Timeout));
-    telemetry::push_took(&api.process, route, began.elapsed());
-    telemetry::push_request(&api.process, route, outcome_label(&pushed));
+    api.meters.pushes(route, began.elapsed(), [outcome_label(&pushed)]);
     let (stale, answer) = (is_stale(std::slice::from_ref(&pushed)), answer(&id, pushed?, accepted));
     let status = if answer.outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK };
     Ok(RevisionHeaders::revision(answer.revision).json(status, &WithAge { answer, stale }))
@@ -463,7 +459,7 @@ fn no_such_connection(text: &str, view: &dyn View) -> Error {
 /// target. The receiving gateway recognises repeated messages by it, and whether their body has
 /// changed. A part of the target must be a stored name, so that apps share no ids.
 pub(crate) fn message_id(headers: &HeaderMap, target: &[&str]) -> Result<Arc<str>, Error> {
-    let Some(key) = headers.get("idempotency-key") else { return Ok(format!("m-{}", chance::nonce()).into()) };
+    let Some(key) = headers.get("idempotency-key") else { return Ok(chance::nonce_after("m-").into()) };
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         return Err(Error::bad_request(format!(
             "Idempotency-Key: {} bytes; 1 to {KEY_BYTES_MAX} are allowed",

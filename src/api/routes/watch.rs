@@ -23,6 +23,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::extract::caller::Caller;
+use crate::extract::event_stream::{self, NDJSON};
 use crate::extract::request::Query;
 use crate::extract::tenant::Tenant;
 use crate::middleware::access;
@@ -53,8 +54,6 @@ const HEARTBEAT: Duration = Duration::from_secs(10);
 /// Maximum grace period for `user.offline`. A page that takes longer to reload counts as closed.
 const OFFLINE_AFTER_MAX: Duration = Duration::from_secs(300);
 
-const NDJSON: &str = "application/x-ndjson";
-
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Read, Reach::Request),
     description: "Each line, or each `data` of a server-sent event, is an `Event`. With `Accept: text/event-stream` \
@@ -74,7 +73,7 @@ async fn watch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     let permit = api.watches.try_take(caller.tenant.app(), 1);
     let end_of_key = access::end_of_key(Arc::clone(&api.backend), caller);
     let full = || Error::new(ErrorCode::RateLimited, "too many watches are open on this process").beyond("watches_max");
-    if event_source::is_asked_for(request.headers()) {
+    if event_stream::is_asked_for(request.headers()) {
         let frames = match permit {
             Some(permit) => event_source::frames(api, wanted, stop, permit).boxed(),
             None => event_source::refusal(full()).boxed(),
@@ -153,8 +152,7 @@ enum StreamFormat {
 
 impl StreamFormat {
     fn accepted(headers: &HeaderMap) -> Self {
-        let lines = |value: &HeaderValue| value.to_str().is_ok_and(|accept| accept.contains(NDJSON));
-        if headers.get_all(header::ACCEPT).iter().any(lines) { Self::Lines } else { Self::ServerSentEvents }
+        if event_stream::accepts(headers, NDJSON) { Self::Lines } else { Self::ServerSentEvents }
     }
 
     fn content_type(self) -> HeaderValue {

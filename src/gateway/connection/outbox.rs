@@ -406,6 +406,9 @@ impl Outbox {
         mut encode: impl FnMut(&mut Frames, OutgoingPush<'_>) -> bool,
     ) {
         burst.frames.reserve(self.queued.bytes.min(bytes_max + MESSAGE_OVERHEAD));
+        if self.pushes.front().is_some_and(|push| push.ticket.is_some()) {
+            burst.sent.tickets.reserve(self.pushes.len());
+        }
         while burst.sent.bytes < bytes_max && self.has_due_push() {
             let Some(push) = self.pushes.pop_front() else { break };
             self.last_seq += 1;

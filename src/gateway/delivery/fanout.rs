@@ -293,12 +293,15 @@ pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Reache
     let PendingBroadcast { answers, ids, message, excepted, queued } = many;
     let statuses = answers.wait(Duration::from_millis(message.timeout_ms.into())).await;
     let mut reached = Reached { excepted, queued, ..Reached::default() };
-    let mut well = Vec::new();
+    let (mut well, mut written) = (Vec::new(), 0);
     let mut turn = YieldCounter::default();
     for (status, id) in statuses.into_iter().zip(ids.iter()) {
         let Some(id) = *id else { continue };
         turn.next().await;
-        sockets.settled(&message, id, status);
+        match status {
+            TargetStatus::Written => written += 1,
+            _ => sockets.settled(&message, id, status),
+        }
         match status {
             // The connection has ended meanwhile, so it was no target.
             TargetStatus::Gone => continue,
@@ -322,6 +325,7 @@ pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Reache
             }
         }
     }
+    sockets.common.meters.targets(TargetStatus::Written, written);
     well.truncate(RESULTS_MAX - reached.results.len());
     reached.results.extend(well);
     reached.results.iter_mut().for_each(|(id, _)| id.serial = sockets.table.listed(id.serial));

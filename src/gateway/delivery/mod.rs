@@ -244,7 +244,7 @@ impl Sockets {
     /// Counts the result of one target. If the target is gone, a repetition of the message counts
     /// as new.
     pub(super) fn settled(&self, message: &Message, target: ConnectionId, status: TargetStatus) {
-        self.common.meters.target(status);
+        self.common.meters.targets(status, 1);
         if status == TargetStatus::Gone && message.id.starts_with(KEYED_PREFIX) {
             self.remembered().forget(message, target.serial);
         }
@@ -385,7 +385,10 @@ fn cost(message: &Message) -> usize {
 fn tail_of(message: &Message) -> PushTail {
     let quoted;
     let data = match &message.data {
-        Payload::Json(text) => ("data", String::from_utf8_lossy(text)),
+        // The strict check is several times faster than the lossy one.
+        Payload::Json(text) => {
+            ("data", str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Into::into))
+        }
         Payload::Base64(text) => {
             quoted = format!("\"{}\"", String::from_utf8_lossy(text));
             ("data_b64", quoted.into())

@@ -218,7 +218,10 @@ impl Writer {
     /// Adds the next connections, as they are at the present revision. Changes may have brought
     /// some of them before.
     pub(super) fn load_connections(&mut self, connections: &[(ConnectionId, Arc<Connection>)]) {
-        self.change(|_, state| connections.iter().for_each(|(id, connection)| state.put(*id, connection)));
+        self.change(|_, state| {
+            state.connections.prefetch(connections.iter().map(|(_, connection)| &*connection.user));
+            connections.iter().for_each(|(id, connection)| state.put(*id, connection));
+        });
         self.loaded_to = self.loaded_to.max(connections.last().map(|(id, _)| *id));
     }
 
@@ -251,6 +254,7 @@ impl Writer {
     /// Applies all changes of one revision.
     pub(super) fn apply(&mut self, revision: Revision, events: Vec<Event>) {
         self.change(|writer, state| {
+            state.connections.prefetch(events.iter().filter_map(Event::user).map(|user| &**user));
             for event in events {
                 writer.apply_one(state, event);
             }

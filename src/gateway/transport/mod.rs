@@ -3,6 +3,7 @@
 //! A transport implements [`Transport`] in one file. It knows neither protocols nor the life cycle.
 
 pub(crate) mod frames;
+mod read_ahead;
 pub(crate) mod read_throttle;
 pub(crate) mod tcp;
 pub(crate) mod websocket;

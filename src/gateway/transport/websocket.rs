@@ -20,6 +20,7 @@ use tokio_tungstenite::tungstenite::protocol::{Role, WebSocketConfig};
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::frames::{FrameKind, Frames, Framing};
+use super::read_ahead::ReadAhead;
 use super::{ClientMessage, FrameError, SocketEvent, Transport, linger};
 use crate::settings::ClientLimits;
 
@@ -29,7 +30,7 @@ const NO_STATUS: u16 = 1005;
 /// WebSocket of a client, after the upgrade.
 #[derive(Debug)]
 pub(crate) struct WebSocket<S> {
-    inner: WebSocketStream<S>,
+    inner: WebSocketStream<ReadAhead<S>>,
     /// Whether the last frames are in the socket only in part.
     torn: bool,
 }
@@ -42,7 +43,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> WebSocket<S> {
             .max_write_buffer_size(64 << 10)
             .max_message_size(Some(limits.frame_bytes_max))
             .max_frame_size(Some(limits.frame_bytes_max));
-        let inner = WebSocketStream::from_raw_socket(stream, Role::Server, Some(config)).now_or_never();
+        let inner = WebSocketStream::from_raw_socket(ReadAhead::new(stream), Role::Server, Some(config)).now_or_never();
         Self { inner: inner.expect("there is no handshake to wait for"), torn: false }
     }
 }

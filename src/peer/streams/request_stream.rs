@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
+use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::net::framed::{self, Encoded, Frame, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
@@ -76,7 +77,7 @@ pub struct RequestStream<A: TaggedAnswer> {
 
 #[derive(Debug)]
 struct StreamState<A> {
-    waiting: Mutex<HashMap<u64, oneshot::Sender<A>>>,
+    waiting: Mutex<HashMap<u64, oneshot::Sender<A>, Hashing>>,
     next: AtomicU64,
     received: AtomicU64,
     broken: AtomicBool,

@@ -126,6 +126,7 @@ impl PushTail {
     }
 
     /// Whether the message is a broadcast.
+    #[inline]
     pub fn is_shared(&self) -> bool {
         self.resolved.is_some()
     }
@@ -137,11 +138,13 @@ impl PushTail {
     }
 
     /// Length of the shared part, in bytes.
+    #[inline]
     pub fn bytes(&self) -> usize {
         self.text.len()
     }
 
     /// Memory that is freed when one client no longer needs the message, in bytes.
+    #[inline]
     pub fn own_bytes(&self) -> usize {
         if self.is_shared() && self.attempt() == 1 { 0 } else { self.text.len() }
     }
@@ -157,6 +160,7 @@ impl PushTail {
     }
 
     /// Number of this attempt to send the message to its client, from 1.
+    #[inline]
     pub fn attempt(&self) -> u32 {
         self.labels.attempt.unwrap_or(1)
     }
@@ -199,12 +203,17 @@ fn field(to: &mut String, name: &str, value: &str) {
     to.push('"');
     to.push_str(name);
     to.push_str("\":");
-    to.push_str(&serde_json::to_string(value).expect("a string has a JSON form"));
+    if value.bytes().any(|byte| byte < b' ' || byte == b'"' || byte == b'\\') {
+        to.push_str(&serde_json::to_string(value).expect("a string has a JSON form"));
+    } else {
+        to.extend(["\"", value, "\""]);
+    }
     to.push(',');
 }
 
 /// Text of one push for one connection, in two parts: the head with its sequence number and grant,
 /// and the shared tail.
+#[inline]
 pub fn push_frame(seq: u64, granted: u64, tail: &PushTail) -> (PushHead, &str) {
     let (mut head, mut digits) = (PushHead { text: [0; 80], length: 0 }, itoa::Buffer::new());
     head.add("{\"type\":\"push\",\"seq\":");
@@ -223,6 +232,7 @@ pub struct PushHead {
 }
 
 impl PushHead {
+    #[inline]
     fn add(&mut self, text: &str) {
         self.text[self.length..][..text.len()].copy_from_slice(text.as_bytes());
         self.length += text.len();

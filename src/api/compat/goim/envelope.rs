@@ -2,9 +2,7 @@
 
 use std::io::{self, Write};
 
-use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -13,7 +11,6 @@ use serde_json::ser::Formatter;
 use switchboard_wire::http::ErrorBody;
 
 use crate::Error;
-use crate::rule::is_goim_path;
 
 /// Content type of most answers.
 pub(crate) const JSON: HeaderValue = HeaderValue::from_static("application/json; charset=utf-8");
@@ -114,11 +111,9 @@ fn ok<T: Serialize>(body: &Envelope<'_, T>) -> Response {
     (StatusCode::OK, [(header::CONTENT_TYPE, JSON)], json(body)).into_response()
 }
 
-/// Middleware that puts errors of the API into the envelope, if the request is for this interface.
-pub(crate) async fn enclose_errors(request: Request, next: Next) -> Response {
-    let is_for_goim = is_goim_path(request.uri().path());
-    let response = next.run(request).await;
-    let Some(error) = response.extensions().get::<Error>().filter(|_| is_for_goim) else { return response };
+/// Puts an error of the API into the envelope.
+pub(crate) fn enclose_error(response: Response) -> Response {
+    let Some(error) = response.extensions().get::<Error>() else { return response };
     let (error, mut parts) = (error.clone().into_body(), response.into_parts().0);
     let code = if parts.status.is_client_error() { Code::RequestError } else { Code::ServerError };
     parts.headers.insert(header::CONTENT_TYPE, JSON);

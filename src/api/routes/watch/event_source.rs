@@ -4,8 +4,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use axum::extract::Request;
-use axum::http::{HeaderMap, HeaderValue, header};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use switchboard_runtime::chance;
@@ -15,9 +13,6 @@ use tokio_util::sync::CancellationToken;
 use super::{HEARTBEAT, StreamFormat};
 use crate::shares::SharePermit;
 use crate::{Api, Error, Feed, FeedError, FeedRequest, marks};
-
-/// Media type that `EventSource` requests.
-const MEDIA_TYPE: &str = "text/event-stream";
 
 /// Pause before a feed is opened again, and before a browser reconnects after the end of its
 /// stream.
@@ -29,18 +24,6 @@ const RETRY_LATER: Duration = Duration::from_secs(15);
 /// Time without a feed after which the stream ends. The browser then reconnects, maybe to another
 /// process.
 const ENDS_AFTER: Duration = Duration::from_secs(60);
-
-/// Whether the request accepts an event stream.
-pub(super) fn is_asked_for(headers: &HeaderMap) -> bool {
-    let events = |value: &HeaderValue| value.to_str().is_ok_and(|accept| accept.contains(MEDIA_TYPE));
-    StreamFormat::accepted(headers) == StreamFormat::ServerSentEvents
-        && headers.get_all(header::ACCEPT).iter().any(events)
-}
-
-/// Whether the request is such a watch, whose errors are events of the stream.
-pub(crate) fn is_watch(request: &Request) -> bool {
-    request.uri().path() == "/v1/watch" && is_asked_for(request.headers())
-}
 
 /// State of one stream.
 struct EventStream {

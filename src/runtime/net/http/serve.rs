@@ -13,7 +13,8 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{HeaderValue, Request, Response, StatusCode, Version, header};
-use futures_util::future::BoxFuture;
+use futures_util::TryFutureExt;
+use futures_util::future::{BoxFuture, Either};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -244,12 +245,9 @@ async fn connection(
         }
         asked.store(true, Ordering::Relaxed);
         pace.begin_request();
-        let (router, stopping) = (router.clone(), stopping.clone());
-        let (limits, pace) = (Arc::clone(&limits), Arc::clone(&pace));
-        async move {
-            let answer = answer(request, router, from, stopping, &limits).await;
-            Ok::<_, Infallible>(answer.map(|body| TrackedBody { body, pace }))
-        }
+        let pace = Arc::clone(&pace);
+        answer(request, &router, from, &stopping, &limits)
+            .map_ok(|answer| answer.map(|body| TrackedBody { body, pace }))
     });
     let served = http1::Builder::new()
         .header_read_timeout(None::<Duration>)
@@ -318,23 +316,20 @@ async fn encrypted(
     false
 }
 
-async fn answer(
+fn answer(
     mut request: Request<Incoming>,
-    mut router: Router,
+    router: &Router,
     from: SocketAddr,
-    stopping: CancellationToken,
+    stopping: &CancellationToken,
     limits: &ServeLimits,
-) -> Response<Body> {
+) -> impl Future<Output = Result<Response<Body>, Infallible>> + use<> {
     if let Some(refusal) = refuse(&request, limits) {
-        return refusal;
+        return Either::Left(std::future::ready(Ok(refusal)));
     }
     let client = limits.proxies.client(from, request.headers());
     request.extensions_mut().insert(ConnectInfo(client));
-    request.extensions_mut().insert(ShutdownToken(stopping));
-    match router.call(request.map(Body::new)).await {
-        Ok(response) => response,
-        Err(never) => match never {},
-    }
+    request.extensions_mut().insert(ShutdownToken(stopping.clone()));
+    Either::Right(router.clone().call(request.map(Body::new)))
 }
 
 /// Refuses requests that no handler should see. With several `Host` headers, or none, two servers
