@@ -207,13 +207,13 @@ pub struct Limits {
     /// the log. Default 50 000.
     pub entries_kept_after_snapshot: u64,
     /// Size of one log file, and of sled's segments up to 4 MiB. Disk space is freed file by file,
-    /// and the entries of the newest file stay in memory. Default 32 MiB.
+    /// and the entries of the newest file stay in memory. Default 8 MiB.
     pub log_chunk_bytes: usize,
     /// Reserve: space below the data directory that is kept free, so that no write ever finds the
     /// disk full (see `disk::space`). 0 turns it off. Default 64 MiB, the size of all proposals
     /// that may be in flight.
     pub disk_reserve_bytes: u64,
-    /// Memory for recent entries, for replication and apply. Default 64 MiB.
+    /// Memory for recent entries, for replication and apply. Default 8 MiB.
     pub log_cache_bytes: usize,
     /// Time for which the log engine gathers records before it writes. Never 0, which turns off its
     /// group commit. Default 20 us.
@@ -314,9 +314,9 @@ impl Default for Limits {
             snapshot_every_log_bytes: 256 * mib as u64,
             log_bytes_held_max: 1024 * mib as u64,
             entries_kept_after_snapshot: 50_000,
-            log_chunk_bytes: 32 * mib,
+            log_chunk_bytes: 8 * mib,
             disk_reserve_bytes: 64 * mib as u64,
-            log_cache_bytes: 64 * mib,
+            log_cache_bytes: 8 * mib,
             flush_gather: Duration::from_micros(20),
             proposals_in_flight: 8192,
             proposal_bytes_in_flight: 64 * mib,

@@ -48,6 +48,8 @@ fn config(settings: &Settings, timers: &Timers) -> Result<Config, StartError> {
         // `elections` decides when to ask for votes. Of openraft's own timeouts, only the longest
         // one still has an effect: it is the lease.
         enable_elect: false,
+        // `elections::heartbeats` decides when to send heartbeats.
+        enable_tick: false,
         election_timeout_min: lease.saturating_sub(1),
         election_timeout_max: lease,
         max_payload_entries: limits.append_entries_max,

@@ -109,7 +109,7 @@ impl AppUpkeep {
         let (mut report_due, mut seal_due) = (Instant::now() + REPORTS.0, Instant::now());
         let unreadable = LogThrottle::every(REPORTS.1);
         loop {
-            tokio::time::sleep(TICK).await;
+            clock::tick(TICK).await;
             let leads = self.leases.table().leadership.is_some();
             match self.store_configured(leads).await {
                 Ok(()) => report_due = Instant::now() + REPORTS.0,

@@ -7,6 +7,7 @@ use metrics::{counter, gauge, histogram};
 use switchboard_api::app_metrics;
 use switchboard_directory::{Apps, Directory};
 use switchboard_raft::{Counters, DURATION_BOUNDS, Durations, Raft, Role};
+use switchboard_runtime::clock;
 
 use crate::changes::hub::WatchHub;
 use crate::log::replicated::ReplicatedDirectory;
@@ -54,7 +55,7 @@ pub(super) async fn keep(raft: Raft, state: Arc<ReplicatedDirectory>, hub: Arc<W
         set("switchboard_watch_retained_events", retained.events as f64);
         set("switchboard_watch_retained_bytes", retained.bytes as f64);
         set("switchboard_watch_oldest_revision", retained.floor as f64);
-        tokio::time::sleep(EVERY).await;
+        clock::tick(EVERY).await;
     }
 }
 

@@ -23,6 +23,7 @@ use switchboard_wire::peer::{
     Member, Message, Missed, Onward, Payload, Pick, Purpose, Reached, Request, RequestBody, Response, Stamp,
     Subscribed, TargetStatus, Targets, Term, WatchFrame, WatchFrom, Whereabouts, Who,
 };
+use switchboard_wire::watch::{ANSWER_FRAME, EndedConnection, WatchAnswer, WatchRequest};
 
 use crate::log::replicated::{decode_entry, encode_entry};
 
@@ -233,6 +234,37 @@ fn what_version_4_adds_keeps_its_form() {
     let leader = WatchMessage::Leader(Leader { term: 9, peer: "node-2:7200".to_owned() });
     check_frame("leader-4.hex", &leader);
     check_frame("leader-7.hex", &EarlierWatchMessage(leader));
+}
+
+#[test]
+fn what_version_11_adds_keeps_its_form() {
+    let (id, users) = (ConnectionId { epoch: EPOCH, serial: 1 }, vec![Arc::from("alice")]);
+    let requests = [
+        WatchRequest::Stamp(300),
+        WatchRequest::IdleStamp(301),
+        WatchRequest::Reach(900),
+        WatchRequest::Load(Some(id)),
+        WatchRequest::Find { whom: vec![Who::User("alice".into()), Who::Holder(id)], keep: true },
+        WatchRequest::Keep(users.clone()),
+        WatchRequest::Forget(users),
+        WatchRequest::Filter(Some("gw-1".into())),
+    ];
+    check("watch-requests-11.hex", &requests);
+    let opened = applied().1.into_iter().flat_map(|applied| applied.events).find_map(|event| match event {
+        Event::Opened { id, connection, .. } => Some((id, connection)),
+        _ => None,
+    });
+    let connections = Vec::from_iter(opened);
+    let user = FoundUser { user: Some("alice".into()), connections: connections.clone() };
+    let answers = [
+        WatchAnswer::Page { revision: 900, connections, more: true },
+        WatchAnswer::Found {
+            users: FoundUsers { revision: 900, sessions: Vec::new(), users: vec![user] },
+            former: vec![EndedConnection { id, user: "alice".into(), gateway: "gw-1".into() }],
+        },
+        WatchAnswer::TooMany,
+    ];
+    check("watch-answers-11.hex", &answers.map(|answer| (ANSWER_FRAME, answer)));
 }
 
 #[test]

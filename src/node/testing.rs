@@ -60,6 +60,12 @@ impl LoneNode {
         applied
     }
 
+    /// Like [`Self::apply`], without copies for the caller.
+    pub fn publish_entry(&mut self, revision: Revision, entry: &Entry) {
+        let applied = self.directory.apply(revision, entry);
+        self.publish(revision, applied);
+    }
+
     /// Publishes the result of an entry that the caller has applied.
     pub fn publish(&self, revision: Revision, applied: Applied) {
         self.hub.publish(revision, 1, applied.events, applied.ends);

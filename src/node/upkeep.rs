@@ -63,7 +63,7 @@ impl Upkeep {
         let (mut report_due, mut audit_due) = (Instant::now() + FIRST_REPORT, Instant::now());
         let mut swept = None;
         loop {
-            tokio::time::sleep(TICK).await;
+            clock::tick(TICK).await;
             if !self.leads() {
                 swept = None;
                 report_due = Instant::now() + FIRST_REPORT;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use switchboard_api::signature::{Signer, SigningKeys};
 use switchboard_directory::{Command, Directory, FORM_5, Secret};
+use switchboard_runtime::clock;
 use switchboard_runtime::secrets::{ClusterSecrets, is_sealed};
 
 use crate::leases::Leases;
@@ -84,7 +85,7 @@ impl WebhookSecrets {
     pub(crate) async fn keep_sealed(self, adoption: Adoption, leases: Leases) {
         let Adoption { raft, state, proposals } = &adoption;
         loop {
-            tokio::time::sleep(EVERY).await;
+            clock::tick(EVERY).await;
             if !self.can_seal() || leases.table().leadership.is_none() || !raft.cannot_read(FORM_5).is_empty() {
                 continue;
             }

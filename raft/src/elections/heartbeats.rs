@@ -1,10 +1,10 @@
-//! Heartbeats of a leader beyond openraft's timer: more of them over long distances, and pauses
-//! without a majority.
+//! Heartbeats of a leader: regular ones, more of them over long distances, and pauses without a
+//! majority. openraft's own timer is off, because it wakes every member five times in an interval.
 //!
 //! A leader may write for one lease after it sent a heartbeat that a majority has answered.
 //! openraft sends the next heartbeat only after the answers to the last one, and dates it by its
-//! timer. Over long distances that time is up to two round trips and one heartbeat interval ago. So
-//! this module triggers additional heartbeats when the last answer is old, and these carry the
+//! trigger. Over long distances that time is up to two round trips and one heartbeat interval ago.
+//! So this module triggers additional heartbeats when the last answer is old, and these carry the
 //! current time.
 //!
 //! A leader that still reaches some members, but no majority, must let them elect another leader,
@@ -18,12 +18,12 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep_until};
 
 use super::timers::Timers;
 use crate::apply::OpenRaft;
 
-/// Number of checks of the latest majority answer in each heartbeat interval.
+/// Checks of the latest majority answer in each heartbeat interval, while answers are late.
 const CHECKS_PER_HEARTBEAT: u32 = 4;
 
 /// Shortest pause of heartbeats, which leaves time to elect another leader.
@@ -41,28 +41,34 @@ fn pauses(missed: Duration, timers: &Timers) -> bool {
 /// Controls the heartbeats of this member while it leads, and records in `paused` whether they
 /// pause. Returns when openraft has ended.
 pub(super) async fn control(raft: &OpenRaft, timers: &Timers, paused: &AtomicBool) {
-    let (server, data) = (raft.server_metrics(), raft.data_metrics());
-    let mut missed_since: Option<Instant> = None;
+    let (mut server, data) = (raft.server_metrics(), raft.data_metrics());
+    let (mut missed_since, mut due) = (None::<Instant>, Instant::now());
     loop {
-        sleep(timers.heartbeat / CHECKS_PER_HEARTBEAT).await;
-        let alone = server.borrow_watched().membership_config.voter_ids().count() == 1;
-        if server.borrow_watched().state != ServerState::Leader || alone {
+        if server.borrow_watched().state != ServerState::Leader {
             missed_since = None;
             paused.store(false, Relaxed);
-            sleep(timers.heartbeat / CHECKS_PER_HEARTBEAT).await;
+            if server.changed().await.is_err() {
+                return;
+            }
+            due = Instant::now() + timers.heartbeat / CHECKS_PER_HEARTBEAT;
+            sleep_until(due).await;
             continue;
         }
+        let alone = server.borrow_watched().membership_config.voter_ids().count() == 1;
         let answered = data.borrow_watched().last_quorum_acked.map(|sent| openraft::Instant::elapsed(&*sent));
-        match answered.filter(|ago| *ago < timers.lease) {
-            Some(_) => missed_since = None,
-            None => drop(missed_since.get_or_insert_with(Instant::now)),
-        }
+        let ago = if alone { Duration::ZERO } else { answered.unwrap_or(Duration::MAX) };
+        let now = Instant::now();
+        missed_since = (ago >= timers.lease).then(|| missed_since.unwrap_or(now));
         let pause = missed_since.is_some_and(|since| pauses(since.elapsed(), timers));
         paused.store(pause, Relaxed);
-        let old = answered.is_none_or(|ago| ago > timers.lease / 2);
-        if old && !pause && raft.trigger().heartbeat().await.is_err() {
-            return;
+        if now >= due || (ago > timers.lease / 2 && !pause) {
+            due = now + timers.heartbeat;
+            if raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
         }
+        let check = timers.heartbeat / CHECKS_PER_HEARTBEAT;
+        sleep_until(if ago <= timers.heartbeat + check { due } else { due.min(now + check) }).await;
     }
 }
 

@@ -16,8 +16,8 @@ use super::event_json;
 use super::interests::Interests;
 use super::user_index::{EventIndex, EventPlace};
 
-/// Maximum changes that the publisher frees itself. The end of a large session can displace hundreds
-/// of thousands at once, and applying must not wait for that.
+/// Maximum changes that the publisher frees itself. The end of a large session can displace
+/// hundreds of thousands at once, and applying must not wait for that.
 const FREED_AT_ONCE: usize = 2048;
 
 /// Latest events that also stay decoded, for the readers that keep up.

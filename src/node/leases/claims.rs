@@ -45,7 +45,7 @@ impl Expiry {
     pub(crate) async fn release_claims(self) {
         let mut waiting = ClaimTimers::default();
         loop {
-            tokio::time::sleep(TICK).await;
+            clock::tick(TICK).await;
             let leadership = self.leases.table().leadership.clone();
             let ended: Vec<_> = match &leadership {
                 Some(_) => {

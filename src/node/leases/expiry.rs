@@ -17,7 +17,7 @@ use crate::log::replicated::{ReplicatedDirectory, decode_reply, encode_entry};
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 
 /// Interval of the self-check that detects stalls of this process.
-const BEAT: Duration = Duration::from_millis(50);
+const BEAT: Duration = Duration::from_millis(100);
 
 /// Gap between two self-checks that counts as a stall of the process, and so of renewals.
 const STALL: Duration = Duration::from_millis(500);
@@ -28,7 +28,10 @@ const DECISION_WAIT: Duration = Duration::from_millis(200);
 /// Maximum sessions that are ended at the same time.
 const ENDINGS_MAX: usize = 64;
 
-/// Interval of the search for ended sessions. A newcomer that waits for one of their connections is
+/// Interval of the search for work that no end of a session announces, as in an installed snapshot.
+const IDLE_TICK: Duration = Duration::from_millis(500);
+
+/// Interval of the checks of ended sessions. A newcomer that waits for one of their connections is
 /// granted that much later.
 const RECLAIM_TICK: Duration = Duration::from_millis(10);
 
@@ -60,7 +63,7 @@ impl Expiry {
                     let now = leadership.borrow_and_update().clone();
                     self.take_office(now);
                 }
-                () = tokio::time::sleep(TICK) => self.end_overdue().await,
+                () = clock::tick(TICK) => self.end_overdue().await,
             }
         }
     }
@@ -68,7 +71,7 @@ impl Expiry {
     /// Detects stalls of this process and extends the leases by the same time.
     pub(crate) async fn beat(self) {
         loop {
-            tokio::time::sleep(BEAT).await;
+            clock::tick(BEAT).await;
             let mut table = self.leases.table();
             let since = std::mem::replace(&mut table.beat, Instant::now());
             let gap = table.beat - since;
@@ -85,8 +88,13 @@ impl Expiry {
     /// Grants connections that waited for ended sessions, and frees the memory of these sessions in
     /// slices, once their claims are free.
     pub(crate) async fn reclaim(self) {
+        let mut ended = self.state.session_ends();
         loop {
-            tokio::time::sleep(RECLAIM_TICK).await;
+            let has_work = self.state.read().ended_sessions().next().is_some();
+            tokio::select! {
+                () = clock::tick(if has_work { RECLAIM_TICK } else { IDLE_TICK }) => {}
+                Ok(()) = ended.changed() => {}
+            }
             while self.leases.table().leadership.is_some() {
                 let ended = self.state.read().ended_sessions().find(|ended| !ended.claims).map(|ended| ended.epoch);
                 let Some(epoch) = ended else { break };

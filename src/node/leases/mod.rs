@@ -26,7 +26,7 @@ use std::time::Duration;
 use switchboard_directory::{Directory, Epoch, Revision};
 use switchboard_peer::lease::stall_grace;
 use switchboard_raft::{Leadership, Raft};
-use switchboard_runtime::clock::millis;
+use switchboard_runtime::clock::{self, millis};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
@@ -36,6 +36,10 @@ use switchboard_wire::peer::{Answer, Failure};
 
 /// Time in which arriving renewals share one confirmation.
 const RENEWAL_WINDOW: Duration = Duration::from_millis(20);
+
+/// Interval at which punctual renewals of our own gateways share one confirmation. They have most
+/// of their lease left, and no registration waits for them.
+const PUNCTUAL_WINDOW: Duration = Duration::from_millis(100);
 
 /// Interval at which a renewal is checked again while its session is being ended.
 const DECISION_PAUSE: Duration = Duration::from_millis(5);
@@ -78,6 +82,8 @@ pub(super) struct Renewal {
     /// Revision up to which the gateway has handled release requests.
     handled: Revision,
     received: Instant,
+    /// Whether the renewal can wait for [`PUNCTUAL_WINDOW`].
+    is_punctual: bool,
     answer: oneshot::Sender<Result<Answer, Failure>>,
 }
 
@@ -191,6 +197,13 @@ impl Lease {
         }
     }
 
+    /// Whether a renewal follows an acknowledged one as usual, in a lease that is long enough for a
+    /// wait.
+    fn is_punctual(&self, received: Instant) -> bool {
+        let is_recent = self.heard.is_some() && self.deadline >= received + self.length * 3 / 4;
+        is_recent && self.length >= 30 * PUNCTUAL_WINDOW
+    }
+
     /// Time from which the session may be ended: its deadline, or a lease after its gateway was
     /// last heard, acknowledged or not. Stalls since then extend the second time, too.
     fn over(&self) -> Instant {
@@ -209,17 +222,21 @@ impl Leases {
     }
 
     /// Extends a lease, if a quorum confirms that this node led when the renewal arrived.
-    pub(super) async fn renew(&self, epoch: Epoch, handled: Revision) -> Result<Answer, Failure> {
+    pub(super) async fn renew(&self, epoch: Epoch, handled: Revision, is_custom: bool) -> Result<Answer, Failure> {
         let received = Instant::now();
-        {
+        let is_punctual = {
             let mut table = self.table();
             if table.leadership.is_none() {
                 return Err(Failure::NotLeader { leader: None });
             }
+            let is_punctual = !is_custom && table.leases.get(&epoch).is_some_and(|lease| lease.is_punctual(received));
             table.hear(epoch, received);
-        }
+            is_punctual
+        };
         let (answer, answered) = oneshot::channel();
-        self.queue.try_send(Renewal { epoch, handled, received, answer }).map_err(|_| Failure::Overloaded)?;
+        self.queue
+            .try_send(Renewal { epoch, handled, received, is_punctual, answer })
+            .map_err(|_| Failure::Overloaded)?;
         answered.await.unwrap_or(Err(Failure::Unknown))
     }
 
@@ -247,6 +264,22 @@ impl Leases {
     }
 }
 
+/// Waits for further renewals that can share the confirmation of the `waiting` ones.
+async fn gather(queue: &mut mpsc::Receiver<Renewal>, waiting: &mut Vec<Renewal>) {
+    let mut tick = std::pin::pin!(clock::tick(PUNCTUAL_WINDOW));
+    let mut is_punctual = waiting.iter().all(|renewal| renewal.is_punctual);
+    while is_punctual {
+        tokio::select! {
+            () = &mut tick => return,
+            Some(next) = queue.recv() => {
+                is_punctual = next.is_punctual;
+                waiting.push(next);
+            }
+        }
+    }
+    tokio::time::sleep(RENEWAL_WINDOW).await;
+}
+
 /// Acknowledges renewals. One ReadIndex round confirms all renewals of a short window. Then their
 /// sessions are looked up in a state that is applied up to the read index.
 pub(super) async fn acknowledge(
@@ -263,7 +296,7 @@ pub(super) async fn acknowledge(
             if queue.recv_many(&mut waiting, RENEWALS_WAITING_MAX).await == 0 {
                 return;
             }
-            tokio::time::sleep(RENEWAL_WINDOW).await;
+            gather(&mut queue, &mut waiting).await;
         } else {
             tokio::time::sleep(DECISION_PAUSE).await;
         }
@@ -331,7 +364,7 @@ mod tests {
         epoch: Epoch,
         received: Instant,
     ) -> Option<Result<Answer, Failure>> {
-        let renewal = Renewal { epoch, handled: 0, received, answer: oneshot::channel().0 };
+        let renewal = Renewal { epoch, handled: 0, received, is_punctual: false, answer: oneshot::channel().0 };
         let mut table = leases.table();
         let leadership = table.leadership.clone();
         table.settle(directory, &renewal, leadership.as_ref())
@@ -432,7 +465,13 @@ mod tests {
     async fn nobody_is_acknowledged_by_a_node_that_does_not_lead_or_could_not_confirm_it() {
         let directory = directory(&["a"]);
         let leases = leading(&directory);
-        let renewal = Renewal { epoch: 1, handled: 0, received: Instant::now(), answer: oneshot::channel().0 };
+        let renewal = Renewal {
+            epoch: 1,
+            handled: 0,
+            received: Instant::now(),
+            is_punctual: false,
+            answer: oneshot::channel().0,
+        };
         let refused = Some(Err(Failure::NotLeader { leader: None }));
         assert_eq!(leases.table().settle(&directory, &renewal, None), refused);
         let other = Leadership::for_tests(2);

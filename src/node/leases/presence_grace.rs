@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AppCommand, Command, Directory, Epoch};
+use switchboard_runtime::clock;
 
 use super::expiry::Expiry;
 
@@ -24,6 +25,7 @@ impl Expiry {
     /// Removes the members whose grace is over, while this node leads.
     pub(crate) async fn drop_members(self) {
         let mut graces = Graces::new();
+        let mut ended = self.state.session_ends();
         loop {
             let leads = self.leases.table().leadership.is_some();
             graces = if leads { current(&self.state.read(), &graces) } else { Graces::new() };
@@ -33,9 +35,12 @@ impl Expiry {
                 proposals.push(self.proposals.propose(Command::App(command)));
             }
             if proposals.is_empty() {
-                let next = graces.values().copied().fold(Deadline::after(TICK), Deadline::min);
+                let next = graces.values().copied().min().unwrap_or_else(|| Deadline::after(Duration::MAX));
                 // The next round decides, whatever ended the wait.
-                let _ = next.limit(self.state.session_ended()).await;
+                tokio::select! {
+                    _ = next.limit(ended.changed()) => {}
+                    () = clock::tick(TICK) => {}
+                }
             } else if join_all(proposals).await.iter().any(Result::is_err) {
                 tokio::time::sleep(TICK).await;
             }

@@ -1,7 +1,7 @@
 //! Proposals: commands of many gateways that share log entries.
 //!
-//! No timer delays a proposal. A few entries are in flight, and commands that arrive meanwhile go
-//! into the next one. So a lone proposal leaves at once, and entries grow with the load.
+//! A few entries are in flight, and commands that arrive meanwhile go into the next one. So a lone
+//! proposal leaves at once, and entries grow with the load.
 //! [`ApplyRate`](super::apply_rate::ApplyRate) limits the operations in flight to what the node
 //! applies in a short time.
 
@@ -10,6 +10,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
+use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
@@ -29,6 +30,13 @@ use super::replicated::{ReplicatedDirectory, decode_reply, encode_entry};
 /// Maximum entries in flight. A few are enough, because the log shares flushes anyway, and larger
 /// entries are cheaper than more entries.
 const ENTRIES_IN_FLIGHT_MAX: usize = 8;
+
+/// Longest time that a few commands wait for the entries in flight. An entry costs as much as a
+/// hundred operations in it; over long distances, entries still overlap.
+const GATHER_MAX: Duration = Duration::from_millis(2);
+
+/// Operations that are worth an entry of their own.
+const WORTH_AN_ENTRY: usize = 256;
 
 /// Maximum operations in one entry. Readers wait while an entry is applied.
 const ENTRY_OPS_MAX: usize = 1024;
@@ -117,10 +125,14 @@ pub(crate) async fn run(
     let waiting_max = queue.max_capacity();
     let mut waiting = VecDeque::new();
     let mut arrived = Vec::new();
+    let mut gather_until = Instant::now();
     loop {
+        let has_room = |entries, ops| entries < ENTRIES_IN_FLIGHT_MAX && ops < state.pace().ops_max();
         while !waiting.is_empty()
-            && (under_way.is_empty() || under_way.len() < ENTRIES_IN_FLIGHT_MAX && ops < state.pace().ops_max())
+            && (under_way.is_empty()
+                || has_room(under_way.len(), ops) && (Instant::now() >= gather_until || is_worth_an_entry(&waiting)))
         {
+            gather_until = Instant::now() + GATHER_MAX;
             let (entry, share) = take_entry(&mut waiting);
             commands.record(entry.commands.len() as f64);
             let of_entry = share.ops;
@@ -134,7 +146,9 @@ pub(crate) async fn run(
                 }
             }
         }
+        let is_gathering = !waiting.is_empty() && has_room(under_way.len(), ops);
         tokio::select! {
+            () = tokio::time::sleep_until(gather_until), if is_gathering => {}
             Some((share, result)) = under_way.next() => {
                 ops -= share.ops;
                 decide(share, result);
@@ -147,6 +161,10 @@ pub(crate) async fn run(
             }
         }
     }
+}
+
+fn is_worth_an_entry(waiting: &VecDeque<QueuedProposal>) -> bool {
+    waiting.iter().take(WORTH_AN_ENTRY).map(|next| next.command.size()).sum::<usize>() >= WORTH_AN_ENTRY
 }
 
 /// Takes as many commands as fit into one entry. A session command goes alone: the revision of its
@@ -262,7 +280,8 @@ fn op_bytes(op: &Op) -> usize {
 fn propose(raft: Raft, entry: Entry, share: EntryCallers, duration: Histogram) -> EntryInFlight {
     Box::pin(async move {
         let began = Instant::now();
-        let bytes = encode_entry(&entry).into();
+        // The log keeps the bytes, and counts no spare capacity.
+        let bytes = encode_entry(&entry).into_boxed_slice().into();
         let essential = entry.commands.iter().all(is_essential);
         let result = if essential { raft.propose_essential(bytes).await } else { raft.propose(bytes).await };
         duration.record(began.elapsed());

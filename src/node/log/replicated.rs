@@ -13,7 +13,7 @@ use switchboard_directory::{
 use switchboard_push::view::{FormerConnections, Reachability};
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use super::apply_rate::ApplyRate;
@@ -41,7 +41,7 @@ pub(crate) struct ReplicatedDirectory {
     pace: ApplyRate,
     /// Changes of channels from before format 8, which the state does not hold.
     unstored: Lock<AppOutboxes>,
-    session_ended: Notify,
+    session_ended: watch::Sender<()>,
     urls: UrlCipher,
 }
 
@@ -68,7 +68,7 @@ impl ReplicatedDirectory {
     pub(crate) fn new(hub: Arc<WatchHub>, process: &Arc<str>, urls: UrlCipher) -> Self {
         let (meters, departed) = (OpMetrics::new(process), FormerConnections::default());
         let (directory, awaited, pace) = (RwLock::default(), RevisionWaiters::default(), ApplyRate::default());
-        let (unstored, session_ended) = (Lock::default(), Notify::new());
+        let (unstored, session_ended) = (Lock::default(), watch::Sender::default());
         Self {
             directory,
             awaited,
@@ -106,9 +106,9 @@ impl ReplicatedDirectory {
         }
     }
 
-    /// Waits until a session has ended since the last call. For a single task.
-    pub(crate) async fn session_ended(&self) {
-        self.session_ended.notified().await;
+    /// Subscribes to the ends of sessions.
+    pub(crate) fn session_ends(&self) -> watch::Receiver<()> {
+        self.session_ended.subscribe()
     }
 
     /// Measured rate at which entries are applied.
@@ -230,7 +230,7 @@ impl StateMachine for ReplicatedDirectory {
             *reply = postcard::to_allocvec(&applied.outcomes).expect("outcomes have a binary form");
         }
         if !applied.ends.is_empty() {
-            self.session_ended.notify_one();
+            self.session_ended.send_replace(());
         }
         if !applied.channel_changes.is_empty() && self.read().form() < FORM_8 {
             add_changes(&mut self.unstored.lock(), index, entry.at_ms, applied.channel_changes.into_iter());

@@ -12,8 +12,9 @@ use switchboard_push::view::{
     Reachability, View,
 };
 use switchboard_raft::Raft;
+use switchboard_runtime::clock;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 
 use super::replicated::ReplicatedDirectory;
 
@@ -65,11 +66,10 @@ impl NodeView {
 
     /// Confirms the state of this node at regular intervals, and ahead of pushes.
     pub(crate) async fn keep_confirming(self: Arc<Self>) {
-        let (mut reads, mut beat) = (FuturesUnordered::new(), interval(CONFIRM_EVERY));
-        beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut reads = FuturesUnordered::from_iter([self.linearize()]);
         loop {
             tokio::select! {
-                _ = beat.tick(), if reads.is_empty() => reads.push(self.linearize()),
+                () = clock::tick(CONFIRM_EVERY), if reads.is_empty() => reads.push(self.linearize()),
                 () = self.reachability().read_is_due(), if reads.len() < READS_UNDER_WAY => reads.push(self.linearize()),
                 // The staleness shows a failure.
                 Some(_) = reads.next() => {}

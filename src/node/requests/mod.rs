@@ -265,7 +265,8 @@ impl Requests {
 
     /// Renews a lease. Ends the session instead if its gateway lacks a feature that is in use.
     async fn renew(&self, epoch: Epoch, handled: Revision, version: u8) -> Result<Answer, Failure> {
-        let answer = self.leases.renew(epoch, handled).await?;
+        let is_custom = self.state.read().session(epoch).is_none_or(|live| live.session.addresses.peer.is_none());
+        let answer = self.leases.renew(epoch, handled, is_custom).await?;
         let Some(feature) = self.gateway_versions.note(epoch, version) else { return Ok(answer) };
         let gateway = self.state.read().session(epoch).map(|live| live.session.gateway.to_string());
         tracing::warn!(

@@ -56,7 +56,7 @@ impl AppWebhooks {
         let (mut leadership, mut couriers, mut report) = (None, Couriers::new(), Deadline::after(Duration::ZERO));
         let mut dropped = BTreeMap::new();
         loop {
-            tokio::time::sleep(TICK).await;
+            clock::tick(TICK).await;
             let now = self.leases.table().leadership.clone();
             if leadership != now {
                 couriers.clear();
