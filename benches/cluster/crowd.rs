@@ -19,9 +19,6 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 /// Clients that share an IP address.
 pub(crate) const SHARE: usize = 4000;
 
-/// A masked `{"type":"pong"}`, with a mask of zeros.
-const PONG: &[u8] = b"\x81\x8f\0\0\0\0{\"type\":\"pong\"}";
-
 /// Listening clients. Dropping them closes all sockets.
 #[derive(Debug)]
 pub(crate) struct Crowd {
@@ -109,8 +106,22 @@ pub(crate) async fn connect_from(clients: &str, n: usize) -> TcpStream {
 
 /// Upgrade request.
 pub(crate) fn upgrade(host: &str, query: &str) -> String {
+    upgrade_to(host, &format!("/ws?{query}"))
+}
+
+/// Text frame of a client, with a mask of zeros.
+pub(crate) fn masked(text: &[u8]) -> Vec<u8> {
+    let length = match u16::try_from(text.len()).expect("the frame is shorter than 64 KiB") {
+        short @ ..126 => vec![0x80 | short as u8],
+        long => [&[0x80 | 126][..], &long.to_be_bytes()].concat(),
+    };
+    [&[0x81][..], &length, &[0; 4], text].concat()
+}
+
+/// Upgrade request for any target.
+pub(crate) fn upgrade_to(host: &str, target: &str) -> String {
     format!(
-        "GET /ws?{query} HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
+        "GET {target} HTTP/1.1\r\nhost: {host}\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
          sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
     )
 }
@@ -153,7 +164,7 @@ async fn listen(mut stream: TcpStream, rest: Vec<u8>, frames: &AtomicU64) {
         if count > 0 {
             frames.fetch_add(count, Ordering::AcqRel);
         }
-        if pinged && stream.write_all(PONG).await.is_err() {
+        if pinged && stream.write_all(&masked(br#"{"type":"pong"}"#)).await.is_err() {
             return;
         }
         if stream.readable().await.is_err() {
@@ -171,7 +182,7 @@ async fn listen(mut stream: TcpStream, rest: Vec<u8>, frames: &AtomicU64) {
 
 /// Lengths of the header and the payload of the frame that begins here; `None` if too few bytes
 /// have arrived.
-fn frame(bytes: &[u8]) -> Option<(usize, usize)> {
+pub(crate) fn frame(bytes: &[u8]) -> Option<(usize, usize)> {
     let length = *bytes.get(1)?;
     match length {
         126 => Some((4, u16::from_be_bytes(bytes.get(2..4)?.try_into().ok()?).into())),

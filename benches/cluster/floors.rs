@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -57,14 +58,25 @@ pub(crate) async fn echo(address: &str) {
     }
 }
 
-/// This program in another role, in a process of its own. Killed when dropped.
+/// Process of a floor or a peer. Killed with its workers when dropped.
 #[derive(Debug)]
 pub(crate) struct Program(Child);
 
 impl Program {
+    /// Starts this program in another role.
     pub(crate) fn start(args: &[&str]) -> Self {
         let program = std::env::current_exe().expect("this program has a path");
-        Self(Command::new(program).args(args).stdin(Stdio::null()).spawn().expect("it starts"))
+        Self::run(Command::new(program).args(args))
+    }
+
+    pub(crate) fn run(command: &mut Command) -> Self {
+        Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"))
+    }
+
+    /// Ids of the process and of its workers.
+    pub(crate) fn ids(&self) -> Vec<u32> {
+        let workers = std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", self.id())).unwrap_or_default();
+        [self.id()].into_iter().chain(workers.split_whitespace().filter_map(|id| id.parse().ok())).collect()
     }
 
     pub(crate) fn id(&self) -> u32 {
@@ -74,8 +86,10 @@ impl Program {
 
 impl Drop for Program {
     fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.0.kill();
+        for pid in self.ids().into_iter().filter_map(|id| Pid::from_raw(id.cast_signed())) {
+            // It may have ended by itself.
+            let _ = kill_process(pid, Signal::KILL);
+        }
         let _ = self.0.wait();
     }
 }

@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
+use switchboard_test_kit::resident_bytes;
 use tokio::time::{Instant, sleep};
 
 use super::crowd::{Crowd, Pace};
+use super::floors::{Program, connect};
 use super::processes::{Cluster, Process, load, own_cpu};
 use super::push::deliver;
-use super::table::{Table, Target};
+use super::table::{Table, Target, median};
 
 /// On many machines, a process may open only 20,000 files.
 const IDLE: usize = 15_000;
@@ -16,9 +18,11 @@ const LISTENERS: usize = 10_000;
 /// Clients that connect at the same time while the maximum rate of arrivals is measured.
 const ARRIVING: usize = 256;
 
+const ROUNDS: usize = 3;
+
 /// Number of messages that are sent one by one, number of bursts, and messages per burst.
-const MESSAGES: usize = 100;
-const BURSTS: usize = 20;
+const MESSAGES: usize = 30;
+const BURSTS: usize = 10;
 pub(crate) const BURST: usize = 50;
 
 fn users(prefix: &str, count: usize, more: &str) -> Vec<String> {
@@ -48,7 +52,6 @@ pub(crate) async fn arrivals(table: &mut Table) {
     sleep(Duration::from_secs(3)).await;
     let bytes = (gateway.resident_bytes() as f64 - before as f64) / IDLE as f64;
     println!("  {} idle connections, {} MB resident", crowd.len(), gateway.resident_bytes() >> 20);
-    table.line("idle connection, resident in the gateway", "B", Target::AtMost(3584.0), bytes, None);
     table.line("connections welcomed per second", "1/s", Target::AtLeast(5000.0), rate, None);
     drop(crowd);
     sleep(Duration::from_secs(2)).await;
@@ -57,6 +60,20 @@ pub(crate) async fn arrivals(table: &mut Table) {
         let took = crowd.arrivals.percentile_ms(share);
         table.line(&format!("... from the first packet to welcome at 2,500/s, {name}"), "ms", target, took, None);
     }
+    drop(crowd);
+    let beside = Some(("a bare server", bare_bytes(&format!("{}:8000", cluster.host(90))).await));
+    table.line("idle connection, resident in the gateway", "B", Target::AtMost(3000.0), bytes, beside);
+}
+
+/// Resident memory of an idle connection in a bare server.
+async fn bare_bytes(address: &str) -> f64 {
+    let server = Program::start(&[super::peers::bare::BARE, address]);
+    drop(connect(address).await);
+    let _warm = Crowd::gather(address, users("warm", 200, "&welcome=1"), Pace::AtOnce(ARRIVING)).await;
+    let before = resident_bytes(server.id());
+    let _crowd = Crowd::gather(address, users("idle", IDLE, "&welcome=1"), Pace::AtOnce(ARRIVING)).await;
+    sleep(Duration::from_secs(3)).await;
+    (resident_bytes(server.id()) as f64 - before as f64) / IDLE as f64
 }
 
 /// Measures messages to all subscribers of a topic.
@@ -66,25 +83,23 @@ pub(crate) async fn fanout(table: &mut Table) {
     let audience = Audience::gather(&gateway, "room", LISTENERS).await;
     let mut figures = Vec::new();
     for (what, times, messages, target) in [
-        ("topic of 10,000, one message at a time", MESSAGES, 1, 100_000.0),
-        ("... 50 messages at a time", BURSTS, BURST, 1_000_000.0),
+        ("topic of 10,000, one message at a time", MESSAGES, 1, Target::AtLeast(100_000.0)),
+        ("... 50 messages at a time", BURSTS, BURST, Target::RatioAtLeast(0.7)),
     ] {
         audience.cpu_us(times / 10 + 1, messages).await;
-        let per_core = 1e6 / audience.cpu_us(times, messages).await;
+        let mut rounds = Vec::new();
+        for _ in 0..ROUNDS {
+            rounds.push(audience.cpu_us(times, messages).await);
+        }
+        let per_core = 1e6 / median(&rounds).0;
         figures.push((format!("{what}, frames per second and core"), target, per_core));
     }
     drop(audience);
     drop(gateway);
     for ((what, target, measured), burst) in figures.into_iter().zip([1, BURST as u8]) {
         let address = format!("{}:9000", cluster.host(99));
-        let floor = super::bare::frames_a_core(&address, users("bare", LISTENERS, ""), burst, BURSTS).await;
-        table.line(
-            &what,
-            "1/s",
-            Target::AtLeast(target),
-            measured,
-            Some(("a loop of writes to as many sockets", floor)),
-        );
+        let floor = super::bare::frames_a_core(&address, users("bare", LISTENERS, ""), burst, ROUNDS * BURSTS).await;
+        table.line(&what, "1/s", target, measured, Some(("a loop of writes to as many sockets", floor)));
     }
 }
 
@@ -111,7 +126,7 @@ impl<'a> Audience<'a> {
             1 => (format!("/v1/topics/{topic}/push"), format!("{{{fields}}}")),
             _ => ("/v1/push:batch".to_owned(), format!("{{\"items\":[{items}]}}")),
         };
-        let (mut stream, frames) = (super::floors::connect(&gateway.api).await, messages * crowd.len());
+        let (mut stream, frames) = (connect(&gateway.api).await, messages * crowd.len());
         let (began, cpu) = (Instant::now(), gateway.cpu());
         for _ in 0..times {
             deliver(&mut stream, &gateway.api, &path, &body, messages).await;

@@ -1,5 +1,5 @@
 //! Benchmarks of real processes, with loopback sockets and a real disk. They measure the figures
-//! that `README.md` and `benches/README.md` show.
+//! that `README.md` and `docs/reference/performance.md` show.
 //!
 //! ```sh
 //! cargo bench --bench cluster [-- PART...]
@@ -15,28 +15,67 @@ mod builds;
 mod comeback;
 mod crowd;
 mod death;
+mod etcd;
 mod failover;
+mod fleet;
 mod floors;
 mod frozen;
 mod gateways;
 mod growth;
 mod handover;
 mod idle;
+mod peers;
+mod plot;
 mod push;
 mod pusher;
 mod redis;
 mod registrations;
 mod relay;
+mod scale;
 mod snapshot;
 mod sockets;
 mod table;
 mod tls;
 mod transfer;
+mod uploads;
 
 use std::process::ExitCode;
 
+use futures_util::future::LocalBoxFuture;
 use switchboard_bench_kit as processes;
 use table::Table;
+
+type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
+
+const PARTS: [(&str, Part); 22] = [
+    ("scale", |table| Box::pin(scale::run(table))),
+    ("fleet", |table| Box::pin(fleet::run(table))),
+    ("peers", |table| Box::pin(peers::run(table))),
+    ("registrations", |table| Box::pin(registrations::run(table))),
+    ("push", |table| Box::pin(push::run(table))),
+    ("arrivals", |table| Box::pin(gateways::arrivals(table))),
+    ("fanout", |table| Box::pin(gateways::fanout(table))),
+    ("uploads", |table| Box::pin(uploads::run(table))),
+    ("abuse", |table| Box::pin(abuse::run(table))),
+    ("failover", |table| Box::pin(failover::run(table))),
+    ("relay", |table| Box::pin(relay::run(table))),
+    ("frozen", |table| Box::pin(frozen::run(table))),
+    ("transfer", |table| Box::pin(transfer::run(table))),
+    ("snapshot", |table| Box::pin(snapshot::run(table))),
+    ("handover", |table| Box::pin(handover::run(table))),
+    ("comeback", |table| Box::pin(comeback::run(table))),
+    ("death", |table| Box::pin(death::run(table))),
+    ("idle", |table| Box::pin(idle::run(table))),
+    ("tls", |table| Box::pin(tls::run(table))),
+    ("pusher", |table| Box::pin(pusher::run(table))),
+    ("growth", |table| Box::pin(growth::run(table))),
+    ("builds", |table| Box::pin(builds::run(table))),
+];
+
+/// The allocator of the program, for the floors that this program runs as.
+#[cfg(feature = "mimalloc")]
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[tokio::main]
 async fn main() -> ExitCode {
@@ -47,57 +86,20 @@ async fn main() -> ExitCode {
             bare::BARE => bare::serve(address),
             abuse::FLOOD => abuse::flood(address).await,
             tls::BARE => tls::serve(address).await,
+            peers::bare::BARE => peers::bare::serve(address).await,
             _ => {}
         }
     }
-    let parts = [
-        "registrations",
-        "push",
-        "arrivals",
-        "fanout",
-        "abuse",
-        "failover",
-        "relay",
-        "frozen",
-        "transfer",
-        "snapshot",
-        "handover",
-        "comeback",
-        "death",
-        "idle",
-        "tls",
-        "pusher",
-        "growth",
-        "builds",
-    ];
+    let parts = PARTS.map(|(name, _)| name);
     if let Some(unknown) = args.iter().find(|arg| !parts.contains(&arg.as_str())) {
         eprintln!("there is no part {unknown:?}; there are {parts:?}");
         return ExitCode::from(2);
     }
     println!("{}\n", processes::machine());
     let mut table = Table::default();
-    for part in parts.into_iter().filter(|part| args.is_empty() || args.iter().any(|arg| arg == part)) {
+    for (part, run) in PARTS.into_iter().filter(|(part, _)| args.is_empty() || args.iter().any(|arg| arg == part)) {
         println!("{part}: load {} before", processes::load());
-        match part {
-            "registrations" => registrations::run(&mut table).await,
-            "push" => push::run(&mut table).await,
-            "arrivals" => gateways::arrivals(&mut table).await,
-            "fanout" => gateways::fanout(&mut table).await,
-            "abuse" => abuse::run(&mut table).await,
-            "failover" => failover::run(&mut table).await,
-            "relay" => relay::run(&mut table).await,
-            "transfer" => transfer::run(&mut table).await,
-            "snapshot" => snapshot::run(&mut table).await,
-            "handover" => handover::run(&mut table).await,
-            "comeback" => comeback::run(&mut table).await,
-            "death" => death::run(&mut table).await,
-            "idle" => idle::run(&mut table).await,
-            "tls" => tls::run(&mut table).await,
-            "pusher" => pusher::run(&mut table).await,
-            "growth" => growth::run(&mut table).await,
-            "builds" => builds::run(&mut table).await,
-            _ => frozen::run(&mut table).await,
-        }
+        run(&mut table).await;
         println!();
     }
     table.print();

@@ -288,16 +288,20 @@ pub(crate) async fn post(stream: &mut TcpStream, api: &str, path: &str, body: &s
     answer(stream).await
 }
 
-/// Reads an answer with its length in the header.
+/// Reads an answer with its length in the header, or in chunks.
 async fn answer(stream: &mut TcpStream) -> String {
     let mut text = Vec::with_capacity(1024);
     loop {
         assert_ne!(stream.read_buf(&mut text).await.expect("the gateway answers"), 0, "the gateway hung up");
         let shown = String::from_utf8_lossy(&text);
         let Some((head, body)) = shown.split_once("\r\n\r\n") else { continue };
-        let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-        let length: usize = length.and_then(|length| length.parse().ok()).expect("a length in the head");
-        if body.len() >= length {
+        let length = head
+            .lines()
+            .find_map(|line| line.strip_prefix("content-length: ").or(line.strip_prefix("Content-Length: ")));
+        let length = length.and_then(|length| length.parse::<usize>().ok());
+        if length
+            .map_or_else(|| body.contains("\r\n0\r\n") && body.ends_with("\r\n\r\n"), |length| body.len() >= length)
+        {
             return shown.into_owned();
         }
     }

@@ -40,14 +40,14 @@ impl Redis {
     pub(crate) async fn sets(&self, connections: usize, depth: usize, value_bytes: usize, time: Duration) -> f64 {
         let began = Instant::now();
         let callers: Vec<_> = (0..connections)
-            .map(|n| {
+            .map(|_| {
                 let address = self.address.clone();
                 tokio::spawn(async move {
                     let mut stream = connect(&address).await;
                     let mut done = 0_usize;
                     let mut answers = vec![0; depth * OK.len()];
                     while began.elapsed() < time {
-                        let commands: String = (0..depth).map(|i| set(n, done + i, value_bytes)).collect();
+                        let commands: String = (0..depth).map(|_| set(value_bytes)).collect();
                         stream.write_all(commands.as_bytes()).await.expect("Redis reads");
                         stream.read_exact(&mut answers).await.expect("Redis answers");
                         assert!(answers.starts_with(OK), "Redis refuses");
@@ -75,7 +75,7 @@ impl Drop for Redis {
 
 const OK: &[u8] = b"+OK\r\n";
 
-fn set(caller: usize, n: usize, value_bytes: usize) -> String {
-    let key = format!("user:{:016x}", ((caller << 40) + n).wrapping_mul(0x9E37_79B9_7F4A_7C15));
+fn set(value_bytes: usize) -> String {
+    let key = format!("user:{:016x}", fastrand::u64(..));
     format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${value_bytes}\r\n{:x>value_bytes$}\r\n", key.len(), "")
 }

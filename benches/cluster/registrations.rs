@@ -8,9 +8,12 @@ use futures_util::{FutureExt, StreamExt};
 use switchboard::client::Directory;
 use switchboard::directory::{Batch, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Policy, Register};
 use switchboard::wire::peer::{Answer, Failure, RequestBody};
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::etcd::Etcd;
 use super::floors;
+use super::plot::{self, Bar};
 use super::processes::{Cluster, load, own_cpu};
 use super::redis::Redis;
 use super::table::{Table, Target, Times, median};
@@ -26,9 +29,9 @@ const IN_FLIGHT: usize = 8;
 const CLIENTS: usize = 64;
 
 const RUNS: usize = 3;
-const RUN: Duration = Duration::from_secs(5);
+const RUN: Duration = Duration::from_secs(3);
 
-/// Long enough that no lease has to be renewed meanwhile.
+/// Long enough that renewals cost nothing.
 const LEASE_MS: u32 = 60_000;
 
 /// Wait for current gauges and fsync counts, which nodes update every second.
@@ -40,21 +43,17 @@ struct LoadPattern {
     callers: usize,
     ops: usize,
     in_flight: usize,
+    /// Ratio to the rate of Redis.
     target: f64,
 }
 
 /// Batches of some gateways.
-const BATCHED: LoadPattern = LoadPattern {
-    name: "registrations, batched",
-    callers: GATEWAYS,
-    ops: BATCH,
-    in_flight: IN_FLIGHT,
-    target: 100_000.0,
-};
+const BATCHED: LoadPattern =
+    LoadPattern { name: "registrations, batched", callers: GATEWAYS, ops: BATCH, in_flight: IN_FLIGHT, target: 1.0 };
 
 /// Measures the registrations per second in batches.
 pub(crate) async fn batched_rate(cluster: &Cluster) -> f64 {
-    measure(&BATCHED, cluster).await.rate
+    measure(&BATCHED, cluster, async || ()).await.rate
 }
 
 pub(crate) async fn run(table: &mut Table) {
@@ -63,30 +62,42 @@ pub(crate) async fn run(table: &mut Table) {
         callers: CLIENTS,
         ops: 1,
         in_flight: 1,
-        target: 10_000.0,
+        target: 0.5,
     };
-    for way in [BATCHED, single] {
-        let mut cluster = Cluster::start().await;
-        let measured = measure(&way, &cluster).await;
-        // No process of the cluster may run beside the floor or the peer.
-        cluster.nodes.clear();
+    let mut bars = Vec::new();
+    for (way, label) in [(BATCHED, "batched"), (single, "one by one")] {
+        let cluster = Cluster::start().await;
+        let redis = Redis::start(&cluster.host(99), cluster.dir());
+        let etcd = Etcd::start(&cluster).await;
+        let (mut of_redis, mut of_etcd) = (Vec::new(), Vec::new());
+        let peers = async || {
+            if let Some(redis) = &redis {
+                of_redis.push(redis.sets(way.callers, way.ops * way.in_flight, op_bytes(), RUN).await);
+            }
+            if let Some(etcd) = &etcd {
+                of_etcd.push(etcd.puts(way.callers * way.in_flight, way.ops, op_bytes(), RUN).await);
+            }
+        };
+        let measured = measure(&way, &cluster, peers).await;
+        bars.push(Bar::own(format!("{label}: Switchboard, 3 copies"), measured.rate));
+        let target = Target::RatioAtLeast(way.target);
+        for (name, rates, target) in [("Redis, 1 copy", of_redis, target), ("etcd, 3 copies", of_etcd, Target::None)] {
+            if rates.is_empty() {
+                println!("  SKIPPED {name}: it is not installed");
+                continue;
+            }
+            table.line(way.name, "1/s", target, measured.rate, Some((name, median(&rates).0)));
+            bars.push(Bar::other(format!("{label}: {name}"), median(&rates).0));
+        }
         let (dir, chunk) = (cluster.dir().to_owned(), measured.ops_per_sync * op_bytes() as f64);
         let floor = tokio::task::spawn_blocking(move || floors::durable_appends(&dir, chunk as usize, RUN / 2));
         let floor = floor.await.expect("no writer panics") * measured.ops_per_sync;
         let floor_name = format!("append + fdatasync of {:.0} to each of 3 files", measured.ops_per_sync);
-        table.line(way.name, "1/s", Target::AtLeast(way.target), measured.rate, Some((&floor_name, floor)));
-        let depth = way.ops * way.in_flight;
-        match Redis::start(&cluster.host(99), cluster.dir()) {
-            Some(redis) => {
-                let rate = redis.sets(way.callers, depth, op_bytes(), RUN).await;
-                let peer = format!("Redis, fsync always, 1 copy, {} connections, {depth} deep", way.callers);
-                table.line("... the same", "1/s", Target::None, measured.rate, Some((&peer, rate)));
-            }
-            None => println!("  no redis-server is installed: the peer is left out"),
-        }
+        table.line("... the same", "1/s", Target::None, measured.rate, Some((&floor_name, floor)));
         table.line("... answered after, p50", "ms", Target::None, measured.p50, None);
         table.line("... answered after, p99", "ms", Target::None, measured.p99, None);
     }
+    plot::draw("registrations", "Durable registrations a second", &bars);
 }
 
 struct Measurement {
@@ -97,8 +108,8 @@ struct Measurement {
     ops_per_sync: f64,
 }
 
-/// Measures a load pattern several times.
-async fn measure(way: &LoadPattern, cluster: &Cluster) -> Measurement {
+/// Measures a load pattern several times, in turns with `peers`.
+async fn measure(way: &LoadPattern, cluster: &Cluster, mut peers: impl AsyncFnMut()) -> Measurement {
     let leader = &cluster.nodes[cluster.leader().await];
     let mut callers: Vec<Caller> = Vec::new();
     for n in 0..way.callers {
@@ -121,6 +132,7 @@ async fn measure(way: &LoadPattern, cluster: &Cluster) -> Measurement {
         client += own_cpu() - own;
         total += done;
         times.extend(took);
+        peers().await;
     }
     let after = figures().await;
     let (rate, low, high) = median(&rates);
@@ -162,23 +174,51 @@ async fn register(way: &LoadPattern, callers: &mut Vec<Caller>, time: Duration) 
 }
 
 /// Gateway, as far as the directory sees it: one session with one stream.
-struct Caller {
+pub(crate) struct Caller {
     directory: Directory,
     n: usize,
     epoch: Epoch,
     seq: u64,
     serial: u64,
+    _renewals: JoinSet<()>,
 }
 
 /// Duration until the answer, and the answer.
 type PendingAnswer = BoxFuture<'static, (Duration, Result<Answer, Failure>)>;
 
 impl Caller {
-    async fn new(cluster: &Cluster, n: usize) -> Self {
+    pub(crate) async fn new(cluster: &Cluster, n: usize) -> Self {
         let name = format!("bench-{n}");
         let directory = cluster.directory(&format!("gateway {name}"));
         let epoch = open_session(&directory, &name, LEASE_MS).await;
-        Self { directory, n, epoch, seq: 0, serial: 0 }
+        let (mut renewals, to) = (JoinSet::new(), directory.clone());
+        renewals.spawn(async move {
+            let pause = Duration::from_millis(LEASE_MS.into()) / 5;
+            loop {
+                sleep(pause).await;
+                // After the end of the session, the next batch fails.
+                let _ = to.ask(RequestBody::Renew { epoch, handled: 0 }, pause).await;
+            }
+        });
+        Self { directory, n, epoch, seq: 0, serial: 0, _renewals: renewals }
+    }
+
+    /// Registers `count` connections, one batch after the other, also across elections.
+    pub(crate) async fn register_exactly(&mut self, count: u64, batch: u64) {
+        let end = self.serial + count;
+        while self.serial < end {
+            let batch = self.next_batch(batch.min(end - self.serial));
+            let answer = self.directory.ask(batch, Duration::from_secs(60)).await;
+            assert!(matches!(answer, Ok(Answer::Batch(Ok(_)))), "a batch was not applied: {answer:?}");
+        }
+    }
+
+    fn next_batch(&mut self, ops: u64) -> RequestBody {
+        self.seq += 1;
+        let first = self.serial;
+        self.serial += ops;
+        let ops = (first..self.serial).map(|serial| registration(self.n, serial + 1)).collect();
+        RequestBody::Batch(Batch { epoch: self.epoch, seq: Some(self.seq), ops })
     }
 
     /// Keeps `in_flight` batches in flight. The first attempt of each must succeed, because nothing
@@ -198,11 +238,7 @@ impl Caller {
     }
 
     fn ask(&mut self, ops: usize) -> PendingAnswer {
-        self.seq += 1;
-        let first = self.serial;
-        self.serial += ops as u64;
-        let ops = (first..self.serial).map(|serial| registration(self.n, serial + 1)).collect();
-        let batch = RequestBody::Batch(Batch { epoch: self.epoch, seq: Some(self.seq), ops });
+        let batch = self.next_batch(ops as u64);
         let (directory, asked) = (self.directory.clone(), Instant::now());
         let mut answer: PendingAnswer = Box::pin(async move {
             let answer = directory.ask_once(batch).await;

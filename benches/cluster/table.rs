@@ -11,6 +11,9 @@ pub(crate) struct Table(Vec<[String; 5]>);
 pub(crate) enum Target {
     AtLeast(f64),
     AtMost(f64),
+    /// The same for the ratio to the floor or peer.
+    RatioAtLeast(f64),
+    RatioAtMost(f64),
     None,
 }
 
@@ -18,15 +21,17 @@ impl Table {
     /// Adds a line. `beside` is the name of the floor or peer and its value, in the unit of
     /// `measured`.
     pub(crate) fn line(&mut self, what: &str, unit: &str, target: Target, measured: f64, beside: Option<(&str, f64)>) {
-        let shown = |value: f64| if value >= 100.0 { thousands(value) } else { format!("{value:.2}") };
+        let times = beside.map_or(f64::NAN, |(_, value)| measured / value);
         let met = |met: bool| if met { "" } else { " MISSED" };
         let (target, verdict) = match target {
             Target::AtLeast(least) => (format!(">= {}", shown(least)), met(measured >= least)),
             Target::AtMost(most) => (format!("<= {}", shown(most)), met(measured <= most)),
+            Target::RatioAtLeast(least) => (format!("ratio >= {least}"), met(times >= least)),
+            Target::RatioAtMost(most) => (format!("ratio <= {most}"), met(times <= most)),
             Target::None => (String::new(), ""),
         };
         let (floor, ratio) = beside.map_or_else(Default::default, |(name, value)| {
-            (format!("{name}: {}", shown(value)), format!("{:.2}", measured / value))
+            (format!("{name}: {}", shown(value)), format!("{times:.2}"))
         });
         self.0.push([format!("{what}, {unit}"), target, format!("{}{verdict}", shown(measured)), floor, ratio]);
     }
@@ -37,6 +42,15 @@ impl Table {
         for line in [&head, &rule].into_iter().chain(&self.0) {
             println!("| {} |", line.join(" | "));
         }
+    }
+}
+
+/// Number with three significant digits, or all before the point.
+pub(crate) fn shown(value: f64) -> String {
+    match value {
+        100.0.. => thousands(value),
+        10.0.. => format!("{value:.1}"),
+        _ => format!("{value:.2}"),
     }
 }
 

@@ -39,7 +39,7 @@ const BUFFER: usize = 512;
 
 /// Starts an encrypted cluster. It also accepts requests without TLS and without a key, so that the
 /// requests of the driver are the same for both clusters.
-async fn start_encrypted() -> Cluster {
+pub(crate) async fn start_encrypted() -> Cluster {
     Cluster::start_with(|dir: &Path| {
         let file = |name: &str, text: &str| {
             let path = dir.join(name);

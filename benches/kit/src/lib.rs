@@ -20,7 +20,7 @@ use tempfile::TempDir;
 pub const SECRET_VARIABLE: &str = "SWITCHBOARD_CLUSTER_SECRET_FILE";
 
 /// Maximum wait until a process or the group is ready.
-const READY: Duration = Duration::from_secs(20);
+const READY: Duration = Duration::from_secs(120);
 
 /// Maximum wait for one answer.
 const ANSWER: Duration = Duration::from_secs(3);

@@ -1,0 +1,131 @@
+//! WebSocket clients of any of the servers, which count the messages that they receive.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::CLIENTS;
+use crate::crowd::{PATIENCE, frame, masked, upgrade_to};
+use crate::floors::connect;
+
+/// First byte of each payload, and of nothing else that servers send.
+pub(super) const MARK: u8 = b'~';
+
+/// Way in which a client becomes the receiver for its name.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Dialect {
+    Switchboard,
+    /// The upgrade is enough.
+    Plain,
+    Nats,
+    SocketIo,
+}
+
+impl Dialect {
+    fn target(self, user: &str) -> String {
+        match self {
+            Self::Switchboard | Self::Plain => format!("/ws?user={user}"),
+            Self::Nats => String::from("/"),
+            Self::SocketIo => format!("/socket.io/?EIO=4&transport=websocket&user={user}"),
+        }
+    }
+
+    /// Answer to a frame of the server, and whether the frame confirms the client.
+    fn react(self, user: &str, payload: &[u8]) -> (Option<String>, bool) {
+        let answer = |text: &str| (Some(text.to_owned()), false);
+        match self {
+            Self::Switchboard if payload.starts_with(br#"{"type":"ping""#) => answer(r#"{"type":"pong"}"#),
+            Self::Switchboard => (None, payload.starts_with(br#"{"type":"welcome""#)),
+            Self::Plain => (None, false),
+            Self::Nats if payload.starts_with(b"INFO") => {
+                answer(&format!("CONNECT {{\"verbose\":false}}\r\nSUB {user} 1\r\nPING\r\n"))
+            }
+            Self::Nats if payload.windows(6).any(|line| line == b"PING\r\n") => answer("PONG\r\n"),
+            Self::Nats => (None, payload.starts_with(b"PONG")),
+            Self::SocketIo if payload.starts_with(b"0{") => answer("40"),
+            Self::SocketIo if payload == b"2" => answer("3"),
+            Self::SocketIo => (None, payload.starts_with(b"40")),
+        }
+    }
+}
+
+/// Clients with the names `u0` and following. Dropping them closes their sockets.
+pub(super) struct Clients {
+    received: Arc<AtomicU64>,
+    _tasks: JoinSet<()>,
+}
+
+impl Clients {
+    pub(super) async fn connect(address: &str, dialect: Dialect) -> Self {
+        let (received, mut tasks) = (Arc::<AtomicU64>::default(), JoinSet::new());
+        for n in 0..CLIENTS {
+            let mut client = Client::upgrade(address, dialect, format!("u{n}")).await;
+            let confirmed =
+                async { while dialect != Dialect::Plain && !client.read(&received).await.expect("it is open") {} };
+            timeout(PATIENCE, confirmed).await.expect("the server confirms its client");
+            let received = Arc::clone(&received);
+            tasks.spawn(async move { while client.read(&received).await.is_some() {} });
+        }
+        Self { received, _tasks: tasks }
+    }
+
+    pub(super) fn received(&self) -> u64 {
+        self.received.load(Ordering::Relaxed)
+    }
+
+    /// Waits until no more messages arrive, and returns their number.
+    pub(super) async fn settled(&self) -> u64 {
+        loop {
+            let before = self.received();
+            sleep(Duration::from_millis(100)).await;
+            if self.received() == before {
+                return before;
+            }
+        }
+    }
+}
+
+struct Client {
+    stream: TcpStream,
+    dialect: Dialect,
+    user: String,
+    held: Vec<u8>,
+}
+
+impl Client {
+    async fn upgrade(address: &str, dialect: Dialect, user: String) -> Self {
+        let (mut stream, mut held) = (connect(address).await, Vec::with_capacity(4096));
+        stream.write_all(upgrade_to(address, &dialect.target(&user)).as_bytes()).await.expect("the server reads");
+        loop {
+            assert_ne!(stream.read_buf(&mut held).await.expect("the server answers"), 0, "{address} hung up");
+            if let Some(head) = held.windows(4).position(|four| four == b"\r\n\r\n") {
+                assert!(held.starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&held));
+                held.drain(..head + 4);
+                return Self { stream, dialect, user, held };
+            }
+        }
+    }
+
+    /// Handles the next frame. Returns whether it confirms the client; `None` at the end.
+    async fn read(&mut self, received: &AtomicU64) -> Option<bool> {
+        let (header, length) = loop {
+            match frame(&self.held).filter(|(header, length)| self.held.len() >= header + length) {
+                Some(lengths) => break lengths,
+                None => self.stream.read_buf(&mut self.held).await.ok().filter(|read| *read > 0)?,
+            };
+        };
+        let payload = &self.held[header..header + length];
+        received.fetch_add(payload.iter().filter(|byte| **byte == MARK).count() as u64, Ordering::Relaxed);
+        let (answer, is_confirmed) = self.dialect.react(&self.user, payload);
+        self.held.drain(..header + length);
+        if let Some(answer) = answer {
+            self.stream.write_all(&masked(answer.as_bytes())).await.ok()?;
+        }
+        Some(is_confirmed)
+    }
+}

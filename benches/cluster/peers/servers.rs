@@ -1,0 +1,128 @@
+//! Other servers, with their default settings where the comparison needs no others. A server that
+//! is not installed is left out.
+
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use switchboard_test_kit::{installed_as, skip};
+use tokio::time::sleep;
+
+use super::Contender;
+use super::callers::Callers;
+use super::clients::{Clients, Dialect};
+use crate::floors::{Program, connect};
+use crate::processes::Cluster;
+
+/// Module of Debian's package `libnginx-mod-nchan`.
+const NCHAN: &str = "/usr/lib/nginx/modules/ngx_nchan_module.so";
+
+/// Time for servers to connect to each other, which they don't report.
+const JOINING: Duration = Duration::from_secs(1);
+
+/// Contender with callers of HTTP at `entrance`, and clients at `exit`.
+async fn of_http(
+    name: &'static str,
+    cluster: &Cluster,
+    programs: Vec<Program>,
+    [entrance, exit]: [&str; 2],
+    dialect: Dialect,
+) -> Contender {
+    drop((connect(entrance).await, connect(exit).await));
+    sleep(JOINING).await;
+    let (clients, callers) = (Clients::connect(exit, dialect).await, Callers::http(cluster.dir(), entrance, 1));
+    let pids = programs.iter().flat_map(Program::ids).collect();
+    Contender { name, pids, clients, callers, _processes: Box::new(programs) }
+}
+
+pub(super) async fn bare(cluster: &Cluster) -> Contender {
+    let address = format!("{}:8000", cluster.host(90));
+    let programs = vec![Program::start(&[super::bare::BARE, &address])];
+    of_http("bare server", cluster, programs, [&address, &address], Dialect::Plain).await
+}
+
+/// Starts nginx with one worker. Nchan keeps the last message of each channel.
+fn nginx(dir: &Path, address: &str, redis: Option<&str>) -> Option<Program> {
+    let program = installed_as(&["nginx"])?;
+    if !Path::new(NCHAN).exists() {
+        skip("Nchan: libnginx-mod-nchan is not installed");
+        return None;
+    }
+    let file = |extension: &str| dir.join(format!("{address}.{extension}")).display().to_string();
+    let (upstream, pass) = redis.map_or_else(Default::default, |redis| {
+        let mode = "nchan_redis_storage_mode nostore;";
+        (format!("upstream store {{ nchan_redis_server redis://{redis}; {mode} }}"), "nchan_redis_pass store;")
+    });
+    let text = format!(
+        "load_module {NCHAN}; daemon off; worker_processes 1; pid {}; events {{ worker_connections 4096; }}
+         http {{ access_log off; keepalive_requests 1000000000; {upstream}
+           server {{ listen {address}; nchan_message_buffer_length 1;
+             location /ws {{ nchan_subscriber; nchan_channel_id $arg_user; {pass} }}
+             location ~ ^/v1/users/(\\w+)/push {{ nchan_publisher; nchan_channel_id $1; {pass} }} }} }}",
+        file("pid")
+    );
+    std::fs::write(file("conf"), text).expect("a file can be written");
+    Some(Program::run(Command::new(program).args(["-c", &file("conf"), "-e", &file("log")])))
+}
+
+async fn redis(cluster: &Cluster, n: usize) -> Option<(Program, String)> {
+    let (mut command, host) = (Command::new(installed_as(&["redis-server"])?), cluster.host(n));
+    command
+        .args(["--bind", &host, "--port", "6390", "--protected-mode", "no", "--save", "", "--dir"])
+        .arg(cluster.dir());
+    let (program, address) = (Program::run(&mut command), format!("{host}:6390"));
+    drop(connect(&address).await);
+    Some((program, address))
+}
+
+pub(super) async fn nchan(cluster: &Cluster) -> Option<Contender> {
+    let address = format!("{}:8000", cluster.host(91));
+    let programs = vec![nginx(cluster.dir(), &address, None)?];
+    Some(of_http("Nchan, one worker", cluster, programs, [&address, &address], Dialect::Plain).await)
+}
+
+pub(super) async fn nchan_with_redis(cluster: &Cluster) -> Option<Contender> {
+    let ((redis, store), [a, b]) = (redis(cluster, 92).await?, [93, 94].map(|n| format!("{}:8000", cluster.host(n))));
+    let programs = vec![redis, nginx(cluster.dir(), &a, Some(&store))?, nginx(cluster.dir(), &b, Some(&store))?];
+    Some(of_http("two Nchan with Redis", cluster, programs, [&a, &b], Dialect::Plain).await)
+}
+
+pub(super) async fn socket_io(cluster: &Cluster) -> Option<Contender> {
+    const FOLDER: &str = "benches/cluster/peers/socket-io";
+    let (node, scratch) = (installed_as(&["node"])?, Path::new(env!("CARGO_TARGET_TMPDIR")));
+    let mut install = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/packages"));
+    if !install.arg(FOLDER).env("CARGO_TARGET_TMPDIR", scratch).output().is_ok_and(|output| output.status.success()) {
+        skip("Socket.IO: its packages can't be installed");
+        return None;
+    }
+    let ((redis, store), hosts) = (redis(cluster, 95).await?, [96, 97].map(|n| cluster.host(n)));
+    let script = scratch.join("packages").join(FOLDER).join("server.js");
+    let start = |host: &String| Program::run(Command::new(&node).arg(&script).args([host, "8000", &store]));
+    let (programs, [a, b]) =
+        (vec![redis, start(&hosts[0]), start(&hosts[1])], hosts.map(|host| format!("{host}:8000")));
+    Some(of_http("two Socket.IO with Redis", cluster, programs, [&a, &b], Dialect::SocketIo).await)
+}
+
+pub(super) async fn nats(cluster: &Cluster) -> Option<Contender> {
+    let (program, [a, b]) = (installed_as(&["nats-server"])?, [98, 99].map(|n| cluster.host(n)));
+    let start = |host: &str| {
+        let file = cluster.dir().join(format!("{host}.nats"));
+        let text = format!(
+            "listen: \"{host}:4222\"\nwebsocket {{ listen: \"{host}:8000\", no_tls: true }}\n\
+             cluster {{ name: bench, listen: \"{host}:6222\", routes: [\"nats://{a}:6222\"] }}\n"
+        );
+        std::fs::write(&file, text).expect("a file can be written");
+        Program::run(Command::new(&program).arg("-c").arg(file))
+    };
+    let first = start(&a);
+    drop(connect(&format!("{a}:4222")).await);
+    let programs = vec![first, start(&b)];
+    sleep(JOINING).await;
+    Some(Contender {
+        name: "two NATS servers",
+        pids: programs.iter().flat_map(Program::ids).collect(),
+        clients: Clients::connect(&format!("{b}:8000"), Dialect::Nats).await,
+        callers: Callers::Nats { address: format!("{a}:4222") },
+        _processes: Box::new(programs),
+    })
+}
