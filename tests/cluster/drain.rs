@@ -197,3 +197,8 @@ async fn the_drain_of_a_gateway_that_does_not_run_is_listed() {
     let done = cluster.verb(&["gateways", "--api", &node]).await;
     assert!(done.err.contains("drained and not running: gw-1"), "{done:?}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn all_gateways_are_restarted_and_partial_replicas_lose_nothing_either() {
+    rolling_restart(&[&UNHURRIED[..], &["--replica", "lru:4"]].concat()).await;
+}

@@ -57,8 +57,9 @@ async fn a_released_cluster_that_has_gone_blind_is_upgraded_while_its_clients_st
     let mut alice = cluster.connect("gw-1", "alice").await;
     assert_pushed(&cluster, "gw-2", "alice", &mut alice).await;
     grow_old(&cluster).await;
-    let blind = cluster.http.get(&cluster.gateway("gw-2").api(), "/v1/users/alice").await;
-    assert_eq!(blind.status, 503, "{}", blind.body);
+    // Each new watch of that release may echo a stamp before it fails.
+    let status = async || cluster.http.get(&cluster.gateway("gw-2").api(), "/v1/users/alice").await.status;
+    eventually("the gateway is blind", async || (status().await == 503).then_some(())).await;
 
     cluster.program = PROGRAM.into();
     cluster.start_gateway("gw-3").await;

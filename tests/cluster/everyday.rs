@@ -412,3 +412,13 @@ async fn a_page_that_is_loaded_again_is_no_event_for_who_asks_for_a_grace() {
         assert_eq!(mark(&again), mark(&offline), "a mark means the same everywhere");
     }
 }
+
+#[cfg(target_os = "linux")]
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_process_takes_huge_pages() {
+    let cluster = Cluster::start(1, 1).await;
+    for process in [cluster.node(1), cluster.gateway("gw-1")] {
+        let status = std::fs::read_to_string(format!("/proc/{}/status", process.pid())).unwrap();
+        assert!(status.contains("THP_enabled:\t0"), "{status}");
+    }
+}

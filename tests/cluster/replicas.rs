@@ -109,3 +109,64 @@ async fn without_a_quorum_who_is_not_held_is_unknown_and_never_offline() {
     })
     .await;
 }
+
+/// Session of a custom gateway, as the path of its batches.
+async fn open_session(cluster: &Cluster) -> String {
+    let body = json!({ "gateway": "custom", "lease_ms": 60_000 });
+    let opened = cluster.http.post(&cluster.node(1).api(), "/v1/sessions", body).await;
+    format!("/v1/sessions/{}/batch", opened.body["session"].as_str().unwrap())
+}
+
+/// Registers the user `u<n>` for each number.
+async fn register(cluster: &Cluster, session: &str, numbers: std::ops::Range<u64>, meta: &str) {
+    let op = |n| json!({ "op": "register", "serial": n + 1, "user": format!("u{n}"), "meta": { "x": meta } });
+    for ops in numbers.map(op).collect::<Vec<_>>().chunks(64) {
+        let answer = cluster.http.post(&cluster.node(1).api(), session, json!({ "ops": ops })).await;
+        assert_eq!(answer.status, 200, "{}", answer.body);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_gateway_knows_every_user_while_it_loads_many_pages_of_large_connections() {
+    const BEFORE: u64 = 2000;
+    const MEANWHILE: u64 = 50;
+    let mut cluster = Cluster::start(1, 0).await;
+    let (session, meta) = (open_session(&cluster).await, "x".repeat(4000));
+    register(&cluster, &session, 0..BEFORE, &meta).await;
+    cluster.start_gateway("gw-1").await;
+    cluster.wait_ready().await;
+    let api = cluster.gateway("gw-1").api();
+    for n in 0..MEANWHILE {
+        register(&cluster, &session, BEFORE + n..BEFORE + n + 1, &meta).await;
+        for user in [BEFORE - 1 - n * 37, BEFORE + n] {
+            let found = cluster.user(&api, &format!("u{user}")).await;
+            assert_eq!(found["connections"][0]["meta"]["x"], meta, "u{user}");
+        }
+        assert_eq!(cluster.user(&api, "nobody").await["online"], false);
+    }
+    eventually("the copy is complete", async || {
+        (cluster.metric(&api, "switchboard_cache_users").await == (BEFORE + MEANWHILE) as f64).then_some(())
+    })
+    .await;
+    cluster.check().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_of_a_partial_replica_follows_users_who_have_left_its_memory() {
+    let mut cluster = Cluster::start(1, 1).await;
+    cluster.start_gateway_with("gw-2", &["--replica", "lru:2", "--lease", "30s"]).await;
+    cluster.wait_ready().await;
+    let (few, mut alice) = (cluster.gateway("gw-2").api(), cluster.connect("gw-2", "alice").await);
+    alice.send(json!({ "type": "follow", "id": 1, "users": ["bob"] })).await;
+    alice.frame("ok").await;
+    assert_eq!(alice.frame("users").await["offline"], json!(["bob"]));
+    for _ in 0..3 {
+        for user in USERS {
+            assert_eq!(cluster.user(&few, user).await["online"], false);
+        }
+        let bob = cluster.connect("gw-1", "bob").await;
+        assert_eq!(alice.frame("users").await["online"], json!(["bob"]));
+        bob.close().await;
+        assert_eq!(alice.frame("users").await["offline"], json!(["bob"]));
+    }
+}

@@ -1,0 +1,186 @@
+//! Counts that don't depend on the machine: allocations for a push and a registration, and bytes
+//! for a connection. Each limit is about a tenth above the count; lower it with the count.
+
+#![expect(clippy::unwrap_used, reason = "a test ends where what it believes is wrong")]
+
+use std::collections::BTreeMap;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use allocation_counter::{AllocationInfo, measure};
+use switchboard::directory::{Batch, Command, Entry, GatewayAddresses, Op, OpenSession, Policy, Register};
+use switchboard::gateway::{self, Gateway, LoneReplica};
+use switchboard::net::Listener;
+use switchboard::node::{self, LoneNode, Node};
+use switchboard_peer::WatchItem;
+use switchboard_test_support::patience;
+use switchboard_wire::peer::WatchFrame;
+use switchboard_wire::watch::WatchRequest;
+use tokio::runtime::{Builder, Runtime};
+use tokio_util::sync::CancellationToken;
+
+const CONNECTIONS: u64 = 100_000;
+const BATCH: u64 = 250;
+
+/// Fewer than the usual limit of open files allows, with both ends in this process.
+const CLIENTS: u64 = 400;
+const PUSHES: u64 = 1000;
+
+#[track_caller]
+fn check(what: &str, total: u64, count: u64, limit: f64) {
+    let each = total as f64 / count as f64;
+    println!("{what}: {each:.1}");
+    assert!(each <= limit, "{what}: {each:.1}, and the limit is {limit}");
+}
+
+fn kept_bytes(counted: AllocationInfo) -> u64 {
+    u64::try_from(counted.bytes_current).unwrap()
+}
+
+/// Entries that open a session, and register users with names of 21 bytes in it.
+fn entries() -> Vec<Entry> {
+    let addresses = GatewayAddresses::default();
+    let open = OpenSession { gateway: "gw-1".into(), nonce: "n".into(), attempt: 1, lease_ms: 3000, addresses };
+    let register = |serial: u64| {
+        Op::Register(Register {
+            serial,
+            user: format!("user:{:016x}", serial.wrapping_mul(0x9E37_79B9_7F4A_7C15)).into(),
+            device: "web".into(),
+            policy: Policy::multi(16),
+            since: None,
+            connected_at_ms: 1_700_000_000_000 + serial,
+            remote: Some("203.0.113.7:51234".into()),
+            meta: None,
+        })
+    };
+    let batch = |n| Batch { epoch: 1, seq: Some(n + 1), ops: (n * BATCH..(n + 1) * BATCH).map(register).collect() };
+    let commands =
+        [Command::OpenSession(open)].into_iter().chain((0..CONNECTIONS / BATCH).map(batch).map(Command::Batch));
+    commands.map(|command| Entry { at_ms: 0, commands: vec![command] }).collect()
+}
+
+#[tokio::test]
+async fn a_connection_takes_few_bytes_in_a_node_and_in_a_replica() {
+    let (entries, mut nodes) = (entries(), [LoneNode::new(1), LoneNode::new(CONNECTIONS as usize * 2)]);
+    let [state, retaining] = nodes
+        .each_mut()
+        .map(|node| measure(|| (1..).zip(&entries).for_each(|(revision, entry)| node.publish_entry(revision, entry))));
+    check("bytes in the state", kept_bytes(state), CONNECTIONS, 73.0);
+    check("bytes of a retained change", kept_bytes(retaining) - kept_bytes(state), CONNECTIONS, 97.0);
+    check("allocations of a registration in a node", retaining.count_total, CONNECTIONS, 3.7);
+
+    let (node, mut replica) = (&nodes[0], LoneReplica::new(None));
+    let loaded = measure(|| {
+        replica.begin();
+        assert!(replica.open(true, "gw-2"));
+        node.snapshot(false).into_iter().for_each(|frame| assert!(replica.take(WatchItem::Frame(frame))));
+        while let Some(request @ WatchRequest::Load(_)) = replica.next_request() {
+            assert!(replica.take(WatchItem::Answer(node.take(&mut node.filter(), request, usize::MAX).unwrap())));
+        }
+    });
+    assert_eq!(replica.held(), (CONNECTIONS, CONNECTIONS as usize));
+    check("bytes in a replica", kept_bytes(loaded), CONNECTIONS, 60.0);
+    check("bytes in a replica at the peak of its load", loaded.bytes_max, CONNECTIONS, 62.0);
+}
+
+#[tokio::test]
+async fn a_filtered_watch_has_only_the_changes_that_concern_it_also_after_a_burst() {
+    let (mut node, kept) = (LoneNode::new(CONNECTIONS as usize * 2), format!("user:{:016x}", 0));
+    let [mut own, mut keeper, mut other] = [(); 3].map(|()| node.filter());
+    for (filter, gateway) in [(&mut own, "gw-1"), (&mut keeper, "gw-2"), (&mut other, "gw-3")] {
+        node.take(filter, WatchRequest::Filter(Some(gateway.into())), 0);
+    }
+    node.take(&mut keeper, WatchRequest::Keep(vec![kept.into()]), 0);
+    (1..).zip(&entries()).for_each(|(revision, entry)| node.publish_entry(revision, entry));
+    let registrations = |filter| {
+        let (mut cursor, mut count) = (1, 0);
+        while cursor < node.directory.revision() {
+            for frame in node.frames(filter, cursor, 64).unwrap() {
+                match frame {
+                    WatchFrame::Events { revision, events, .. } => (cursor, count) = (revision, count + events.len()),
+                    WatchFrame::Progress { revision, .. } => cursor = revision,
+                    other => panic!("{other:?}"),
+                }
+            }
+        }
+        count as u64
+    };
+    assert_eq!([&own, &keeper, &other].map(registrations), [CONNECTIONS, 1, 0]);
+}
+
+/// Counts what the tasks of `runtime` allocate on this thread, while another thread does `work`.
+fn while_serving<T: Send>(runtime: &Runtime, work: impl FnOnce() -> T + Send) -> (AllocationInfo, T) {
+    let (done, is_done) = tokio::sync::oneshot::channel::<()>();
+    std::thread::scope(|scope| {
+        let worker = scope.spawn(move || (work(), done).0);
+        (measure(|| drop(runtime.block_on(is_done))), worker.join().unwrap())
+    })
+}
+
+/// Sends a request, and reads until the answer contains `end`.
+fn exchange(stream: &mut TcpStream, request: &str, end: &str) {
+    stream.set_read_timeout(Some(patience())).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
+    let (mut answer, mut piece) = (String::new(), [0; 4096]);
+    while !answer.contains(end) {
+        let read = stream.read(&mut piece).unwrap_or_else(|error| panic!("{error} after {answer}"));
+        assert_ne!(read, 0, "{answer}");
+        answer += &String::from_utf8_lossy(&piece[..read]);
+    }
+}
+
+fn connect(clients: SocketAddr, users: std::ops::Range<u64>) -> Vec<TcpStream> {
+    let connect = |user| {
+        let mut stream = TcpStream::connect(clients).unwrap();
+        let head = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\nsec-websocket-key";
+        let request = format!("GET /ws?user=u{user} HTTP/1.1\r\nhost: x\r\n{head}: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n");
+        exchange(&mut stream, &request, "\"welcome\"");
+        stream
+    };
+    users.map(connect).collect()
+}
+
+/// Pushes from a view of any age, so that the count does not depend on the time that pushes take.
+fn push(api: SocketAddr, count: u64) {
+    let (mut stream, body) = (TcpStream::connect(api).unwrap(), format!(r#"{{"data":"{:x<100}"}}"#, ""));
+    for n in 0..count {
+        let head = format!("POST /v1/users/u{}/push?consistency=cached HTTP/1.1\r\nhost: x", n % CLIENTS);
+        exchange(&mut stream, &format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()), "\"written\"}]");
+    }
+}
+
+#[test]
+fn a_gateway_allocates_little_for_a_client_and_for_a_push() {
+    switchboard::telemetry::install_metrics();
+    let (data, of_node, stop) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), CancellationToken::new());
+    let (_node, peer) = of_node.block_on(async {
+        let (api, peer) = (Listener::bind("127.0.0.1:0").await.unwrap(), Listener::bind("127.0.0.1:0").await.unwrap());
+        let address = peer.address().to_string();
+        let (data_dir, peers) = (data.path().join("node"), BTreeMap::from([(1, address.clone())]));
+        let settings = node::Settings { id: 1, data_dir, peers, disk_reserve: 0, ..node::Settings::default() };
+        (Node::start_on(settings, api, peer, stop.clone()).await.unwrap(), address)
+    });
+    let (runtime, any) = (Builder::new_current_thread().enable_all().build().unwrap(), || String::from("127.0.0.1:0"));
+    let settings = gateway::Settings {
+        id: String::from("gw-1"),
+        directory: vec![peer],
+        listen_clients: any(),
+        listen_api: any(),
+        listen_peer: any(),
+        lease: switchboard_test_support::scaled(gateway::Settings::default().lease),
+        ..gateway::Settings::default()
+    };
+    let gateway = runtime.block_on(Gateway::start(settings, stop.clone(), stop)).unwrap();
+    let ready = switchboard_test_kit::poll(patience(), async || gateway.readiness().check().ok());
+    runtime.block_on(ready).expect("the gateway gets ready");
+
+    let (clients, api, first) = (gateway.clients, gateway.api, CLIENTS / 4);
+    let _first = while_serving(&runtime, || connect(clients, 0..first));
+    let (connected, _sockets) = while_serving(&runtime, || connect(clients, first..CLIENTS));
+    check("bytes of an idle client", kept_bytes(connected), CLIENTS - first, 3200.0);
+    check("allocations of a new client", connected.count_total, CLIENTS - first, 100.0);
+    while_serving(&runtime, || push(api, CLIENTS));
+    let (pushed, ()) = while_serving(&runtime, || push(api, PUSHES));
+    check("allocations of a push", pushed.count_total, PUSHES, 92.0);
+    check("allocated bytes of a push", pushed.bytes_total, PUSHES, 26_000.0);
+}
