@@ -4,8 +4,7 @@
 //! A leader may write for one lease after it sent a heartbeat that a majority has answered.
 //! openraft sends the next heartbeat only after the answers to the last one, and dates it by its
 //! trigger. Over long distances that time is up to two round trips and one heartbeat interval ago.
-//! So this module triggers additional heartbeats when the last answer is old, and these carry the
-//! current time.
+//! Additional heartbeats carry the current time, and are triggered when the last answer is old.
 //!
 //! A leader that still reaches some members, but no majority, must let them elect another leader,
 //! and its heartbeats would prevent that. So they pause for a while, and then continue for a while
