@@ -4,10 +4,20 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use switchboard_runtime::threads;
+
 /// Allocator that takes less CPU time than that of the C library.
 #[cfg(feature = "mimalloc")]
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+// SAFETY: mimalloc declares this function so, and permits calls from any thread at any time.
+#[cfg(feature = "mimalloc")]
+#[expect(unsafe_code, reason = "the allocator has no safe interface for it")]
+unsafe extern "C" {
+    /// Gives the freed memory of this thread back. Otherwise only later allocations do that.
+    safe fn mi_collect(force: bool);
+}
 
 /// Longest wait for blocking threads at the end of the process. A stalled disk must not keep a
 /// process alive.
@@ -17,10 +27,11 @@ fn main() -> ExitCode {
     // A huge page is resident as a whole, which doubles the memory of many small objects. A kernel
     // without the option has no such pages.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
+    #[cfg(feature = "mimalloc")]
+    threads::tidy_with(|| mi_collect(false));
     let arguments: Vec<OsString> = std::env::args_os().collect();
     switchboard::process_list::hide_secrets(&arguments);
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
-    match runtime {
+    match threads::runtime().build() {
         Ok(runtime) => {
             let code = runtime.block_on(switchboard::command_line::run(arguments));
             runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);

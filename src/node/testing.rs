@@ -134,7 +134,7 @@ impl LoneNode {
             Err(until) => {
                 let mut changes = self.hub.after(cursor, limit).map_err(|compacted| compacted.floor)?;
                 changes.retain(|change| change.revision <= until);
-                (changes.iter().map(|change| change.frame().clone()).collect(), changes.is_empty().then_some(until))
+                (changes.iter().map(|change| change.frame()).collect(), changes.is_empty().then_some(until))
             }
         };
         let frames = frames.iter().map(|frame| match frame.decoded() {

@@ -4,8 +4,10 @@
 //! Tasks of one runtime queue behind each other, and the scheduler makes busy threads wait longest
 //! for a processor. Threads with little work get their turn soon, even if all processors are busy.
 
+use std::cell::Cell;
 use std::io;
-use std::sync::{Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard, OnceLock};
+use std::time::{Duration, Instant};
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinError;
@@ -20,6 +22,32 @@ static RUNTIMES: Mutex<Vec<Handle>> = Mutex::new(Vec::new());
 
 fn runtimes() -> MutexGuard<'static, Vec<Handle>> {
     RUNTIMES.lock().expect("no code panics while holding this lock")
+}
+
+/// Shortest time between two tidyings of a thread.
+const TIDY_EVERY: Duration = Duration::from_millis(500);
+
+/// Work that each thread of a runtime does now and then before it sleeps.
+static TIDY: OnceLock<fn()> = OnceLock::new();
+
+/// Sets that work, once for the process.
+pub fn tidy_with(work: fn()) {
+    TIDY.get_or_init(|| work);
+}
+
+/// Builder of a runtime whose threads do the work of [`tidy_with`].
+pub fn runtime() -> Builder {
+    thread_local! {
+        static TIDIED: Cell<Instant> = Cell::new(Instant::now());
+    }
+    let mut builder = Builder::new_multi_thread();
+    builder.enable_all().on_thread_park(|| {
+        if let Some(tidy) = TIDY.get().filter(|_| TIDIED.get().elapsed() >= TIDY_EVERY) {
+            tidy();
+            TIDIED.set(Instant::now());
+        }
+    });
+    builder
 }
 
 /// Number of unfinished tasks in the caller's runtime and in all [`Threads`].
@@ -52,7 +80,7 @@ impl Threads {
         if crate::simulation::world().is_some() {
             return Ok(Self(None));
         }
-        let runtime = Builder::new_multi_thread().worker_threads(count).thread_name(name).enable_all().build()?;
+        let runtime = runtime().worker_threads(count).thread_name(name).build()?;
         runtimes().push(runtime.handle().clone());
         Ok(Self(Some(runtime)))
     }

@@ -1,4 +1,4 @@
-//! Changes of one revision, retained as the frame that watchers get.
+//! Changes of one revision, retained as the frame that watchers get. Older frames are compressed.
 
 use std::sync::{Arc, Weak};
 
@@ -16,6 +16,16 @@ use super::user_index::{RUN_BYTES, STEP_BYTES};
 /// entry in the queue.
 const OVERHEAD_BYTES: usize = 96;
 
+/// Size from which a frame is compressed. Smaller ones have too few events that resemble each other.
+const COMPRESSED_FROM_BYTES: usize = 512;
+
+/// Retained form of a frame.
+#[derive(Debug, Clone)]
+enum StoredFrame {
+    Plain(Encoded<WatchMessage>),
+    Compressed(Arc<[u8]>),
+}
+
 /// The changes of one revision.
 #[derive(Debug)]
 pub(crate) struct Change {
@@ -23,7 +33,7 @@ pub(crate) struct Change {
     pub(crate) at_ms: u64,
     /// Ends of sessions among the events, in order.
     pub(crate) ends: Box<[RetainedSessionEnd]>,
-    frame: Encoded<WatchMessage>,
+    frame: Lock<StoredFrame>,
     len: usize,
     /// Decoded events, which readers share as long as one of them has them.
     events: Lock<Weak<Vec<Event>>>,
@@ -38,7 +48,7 @@ impl Change {
         ends: Vec<SessionEnd>,
     ) -> (Arc<Self>, Arc<Vec<Event>>) {
         let message = WatchMessage::from(WatchFrame::Events { revision, at_ms, events });
-        let frame = framed::encode(&message).fitted();
+        let frame = Lock::new(StoredFrame::Plain(framed::encode(&message).fitted()));
         let events = Arc::new(events_of(message));
         let ends = ends.into_iter().map(RetainedSessionEnd::new).collect();
         let (len, shared) = (events.len(), Lock::new(Arc::downgrade(&events)));
@@ -46,8 +56,23 @@ impl Change {
     }
 
     /// Frame for watchers.
-    pub(crate) fn frame(&self) -> &Encoded<WatchMessage> {
-        &self.frame
+    pub(crate) fn frame(&self) -> Encoded<WatchMessage> {
+        let stored = self.frame.lock().clone();
+        match stored {
+            StoredFrame::Plain(frame) => frame,
+            StoredFrame::Compressed(bytes) => {
+                let plain = lz4_flex::decompress_size_prepended(&bytes).expect("this process has compressed it");
+                Encoded::from_encoded(plain.into())
+            }
+        }
+    }
+
+    /// Compresses a large frame. From now on each reader makes a copy of it.
+    pub(super) fn compress(&self) {
+        let frame = self.frame();
+        if frame.len() >= COMPRESSED_FROM_BYTES {
+            *self.frame.lock() = StoredFrame::Compressed(lz4_flex::compress_prepend_size(&frame).into());
+        }
     }
 
     /// Number of events.
@@ -59,7 +84,7 @@ impl Change {
     pub(crate) fn events(&self) -> Arc<Vec<Event>> {
         let mut shared = self.events.lock();
         shared.upgrade().unwrap_or_else(|| {
-            let events = Arc::new(events_of(self.frame.decoded()));
+            let events = Arc::new(events_of(self.frame().decoded()));
             *shared = Arc::downgrade(&events);
             events
         })
@@ -89,7 +114,11 @@ impl Change {
             size_of::<RetainedSessionEnd>() + end.bytes() + rows * STEP_BYTES
         };
         let fixed = size_of::<Self>() + OVERHEAD_BYTES + RUN_BYTES;
-        fixed + self.frame.len() + self.len * STEP_BYTES + self.ends.iter().map(closed).sum::<usize>()
+        let frame = match &*self.frame.lock() {
+            StoredFrame::Plain(frame) => frame.len(),
+            StoredFrame::Compressed(bytes) => bytes.len(),
+        };
+        fixed + frame + self.len * STEP_BYTES + self.ends.iter().map(closed).sum::<usize>()
     }
 }
 

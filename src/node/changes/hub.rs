@@ -20,7 +20,7 @@ use super::user_index::{EventIndex, EventPlace};
 /// hundreds of thousands at once, and applying must not wait for that.
 const FREED_AT_ONCE: usize = 2048;
 
-/// Latest events that also stay decoded, for the readers that keep up.
+/// Latest events that stay uncompressed and also decoded, for the readers that keep up.
 const DECODED_MAX: usize = 4096;
 
 /// Index steps added or read under one lock, which takes well under a millisecond.
@@ -70,8 +70,9 @@ pub(crate) struct Position {
 #[derive(Debug)]
 struct RetainedChanges {
     changes: VecDeque<RetainedChange>,
-    /// Events of the latest changes, and their number.
-    decoded: (VecDeque<Arc<Vec<Event>>>, usize),
+    /// Revisions and events of the latest changes.
+    decoded: VecDeque<(Revision, Arc<Vec<Event>>)>,
+    decoded_events: usize,
     /// All changes after this revision are retained.
     floor: Revision,
     events: usize,
@@ -328,9 +329,7 @@ impl WatchHub {
             _copies: change.ends.iter().filter_map(RetainedSessionEnd::release).collect(),
         });
         if let Some(at) = held.position(change.revision) {
-            let bytes = change.bytes();
-            let before = std::mem::replace(&mut held.changes[at].bytes, bytes);
-            held.bytes = held.bytes - before + bytes;
+            held.recount(at);
         }
         self.shrink(&mut held);
         self.tell_unsettled(&held);
@@ -359,7 +358,8 @@ impl RetainedChanges {
     fn new(floor: Revision, retention: Retention) -> Self {
         Self {
             changes: VecDeque::new(),
-            decoded: (VecDeque::new(), 0),
+            decoded: VecDeque::new(),
+            decoded_events: 0,
             floor,
             events: 0,
             bytes: 0,
@@ -378,12 +378,23 @@ impl RetainedChanges {
     fn index(&mut self, change: &Change, events: &Arc<Vec<Event>>) {
         let first = EventPlace { revision: change.revision, event: 0, row: None };
         self.trail.add(first, events.iter().map(|event| Some((&**event.user()?, event_json::is_close(event)))));
-        let (decoded, count) = &mut self.decoded;
-        *count += events.len();
-        decoded.push_back(Arc::clone(events));
-        while *count > DECODED_MAX && decoded.len() > 1 {
-            *count -= decoded.pop_front().map_or(0, |events| events.len());
+        self.decoded_events += events.len();
+        while self.decoded_events > DECODED_MAX
+            && let Some((revision, events)) = self.decoded.pop_front()
+        {
+            self.decoded_events -= events.len();
+            if let Some(at) = self.position(revision) {
+                self.changes[at].change.compress();
+                self.recount(at);
+            }
         }
+        self.decoded.push_back((change.revision, Arc::clone(events)));
+    }
+
+    /// Counts the bytes of the change at this position anew.
+    fn recount(&mut self, at: usize) {
+        let bytes = self.changes[at].change.bytes();
+        self.bytes = self.bytes - std::mem::replace(&mut self.changes[at].bytes, bytes) + bytes;
     }
 
     /// Indexes some of the connections that the end of a session closed. Returns `false` if the
@@ -424,6 +435,21 @@ mod tests {
 
     fn revisions(hub: &WatchHub, cursor: Revision) -> Result<Vec<Revision>, CompactedError> {
         hub.after(cursor, 10).map(|changes| changes.iter().map(|change| change.revision).collect())
+    }
+
+    #[test]
+    fn older_changes_take_less_memory_and_read_the_same() {
+        let hub = WatchHub::new(Retention { events: usize::MAX, bytes: usize::MAX });
+        let joined =
+            |n| Event::TopicJoined { topic: format!("room:{n}").into(), epoch: 1, gateway: "gateway-1".into() };
+        let events: Vec<Event> = (0..DECODED_MAX).map(joined).collect();
+        hub.publish(1, 0, events.clone(), Vec::new());
+        let (change, bytes) = (hub.change(1).unwrap(), hub.retained().bytes);
+        let frame = change.frame();
+        publish(&hub, 2);
+        assert!(hub.retained().bytes < bytes - frame.len() / 2, "{} of {bytes}", hub.retained().bytes);
+        assert_eq!(hub.retained().bytes, change.bytes() + hub.change(2).unwrap().bytes());
+        assert_eq!((&*change.frame(), &*change.events()), (&*frame, &events));
     }
 
     #[test]

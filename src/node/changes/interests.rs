@@ -68,7 +68,7 @@ impl RoutedChange {
     }
 
     pub(crate) fn into_frame(self) -> Encoded<WatchMessage> {
-        let Some(events) = self.events else { return self.change.frame().clone() };
+        let Some(events) = self.events else { return self.change.frame() };
         framed::encode(&WatchFrame::Events { revision: self.change.revision, at_ms: self.change.at_ms, events }.into())
     }
 

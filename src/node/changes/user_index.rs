@@ -45,11 +45,14 @@ pub(super) struct EventIndex {
     first: u64,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone, Copy)]
+#[repr(C, packed(4))]
 struct Step {
+    /// 0 for an event without a user.
     tag: u64,
-    /// Number of the previous step of the bucket, which may be gone.
-    before: u64,
+    /// Distance to the previous step of the bucket, which may be gone. No index holds `u32::MAX`
+    /// steps.
+    back: u32,
 }
 
 /// Consecutive steps for consecutive events or rows.
@@ -79,14 +82,16 @@ impl EventIndex {
     pub(super) fn add<'a>(&mut self, place: EventPlace, users: impl Iterator<Item = Option<(&'a str, bool)>>) {
         let number = self.first + self.steps.len() as u64;
         self.runs.push_back(Run { number, place });
-        for (number, user) in (number..).zip(users) {
-            let step = user.map_or(Step { tag: 0, before: 0 }, |(user, is_close)| {
-                let hash = self.hash(user);
-                let bucket = self.bucket(hash);
-                let before = std::mem::replace(&mut self.buckets[bucket], number);
-                Step { tag: if is_close { hash | CLOSE } else { hash }, before }
-            });
-            self.steps.push_back(step);
+        let from = self.steps.len();
+        for user in users {
+            let tag = user.map_or(0, |(user, is_close)| self.hash(user) | if is_close { CLOSE } else { 0 });
+            self.steps.push_back(Step { tag, back: u32::MAX });
+        }
+        // In a loop of their own, the reads of the buckets do not wait for each other.
+        let mask = self.buckets.len() - 1;
+        for (number, step) in (number..).zip(self.steps.range_mut(from..)).filter(|(_, step)| step.tag != 0) {
+            let before = std::mem::replace(&mut self.buckets[step.tag as usize & mask], number);
+            step.back = u32::try_from(number - before).unwrap_or(u32::MAX);
         }
     }
 
@@ -116,7 +121,7 @@ impl EventIndex {
 
     pub(super) fn begin_walk(&self, user: &str) -> Walk {
         let hash = self.hash(user);
-        Walk { hash, next: self.buckets[self.bucket(hash)] }
+        Walk { hash, next: self.buckets[hash as usize & (self.buckets.len() - 1)] }
     }
 
     /// Collects the places among the next `limit` steps. Returns whether there may be more.
@@ -131,7 +136,9 @@ impl EventIndex {
     /// Number and tag of the next step of a bucket.
     fn step(&self, walk: &mut Walk) -> Option<(u64, u64)> {
         let step = self.steps.get(usize::try_from(walk.next.checked_sub(self.first)?).ok()?)?;
-        Some((std::mem::replace(&mut walk.next, step.before), step.tag))
+        let number = walk.next;
+        walk.next = number.saturating_sub(step.back.into());
+        Some((number, step.tag))
     }
 
     fn place(&self, number: u64) -> EventPlace {
@@ -148,10 +155,6 @@ impl EventIndex {
         hasher.write_u64(self.key);
         hasher.write(user.as_bytes());
         hasher.finish() & !CLOSE
-    }
-
-    fn bucket(&self, hash: u64) -> usize {
-        hash as usize & (self.buckets.len() - 1)
     }
 }
 

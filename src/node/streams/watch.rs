@@ -342,7 +342,7 @@ impl Watcher<'_> {
         };
         changes.retain(|change| change.revision <= until);
         for change in &changes {
-            self.writer.send_frame(change.frame()).await?;
+            self.writer.send_frame(&change.frame()).await?;
         }
         self.cursor = changes.get(GATHER - 1).map_or(until, |last| last.revision);
         Ok(())

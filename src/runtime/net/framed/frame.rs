@@ -46,6 +46,11 @@ impl<T> Encoded<T> {
     /// Frame that readers skip.
     pub const HEARTBEAT: Self = Self(HEARTBEAT, PhantomData);
 
+    /// Frame from the bytes that [`encode`] has made for a `T`.
+    pub fn from_encoded(bytes: Bytes) -> Self {
+        Self(bytes, PhantomData)
+    }
+
     /// Copy without spare capacity, for a frame that stays in memory.
     #[must_use]
     pub fn fitted(&self) -> Self {
