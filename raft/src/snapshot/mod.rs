@@ -7,9 +7,10 @@
 
 pub(super) mod backup;
 mod file;
+mod steady;
 
 use std::fs::{File, OpenOptions};
-use std::io::{self, BufReader, BufWriter, Seek, Write};
+use std::io::{self, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -20,6 +21,7 @@ use crate::machine::{FrozenState, StateMachine};
 #[cfg(any(test, feature = "fuzzing"))]
 pub(crate) use file::fuzz;
 pub(crate) use file::{BlockReader, BlockWriter, FORMAT, Head};
+use steady::SteadyFile;
 
 const BUFFER_BYTES: usize = 256 * 1024;
 
@@ -121,7 +123,7 @@ pub(crate) struct Snapshots {
 /// A snapshot that another member is sending.
 pub(crate) struct IncomingSnapshot {
     space: Arc<Headroom>,
-    file: File,
+    file: SteadyFile,
     path: PathBuf,
     temporary: TemporaryFile,
 }
@@ -207,7 +209,12 @@ impl Snapshots {
         }
         let path = self.temporary();
         let file = create(&path)?;
-        Ok(IncomingSnapshot { space: self.space.clone(), file, temporary: TemporaryFile(path.clone()), path })
+        Ok(IncomingSnapshot {
+            space: self.space.clone(),
+            file: SteadyFile::new(file),
+            temporary: TemporaryFile(path.clone()),
+            path,
+        })
     }
 }
 
@@ -218,9 +225,8 @@ impl IncomingSnapshot {
     }
 
     /// Syncs the file and checks every block of it. Blocks.
-    pub(crate) fn finish(mut self) -> io::Result<SnapshotFile> {
-        self.file.sync_all()?;
-        self.file.rewind()?;
+    pub(crate) fn finish(self) -> io::Result<SnapshotFile> {
+        self.file.finish()?;
         let mut snapshot = open_file(&self.path)?;
         snapshot.verify()?;
         snapshot.temporary = Some(Arc::new(self.temporary));
@@ -231,12 +237,10 @@ impl IncomingSnapshot {
 /// Writes a snapshot to a new file. Blocks until its contents are durable; the caller syncs the
 /// name.
 pub(crate) fn write_file(path: &Path, head: &Head, frozen: &dyn FrozenState, space: &Headroom) -> io::Result<File> {
-    let file = BufWriter::with_capacity(BUFFER_BYTES, space.checked(create(path)?));
+    let file = BufWriter::with_capacity(BUFFER_BYTES, space.checked(SteadyFile::new(create(path)?)));
     let mut writer = BlockWriter::new(file, head)?;
     frozen.write_to(&mut writer)?;
-    let file = writer.finish()?.into_inner().map_err(io::IntoInnerError::into_error)?.into_inner();
-    file.sync_all()?;
-    Ok(file)
+    writer.finish()?.into_inner().map_err(io::IntoInnerError::into_error)?.into_inner().finish()
 }
 
 fn create(path: &Path) -> io::Result<File> {

@@ -22,6 +22,10 @@ const STAMP_AFTER: Duration = Duration::from_millis(225);
 /// work.
 const RECLAIM_SLICE: usize = 512;
 
+/// Time for changes after which other tasks get their turn. The budget of tokio counts frames, and
+/// would let large ones keep the pushes and clients that they wake waiting for a second.
+const TURN_MAX: Duration = Duration::from_millis(1);
+
 /// First and longest pause before another node is asked.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
 
@@ -51,7 +55,7 @@ async fn run(follower: &mut WatchFollower, owner: &mut Owner, mut watch: WatchSt
         while follower.outgoing.pop_front_if(|request| node.try_request(request)).is_some() {}
         tokio::select! {
             item = watch.next_item() => {
-                let echoed = *replica.echoed.borrow();
+                let (echoed, began) = (*replica.echoed.borrow(), Instant::now());
                 follower.take(item.map_err(lost)?)?;
                 while let Some(item) = watch.buffered().map_err(lost)? {
                     follower.take(item)?;
@@ -59,6 +63,9 @@ async fn run(follower: &mut WatchFollower, owner: &mut Owner, mut watch: WatchSt
                 }
                 if *replica.echoed.borrow() > echoed {
                     beat.as_mut().reset(Instant::now() + STAMP_AFTER);
+                }
+                if began.elapsed() >= TURN_MAX {
+                    tokio::task::yield_now().await;
                 }
             }
             room = node.room(), if !follower.outgoing.is_empty() => room.map_err(lost)?,
