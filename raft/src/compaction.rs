@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use openraft::LogIdOptionExt;
 use openraft::async_runtime::watch::WatchReceiver;
+use switchboard_deadline::Deadline;
 use tracing::info;
 
 use crate::apply::{OpenRaft, Progress};
@@ -24,6 +25,9 @@ use crate::settings::Limits;
 
 /// Interval at which the size of the log is checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The same interval while the log is small and no entry is applied.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Transfers to members that lag behind.
 #[derive(Default)]
@@ -85,6 +89,9 @@ pub(crate) async fn run(
         } else if since >= limits.snapshot_every_entries || (large && since > 0) {
             raft.trigger().snapshot().await
         } else {
+            if !large {
+                let _ = Deadline::after(IDLE_INTERVAL).limit(progress.wait_for(snapshot + since + 1)).await;
+            }
             Ok(())
         };
         if held && purged < purged_at && lagging.floor.fetch_max(purged_at + 1, Ordering::Relaxed) <= purged_at {

@@ -458,19 +458,15 @@ impl Raft {
 
 /// Waits until openraft's core has ended.
 async fn ended(raft: &OpenRaft) -> FatalReason {
-    let mut metrics = raft.metrics();
-    loop {
-        let state = metrics.borrow_watched().running_state.clone();
-        match state {
-            Err(Fatal::StorageError(e)) => return FatalReason::Storage(e.to_string()),
-            Err(Fatal::Panicked) => return FatalReason::Panicked,
-            Err(Fatal::Stopped) => return FatalReason::Stopped,
-            Ok(()) => {}
-        }
-        if metrics.changed().await.is_err() {
-            // The core ended without a reason, which only a panic does.
-            return FatalReason::Panicked;
-        }
+    // These metrics seldom change, and their sender ends with the core.
+    let mut changes = raft.server_metrics();
+    while changes.changed().await.is_ok() {}
+    let state = raft.metrics().borrow_watched().running_state.clone();
+    match state {
+        Err(Fatal::StorageError(e)) => FatalReason::Storage(e.to_string()),
+        Err(Fatal::Stopped) => FatalReason::Stopped,
+        // Only a panic ends the core without a reason.
+        Err(Fatal::Panicked) | Ok(()) => FatalReason::Panicked,
     }
 }
 

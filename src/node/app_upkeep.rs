@@ -108,8 +108,15 @@ impl AppUpkeep {
     pub(super) async fn run(mut self) {
         let (mut report_due, mut seal_due) = (Instant::now() + REPORTS.0, Instant::now());
         let unreadable = LogThrottle::every(REPORTS.1);
+        let mut ticks = self.leases.ticks(TICK);
         loop {
-            clock::tick(TICK).await;
+            // Every node has to notice soon that the leader has stored the apps.
+            let is_stored = *self.is_stored.borrow();
+            if is_stored {
+                ticks.next().await;
+            } else {
+                clock::tick(TICK).await;
+            }
             let leads = self.leases.table().leadership.is_some();
             match self.store_configured(leads).await {
                 Ok(()) => report_due = Instant::now() + REPORTS.0,

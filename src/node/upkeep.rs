@@ -62,8 +62,9 @@ impl Upkeep {
     pub(super) async fn run(mut self) {
         let (mut report_due, mut audit_due) = (Instant::now() + FIRST_REPORT, Instant::now());
         let mut swept = None;
+        let mut ticks = self.leases.ticks(TICK);
         loop {
-            clock::tick(TICK).await;
+            ticks.next().await;
             if !self.leads() {
                 swept = None;
                 report_due = Instant::now() + FIRST_REPORT;

@@ -204,10 +204,17 @@ pub(crate) fn start(raft: &OpenRaft, elections: &Arc<Elections>, removed: watch:
 async fn stand_for_election(raft: &OpenRaft, elections: &Elections, removed: &watch::Receiver<bool>) {
     let mut since_start = None;
     let mut timeouts: Option<ElectionTimeouts> = None;
+    let mut changes = raft.server_metrics();
     loop {
+        while leads(raft) {
+            if changes.changed().await.is_err() {
+                return;
+            }
+            sleep(elections.timers.heartbeat).await;
+        }
         let may = elections.may_stand.load(Relaxed) && !*removed.borrow();
         let (votes, alone) = voters(raft, elections.id);
-        if !may || !votes || leads(raft) {
+        if !may || !votes {
             sleep(elections.timers.heartbeat).await;
             continue;
         }

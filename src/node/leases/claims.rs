@@ -44,8 +44,9 @@ impl Expiry {
     /// Frees claims that are due, while this node leads.
     pub(crate) async fn release_claims(self) {
         let mut waiting = ClaimTimers::default();
+        let mut ticks = self.leases.ticks(TICK);
         loop {
-            clock::tick(TICK).await;
+            ticks.next().await;
             let leadership = self.leases.table().leadership.clone();
             let ended: Vec<_> = match &leadership {
                 Some(_) => {

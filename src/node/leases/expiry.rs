@@ -54,6 +54,7 @@ impl Expiry {
         let mut leadership = self.raft.leadership();
         let now = leadership.borrow_and_update().clone();
         self.take_office(now);
+        let mut ticks = self.leases.ticks(TICK);
         loop {
             tokio::select! {
                 changed = leadership.changed() => {
@@ -63,15 +64,16 @@ impl Expiry {
                     let now = leadership.borrow_and_update().clone();
                     self.take_office(now);
                 }
-                () = clock::tick(TICK) => self.end_overdue().await,
+                () = ticks.next() => self.end_overdue().await,
             }
         }
     }
 
     /// Detects stalls of this process and extends the leases by the same time.
     pub(crate) async fn beat(self) {
+        let mut ticks = self.leases.ticks(BEAT);
         loop {
-            clock::tick(BEAT).await;
+            ticks.next().await;
             let mut table = self.leases.table();
             let since = std::mem::replace(&mut table.beat, Instant::now());
             let gap = table.beat - since;
@@ -112,7 +114,9 @@ impl Expiry {
         let directory = self.state.read();
         let mut table = self.leases.table();
         if table.leadership != leadership {
+            self.leases.leads.send_replace(leadership.is_some());
             table.leadership = leadership;
+            table.beat = Instant::now();
             table.leases.clear();
             table.ending.clear();
             table.admit(&directory);

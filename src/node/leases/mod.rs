@@ -18,6 +18,7 @@ pub(super) mod expiry;
 mod presence_grace;
 pub(super) mod release_callbacks;
 mod releases;
+mod ticks;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,7 +28,7 @@ use switchboard_directory::{Directory, Epoch, Revision};
 use switchboard_peer::lease::stall_grace;
 use switchboard_raft::{Leadership, Raft};
 use switchboard_runtime::clock::{self, millis};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::log::replicated::ReplicatedDirectory;
@@ -93,6 +94,8 @@ pub(super) struct Renewal {
 pub(super) struct Leases {
     table: Arc<Mutex<LeaseTable>>,
     queue: mpsc::Sender<Renewal>,
+    /// Whether the table has a leadership. Signals each change of it.
+    leads: watch::Sender<bool>,
 }
 
 impl LeaseTable {
@@ -218,7 +221,12 @@ impl Leases {
         let (queue, renewals) = mpsc::channel(RENEWALS_WAITING_MAX);
         let table =
             LeaseTable { leadership: None, leases: HashMap::new(), ending: HashSet::new(), beat: Instant::now() };
-        (Self { table: Arc::new(Mutex::new(table)), queue }, renewals)
+        (Self { table: Arc::new(Mutex::new(table)), queue, leads: watch::Sender::new(false) }, renewals)
+    }
+
+    /// Ticks with this period while this node leads.
+    pub(crate) fn ticks(&self, period: Duration) -> ticks::LeaderTicks {
+        ticks::LeaderTicks { leads: self.leads.subscribe(), period }
     }
 
     /// Extends a lease, if a quorum confirms that this node led when the renewal arrived.

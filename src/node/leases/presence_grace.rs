@@ -8,7 +8,6 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AppCommand, Command, Directory, Epoch};
-use switchboard_runtime::clock;
 
 use super::expiry::Expiry;
 
@@ -25,7 +24,7 @@ impl Expiry {
     /// Removes the members whose grace is over, while this node leads.
     pub(crate) async fn drop_members(self) {
         let mut graces = Graces::new();
-        let mut ended = self.state.session_ends();
+        let (mut ended, mut ticks) = (self.state.session_ends(), self.leases.ticks(TICK));
         loop {
             let leads = self.leases.table().leadership.is_some();
             graces = if leads { current(&self.state.read(), &graces) } else { Graces::new() };
@@ -39,7 +38,7 @@ impl Expiry {
                 // The next round decides, whatever ended the wait.
                 tokio::select! {
                     _ = next.limit(ended.changed()) => {}
-                    () = clock::tick(TICK) => {}
+                    () = ticks.next() => {}
                 }
             } else if join_all(proposals).await.iter().any(Result::is_err) {
                 tokio::time::sleep(TICK).await;

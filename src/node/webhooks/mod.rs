@@ -25,7 +25,6 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use switchboard_api::courier::{ANSWER_BYTES_MAX, REPORT_EVERY, RetryPolicy};
 use switchboard_directory::{Command, Outcome, Registered, Revision};
-use switchboard_runtime::clock;
 use switchboard_runtime::net::http::Client;
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -74,8 +73,9 @@ impl Webhooks {
     pub(super) async fn run(self) {
         let (mut tasks, mut couriers) = (JoinSet::new(), BTreeMap::<Revision, AbortHandle>::new());
         let mut leadership = None;
+        let mut ticks = self.leases.ticks(TICK);
         loop {
-            clock::tick(TICK).await;
+            ticks.next().await;
             let now = self.leases.table().leadership.clone();
             if leadership != now {
                 // Another leader may have sent these changes since, so these couriers are out of

@@ -55,8 +55,9 @@ impl AppWebhooks {
     pub(crate) async fn run(self) {
         let (mut leadership, mut couriers, mut report) = (None, Couriers::new(), Deadline::after(Duration::ZERO));
         let mut dropped = BTreeMap::new();
+        let mut ticks = self.leases.ticks(TICK);
         loop {
-            clock::tick(TICK).await;
+            ticks.next().await;
             let now = self.leases.table().leadership.clone();
             if leadership != now {
                 couriers.clear();
