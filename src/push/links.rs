@@ -74,17 +74,12 @@ impl Links {
         Self::with(Hello::new(cluster, name, Purpose::Link), routes)
     }
 
-    /// Sends a message to the gateway at `address`. Messages to one gateway leave in the order in
-    /// which these calls are first polled. `None` means that the gateway can't be reached and
-    /// nothing was sent.
+    /// Sends a message to the gateway at `address`. After the return no later message can overtake
+    /// it. `None` means that the gateway can't be reached and nothing was sent.
     pub async fn send(&self, address: &Arc<str>, delivery: Deliver) -> Option<SentMessage> {
-        let slot = self.slot(address);
-        let mut state = slot.0.lock().await;
-        let link = self.open(&mut state, address).await?;
+        let link = self.open(&mut *self.slot(address).0.lock().await, address).await?;
         let within = Duration::from_millis(delivery.message.timeout_ms.into()) + ANSWER_GRACE;
         let sent = link.send(|id| Deliver { id, ..delivery }).await;
-        // The lock is held until here, so that no message overtakes another.
-        drop(state);
         Some(SentMessage { link, sent, within })
     }
 }

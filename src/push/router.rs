@@ -199,12 +199,9 @@ impl<V: View, L: Local> Router<V, L> {
     /// Like [`Self::push_together`], for one order. Most pushes go to one gateway and arrive, and
     /// these need no lists.
     async fn push_alone(&self, order: &Order) -> Result<PushReport, PushRefused> {
-        let at = self.resolve(&order.target).await;
-        let (_, resolved, targets) = targets_of(order, &at);
-        let tried = match targets.first().is_some_and(|first| targets.iter().all(|of| of.id.epoch == first.id.epoch)) {
-            true => self.start(order, resolved, targets).await.await,
-            false => only(Box::pin(self.attempt([(order, resolved, targets)].into_iter())).await),
-        };
+        // The large future ends before the wait, so the next push of a batch reuses its memory.
+        let (at, answer) = Box::pin(self.start_alone(order)).await;
+        let tried = answer.await;
         if let (Ok(at), true) = (&at, tried.iter().all(|(_, outcome)| has_arrived(*outcome)) && !tried.is_empty())
             && !self.has_departed(order, at.revision)
         {
@@ -213,6 +210,16 @@ impl<V: View, L: Local> Router<V, L> {
             return Ok(report);
         }
         only(Box::pin(self.finish(std::slice::from_ref(order), &[at], vec![tried])).await)
+    }
+
+    /// Resolves one order and sends its message. The returned future has the answers.
+    async fn start_alone<'a>(&'a self, order: &'a Order) -> (Resolved, BoxFuture<'a, Vec<TargetAttempt>>) {
+        let at = self.resolve(&order.target).await;
+        let (_, resolved, targets) = targets_of(order, &at);
+        if targets.first().is_some_and(|first| targets.iter().all(|of| of.id.epoch == first.id.epoch)) {
+            return (at, self.start(order, resolved, targets).await);
+        }
+        (at, Box::pin(self.attempt([(order, resolved, targets)].into_iter()).map(only)))
     }
 
     /// Turns the first attempts into answers, after a retry and a search for detached clients where

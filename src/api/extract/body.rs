@@ -8,6 +8,7 @@ use axum::extract::Request;
 use axum::http::header::{CONTENT_ENCODING, EXPECT};
 use axum::http::{HeaderMap, StatusCode};
 use bytes::{Bytes, BytesMut};
+use futures_util::FutureExt;
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
@@ -24,13 +25,14 @@ use crate::{ApiLimits, Error};
 const DRAIN_FACTOR: usize = 16;
 
 /// Parses a body as JSON, whatever its `Content-Type`.
-pub(crate) async fn json<T: DeserializeOwned>(
+pub(crate) fn json<T: DeserializeOwned>(
     request: Request,
     bytes_max: usize,
     limits: &ApiLimits,
-) -> Result<T, Error> {
+) -> impl Future<Output = Result<T, Error>> {
     let unknown = unknown_names(&request);
-    parse(&text(&bytes(request, bytes_max, limits).await?)?, bytes_max, &unknown)
+    // Each `async fn` on the way would hold the request twice, and pushes pay for that size.
+    bytes(request, bytes_max, limits).map(move |body| parse(&text(&body?)?, bytes_max, &unknown))
 }
 
 /// Like [`json`], for an optional body.
@@ -95,9 +97,9 @@ fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, Err
 }
 
 /// Reads a body of at most `bytes_max` bytes, which must not be compressed.
-async fn bytes(request: Request, bytes_max: usize, limits: &ApiLimits) -> Result<Bytes, Error> {
+fn bytes(request: Request, bytes_max: usize, limits: &ApiLimits) -> impl Future<Output = Result<Bytes, Error>> {
     let encoded = check_encoding(request.headers());
-    read(request, encoded, bytes_max, limits).await
+    read(request, encoded, bytes_max, limits)
 }
 
 /// Reads a body of at most `bytes_max` bytes unchanged, whatever the headers say about it.
@@ -146,8 +148,8 @@ async fn read(
             drain(body, bytes_max, deadline).await;
             return Err(too_large(bytes_max));
         }
-        if let Err(refused) =
-            BodyShare::cover(&parts, read.len() + data.len(), size.unwrap_or(bytes_max), deadline).await
+        if BodyShare::is_needed(read.len() + data.len())
+            && let Err(refused) = Box::pin(BodyShare::cover(&parts, size.unwrap_or(bytes_max), deadline)).await
         {
             drain(body, bytes_max, Deadline::after(limits.body_timeout)).await;
             return Err(refused);

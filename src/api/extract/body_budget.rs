@@ -35,11 +35,15 @@ impl BodyShare {
         Some(share)
     }
 
-    /// Waits for room for the whole body, as soon as `received` bytes show that it is large. Bodies
-    /// that took their room piece by piece would wait for each other.
-    pub(crate) async fn cover(parts: &Parts, received: usize, whole: usize, deadline: Deadline) -> Result<(), Error> {
-        let share =
-            parts.extensions.get::<Self>().filter(|share| received > FREE_BYTES && share.permit.get().is_none());
+    /// Whether the `received` bytes show that a body is large.
+    pub(crate) fn is_needed(received: usize) -> bool {
+        received > FREE_BYTES
+    }
+
+    /// Waits for room for the whole body. Bodies that took their room piece by piece would wait for
+    /// each other.
+    pub(crate) async fn cover(parts: &Parts, whole: usize, deadline: Deadline) -> Result<(), Error> {
+        let share = parts.extensions.get::<Self>().filter(|share| share.permit.get().is_none());
         let Some(Self { budget, permit }) = share else { return Ok(()) };
         let tenant = parts.extensions.get::<Caller>().map(|caller| &caller.tenant).or(parts.extensions.get::<Tenant>());
         let taken = deadline.limit(budget.take(tenant.and_then(Tenant::app), whole)).await.map_err(|_| {

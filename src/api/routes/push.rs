@@ -13,6 +13,7 @@ use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
@@ -170,8 +171,8 @@ async fn to_many(
     push(&api, order(target, body, id, tenant, &api.limits)?, &fresh).await
 }
 
-async fn body(request: Request, limits: &ApiLimits) -> Result<PushBody, Error> {
-    let body = request::json(request, limits.push_bytes_max, limits).await;
+fn body(request: Request, limits: &ApiLimits) -> impl Future<Output = Result<PushBody, Error>> {
+    let body = request::json(request, limits.push_bytes_max, limits);
     // Pushes have their own setting for the size of the body.
     body.map_err(|error| if error.is_too_large() { error.beyond("push_bytes_max") } else { error })
 }

@@ -7,11 +7,10 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::on;
 use futures_util::StreamExt;
 use switchboard_directory::Role;
-use switchboard_runtime::net::http::ShutdownToken;
+use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_wire::http::ErrorCode;
 use switchboard_wire::http::SnapshotTaken;
 use switchboard_wire::http::StateHash;
-use tokio_util::sync::CancellationToken;
 
 use super::relay::relay;
 use crate::answer::RevisionHeaders;
@@ -80,7 +79,7 @@ async fn backup(State(api): State<Api>, query: Query, uri: Uri, request: Request
     // The backup includes every change acknowledged before the request. With `consistency=cached`,
     // a node without a quorum sends its own state.
     Freshness::from_query(&query, &api.limits)?.freshen(api.backend.view()).await?;
-    let stop = request.extensions().get::<ShutdownToken>().map_or_else(CancellationToken::new, |stop| stop.0.clone());
+    let stop = ListenerInfo::stop_of(request.extensions());
     let Backup { revision, bytes, parts } = api.backend.backup().await?;
     // `Content-Length` shows the reader that a truncated backup is incomplete.
     let parts = parts.take_until(stop.cancelled_owned());

@@ -17,7 +17,7 @@ use futures_util::{Stream, StreamExt, stream};
 use serde_json::json;
 use switchboard_directory::Role;
 use switchboard_directory::limits::OFFLINE_AFTER_MS_MAX;
-use switchboard_runtime::net::http::ShutdownToken;
+use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_wire::http::ErrorCode;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
@@ -69,7 +69,7 @@ async fn watch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     let wanted = feed_request(&caller.tenant, &query, request.headers())?;
     check_users(&caller, &wanted)?;
     let form = StreamFormat::accepted(request.headers());
-    let stop = request.extensions().get::<ShutdownToken>().map_or_else(CancellationToken::new, |stop| stop.0.clone());
+    let stop = ListenerInfo::stop_of(request.extensions());
     let permit = api.watches.try_take(caller.tenant.app(), 1);
     let end_of_key = access::end_of_key(Arc::clone(&api.backend), caller);
     let full = || Error::new(ErrorCode::RateLimited, "too many watches are open on this process").beyond("watches_max");

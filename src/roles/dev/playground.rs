@@ -21,7 +21,7 @@ use switchboard_client::Client;
 use switchboard_gateway as gateway;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::Listener;
-use switchboard_runtime::net::http::{ServeLimits, ShutdownToken, serve};
+use switchboard_runtime::net::http::{ListenerInfo, ServeLimits, serve};
 use tokio::sync::broadcast;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -159,9 +159,9 @@ enum Action {
 
 async fn live(
     State(playground): State<Arc<Playground>>,
-    Extension(ShutdownToken(stop)): Extension<ShutdownToken>,
+    Extension(listener): Extension<Arc<ListenerInfo>>,
 ) -> impl IntoResponse {
-    let items = live_view::items(playground).await.take_until(stop.cancelled_owned());
+    let items = live_view::items(playground).await.take_until(listener.stop.clone().cancelled_owned());
     Sse::new(items.map(|item| Event::default().json_data(item)))
 }
 

@@ -2,12 +2,13 @@
 //! operator send a request to it. CORS only hides the answer.
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
 use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
 use axum::http::{HeaderMap, Method};
-use switchboard_runtime::net::http::ListenerAddress;
+use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_wire::http::ErrorCode;
 
 use crate::{ApiLimits, Error, KeyPolicy, Origin};
@@ -63,7 +64,8 @@ fn is_own(headers: &HeaderMap, origin: &str, host: &str) -> bool {
 /// Whether a browser reaches a loopback listener by a foreign name, whose owner has pointed it
 /// there (DNS rebinding). A proxy that passes the name on has another port than the listener.
 fn is_rebound(parts: &Parts, host: &str) -> bool {
-    let (Some(ListenerAddress(listener)), Ok(host)) = (parts.extensions.get(), host.parse::<Authority>()) else {
+    let listener = parts.extensions.get::<Arc<ListenerInfo>>().and_then(|listener| listener.address);
+    let (Some(listener), Ok(host)) = (listener, host.parse::<Authority>()) else {
         return false;
     };
     let name = host.host().trim_matches(['[', ']']).trim_end_matches('.').to_ascii_lowercase();

@@ -12,7 +12,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
-use axum::http::{HeaderValue, Request, Response, StatusCode, Version, header};
+use axum::http::{Extensions, HeaderValue, Request, Response, StatusCode, Version, header};
 use futures_util::TryFutureExt;
 use futures_util::future::{BoxFuture, Either};
 use hyper::body::Incoming;
@@ -112,20 +112,27 @@ impl ServeLimits {
     }
 }
 
-/// Extension of every request, cancelled when the listener shuts down, so that long answers end,
-/// too.
-#[derive(Debug, Clone)]
-pub struct ShutdownToken(pub CancellationToken);
+/// Listener that has accepted a request. Every request has it as an extension, in an [`Arc`].
+#[derive(Debug)]
+pub struct ListenerInfo {
+    /// Address of the listener; `None` for a stream of [`serve_stream`].
+    pub address: Option<SocketAddr>,
+    /// Cancelled when the listener shuts down, so that long answers end, too.
+    pub stop: CancellationToken,
+}
 
-/// Extension of every request that [`serve`] has accepted: the address of its listener.
-#[derive(Debug, Clone, Copy)]
-pub struct ListenerAddress(pub SocketAddr);
+impl ListenerInfo {
+    /// Token that ends the answer to a request with these extensions.
+    pub fn stop_of(extensions: &Extensions) -> CancellationToken {
+        extensions.get::<Arc<Self>>().map_or_else(CancellationToken::new, |listener| listener.stop.clone())
+    }
+}
 
 /// Serves `router` until `stop`. Then running requests may finish within [`ServeLimits::drain`],
 /// and the remaining connections are closed.
 ///
 /// Every request carries [`ConnectInfo<SocketAddr>`], with the address of the client if a trusted
-/// load balancer names it, and [`ShutdownToken`]. Upgraded sockets are no longer part of the
+/// load balancer names it, and [`ListenerInfo`]. Upgraded sockets are no longer part of the
 /// server: the handler that upgraded a socket must close it.
 pub async fn serve(listener: Listener, router: Router, limits: ServeLimits, stop: CancellationToken) {
     let open = Arc::new(Semaphore::new(limits.connections_max));
@@ -149,7 +156,7 @@ pub async fn serve(listener: Listener, router: Router, limits: ServeLimits, stop
                 };
                 let pace = ActivityTracker::new();
                 let socket = Socket::new(stream, limits.write_stall, Arc::clone(&pace), permit);
-                let to = Some(ListenerAddress(listener.address()));
+                let to = Some(listener.address());
                 let served = connection(socket, pace, from, to, router.clone(), Arc::clone(&limits), stop.clone());
                 connections.spawn(async move {
                     served.await;
@@ -221,12 +228,12 @@ async fn connection(
     mut socket: Socket,
     pace: Arc<ActivityTracker>,
     from: SocketAddr,
-    to: Option<ListenerAddress>,
+    to: Option<SocketAddr>,
     router: Router,
     limits: Arc<ServeLimits>,
     stop: CancellationToken,
 ) {
-    let stopping = stop.clone();
+    let listener = Arc::new(ListenerInfo { address: to, stop: stop.clone() });
     let Some(from) = client_address(&mut socket, from, &limits, &stop).await else { return };
     if let Some(tls) = &limits.tls
         && !encrypted(&mut socket, tls, from, &limits, &stop).await
@@ -239,14 +246,11 @@ async fn connection(
     let buffer_bytes_max =
         (2 * limits.header_bytes_max).max(16 << 10) + limits.long_targets.map_or(0, |long| long.bytes_max);
     let asked = AtomicBool::new(false);
-    let service = service_fn(|mut request: Request<Incoming>| {
-        if let Some(to) = to {
-            request.extensions_mut().insert(to);
-        }
+    let service = service_fn(|request: Request<Incoming>| {
         asked.store(true, Ordering::Relaxed);
         pace.begin_request();
         let pace = Arc::clone(&pace);
-        answer(request, &router, from, &stopping, &limits)
+        answer(request, &router, from, &listener, &limits)
             .map_ok(|answer| answer.map(|body| TrackedBody { body, pace }))
     });
     let served = http1::Builder::new()
@@ -320,7 +324,7 @@ fn answer(
     mut request: Request<Incoming>,
     router: &Router,
     from: SocketAddr,
-    stopping: &CancellationToken,
+    listener: &Arc<ListenerInfo>,
     limits: &ServeLimits,
 ) -> impl Future<Output = Result<Response<Body>, Infallible>> + use<> {
     if let Some(refusal) = refuse(&request, limits) {
@@ -328,7 +332,7 @@ fn answer(
     }
     let client = limits.proxies.client(from, request.headers());
     request.extensions_mut().insert(ConnectInfo(client));
-    request.extensions_mut().insert(ShutdownToken(stopping.clone()));
+    request.extensions_mut().insert(Arc::clone(listener));
     Either::Right(router.clone().call(request.map(Body::new)))
 }
 
