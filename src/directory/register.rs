@@ -43,8 +43,8 @@ impl Directory {
             Some(per) => self.rivals(&register.user, (per, &register.device)),
             None => Vec::new(),
         };
-        let place = self.place(work, register, &mut rivals)?;
         let hash = hash_of(&register.user);
+        let place = self.place(work, register, hash, &mut rivals)?;
         let connection = Arc::new(Connection {
             user: Arc::clone(&register.user),
             device: self.pages.share_device(&register.device),
@@ -93,6 +93,7 @@ impl Directory {
         &mut self,
         work: &BatchContext<'_>,
         register: &Register,
+        hash: u64,
         rivals: &mut Vec<Rival>,
     ) -> Result<RegistrationDecision, OpRefused> {
         if let Some(since) = register.since {
@@ -102,7 +103,7 @@ impl Directory {
         match register.policy {
             Policy::Multi { max, per } => {
                 // The count of the user takes no search, and no device has more.
-                if [Per::User, per].into_iter().all(|per| self.count(register, per) >= max as usize) {
+                if [Per::User, per].into_iter().all(|per| self.count(register, hash, per) >= max as usize) {
                     Err(OpRefused::ConnectionLimit { max })
                 } else {
                     Ok(RegistrationDecision::Free)
@@ -189,8 +190,7 @@ impl Directory {
 
     /// Counts the live connections that limit a newcomer. Those of drained gateways do not count:
     /// their clients are about to leave, and connect elsewhere before they do.
-    fn count(&self, register: &Register, per: Per) -> usize {
-        let hash = hash_of(&register.user);
+    fn count(&self, register: &Register, hash: u64, per: Per) -> usize {
         let Some(held) = self.users.get(hash, &register.user, &self.pages) else { return 0 };
         let counts = |epoch: &Epoch| self.sessions.contains_key(epoch) && !self.is_drained(*epoch);
         match per {

@@ -305,6 +305,11 @@ impl Outbox {
         EnqueueOutcome::Queued
     }
 
+    /// Makes room for this many more messages.
+    pub(super) fn reserve(&mut self, messages: usize) {
+        self.pushes.reserve(messages);
+    }
+
     fn append(&mut self, push: Push) {
         self.queued = self.queued.plus(&push);
         self.pushes.push_back(push);

@@ -33,6 +33,9 @@ const SLICE_INTERVAL: Duration = Duration::from_millis(20);
 /// this number of writes at a time. With 128 its p99 doubles, and with 16 a frame costs more.
 const YIELD_EVERY: usize = 32;
 
+/// Written messages whose counting takes as long as handling one connection.
+const COUNTED_AS_ONE: u64 = 128;
+
 /// Broadcast that has entered the outboxes of its targets.
 #[derive(Debug)]
 pub(crate) struct PendingBroadcast {
@@ -297,10 +300,12 @@ pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Reache
     let mut turn = YieldCounter::default();
     for (status, id) in statuses.into_iter().zip(ids.iter()) {
         let Some(id) = *id else { continue };
-        turn.next().await;
         match status {
             TargetStatus::Written => written += 1,
             _ => sockets.settled(&message, id, status),
+        }
+        if status != TargetStatus::Written || written % COUNTED_AS_ONE == 0 {
+            turn.next().await;
         }
         match status {
             // The connection has ended meanwhile, so it was no target.

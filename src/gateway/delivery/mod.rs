@@ -169,6 +169,7 @@ impl Sockets {
     ) -> usize {
         let mut taken = 0;
         handle.queue(target.epoch, |queue| {
+            queue.reserve(entries.len());
             for OutgoingMessage { message, tail, publication, answers } in entries {
                 let is_keyed = message.id.starts_with(KEYED_PREFIX);
                 let progress = is_keyed.then(Arc::<Progress>::default);
@@ -327,7 +328,7 @@ impl Local for Deliveries {
                         bytes += cost(&next.message);
                         messages.push(next.message);
                     }
-                    entered.extend(self.enter_many(messages, pick, resolved).await);
+                    entered.extend(Box::pin(self.enter_many(messages, pick, resolved)).await);
                 }
             }
             if self.bytes_since_yield.fetch_add(bytes, Ordering::Relaxed) + bytes >= BATCH_BYTES_MAX {

@@ -31,6 +31,11 @@ impl<'a> OutboxWriter<'a> {
         Self { outbox, epoch, fenced, context, user }
     }
 
+    /// Makes room for this many more messages.
+    pub(crate) fn reserve(&mut self, messages: usize) {
+        self.outbox.reserve(messages);
+    }
+
     /// Queues a message. Its ticket is settled when the result is known; without a ticket a queued
     /// message counts as written.
     pub(crate) fn push(&mut self, content: PushContent<'_>, ticket: Option<(Ticket, Ack)>) -> TargetStatus {

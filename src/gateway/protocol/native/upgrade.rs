@@ -83,11 +83,10 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
             let (upgraded, native) = (hyper::upgrade::on(&mut request), Arc::clone(&state.native));
             driver.tasks.run(async move {
                 // The client may disconnect before the upgrade is complete.
-                if let Ok(stream) = upgraded.await {
-                    let limits = native.driver.limits();
-                    let socket = WebSocket::new(ReadThrottle::new(TokioIo::new(stream), limits), limits);
-                    client::serve(native, socket, arrival).await;
-                }
+                let Ok(stream) = upgraded.await else { return };
+                let limits = native.driver.limits();
+                let socket = WebSocket::new(ReadThrottle::new(TokioIo::new(stream), limits), limits);
+                client::serve(native, socket, arrival).await;
             });
             accept
         }
