@@ -1,10 +1,11 @@
 //! Cost of ten times the connections of one user, and of ten times the channels of one connection.
 
 use switchboard_test_kit::http::Method;
+use switchboard_test_kit::thread_cpu_seconds;
 use switchboard_test_kit::{PusherApp, PusherSocket};
 
 use crate::crowd::{Crowd, PATIENCE, Pace};
-use crate::processes::Cluster;
+use crate::processes::{Cluster, Process};
 use crate::table::{Table, Target};
 
 /// The smaller number of connections or channels.
@@ -32,13 +33,18 @@ pub(crate) async fn run(table: &mut Table) {
     line(&format!("{} channels of one connection, in its gateway and the nodes", 10 * FEW), seconds);
 }
 
+/// CPU seconds of all processes. The small jobs take less than a tick of the usual clock.
+fn cpu(cluster: &Cluster, gateway: &Process) -> f64 {
+    cluster.nodes.iter().chain([gateway]).map(|process| thread_cpu_seconds(process.pid())).sum()
+}
+
 async fn connections(flags: &[&str], count: usize) -> f64 {
     let cluster = Cluster::start().await;
     let gateway = cluster.gateway_with(1, "30s", flags).await;
     let queries = (0..count).map(|n| format!("user=one&device=d{n}")).collect();
-    let before = cluster.cpu() + gateway.cpu();
+    let before = cpu(&cluster, &gateway);
     let _crowd = Crowd::gather(&gateway.clients, queries, Pace::AtOnce(64)).await;
-    cluster.cpu() + gateway.cpu() - before
+    cpu(&cluster, &gateway) - before
 }
 
 async fn channels(count: usize) -> f64 {
@@ -48,7 +54,7 @@ async fn channels(count: usize) -> f64 {
     let flags = ["--subscriptions-max", "10000", "--messages-per-second", "100000", "--messages-burst", "100000"];
     let gateway = cluster.gateway_with(1, "30s", &flags).await;
     let mut socket = PusherSocket::connect(&gateway.clients, APP).await.expect("a connection");
-    let before = cluster.cpu() + gateway.cpu();
+    let before = cpu(&cluster, &gateway);
     for first in (0..count).step_by(100) {
         for n in first..first + 100 {
             socket.send("pusher:subscribe", serde_json::json!({ "channel": format!("c{n}") })).await;
@@ -58,5 +64,5 @@ async fn channels(count: usize) -> f64 {
             assert!(event.contains("subscription_succeeded"), "{event}");
         }
     }
-    cluster.cpu() + gateway.cpu() - before
+    cpu(&cluster, &gateway) - before
 }

@@ -11,6 +11,7 @@
 
 mod abuse;
 mod bare;
+mod bare_log;
 mod builds;
 mod comeback;
 mod crowd;
@@ -84,6 +85,7 @@ async fn main() -> ExitCode {
         match word.as_str() {
             floors::ECHO => floors::echo(address).await,
             bare::BARE => bare::serve(address),
+            bare_log::BARE_LOG => bare_log::serve(address).await.expect("its files and streams work"),
             abuse::FLOOD => abuse::flood(address).await,
             tls::BARE => tls::serve(address).await,
             peers::bare::BARE => peers::bare::serve(address).await,

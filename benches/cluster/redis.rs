@@ -14,7 +14,7 @@ use super::floors::connect;
 #[derive(Debug)]
 pub(crate) struct Redis {
     child: Child,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl Redis {
@@ -35,34 +35,34 @@ impl Redis {
     pub(crate) fn address(host: &str) -> String {
         format!("{host}:6390")
     }
+}
 
-    /// Measures `SET` commands per second, with `depth` of them in flight on each connection.
-    pub(crate) async fn sets(&self, connections: usize, depth: usize, value_bytes: usize, time: Duration) -> f64 {
-        let began = Instant::now();
-        let callers: Vec<_> = (0..connections)
-            .map(|_| {
-                let address = self.address.clone();
-                tokio::spawn(async move {
-                    let mut stream = connect(&address).await;
-                    let mut done = 0_usize;
-                    let mut answers = vec![0; depth * OK.len()];
-                    while began.elapsed() < time {
-                        let commands: String = (0..depth).map(|_| set(value_bytes)).collect();
-                        stream.write_all(commands.as_bytes()).await.expect("Redis reads");
-                        stream.read_exact(&mut answers).await.expect("Redis answers");
-                        assert!(answers.starts_with(OK), "Redis refuses");
-                        done += depth;
-                    }
-                    done
-                })
+/// Measures `SET` commands per second, with `depth` of them in flight on each connection.
+pub(crate) async fn sets(address: &str, connections: usize, depth: usize, value_bytes: usize, time: Duration) -> f64 {
+    let began = Instant::now();
+    let callers: Vec<_> = (0..connections)
+        .map(|_| {
+            let address = address.to_owned();
+            tokio::spawn(async move {
+                let mut stream = connect(&address).await;
+                let mut done = 0_usize;
+                let mut answers = vec![0; depth * OK.len()];
+                while began.elapsed() < time {
+                    let commands: String = (0..depth).map(|_| set(value_bytes)).collect();
+                    stream.write_all(commands.as_bytes()).await.expect("Redis reads");
+                    stream.read_exact(&mut answers).await.expect("Redis answers");
+                    assert!(answers.starts_with(OK), "Redis refuses");
+                    done += depth;
+                }
+                done
             })
-            .collect();
-        let mut done = 0;
-        for caller in callers {
-            done += caller.await.expect("no caller panics");
-        }
-        done as f64 / began.elapsed().as_secs_f64()
+        })
+        .collect();
+    let mut done = 0;
+    for caller in callers {
+        done += caller.await.expect("no caller panics");
     }
+    done as f64 / began.elapsed().as_secs_f64()
 }
 
 impl Drop for Redis {
@@ -73,9 +73,10 @@ impl Drop for Redis {
     }
 }
 
-const OK: &[u8] = b"+OK\r\n";
+/// Answer to a `SET`.
+pub(crate) const OK: &[u8] = b"+OK\r\n";
 
 fn set(value_bytes: usize) -> String {
     let key = format!("user:{:016x}", fastrand::u64(..));
-    format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${value_bytes}\r\n{:x>value_bytes$}\r\n", key.len(), "")
+    format!("*3\r\n$3\r\nSET\r\n${}\r\n{key}\r\n${value_bytes}\r\n{}\r\n", key.len(), "x".repeat(value_bytes))
 }

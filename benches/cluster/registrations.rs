@@ -11,11 +11,12 @@ use switchboard::wire::peer::{Answer, Failure, RequestBody};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
+use super::bare_log;
 use super::etcd::Etcd;
 use super::floors;
 use super::plot::{self, Bar};
 use super::processes::{Cluster, load, own_cpu};
-use super::redis::Redis;
+use super::redis::{self, Redis};
 use super::table::{Table, Target, Times, median};
 
 /// Gateways that register batches.
@@ -69,10 +70,13 @@ pub(crate) async fn run(table: &mut Table) {
         let cluster = Cluster::start().await;
         let redis = Redis::start(&cluster.host(99), cluster.dir());
         let etcd = Etcd::start(&cluster).await;
-        let (mut of_redis, mut of_etcd) = (Vec::new(), Vec::new());
+        let (_logs, bare) = bare_log::start(&cluster);
+        let (mut of_redis, mut of_etcd, mut of_bare) = (Vec::new(), Vec::new(), Vec::new());
         let peers = async || {
+            let sets = |address| redis::sets(address, way.callers, way.ops * way.in_flight, op_bytes(), RUN);
+            of_bare.push(sets(&bare).await);
             if let Some(redis) = &redis {
-                of_redis.push(redis.sets(way.callers, way.ops * way.in_flight, op_bytes(), RUN).await);
+                of_redis.push(sets(&redis.address).await);
             }
             if let Some(etcd) = &etcd {
                 of_etcd.push(etcd.puts(way.callers * way.in_flight, way.ops, op_bytes(), RUN).await);
@@ -81,7 +85,11 @@ pub(crate) async fn run(table: &mut Table) {
         let measured = measure(&way, &cluster, peers).await;
         bars.push(Bar::own(format!("{label}: Switchboard, 3 copies"), measured.rate));
         let target = Target::RatioAtLeast(way.target);
-        for (name, rates, target) in [("Redis, 1 copy", of_redis, target), ("etcd, 3 copies", of_etcd, Target::None)] {
+        for (name, rates, target) in [
+            ("Redis, 1 copy", of_redis, target),
+            ("etcd, 3 copies", of_etcd, Target::None),
+            ("bare log, 3 copies", of_bare, Target::None),
+        ] {
             if rates.is_empty() {
                 println!("  SKIPPED {name}: it is not installed");
                 continue;

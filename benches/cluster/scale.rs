@@ -29,6 +29,9 @@ const BATCH: u64 = 500;
 /// Pause between two pushes, and between two connects.
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
 
+/// Duration from which a push or a connect is printed.
+const SHOWN_FROM: Duration = Duration::from_millis(500);
+
 /// Wait before memory is measured, in which the allocator returns free pages.
 const SETTLE: Duration = Duration::from_secs(3);
 
@@ -40,7 +43,10 @@ struct Probe {
 }
 
 impl Probe {
-    fn note(&self, took: Duration) {
+    fn note(&self, what: &str, took: Duration) {
+        if took > SHOWN_FROM {
+            println!("  a {what} took {} ms", took.as_millis());
+        }
         self.longest_us.fetch_max(took.as_micros() as u64, Ordering::Relaxed);
     }
 
@@ -50,14 +56,14 @@ impl Probe {
             let began = Instant::now();
             let answer = post(&mut stream, &api, "/v1/users/probe/push", r#"{"data":1}"#).await;
             self.failed.fetch_add(u64::from(!answer.contains(DELIVERED)), Ordering::Relaxed);
-            self.note(began.elapsed());
+            self.note("push", began.elapsed());
             sleep(PROBE_PAUSE).await;
         }
     }
 
     async fn connect(self: Arc<Self>, clients: String) {
         for n in 0.. {
-            self.note(arrive(&clients, 0, &format!("user=newcomer-{n}")).await.2);
+            self.note("connect", arrive(&clients, 0, &format!("user=newcomer-{n}")).await.2);
             sleep(PROBE_PAUSE).await;
         }
     }

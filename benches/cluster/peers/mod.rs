@@ -8,7 +8,7 @@ mod servers;
 
 use std::time::Duration;
 
-use switchboard_test_kit::{cpu_seconds, installed_as};
+use switchboard_test_kit::{cpu_seconds, installed_as, kernel_seconds};
 use tokio::time::sleep;
 
 use super::plot::{self, Bar};
@@ -45,14 +45,16 @@ impl Contender {
         }
     }
 
-    /// Microseconds of CPU time for each message that a client has received.
-    async fn cpu_us(&self) -> f64 {
-        let cpu = || self.pids.iter().map(|pid| cpu_seconds(*pid)).sum::<f64>();
+    /// Microseconds of CPU time for each message that a client has received: all of it, and the
+    /// part in the kernel.
+    async fn cpu_us(&self) -> [f64; 2] {
+        let cpu = || [cpu_seconds, kernel_seconds].map(|of| self.pids.iter().copied().map(of).sum::<f64>());
         let (before, received) = (cpu(), self.clients.received());
         let answered = self.callers.run(ROUND).await;
         let received = self.clients.settled().await - received;
         assert!(received >= answered && answered > 0, "{}: {received} of {answered} messages arrived", self.name);
-        (cpu() - before) * 1e6 / received as f64
+        let after = cpu();
+        [0, 1].map(|part| (after[part] - before[part]) * 1e6 / received as f64)
     }
 }
 
@@ -68,10 +70,11 @@ async fn compare(table: &mut Table, what: &str, ratio: f64, contenders: Vec<Opti
             rounds.push(contender.cpu_us().await);
         }
     }
-    let (own, mut bars) = (median(&rounds[0]).0, Vec::new());
+    let of = |rounds: &[[f64; 2]], part: usize| median(&rounds.iter().map(|round| round[part]).collect::<Vec<_>>());
+    let (own, mut bars) = (of(&rounds[0], 0).0, Vec::new());
     for (position, (contender, rounds)) in contenders.iter().zip(&rounds).enumerate() {
-        let (cpu_us, low, high) = median(rounds);
-        println!("  {what}, {}: {cpu_us:.1} us ({low:.1} to {high:.1})", contender.name);
+        let ((cpu_us, low, high), kernel) = (of(rounds, 0), of(rounds, 1).0);
+        println!("  {what}, {}: {cpu_us:.1} us ({low:.1} to {high:.1}), {kernel:.1} in the kernel", contender.name);
         let target = if position == 1 && has_rival { Target::RatioAtMost(ratio) } else { Target::None };
         if position > 0 {
             table.line(&format!("CPU time of a push, {what}"), "us", target, own, Some((contender.name, cpu_us)));
@@ -104,13 +107,18 @@ pub(crate) async fn run(table: &mut Table) {
     let across = vec![
         own(&cluster, "Switchboard", &[1, 2], 1).await,
         servers::nchan_with_redis(&cluster).await,
+        Some(servers::bare_pair(&cluster, 1).await),
         servers::socket_io(&cluster).await,
         own(&secured, "Switchboard, encrypted streams", &[1, 2], 1).await,
     ];
     bars.extend(compare(table, "across", 0.8, across).await);
     drop(secured);
     let cluster = Cluster::start().await;
-    let batched = vec![own(&cluster, "Switchboard", &[1, 2], callers::BATCH).await, servers::nats(&cluster).await];
+    let batched = vec![
+        own(&cluster, "Switchboard", &[1, 2], callers::BATCH).await,
+        servers::nats(&cluster).await,
+        Some(servers::bare_pair(&cluster, callers::BATCH).await),
+    ];
     bars.extend(compare(table, "100 a request", 1.0, batched).await);
     plot::draw("pushes", "Server CPU time of a push in microseconds", &bars);
 }

@@ -9,6 +9,7 @@ use switchboard_test_kit::{installed_as, skip};
 use tokio::time::sleep;
 
 use super::Contender;
+use super::bare::{BARE, EXIT};
 use super::callers::Callers;
 use super::clients::{Clients, Dialect};
 use crate::floors::{Program, connect};
@@ -37,8 +38,16 @@ async fn of_http(
 
 pub(super) async fn bare(cluster: &Cluster) -> Contender {
     let address = format!("{}:8000", cluster.host(90));
-    let programs = vec![Program::start(&[super::bare::BARE, &address])];
+    let programs = vec![Program::start(&[BARE, &address])];
     of_http("bare server", cluster, programs, [&address, &address], Dialect::Plain).await
+}
+
+/// Two bare servers, with this number of pushes in a request.
+pub(super) async fn bare_pair(cluster: &Cluster, batch: usize) -> Contender {
+    let [a, b] = [88, 89].map(|n| format!("{}:8000", cluster.host(n)));
+    let programs = [&format!("{a}{EXIT}{b}"), &b].map(|address| Program::start(&[BARE, address])).into();
+    let pair = of_http("two bare servers", cluster, programs, [&a, &b], Dialect::Plain).await;
+    Contender { callers: Callers::http(cluster.dir(), &a, batch), ..pair }
 }
 
 /// Starts nginx with one worker. Nchan keeps the last message of each channel.

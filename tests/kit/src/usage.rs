@@ -11,9 +11,18 @@ pub(crate) fn fields(stat: &str) -> impl Iterator<Item = &str> {
 
 /// CPU time of a process since its start, in seconds; 0 if the process does not exist.
 pub fn cpu_seconds(pid: u32) -> f64 {
+    times(pid).iter().sum()
+}
+
+/// Part of [`cpu_seconds`] that the process has spent in the kernel.
+pub fn kernel_seconds(pid: u32) -> f64 {
+    times(pid).last().copied().unwrap_or_default()
+}
+
+fn times(pid: u32) -> Vec<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     // User and system time are the fields 14 and 15 of the whole line.
-    fields(&stat).skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS
+    fields(&stat).skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).map(|ticks| ticks / TICKS).collect()
 }
 
 /// Like [`cpu_seconds`], exact to a nanosecond instead of 10 ms, but without ended threads.
