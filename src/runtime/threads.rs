@@ -7,10 +7,12 @@
 use std::cell::Cell;
 use std::io;
 use std::sync::{Mutex, MutexGuard, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinError;
+
+use crate::clock::boottime;
 
 /// Set of threads with their own runtime. Dropping it ends the threads and abandons their tasks. In
 /// a simulation it has no threads and uses the current runtime.
@@ -38,13 +40,13 @@ pub fn tidy_with(work: fn()) {
 /// Builder of a runtime whose threads do the work of [`tidy_with`].
 pub fn runtime() -> Builder {
     thread_local! {
-        static TIDIED: Cell<Instant> = Cell::new(Instant::now());
+        static TIDIED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
     }
     let mut builder = Builder::new_multi_thread();
     builder.enable_all().on_thread_park(|| {
-        if let Some(tidy) = TIDY.get().filter(|_| TIDIED.get().elapsed() >= TIDY_EVERY) {
+        if let Some(tidy) = TIDY.get().filter(|_| boottime() >= TIDIED.get() + TIDY_EVERY) {
             tidy();
-            TIDIED.set(Instant::now());
+            TIDIED.set(boottime());
         }
     });
     builder

@@ -66,7 +66,7 @@ async fn a_connection_takes_few_bytes_in_a_node_and_in_a_replica() {
         .each_mut()
         .map(|node| measure(|| (1..).zip(&entries).for_each(|(revision, entry)| node.publish_entry(revision, entry))));
     check("bytes in the state", kept_bytes(state), CONNECTIONS, 73.0);
-    check("bytes of a retained change", kept_bytes(retaining) - kept_bytes(state), CONNECTIONS, 97.0);
+    check("bytes of a retained change", kept_bytes(retaining) - kept_bytes(state), CONNECTIONS, 51.0);
     check("allocations of a registration in a node", retaining.count_total, CONNECTIONS, 3.7);
 
     let (node, mut replica) = (&nodes[0], LoneReplica::new(None));
@@ -177,10 +177,10 @@ fn a_gateway_allocates_little_for_a_client_and_for_a_push() {
     let (clients, api, first) = (gateway.clients, gateway.api, CLIENTS / 4);
     let _first = while_serving(&runtime, || connect(clients, 0..first));
     let (connected, _sockets) = while_serving(&runtime, || connect(clients, first..CLIENTS));
-    check("bytes of an idle client", kept_bytes(connected), CLIENTS - first, 3200.0);
+    check("bytes of an idle client", kept_bytes(connected), CLIENTS - first, 3000.0);
     check("allocations of a new client", connected.count_total, CLIENTS - first, 100.0);
     while_serving(&runtime, || push(api, CLIENTS));
     let (pushed, ()) = while_serving(&runtime, || push(api, PUSHES));
-    check("allocations of a push", pushed.count_total, PUSHES, 92.0);
-    check("allocated bytes of a push", pushed.bytes_total, PUSHES, 26_000.0);
+    check("allocations of a push", pushed.count_total, PUSHES, 90.0);
+    check("allocated bytes of a push", pushed.bytes_total, PUSHES, 23_500.0);
 }

@@ -23,7 +23,7 @@ const ARROWS: [(&str, &[&str]); 8] = [
 const RUNTIME_ARROWS: [(&str, &[&str]); 12] = [
     ("simulation", &[]),
     ("clock", &["simulation"]),
-    ("threads", &["simulation"]),
+    ("threads", &["clock", "simulation"]),
     ("chance", &[]),
     ("lock", &[]),
     ("task_set", &["lock"]),

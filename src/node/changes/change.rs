@@ -16,7 +16,7 @@ use super::user_index::{RUN_BYTES, STEP_BYTES};
 /// entry in the queue.
 const OVERHEAD_BYTES: usize = 96;
 
-/// Size from which a frame is compressed. Smaller ones have too few events that resemble each other.
+/// Size from which a frame is compressed. Smaller ones have too few similar events.
 const COMPRESSED_FROM_BYTES: usize = 512;
 
 /// Retained form of a frame.
