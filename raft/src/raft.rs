@@ -325,6 +325,17 @@ impl Raft {
         self.inner.counters.read()
     }
 
+    /// Sets of voters of which each needs a majority: one, or two during a joint membership.
+    pub fn voter_sets(&self) -> Vec<Vec<NodeId>> {
+        let membership = self.inner.raft.server_metrics().borrow_watched().membership_config.clone();
+        membership.membership().get_joint_config().iter().map(|voters| voters.iter().copied().collect()).collect()
+    }
+
+    /// Time at which the file of the current snapshot was written, in seconds since 1970.
+    pub fn snapshot_written(&self) -> Option<i64> {
+        self.inner.snapshots.current()?.written().ok()
+    }
+
     /// Takes a snapshot that covers at least everything applied now, waits until it is durable, and
     /// returns its index.
     pub async fn trigger_snapshot(&self) -> Result<u64, SnapshotError> {

@@ -8,14 +8,11 @@ use std::sync::{Arc, LazyLock};
 use switchboard_directory::Apps;
 use switchboard_runtime::lock::Lock;
 
-/// Name, type and help of a metric.
-type Metric = (&'static str, &'static str, &'static str);
+use crate::{gauge_sets, metric_table};
 
-const CONNECTIONS: Metric = ("switchboard_app_connections", "gauge", "Connections of an app in the cluster.");
-const EVENTS: Metric =
-    ("switchboard_app_events_total", "counter", "Accepted events of the Pusher protocol, by app and source.");
-const WEBHOOK_EVENTS: Metric =
-    ("switchboard_app_webhook_events_total", "counter", "Events for the webhooks of an app, by result.");
+const CONNECTIONS: &str = "switchboard_app_connections";
+const EVENTS: &str = "switchboard_app_events_total";
+const WEBHOOK_EVENTS: &str = "switchboard_app_webhook_events_total";
 
 /// Name and value of the label beside `app`, if any.
 type Label = Option<(&'static str, &'static str)>;
@@ -34,17 +31,17 @@ fn change(process: &Arc<str>, app: &Arc<str>, series: (&'static str, Label), to:
 
 /// Sets the number of connections.
 pub fn connections(process: &Arc<str>, app: &Arc<str>, count: u64) {
-    change(process, app, (CONNECTIONS.0, None), |_| count);
+    change(process, app, (CONNECTIONS, None), |_| count);
 }
 
 /// Counts accepted events of a service or client.
 pub fn events(process: &Arc<str>, app: &Arc<str>, source: &'static str, count: usize) {
-    change(process, app, (EVENTS.0, Some(("source", source))), |sum| sum + count as u64);
+    change(process, app, (EVENTS, Some(("source", source))), |sum| sum + count as u64);
 }
 
 /// Counts events for webhooks.
 pub(crate) fn webhook_events(process: &Arc<str>, app: &Arc<str>, result: &'static str, count: usize) {
-    change(process, app, (WEBHOOK_EVENTS.0, Some(("result", result))), |sum| sum + count as u64);
+    change(process, app, (WEBHOOK_EVENTS, Some(("result", result))), |sum| sum + count as u64);
 }
 
 /// Removes the series of the apps for which `stays` is false.
@@ -54,18 +51,32 @@ pub fn retain(process: &str, stays: impl Fn(&str) -> bool) {
     }
 }
 
-/// Series of these apps, in the text format of Prometheus. Ids of apps need no escaping.
-pub(crate) fn render(process: &str, apps: &Apps) -> String {
+/// Removes the series of removed apps, and starts the counters of webhooks at 0. Other counters
+/// begin with their first event, so that thousands of idle apps cost no series.
+pub(crate) fn follow(process: &Arc<str>, apps: &Apps) {
     retain(process, |app| apps.get(app).is_some());
-    let (series, mut text) = (BY_PROCESS.lock().get(process).cloned().unwrap_or_default(), String::new());
-    for (name, kind, help) in [CONNECTIONS, EVENTS, WEBHOOK_EVENTS] {
-        let mut head = format!("# HELP {name} {help}\n# TYPE {name} {kind}\n");
-        for (app, values) in &series {
-            for ((_, label), value) in values.iter().filter(|((metric, _), _)| *metric == name) {
-                let label = label.map(|(name, value)| format!(",{name}=\"{value}\"")).unwrap_or_default();
-                let _ = writeln!(text, "{}{name}{{app=\"{app}\"{label}}} {value}", std::mem::take(&mut head));
+    for app in apps.iter().filter(|app| !app.webhooks.is_empty()) {
+        for result in ["delivered", "failed", "dropped"] {
+            webhook_events(process, &app.id, result, 0);
+        }
+    }
+}
+
+/// Series of all processes, in the text format of Prometheus. Ids of apps need no escaping.
+pub(crate) fn render() -> String {
+    let (all, mut text) = (BY_PROCESS.lock().clone(), String::new());
+    for name in [CONNECTIONS, EVENTS, WEBHOOK_EVENTS] {
+        text.push_str(&metric_table::head(name));
+        for (process, series) in &all {
+            let process = gauge_sets::escaped(process);
+            for (app, values) in series {
+                for ((_, label), value) in values.iter().filter(|((metric, _), _)| *metric == name) {
+                    let label = label.map(|(name, value)| format!(",{name}=\"{value}\"")).unwrap_or_default();
+                    let _ = writeln!(text, "{name}{{process=\"{process}\",app=\"{app}\"{label}}} {value}");
+                }
             }
         }
+        text.push('\n');
     }
     text
 }

@@ -82,6 +82,7 @@ impl Api {
     pub(crate) fn new(backend: Arc<dyn Backend>, limits: ApiLimits) -> Self {
         let info = backend.info();
         let process = telemetry::process_name(&info.role, &info.id);
+        telemetry::start_counters(&process);
         Self(Arc::new(ApiState {
             backend,
             watches: shares::Shares::within(limits.watches_max, limits.listener.connections_max / 2),

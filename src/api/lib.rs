@@ -23,8 +23,10 @@ mod extract;
 #[cfg(any(test, feature = "testing"))]
 #[doc(hidden)]
 pub mod fuzz;
+pub mod gauge_sets;
 mod limits;
 pub mod marks;
+mod metric_table;
 mod middleware;
 pub mod nodes;
 mod openapi;

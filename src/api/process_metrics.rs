@@ -1,16 +1,12 @@
 //! Standard metrics of a process (`process_…`).
 
-use metrics::{Unit, describe_gauge, gauge};
+use metrics::gauge;
 use metrics_process::Collector;
 use switchboard_runtime::threads;
 
-/// Gauge without a standard name.
-const TASKS: &str = "switchboard_process_tasks";
-
-/// Publishes the help texts.
+/// Publishes the help texts of the standard names.
 pub(crate) fn describe() {
     Collector::default().describe();
-    describe_gauge!(TASKS, Unit::Count, "Unfinished async tasks of the process.");
 }
 
 /// Updates the metrics under their standard names, and with the prefix of all other metrics.
@@ -18,5 +14,5 @@ pub(crate) fn collect() {
     for prefix in ["", "switchboard_"] {
         Collector::new(prefix).collect();
     }
-    gauge!(TASKS).set(threads::alive_tasks() as f64);
+    gauge!("switchboard_process_tasks").set(threads::alive_tasks() as f64);
 }

@@ -1,8 +1,9 @@
 //! Logs and metrics of the process.
 //!
-//! Each metric of Switchboard is recorded under its full name, `switchboard_…`. The metrics of the
-//! operating system process appear twice: as `switchboard_process_*`, because all names of
-//! Switchboard have the prefix, and as `process_*`, because generic dashboards expect these names.
+//! Each metric of Switchboard is recorded under its full name, `switchboard_…`, and has an entry in
+//! `metric_table`. The metrics of the operating system process appear twice: as
+//! `switchboard_process_*`, because all names of Switchboard have the prefix, and as `process_*`,
+//! because generic dashboards expect these names.
 //!
 //! A development cluster runs several nodes and gateways in one process, with one recorder. So
 //! every metric of a role has a label `process` (see [`process_name`]), and [`render`] shows each
@@ -10,15 +11,17 @@
 
 use std::fmt::Write;
 use std::io::{self, IsTerminal};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use metrics::{counter, describe_counter, describe_gauge, describe_histogram, gauge};
+use metrics::{Label, counter, describe_counter, describe_gauge, describe_histogram, gauge};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio_util::sync::CancellationToken;
 use tracing_subscriber::EnvFilter;
 
-use crate::process_metrics;
+use crate::metric_table::{self, Kind, Metric};
+use crate::{app_metrics, gauge_sets, process_metrics};
 
 /// Upper bounds of durations in seconds, from a memory read to a stalled disk.
 const SECONDS: &[f64] =
@@ -39,124 +42,8 @@ pub(crate) const PROCESS_LABEL: &str = "process";
 
 static METRICS: OnceLock<PrometheusHandle> = OnceLock::new();
 
-#[derive(Clone, Copy)]
-enum Kind {
-    Counter,
-    Gauge,
-    Histogram,
-}
-
-/// Descriptions of the metrics.
-const METRICS_HELP: &[(Kind, &str, &str)] = {
-    use Kind::{Counter, Gauge, Histogram};
-    &[
-        (Gauge, "switchboard_build_info", "Always 1, with the version as a label."),
-        (Gauge, "switchboard_gateway_away_clients", "Detached clients, including ones that resumed elsewhere."),
-        (Gauge, "switchboard_gateway_kept_bytes", "Messages in replay buffers."),
-        (Counter, "switchboard_gateway_resumes_total", "Returning clients: resumed, or started without replay."),
-        (Counter, "switchboard_audit_lost_total", "Requests that the audit log of the directory lacks."),
-        (Counter, "switchboard_http_requests_total", "HTTP requests by route and status."),
-        (Histogram, "switchboard_http_request_duration_seconds", "Time to answer HTTP requests."),
-        (
-            Counter,
-            "switchboard_limits_exceeded_total",
-            "Refused requests and closed clients, by the setting of the limit.",
-        ),
-        (
-            Counter,
-            "switchboard_undecodable_frames_total",
-            "Frames of other processes that can't be decoded, by stream.",
-        ),
-        (Gauge, "switchboard_raft_is_leader", "1 on the leader."),
-        (Gauge, "switchboard_raft_term", "Term of the group, as this node knows it."),
-        (Gauge, "switchboard_raft_commit_index", "Log index up to which entries are known to be committed."),
-        (Gauge, "switchboard_raft_applied_index", "Log index up to which the directory has applied: its revision."),
-        (Gauge, "switchboard_raft_log_bytes", "Bytes of the log on disk."),
-        (Counter, "switchboard_raft_leader_changes_total", "Changes and losses of the leader that this node noticed."),
-        (Counter, "switchboard_raft_snapshots_installed_total", "Snapshots received from a leader and installed."),
-        (Histogram, "switchboard_raft_proposal_duration_seconds", "Time from proposing a log entry to its outcome."),
-        (Histogram, "switchboard_raft_batch_commands", "Commands that share one log entry."),
-        (Histogram, "switchboard_raft_fsync_duration_seconds", "Time to write and flush the log."),
-        (Histogram, "switchboard_raft_snapshot_duration_seconds", "Time to write a snapshot."),
-        (Gauge, "switchboard_disk_free_bytes", "Bytes that are free in the data directory."),
-        (Gauge, "switchboard_disk_refusing", "1 while the node refuses changes for lack of disk space."),
-        (Gauge, "switchboard_entries", "Live connections in the directory."),
-        (Gauge, "switchboard_users_online", "Users with a live connection."),
-        (Gauge, "switchboard_sessions", "Live sessions of gateways."),
-        (
-            Gauge,
-            "switchboard_state_hash",
-            "First 52 bits of the SHA-256 of the state at switchboard_state_hash_revision.",
-        ),
-        (Gauge, "switchboard_state_hash_revision", "Revision of switchboard_state_hash. Equal ones have equal hashes."),
-        (Gauge, "switchboard_state_bytes", "Memory of the directory's state, estimated."),
-        (Counter, "switchboard_ops_total", "Operations that this node proposed, by kind and result."),
-        (Counter, "switchboard_takeovers_total", "Takeovers of exclusive connections."),
-        (
-            Counter,
-            "switchboard_session_expirations_total",
-            "Sessions that this node ended because their lease ran out.",
-        ),
-        (Histogram, "switchboard_lease_expiry_lag_seconds", "Time from the end of a lease to the end of its session."),
-        (Counter, "switchboard_lease_renewals_total", "Renewals that this node acknowledged."),
-        (Gauge, "switchboard_watchers", "Watches that this node serves, and webhooks that it reads changes for."),
-        (
-            Histogram,
-            "switchboard_watch_lag_revisions",
-            "Revisions by which a watcher was behind when the node sent changes.",
-        ),
-        (Gauge, "switchboard_watch_retained_events", "Changes that this node retains for watches and histories."),
-        (Gauge, "switchboard_watch_retained_bytes", "Memory of these changes, estimated."),
-        (Gauge, "switchboard_watch_oldest_revision", "Earliest revision after which a watch can begin."),
-        (Counter, "switchboard_webhook_requests_total", "Requests that this node posted to webhooks, by result."),
-        (Counter, "switchboard_webhook_events_total", "Changes that webhooks accepted, or that became dead letters."),
-        (Gauge, "switchboard_webhook_waiting_events", "Changes in memory that wait for webhooks."),
-        (Gauge, "switchboard_webhooks_failing", "Webhooks that refuse changes at the moment."),
-        (
-            Counter,
-            "switchboard_release_posts_total",
-            "Requests to custom gateways that they release connections, by result.",
-        ),
-        (Counter, "switchboard_session_deaths_total", "Sessions ended early because their gateway had crashed."),
-        (Counter, "switchboard_auth_failures_total", "Refused tokens of clients, by reason."),
-        (Counter, "switchboard_client_jwks_reads_total", "Loads of the key set for tokens, by result."),
-        (Gauge, "switchboard_gateway_draining", "1 while the gateway is draining."),
-        (Counter, "switchboard_gateway_sent_away_total", "Clients told to leave."),
-        (Gauge, "switchboard_gateway_pending_connections", "Clients that wait for their registration."),
-        (Gauge, "switchboard_gateway_topics", "Topics with a subscriber at this gateway."),
-        (Gauge, "switchboard_gateway_subscriptions", "Subscriptions of the gateway's clients."),
-        (Gauge, "switchboard_gateway_connections", "Client sockets of this gateway."),
-        (Counter, "switchboard_gateway_connects_total", "Connection attempts of clients, by result."),
-        (Counter, "switchboard_gateway_disconnects_total", "Closed client sockets, by close code."),
-        (Histogram, "switchboard_gateway_connect_duration_seconds", "Time from the upgrade to the welcome."),
-        (Gauge, "switchboard_gateway_send_queue_bytes", "Bytes that wait for client sockets."),
-        (Counter, "switchboard_gateway_slow_consumers_total", "Clients closed because they read too slowly."),
-        (
-            Counter,
-            "switchboard_gateway_dropped_messages_total",
-            "Messages dropped because clients close the connection on receiving them.",
-        ),
-        (Gauge, "switchboard_gateway_lease_remaining_seconds", "Time left of this gateway's lease, by its own clock."),
-        (Counter, "switchboard_gateway_self_fenced_total", "Times that this gateway's lease ran out by its own clock."),
-        (Counter, "switchboard_upstream_requests_total", "Requests to the upstream, sent or not, by type and result."),
-        (Histogram, "switchboard_upstream_request_duration_seconds", "Time for an answer of the upstream, by type."),
-        (Gauge, "switchboard_upstream_waiting", "Requests that wait for the upstream."),
-        (Counter, "switchboard_cache_lookups_total", "Lookups in the replica, by result."),
-        (Gauge, "switchboard_cache_staleness_seconds", "Maximum age of the replica."),
-        (Gauge, "switchboard_cache_users", "Users that the replica holds, online or not."),
-        (Counter, "switchboard_push_requests_total", "Pushes by route and outcome."),
-        (Counter, "switchboard_push_targets_total", "Targets of pushes by status."),
-        (Histogram, "switchboard_push_duration_seconds", "Time to answer pushes."),
-        (Counter, "switchboard_push_reresolve_total", "Pushes whose targets were resolved again, by reason."),
-        (Counter, "switchboard_push_stale_total", "Pushes from an old view, for lack of a majority."),
-        (Counter, "switchboard_custom_gateway_misses_total", "Attempts to push that custom gateways did not answer."),
-        (Counter, "switchboard_process_cpu_seconds_total", "Processor time of the process."),
-        (Gauge, "switchboard_process_open_fds", "Open files and sockets of the process."),
-        (Gauge, "switchboard_process_max_fds", "Files and sockets that the process may open."),
-        (Gauge, "switchboard_process_resident_memory_bytes", "Resident memory of the process."),
-        (Gauge, "switchboard_process_start_time_seconds", "Start of the process, seconds since 1970."),
-    ]
-};
+/// Whether every listener shows the metrics of all roles.
+static SHOWS_ALL_ROLES: AtomicBool = AtomicBool::new(false);
 
 /// Format of log lines.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -233,7 +120,7 @@ pub fn install_metrics() {
             .install_recorder()
             .expect("no other recorder is installed");
         process_metrics::describe();
-        for &(kind, name, help) in METRICS_HELP {
+        for &Metric { kind, name, help, .. } in metric_table::METRICS {
             match kind {
                 Kind::Counter => describe_counter!(name, help),
                 Kind::Gauge => describe_gauge!(name, help),
@@ -266,13 +153,40 @@ pub fn limit_exceeded(process: &Arc<str>, limit: &'static str) {
     counter!("switchboard_limits_exceeded_total", PROCESS_LABEL => Arc::clone(process), "limit" => limit).increment(1);
 }
 
-/// Records the end of a certificate, in seconds since 1970. `name` is its first host name or URI.
-pub fn certificate_expiry(process: &Arc<str>, name: &str, until_s: u64) {
-    #[expect(clippy::cast_precision_loss, reason = "a time in seconds has far fewer digits")]
-    let until = until_s as f64;
-    let labels =
-        [metrics::Label::new(PROCESS_LABEL, Arc::clone(process)), metrics::Label::new("certificate", name.to_owned())];
-    gauge!("switchboard_certificate_expiry_timestamp_seconds", labels.iter()).set(until);
+/// Records a caller that the peer listener has refused with this error. A caller that leaves or
+/// stays silent, as a probe of the port does, was not refused.
+pub fn peer_refused(process: &Arc<str>, error: &io::Error) {
+    let reason = match error.kind() {
+        io::ErrorKind::PermissionDenied => "denied",
+        io::ErrorKind::InvalidData => "protocol",
+        io::ErrorKind::QuotaExceeded => "limit",
+        _ => return,
+    };
+    counter!("switchboard_peers_refused_total", PROCESS_LABEL => Arc::clone(process), "reason" => reason).increment(1);
+}
+
+/// Records whether a process is ready, and the name and id of its cluster as far as it knows them.
+/// Alerts find the processes of one cluster by these labels.
+pub fn process_state(process: &Arc<str>, is_ready: bool, cluster: &str, cluster_id: Option<u64>) {
+    gauge!("switchboard_ready", PROCESS_LABEL => Arc::clone(process)).set(u8::from(is_ready));
+    let (role, name) = process.split_once('/').unwrap_or_default();
+    let labels = vec![
+        ("role", role.to_owned()),
+        ("name", name.to_owned()),
+        ("switchboard_cluster", cluster.to_owned()),
+        ("switchboard_cluster_id", cluster_id.map(switchboard_wire::http::cluster_id).unwrap_or_default()),
+    ];
+    gauge_sets::replace(process, "switchboard_process_info", [(labels, 1.0)]);
+}
+
+/// Records that a process has read the files of its credentials, and which of these have `failed`.
+pub fn credentials_read(process: &Arc<str>, failed: &[&str]) {
+    for credential in ["cluster_secret", "peer", "listener"] {
+        let labels = [Label::new(PROCESS_LABEL, Arc::clone(process)), Label::new("credential", credential)];
+        let failures = u8::from(failed.contains(&credential));
+        gauge!("switchboard_credentials_reload_failing", labels.iter()).set(failures);
+        counter!("switchboard_credentials_reload_failures_total", labels.iter()).increment(failures.into());
+    }
 }
 
 /// Records that the directory has not stored an audit record.
@@ -280,27 +194,47 @@ pub fn audit_lost(process: &Arc<str>) {
     counter!("switchboard_audit_lost_total", PROCESS_LABEL => Arc::clone(process)).increment(1);
 }
 
+/// Makes every listener of this program show the metrics of all its roles, each with the label
+/// `process`.
+pub fn show_all_roles() {
+    SHOWS_ALL_ROLES.store(true, Ordering::Relaxed);
+}
+
 /// Metrics of `process`, and those without a role, in the text format of Prometheus. Empty before
 /// [`install_metrics`].
 pub fn render(process: &str) -> String {
     let Some(handle) = METRICS.get() else { return String::new() };
     process_metrics::collect();
-    own_part(&handle.render(), process)
+    let all = [handle.render(), gauge_sets::render(), app_metrics::render()].concat();
+    own_part(&all, Some(process).filter(|_| !SHOWS_ALL_ROLES.load(Ordering::Relaxed)))
 }
 
-/// Removes the samples of other processes, and the label from the remaining ones. The comments of a
-/// metric without samples are removed, too.
-fn own_part(text: &str, process: &str) -> String {
+/// Creates the counters of a role at 0. Counters that exist keep their values.
+pub fn start_counters(process: &Arc<str>) {
+    let (role, _) = process.split_once('/').unwrap_or_default();
+    for metric in metric_table::METRICS {
+        for mut labels in metric.first_series(role) {
+            if metric.has_process {
+                labels.insert(0, Label::new(PROCESS_LABEL, Arc::clone(process)));
+            }
+            counter!(metric.name, labels).increment(0);
+        }
+    }
+}
+
+/// Removes the samples of other processes, and the label from the remaining ones. Without a
+/// `process`, all samples stay as they are. The comments of a metric without samples are removed.
+fn own_part(text: &str, process: Option<&str>) -> String {
     let mut own = String::with_capacity(text.len());
     let mut comments = String::new();
-    let label = format!("{PROCESS_LABEL}=\"{}\"", process.replace('\\', "\\\\").replace('"', "\\\""));
+    let label = process.map(|process| format!("{PROCESS_LABEL}=\"{}\"", gauge_sets::escaped(process)));
     let any_label = format!("{PROCESS_LABEL}=\"");
     for line in text.lines() {
         if line.is_empty() {
             comments.clear();
         } else if line.starts_with('#') {
             let _ = writeln!(comments, "{line}");
-        } else if let Some(sample) = own_sample(line, &label, &any_label) {
+        } else if let Some(sample) = own_sample(line, label.as_deref(), &any_label) {
             own.push_str(&std::mem::take(&mut comments));
             let _ = writeln!(own, "{sample}");
         }
@@ -308,9 +242,10 @@ fn own_part(text: &str, process: &str) -> String {
     own
 }
 
-fn own_sample(line: &str, label: &str, any_label: &str) -> Option<String> {
+fn own_sample(line: &str, label: Option<&str>, any_label: &str) -> Option<String> {
     let begins = |at: usize| matches!(line.as_bytes().get(at.wrapping_sub(1)), Some(b'{' | b','));
-    let Some(at) = line.match_indices(any_label).map(|(at, _)| at).find(|at| begins(*at)) else {
+    let found = line.match_indices(any_label).map(|(at, _)| at).find(|at| begins(*at));
+    let Some((at, label)) = found.zip(label) else {
         return Some(line.to_owned());
     };
     let rest = line[at..].strip_prefix(label)?;
@@ -340,7 +275,23 @@ mod tests {
         let text = "# TYPE a counter\na{process=\"gateway/g\",code=\"200\"} 1\na{process=\"directory/1\"} 2\n\n\
                     # TYPE b gauge\nb{process=\"directory/1\"} 3\n\n# TYPE c gauge\nc 4\nc{x=\"1\",process=\"gateway/g\"} 5\nd{process=\"gateway/g\"} 6\n";
         let expected = "# TYPE a counter\na{code=\"200\"} 1\n# TYPE c gauge\nc 4\nc{x=\"1\"} 5\nd 6\n";
-        assert_eq!(own_part(text, "gateway/g"), expected);
+        assert_eq!(own_part(text, Some("gateway/g")), expected);
+        assert_eq!(own_part(text, None), text.replace("\n\n", "\n"));
+    }
+
+    #[test]
+    fn a_set_of_gauges_keeps_only_its_latest_series() {
+        const NAME: &str = "switchboard_certificate_expiry_timestamp_seconds";
+        install_metrics();
+        let process = process_name("gateway", "sets-test");
+        let series = |name: &str, value| (vec![("certificate", name.to_owned())], value);
+        gauge_sets::replace(&process, NAME, [series("former", 1.0)]);
+        gauge_sets::replace(&process, NAME, [series("CN=a\\,\"b\"\n", 2.0), series("CN=a\\,\"b\"\n", 3.0)]);
+        let text = render(&process);
+        let samples: Vec<_> = text.lines().filter_map(|line| line.strip_prefix(NAME)).collect();
+        assert_eq!(samples, [r#"{certificate="CN=a\\,\"b\"\n"} 2"#]);
+        gauge_sets::replace(&process, NAME, []);
+        assert!(!render(&process).contains(NAME));
     }
 
     #[test]

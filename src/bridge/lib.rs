@@ -26,7 +26,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use metrics::{describe_counter, describe_gauge, describe_histogram};
 use tokio_util::sync::CancellationToken;
 
 use api::{Api, ApiTarget};
@@ -75,7 +74,6 @@ impl Bridge {
     /// # Errors
     /// When a setting of the broker can't be used.
     pub async fn run(self, broker: Broker, stop: CancellationToken) -> Result<(), String> {
-        describe_metrics();
         let api = Arc::clone(&self.api);
         let (pushes, watches) = match &broker {
             Broker::Redis(redis) => (redis.channels.len() + redis.streams.len() > 0, redis.changes_to.is_some()),
@@ -108,17 +106,4 @@ impl Bridge {
         });
         Outlet { rules: Arc::clone(&self.rules), push, bury, burials: Arc::default(), health: self.health.clone() }
     }
-}
-
-fn describe_metrics() {
-    describe_counter!("switchboard_bridge_messages_total", "Messages of the broker by outcome.");
-    describe_counter!("switchboard_bridge_retries_total", "Pushes that were repeated.");
-    describe_gauge!("switchboard_bridge_sources", "Channels and streams of Redis that this bridge serves.");
-    describe_gauge!("switchboard_bridge_waiting", "Messages that have no outcome yet.");
-    describe_gauge!("switchboard_bridge_lag", "Messages in a stream or topic that have no outcome yet.");
-    describe_counter!("switchboard_bridge_interruptions_total", "Times that the subscription to a channel broke.");
-    let help = "Time from the arrival of a message to its outcome.";
-    describe_histogram!("switchboard_bridge_delivery_duration_seconds", help);
-    describe_counter!("switchboard_bridge_changes_total", "Changes that the broker has stored.");
-    describe_counter!("switchboard_bridge_gaps_total", "Times that changes were missing.");
 }

@@ -41,11 +41,12 @@ impl MetricsListener {
     /// Serves `/livez`, `/readyz` and `/metrics` until `stop`.
     pub async fn serve(self, health: Health, stop: CancellationToken) {
         let process = telemetry::process_name("bridge", "");
+        telemetry::start_counters(&process);
         let router = Router::new()
             .route("/livez", get(async || Json(json!({"live": true}))))
             .route("/readyz", get(readyz))
-            .with_state(health)
-            .merge(Router::new().route("/metrics", get(metrics)).with_state(Arc::clone(&process)));
+            .with_state(health.clone())
+            .merge(Router::new().route("/metrics", get(metrics)).with_state((Arc::clone(&process), health)));
         let limits = ServeLimits { connections_max: CONNECTIONS_MAX, process, ..ServeLimits::default() };
         serve(self.0, router, limits, stop).await;
     }
@@ -58,7 +59,8 @@ async fn readyz(State(health): State<Health>) -> Response {
     }
 }
 
-async fn metrics(State(process): State<Arc<str>>) -> Response {
+async fn metrics(State((process, health)): State<(Arc<str>, Health)>) -> Response {
+    telemetry::process_state(&process, health.check().is_ok(), "", None);
     let text = telemetry::render(&process);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }

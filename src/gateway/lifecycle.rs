@@ -482,7 +482,9 @@ pub(super) async fn look_after(driver: Arc<Driver>, stop: CancellationToken) {
         driver.table().expire_detached(driver.now_ms());
         if shown.elapsed() >= SHOW_EVERY {
             shown = Instant::now();
-            driver.meters().connections(driver.entrance.connection_limit.taken());
+            let (settings, is_ready) = (&driver.peers.settings, driver.entrance.readiness.wants_clients().is_ok());
+            driver.meters().state(is_ready, &settings.cluster, driver.replica().directory().cluster_id());
+            driver.meters().connections(driver.entrance.connection_limit.taken(), settings.clients.connections_max);
             driver.meters().queued_bytes(driver.peers.common.outbox_bytes());
             driver.meters().pending(driver.peers.common.pending());
             driver.meters().detached(driver.table().detached().len(), driver.peers.common.replay_bytes());

@@ -1,6 +1,7 @@
 //! Metrics of a gateway. Handles are looked up once, so that counting costs one atomic addition.
 
 use std::fmt;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ pub(super) struct GatewayMetrics(Arc<Handles>);
 struct Handles {
     process: Arc<str>,
     connections: Gauge,
+    connections_max: Gauge,
     pending: Gauge,
     topics: Gauge,
     subscriptions: Gauge,
@@ -35,6 +37,7 @@ struct Handles {
     hits: Counter,
     misses: Counter,
     cache_staleness: Gauge,
+    cache_stale: Gauge,
     cache_users: Gauge,
     acked: Counter,
     written: Counter,
@@ -69,6 +72,7 @@ impl GatewayMetrics {
         Self(Arc::new(Handles {
             process: p(),
             connections: gauge!("switchboard_gateway_connections", "process" => p()),
+            connections_max: gauge!("switchboard_gateway_connections_max", "process" => p()),
             pending: gauge!("switchboard_gateway_pending_connections", "process" => p()),
             topics: gauge!("switchboard_gateway_topics", "process" => p()),
             subscriptions: gauge!("switchboard_gateway_subscriptions", "process" => p()),
@@ -88,6 +92,7 @@ impl GatewayMetrics {
             hits: lookups("hit"),
             misses: lookups("miss"),
             cache_staleness: gauge!("switchboard_cache_staleness_seconds", "process" => p()),
+            cache_stale: gauge!("switchboard_cache_stale", "process" => p()),
             cache_users: gauge!("switchboard_cache_users", "process" => p()),
             acked: target("acked"),
             written: target("written"),
@@ -123,9 +128,20 @@ impl GatewayMetrics {
         self.0.draining.set(f64::from(u8::from(draining)));
     }
 
-    /// Sets the number of open sockets.
-    pub(super) fn connections(&self, open: usize) {
+    /// Sets the number of open sockets, and its limit.
+    pub(super) fn connections(&self, open: usize, max: usize) {
         self.0.connections.set(open as f64);
+        self.0.connections_max.set(max as f64);
+    }
+
+    /// Sets whether the gateway is ready, and the name and id of its cluster.
+    pub(super) fn state(&self, is_ready: bool, cluster: &str, cluster_id: Option<u64>) {
+        telemetry::process_state(&self.0.process, is_ready, cluster, cluster_id);
+    }
+
+    /// Counts a caller that the peer listener has refused with this error.
+    pub(super) fn peer_refused(&self, error: &io::Error) {
+        telemetry::peer_refused(&self.0.process, error);
     }
 
     /// Sets the number of topics with subscribers on this gateway, and the number of subscriptions.
@@ -227,6 +243,11 @@ impl GatewayMetrics {
     /// Sets the age of the replica.
     pub(super) fn cache_staleness(&self, age: Duration) {
         self.0.cache_staleness.set(age.as_secs_f64());
+    }
+
+    /// Sets whether the replica stays unconfirmed beside a healthy majority.
+    pub(super) fn cache_stale(&self, is_stale: bool) {
+        self.0.cache_stale.set(u8::from(is_stale));
     }
 
     /// Sets the number of users in the replica.

@@ -205,7 +205,7 @@ impl Components {
         tasks.spawn(view.keep_confirming());
         tasks.spawn(self.readiness.clone().keep_asking());
         tasks.spawn(settle(Arc::clone(&self.hub)));
-        tasks.spawn(gauges::keep(raft(), state(), Arc::clone(&self.hub), process()));
+        tasks.spawn(self.gauges().keep());
         tasks.spawn(hashes.keep(process()));
         tasks.spawn(members::keep_learning(raft(), others));
         tasks.spawn(streams.serve(peer, stop.clone()));
@@ -216,6 +216,17 @@ impl Components {
     #[cfg(feature = "simulation")]
     pub(super) fn probe(&self) -> crate::probe::Probe {
         crate::probe::Probe::new(self.raft.clone(), Arc::clone(&self.state))
+    }
+
+    fn gauges(&self) -> gauges::Gauges {
+        gauges::Gauges {
+            raft: self.raft.clone(),
+            state: Arc::clone(&self.state),
+            hub: Arc::clone(&self.hub),
+            readiness: self.readiness.clone(),
+            app_secrets: Arc::clone(&self.app_secrets),
+            process: Arc::clone(&self.process),
+        }
     }
 
     fn upkeep(&self) -> Upkeep {

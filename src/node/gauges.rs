@@ -4,59 +4,158 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
-use switchboard_api::app_metrics;
-use switchboard_directory::{Apps, Directory};
-use switchboard_raft::{Counters, DURATION_BOUNDS, Durations, Raft, Role};
+use switchboard_api::pusher::signature::check_secret;
+use switchboard_api::{app_metrics, gauge_sets, telemetry};
+use switchboard_directory::{ApiKey, Apps, Directory, scope};
+use switchboard_raft::{Counters, DURATION_BOUNDS, Durations, Member, MemberRole, MemberState, NodeId, Raft, Role};
 use switchboard_runtime::clock;
 
+use crate::app_secrets::AppSecrets;
 use crate::changes::hub::WatchHub;
 use crate::log::replicated::ReplicatedDirectory;
+use crate::readiness::Readiness;
 
 /// Sampling interval.
 const EVERY: Duration = Duration::from_secs(1);
 
-/// Keeps the metrics up to date.
-pub(super) async fn keep(raft: Raft, state: Arc<ReplicatedDirectory>, hub: Arc<WatchHub>, process: Arc<str>) {
-    let mut before = Counters::default();
-    let mut apps = Apps::default();
-    loop {
-        let status = raft.status();
-        let set = |name: &'static str, value: f64| gauge!(name, "process" => Arc::clone(&process)).set(value);
-        set("switchboard_raft_is_leader", f64::from(u8::from(status.role == Role::Leader)));
-        set("switchboard_raft_term", status.term as f64);
-        set("switchboard_raft_commit_index", status.committed.unwrap_or(0) as f64);
-        set("switchboard_raft_applied_index", status.applied as f64);
-        {
-            let directory = state.read();
-            let stats = directory.stats();
-            set("switchboard_entries", stats.connections as f64);
-            set("switchboard_users_online", stats.users as f64);
-            set("switchboard_sessions", stats.sessions as f64);
-            set("switchboard_state_bytes", directory.state_bytes() as f64);
-            let failing = directory.webhooks().filter(|(_, known)| known.report.failing.is_some()).count();
-            set("switchboard_webhooks_failing", failing as f64);
+/// Time for which a key that has ended keeps its series, so that its alert outlasts its end.
+const ENDED_KEY_SHOWN_MS: u64 = 24 * 3_600_000;
+
+/// Sources of the sampled metrics.
+pub(super) struct Gauges {
+    pub(super) raft: Raft,
+    pub(super) state: Arc<ReplicatedDirectory>,
+    pub(super) hub: Arc<WatchHub>,
+    pub(super) readiness: Readiness,
+    pub(super) app_secrets: Arc<AppSecrets>,
+    pub(super) process: Arc<str>,
+}
+
+impl Gauges {
+    /// Keeps the metrics up to date.
+    pub(super) async fn keep(self) {
+        let (mut counters, mut apps, mut snapshot) = (Counters::default(), Apps::default(), None);
+        loop {
+            let status = self.raft.status();
+            let (leads, has_quorum) = (status.role == Role::Leader, self.readiness.is_confirmed());
+            telemetry::process_state(&self.process, self.readiness.check().is_ok(), &status.cluster, status.cluster_id);
+            self.set("switchboard_raft_is_leader", f64::from(u8::from(leads)));
+            self.set("switchboard_raft_has_quorum", f64::from(u8::from(has_quorum)));
+            self.set("switchboard_raft_term", status.term as f64);
+            self.set("switchboard_raft_commit_index", status.committed.unwrap_or(0) as f64);
+            self.set("switchboard_raft_applied_index", status.applied as f64);
+            let voters = status.members.iter().filter(|member| member.role == MemberRole::Voter).count();
+            self.set("switchboard_raft_voters", voters as f64);
+            // A leader that is cut off would report all others as silent.
+            let speaks_for_all = leads && has_quorum;
+            self.show_members(speaks_for_all.then_some(&status.members[..]), status.committed.unwrap_or(0));
+            self.show_keys(speaks_for_all);
+            if std::mem::replace(&mut snapshot, status.snapshot) != status.snapshot
+                && let Some(written) = self.raft.snapshot_written()
+            {
+                self.set("switchboard_raft_snapshot_timestamp_seconds", written as f64);
+            }
+            self.show_directory();
+            apps = count_apps(&self.state.frozen(), &apps, &self.process);
+            counters = self.show_log(&counters);
+            clock::tick(EVERY).await;
         }
-        apps = count_apps(&state.frozen(), &apps, &process);
-        let space = raft.space();
-        set("switchboard_disk_free_bytes", space.free as f64);
-        set("switchboard_disk_refusing", f64::from(u8::from(space.short)));
-        let now = raft.counters();
-        set("switchboard_raft_log_bytes", now.log_bytes as f64);
-        counter!("switchboard_raft_leader_changes_total", "process" => Arc::clone(&process))
-            .absolute(now.leader_changes);
-        counter!("switchboard_raft_snapshots_installed_total", "process" => Arc::clone(&process))
-            .absolute(now.snapshots_installed.count);
-        counter!("switchboard_undecodable_frames_total", "process" => Arc::clone(&process), "stream" => "raft")
-            .absolute(now.undecodable_frames);
-        record("switchboard_raft_fsync_duration_seconds", &before.fsyncs, &now.fsyncs, &process);
-        record("switchboard_raft_snapshot_duration_seconds", &before.snapshots_built, &now.snapshots_built, &process);
-        before = now;
-        let retained = hub.retained();
-        set("switchboard_watch_retained_events", retained.events as f64);
-        set("switchboard_watch_retained_bytes", retained.bytes as f64);
-        set("switchboard_watch_oldest_revision", retained.floor as f64);
-        clock::tick(EVERY).await;
     }
+
+    fn set(&self, name: &'static str, value: f64) {
+        gauge!(name, "process" => Arc::clone(&self.process)).set(value);
+    }
+
+    /// Shows what a leader knows of its `members`. Without them, the series vanish.
+    fn show_members(&self, members: Option<&[Member]>, committed: u64) {
+        let each = |name, value: &dyn Fn(&Member) -> f64| {
+            let series = members.unwrap_or_default().iter().map(|member| (labels_of(member), value(member)));
+            gauge_sets::replace(&self.process, name, series);
+        };
+        each("switchboard_raft_member_answering", &|member| f64::from(u8::from(answers(member))));
+        each("switchboard_raft_member_lag_entries", &|member| match member.state {
+            MemberState::Leader => 0.0,
+            _ => committed.saturating_sub(member.matched.unwrap_or(0)) as f64,
+        });
+        let tolerated = members.map(|members| {
+            let answering: Vec<NodeId> = members.iter().filter(|it| answers(it)).map(|member| member.id).collect();
+            (Vec::new(), failures_tolerated(&self.raft.voter_sets(), &answering) as f64)
+        });
+        gauge_sets::replace(&self.process, "switchboard_raft_failures_tolerated", tolerated);
+    }
+
+    /// Shows the keys that have an end. All nodes have the same keys, so one shows them.
+    fn show_keys(&self, is_shown: bool) {
+        let since_ms = clock::wall_ms().saturating_sub(ENDED_KEY_SHOWN_MS);
+        let ends = |key: &Arc<ApiKey>| Some((Arc::clone(key), key.until_ms.filter(|until| *until > since_ms)?));
+        let keys: Vec<_> = if is_shown { self.state.read().keys().filter_map(ends).collect() } else { Vec::new() };
+        let each = |name, ms: &dyn Fn(&ApiKey, u64) -> u64| {
+            let series = keys.iter().map(|(key, until_ms)| {
+                let (app, name) = scope::split(&key.name);
+                let labels = vec![("app", app.unwrap_or_default().to_owned()), ("key", name.to_owned())];
+                (labels, (ms(key, *until_ms) / 1000) as f64)
+            });
+            gauge_sets::replace(&self.process, name, series);
+        };
+        each("switchboard_key_expiry_timestamp_seconds", &|_, until_ms| until_ms);
+        each("switchboard_key_lifetime_seconds", &|key, until_ms| until_ms.saturating_sub(key.created_ms));
+    }
+
+    fn show_directory(&self) {
+        {
+            let directory = self.state.read();
+            let stats = directory.stats();
+            self.set("switchboard_entries", stats.connections as f64);
+            self.set("switchboard_users_online", stats.users as f64);
+            self.set("switchboard_sessions", stats.sessions as f64);
+            self.set("switchboard_state_bytes", directory.state_bytes() as f64);
+            let failing = directory.webhooks().filter(|(_, known)| known.report.failing.is_some()).count();
+            self.set("switchboard_webhooks_failing", failing as f64);
+        }
+        let unreadable = self.app_secrets.plain_apps().0.iter().filter(|app| check_secret(app).is_err()).count();
+        self.set("switchboard_app_secrets_unreadable", unreadable as f64);
+        let retained = self.hub.retained();
+        self.set("switchboard_watch_retained_events", retained.events as f64);
+        self.set("switchboard_watch_retained_bytes", retained.bytes as f64);
+        self.set("switchboard_watch_oldest_revision", retained.floor as f64);
+    }
+
+    /// Shows the disk and the counters of the log, and returns these counters.
+    fn show_log(&self, before: &Counters) -> Counters {
+        let (space, now, process) = (self.raft.space(), self.raft.counters(), || Arc::clone(&self.process));
+        self.set("switchboard_disk_free_bytes", space.free as f64);
+        self.set("switchboard_disk_refusing", f64::from(u8::from(space.short)));
+        self.set("switchboard_raft_log_bytes", now.log_bytes as f64);
+        counter!("switchboard_raft_leader_changes_total", "process" => process()).absolute(now.leader_changes);
+        counter!("switchboard_raft_snapshots_installed_total", "process" => process())
+            .absolute(now.snapshots_installed.count);
+        counter!("switchboard_undecodable_frames_total", "process" => process(), "stream" => "raft")
+            .absolute(now.undecodable_frames);
+        counter!("switchboard_peers_refused_total", "process" => process(), "reason" => "raft")
+            .absolute(now.peers_refused);
+        record("switchboard_raft_fsync_duration_seconds", &before.fsyncs, &now.fsyncs, &self.process);
+        let (built_before, built) = (&before.snapshots_built, &now.snapshots_built);
+        record("switchboard_raft_snapshot_duration_seconds", built_before, built, &self.process);
+        now
+    }
+}
+
+fn labels_of(member: &Member) -> gauge_sets::Labels {
+    let role = if member.role == MemberRole::Voter { "voter" } else { "learner" };
+    vec![("member", member.id.to_string()), ("address", member.addresses.peer.clone()), ("role", role.to_owned())]
+}
+
+fn answers(member: &Member) -> bool {
+    matches!(member.state, MemberState::Leader | MemberState::Following)
+}
+
+/// Number of `answering` members that may fail, whichever they are, while each set of voters keeps
+/// its majority.
+fn failures_tolerated(voter_sets: &[Vec<NodeId>], answering: &[NodeId]) -> usize {
+    let spare = |voters: &Vec<NodeId>| {
+        voters.iter().filter(|voter| answering.contains(voter)).count().saturating_sub(voters.len() / 2 + 1)
+    };
+    voter_sets.iter().map(spare).min().unwrap_or(0)
 }
 
 /// Sets the connections of each app, and drops the series of removed ones. Returns the apps.
@@ -77,5 +176,27 @@ fn record(name: &'static str, before: &Durations, now: &Durations, process: &Arc
     for (bucket, (before, now)) in before.buckets.iter().zip(&now.buckets).enumerate() {
         let bound = DURATION_BOUNDS.get(bucket).or(DURATION_BOUNDS.last()).expect("there are bounds");
         histogram.record_many(*bound, usize::try_from(now - before).unwrap_or(usize::MAX));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_weakest_set_of_voters_decides_how_many_failures_are_tolerated() {
+        let (three, five) = (vec![1, 2, 3], vec![1, 2, 3, 4, 5]);
+        for (voter_sets, answering, tolerated) in [
+            (vec![vec![1]], &[1][..], 0),
+            (vec![three.clone()], &five[..], 1),
+            (vec![three.clone()], &[1, 2, 4], 0),
+            (vec![three.clone()], &[1], 0),
+            (vec![vec![1, 2, 3, 4]], &five[..], 1),
+            (vec![five.clone()], &five[..], 2),
+            (vec![three.clone(), five.clone()], &five[..], 1),
+            (vec![three, five.clone()], &[1, 2, 4, 5], 0),
+        ] {
+            assert_eq!(failures_tolerated(&voter_sets, answering), tolerated, "{voter_sets:?} {answering:?}");
+        }
     }
 }

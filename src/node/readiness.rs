@@ -81,7 +81,8 @@ impl Readiness {
         }
     }
 
-    fn is_confirmed(&self) -> bool {
+    /// Whether a majority has confirmed the state of this node lately.
+    pub(super) fn is_confirmed(&self) -> bool {
         self.view.staleness().is_some_and(|age| age <= STALENESS_MAX)
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_api::telemetry;
+use switchboard_api::{gauge_sets, telemetry};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::tls::{CertificateFacts, ListenerTls, PeerTls};
@@ -43,7 +43,9 @@ impl Credentials {
         }
         let mut warned: Option<Instant> = None;
         let mut errors = Vec::new();
+        telemetry::credentials_read(&self.process, &[]);
         loop {
+            self.report_secrets();
             let is_due = warned.is_none_or(|at| at.elapsed() >= WARN_EVERY);
             let comment = self.secrets.as_ref().and_then(|secrets| secrets.warning()).filter(|_| is_due);
             if let Some(warning) = comment {
@@ -66,20 +68,22 @@ impl Credentials {
 
     /// Reads all files again, and returns the errors.
     fn reload(&self) -> Vec<String> {
-        let mut errors = Vec::new();
-        let mut report = |what: &str, reloaded: Result<bool, String>| match reloaded {
+        let (mut errors, mut failed) = (Vec::new(), Vec::new());
+        let mut report = |label: &'static str, what: &str, reloaded: Result<bool, String>| match reloaded {
             Ok(true) => tracing::info!(process = %self.process, "the {what} have changed and are used from now on"),
             Ok(false) => {}
             Err(error) => {
                 let goes_on = "the former ones stay in use";
                 errors.push(format!("the {what} can't be read again, and {goes_on}: {error}"));
+                failed.push(label);
             }
         };
         if let Some(secrets) = &self.secrets {
-            report("secrets of the cluster", secrets.reload().map_err(|error| error.to_string()));
+            report("cluster_secret", "secrets of the cluster", secrets.reload().map_err(|error| error.to_string()));
         }
         if let Some(peers) = &self.peers {
-            report("credentials for other processes", peers.reload().map_err(|error| error.to_string()));
+            let label = if peers.secrets().is_some() { "cluster_secret" } else { "peer" };
+            report(label, "credentials for other processes", peers.reload().map_err(|error| error.to_string()));
             let closed: BTreeSet<String> = peers.close_untrusted().iter().map(ToString::to_string).collect();
             if !closed.is_empty() {
                 let why = "streams are closed, because their secret or authority was removed";
@@ -87,28 +91,49 @@ impl Credentials {
             }
         }
         if let Some(listener) = &self.listener {
-            report("certificates of the listeners", listener.reload().map_err(|error| error.to_string()));
+            report("listener", "certificates of the listeners", listener.reload().map_err(|error| error.to_string()));
         }
+        telemetry::credentials_read(&self.process, &failed);
         errors
     }
 
-    /// Updates the metric of the ends of all certificates. Returns whether one ends soon, and logs
+    /// Updates the metric by which processes with different secrets are found.
+    fn report_secrets(&self) {
+        let secrets = self.secrets.as_ref().or_else(|| self.peers.as_ref()?.secrets());
+        let checksum = secrets.map(|secrets| (Vec::new(), f64::from(secrets.checksum())));
+        gauge_sets::replace(&self.process, "switchboard_cluster_secrets_checksum", checksum);
+    }
+
+    /// Authorities and intermediate certificates, each with the setting that names its file.
+    fn authorities(&self) -> Vec<(&'static str, CertificateFacts)> {
+        let (peers, listener) = (self.peers.as_deref(), self.listener.as_deref());
+        let files = [
+            ("peer-ca-file", peers.map(PeerTls::authorities)),
+            ("peer-cert-file", peers.map(PeerTls::issuers)),
+            ("tls-cert-file", listener.map(ListenerTls::issuers)),
+        ];
+        files.into_iter().flat_map(|(setting, all)| all.into_iter().flatten().map(move |it| (setting, it))).collect()
+    }
+
+    /// Updates the metrics of the ends of all certificates. Returns whether one ends soon, and logs
     /// it if `warns`.
     fn report_expiry(&self, warns: bool) -> bool {
         let own = self.peers.iter().filter_map(|peers| peers.facts());
-        let facts: Vec<CertificateFacts> = own.chain(self.listener.iter().flat_map(|tls| tls.facts())).collect();
-        let now_s = clock::wall_ms() / 1000;
-        let mut ends_soon = false;
-        for facts in facts {
-            telemetry::certificate_expiry(&self.process, facts.name(), facts.until_s);
-            if facts.until_s < now_s + WARN_BEFORE_S {
-                ends_soon = true;
-                if warns {
-                    let (certificate, until) = (facts.name(), clock::rfc3339(facts.until_s * 1000));
-                    tracing::warn!(%certificate, %until, "a certificate ends soon, or has ended; replace its file");
-                }
-            }
+        let own: Vec<CertificateFacts> = own.chain(self.listener.iter().flat_map(|tls| tls.facts())).collect();
+        let ends = own.iter().map(|facts| (vec![("certificate", facts.name().to_owned())], facts.until_s as f64));
+        gauge_sets::replace(&self.process, "switchboard_certificate_expiry_timestamp_seconds", ends);
+        let authorities = self.authorities();
+        let ends = authorities.iter().map(|(setting, facts)| {
+            (vec![("authority", facts.subject.clone()), ("setting", (*setting).to_owned())], facts.until_s as f64)
+        });
+        gauge_sets::replace(&self.process, "switchboard_authority_expiry_timestamp_seconds", ends);
+        let soon_s = clock::wall_ms() / 1000 + WARN_BEFORE_S;
+        let all = own.iter().chain(authorities.iter().map(|(_, facts)| facts));
+        let ending: Vec<_> = all.filter(|facts| facts.until_s < soon_s).collect();
+        for facts in ending.iter().filter(|_| warns) {
+            let (certificate, until) = (facts.name(), clock::rfc3339(facts.until_s * 1000));
+            tracing::warn!(%certificate, %until, "a certificate ends soon, or has ended; replace its file");
         }
-        ends_soon
+        !ending.is_empty()
     }
 }

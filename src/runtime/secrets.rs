@@ -133,6 +133,13 @@ impl ClusterSecrets {
         self.lines().secrets.iter().map(|secret| derive(secret, purpose)).collect()
     }
 
+    /// Number that differs between processes with other secrets, or with another order of them.
+    /// Anybody may read it: it has only 16 bits, of a key that serves no other purpose.
+    pub fn checksum(&self) -> u16 {
+        let key = derive(&self.lines().secrets.join("\n"), "checksum for metrics");
+        u16::from_be_bytes([key[0], key[1]])
+    }
+
     /// Key that processes of `15d2877` have in use if a comment stands above the secrets, while
     /// this process trusts it.
     pub fn key_of_comment(&self, purpose: &str) -> Option<DerivedKey> {

@@ -121,9 +121,11 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 25] = [
 ];
 
 /// Parts of `src/api/` that each part may import.
-const API_ARROWS: [(&str, &[&str]); 32] = [
+const API_ARROWS: [(&str, &[&str]); 34] = [
     ("answer", &[]),
-    ("app_metrics", &[]),
+    ("metric_table", &[]),
+    ("gauge_sets", &["metric_table"]),
+    ("app_metrics", &["gauge_sets", "metric_table"]),
     ("courier", &[]),
     ("nodes", &[]),
     ("pattern", &[]),
@@ -137,7 +139,7 @@ const API_ARROWS: [(&str, &[&str]); 32] = [
     ("backend", &["nodes"]),
     ("error", &["answer"]),
     ("limits", &["policy"]),
-    ("telemetry", &["process_metrics"]),
+    ("telemetry", &["app_metrics", "gauge_sets", "metric_table", "process_metrics"]),
     ("request_metrics", &["telemetry"]),
     ("console", &["backend", "error"]),
     ("context", &["backend", "error", "limits", "request_metrics", "shares", "telemetry", "token_bucket"]),
@@ -234,7 +236,7 @@ const NODE_ARROWS: [(&str, &[&str]); 23] = [
     ("api", &["feed", "log", "readiness", "requests"]),
     ("settings", &["app_upkeep", "changes", "log", "webhooks"]),
     ("upkeep", &["leases", "log"]),
-    ("gauges", &["changes", "log"]),
+    ("gauges", &["app_secrets", "changes", "log", "readiness"]),
     ("destinations", &["log"]),
     ("offline", &["changes", "log"]),
     // For simulations, for jepsen/fuzz and for tests.

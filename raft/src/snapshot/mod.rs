@@ -63,6 +63,11 @@ impl SnapshotFile {
         Ok(self.file.metadata()?.len())
     }
 
+    /// Time of the last write, in seconds since 1970.
+    pub(crate) fn written(&self) -> io::Result<i64> {
+        Ok(std::os::unix::fs::MetadataExt::mtime(&self.file.metadata()?))
+    }
+
     pub(crate) fn path(&self) -> &Path {
         &self.path
     }

@@ -85,7 +85,8 @@ async fn readyz(State(api): State<Api>) -> Result<Response, Error> {
 
 /// `GET /metrics`
 async fn metrics(State(api): State<Api>) -> Response {
-    let text = telemetry::render(&api.process) + &crate::app_metrics::render(&api.process, &api.backend.apps());
+    crate::app_metrics::follow(&api.process, &api.backend.apps());
+    let text = telemetry::render(&api.process);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }
 

@@ -142,6 +142,7 @@ impl Replica {
         if let Some(age) = self.staleness() {
             self.meters.cache_staleness(age);
         }
+        self.meters.cache_stale(self.health.is_stale());
         self.meters.cache_users(self.store.load().users_held());
     }
 

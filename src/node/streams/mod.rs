@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::{Extension, Router};
-use switchboard_api::TrustedProcess;
+use switchboard_api::{TrustedProcess, telemetry};
 use switchboard_peer::streams::{CallerLimit, Identity, IncomingStream, Reply, TaggedAnswer, greet};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
@@ -114,12 +114,18 @@ impl Streams {
                 () = stop.cancelled() => return,
                 Some(_) = streams.join_next() => {}
                 (stream, from) = listener.accept(), if streams.len() < STREAMS_MAX => {
-                    let Some(permit) = strangers.take(from.ip()) else { continue };
+                    let Some(permit) = strangers.take(from.ip()) else {
+                        telemetry::peer_refused(&self.api.limits.process, &io::ErrorKind::QuotaExceeded.into());
+                        continue;
+                    };
                     let (this, stop) = (self.clone(), stop.clone());
                     streams.spawn(async move {
                         let greeted = match greet(stream, &this.identity, this.cluster()).await {
                             Ok(greeted) => greeted,
-                            Err(error) => return this.refusals.log(from, &error),
+                            Err(error) => {
+                                telemetry::peer_refused(&this.api.limits.process, &error);
+                                return this.refusals.log(from, &error);
+                            }
                         };
                         drop(permit);
                         if let Err(error) = this.serve_stream(greeted, from, stop).await {

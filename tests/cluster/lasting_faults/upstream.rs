@@ -75,9 +75,9 @@ async fn notices_for_a_faulty_upstream_cost_little_and_are_all_counted() {
         eventually("every notice has an outcome", async || {
             let metrics = cluster.http.text(&api, "/metrics").await;
             let count = |result: &str| -> u64 {
-                let mut lines = metrics.lines().filter(|line| line.starts_with("switchboard_upstream_requests_total"));
-                let line = lines.find(|line| line.contains(&format!("result=\"{result}\"")));
-                line.map_or(0, |line| line.rsplit(' ').next().unwrap().parse().unwrap())
+                let lines = metrics.lines().filter(|line| line.starts_with("switchboard_upstream_requests_total"));
+                let lines = lines.filter(|line| line.contains(&format!("result=\"{result}\"")));
+                lines.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
             };
             (count("ok") + count("dropped") == notices).then(|| assert!(count("ok") > 0))
         })

@@ -149,6 +149,11 @@ impl Certificate {
         Err(CertificateError::Period { path: path.to_owned(), why })
     }
 
+    /// Names and validity of the other certificates in the chain.
+    pub(super) fn issuers(&self) -> Vec<CertificateFacts> {
+        self.certified.cert.iter().skip(1).filter_map(|der| CertificateFacts::of(der)).collect()
+    }
+
     /// Whether the certificate is valid for this host name.
     pub fn covers(&self, host: &str) -> bool {
         self.facts.hosts.iter().any(|name| name_covers(name, host))

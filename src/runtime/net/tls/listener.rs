@@ -88,6 +88,12 @@ impl ListenerTls {
         self.store.0.lock().iter().map(|certificate| certificate.facts.clone()).collect()
     }
 
+    /// Names and validity of the certificates that follow these in their chains.
+    pub fn issuers(&self) -> Vec<CertificateFacts> {
+        let certificates = Arc::clone(&self.store.0.lock());
+        certificates.iter().flat_map(Certificate::issuers).collect()
+    }
+
     /// Host name or address for URLs that lead to this listener: the first one without a wildcard.
     pub fn host(&self) -> Option<String> {
         let facts = self.facts();

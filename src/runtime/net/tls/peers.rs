@@ -101,7 +101,8 @@ struct Configs {
     version: u64,
     /// Keys or certificates from which this was made, to notice a change.
     sources: Vec<Vec<u8>>,
-    facts: CertificateFacts,
+    own: Certificate,
+    authorities: Vec<CertificateDer<'static>>,
 }
 
 impl fmt::Debug for PeerTls {
@@ -163,8 +164,31 @@ impl PeerTls {
     /// Names and validity of the operator's certificate for this process. One that was made from
     /// the shared secret never ends.
     pub fn facts(&self) -> Option<CertificateFacts> {
-        let is_issued = matches!(self.credentials, PeerCredentials::Files { .. });
-        is_issued.then(|| self.configs.lock().facts.clone())
+        self.issued().map(|configs| configs.own.facts.clone())
+    }
+
+    /// Names and validity of the certificates that follow that of [`Self::facts`] in its chain.
+    pub fn issuers(&self) -> Vec<CertificateFacts> {
+        self.issued().map(|configs| configs.own.issuers()).unwrap_or_default()
+    }
+
+    /// Names and validity of the operator's authorities.
+    pub fn authorities(&self) -> Vec<CertificateFacts> {
+        let Some(configs) = self.issued() else { return Vec::new() };
+        configs.authorities.iter().filter_map(|der| CertificateFacts::of(der)).collect()
+    }
+
+    /// Shared secrets, if the certificates are made from these.
+    pub fn secrets(&self) -> Option<&Arc<ClusterSecrets>> {
+        match &self.credentials {
+            PeerCredentials::Secret(secrets) => Some(secrets),
+            PeerCredentials::Files { .. } => None,
+        }
+    }
+
+    /// Current configuration, if it comes from the operator's files.
+    fn issued(&self) -> Option<Arc<Configs>> {
+        self.secrets().is_none().then(|| Arc::clone(&self.configs.lock()))
     }
 
     /// Encrypts a new connection to another process, and returns its name.
@@ -235,7 +259,7 @@ fn configure(credentials: &PeerCredentials, name: &PeerName) -> Result<Configs, 
         check_trust(&own, &trust, certificate)?;
     }
     let (connector, acceptor) = tls(&trust, &own).map_err(refused)?;
-    Ok(Configs { connector, acceptor, trust, version: 0, sources, facts: own.facts })
+    Ok(Configs { connector, acceptor, trust, version: 0, sources, own, authorities })
 }
 
 impl PeerCredentials {
