@@ -1,0 +1,377 @@
+# Alert rules of Switchboard: a rule file for Prometheus, and the `spec` of a PrometheusRule.
+# docs/operate/runbook.md has an entry for each, and alerts.test.yaml a test.
+#
+# The rules name no job. Those about a whole cluster find its processes by the label
+# `switchboard_cluster_id` of `switchboard_process_info`, so one Prometheus can watch many clusters.
+groups:
+  - name: switchboard-processes
+    rules:
+      # A target belongs to Switchboard if it has shown its metrics within a day.
+      - alert: SwitchboardProcessDown
+        expr: up == 0 and on (job, instance) last_over_time(switchboard_build_info[1d])
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} does not answer Prometheus.
+          runbook: docs/operate/runbook.md#switchboardprocessdown
+
+      - alert: SwitchboardNotReady
+        expr: switchboard_ready == 0 unless switchboard_gateway_draining == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} runs, but is not ready.
+          runbook: docs/operate/runbook.md#switchboardnotready
+
+      - alert: SwitchboardRestarting
+        expr: changes(switchboard_process_start_time_seconds[30m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has restarted {{ $value }} times in 30 minutes.
+          runbook: docs/operate/runbook.md#switchboardrestarting
+
+      - alert: SwitchboardPeersRefused
+        expr: sum without (reason) (increase(switchboard_peers_refused_total[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} keeps refusing callers at its peer listener.
+          runbook: docs/operate/runbook.md#switchboardpeersrefused
+
+      - alert: SwitchboardUndecodableFrames
+        expr: increase(switchboard_undecodable_frames_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} can't decode frames of a {{ $labels.stream }} stream.
+          runbook: docs/operate/runbook.md#switchboardundecodableframes
+
+      - alert: SwitchboardAuditRecordsLost
+        expr: increase(switchboard_audit_lost_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The audit log lacks requests that {{ $labels.instance }} has served.
+          runbook: docs/operate/runbook.md#switchboardauditrecordslost
+
+  - name: switchboard-directory
+    rules:
+      # Gateways know their cluster, too, so this also fires when no node is left.
+      - alert: SwitchboardNoQuorum
+        expr: |
+          group by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            switchboard_process_info{switchboard_cluster_id!=""}
+          )
+          unless on (switchboard_cluster_id) (
+            switchboard_process_info{role="directory"} and on (job, instance) switchboard_raft_has_quorum == 1
+          )
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No directory node of {{ $labels.switchboard_cluster }} has a majority.
+          runbook: docs/operate/runbook.md#switchboardnoquorum
+
+      - alert: SwitchboardMemberSilent
+        expr: |
+          max by (namespace, switchboard_cluster, switchboard_cluster_id, member, address, role) (
+            switchboard_raft_member_answering
+            * on (job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+              switchboard_process_info{role="directory"}
+          ) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The {{ $labels.role }} {{ $labels.member }} at {{ $labels.address }} does not answer
+            the leader of {{ $labels.switchboard_cluster }}.
+          runbook: docs/operate/runbook.md#switchboardmembersilent
+
+      - alert: SwitchboardNoFailureTolerated
+        expr: |
+          max by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            (switchboard_raft_failures_tolerated and switchboard_raft_voters > 1)
+            * on (job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+              switchboard_process_info{role="directory"}
+          ) == 0
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.switchboard_cluster }} loses its majority if one more voter fails.
+          runbook: docs/operate/runbook.md#switchboardnofailuretolerated
+
+      # An election counts up to twice, so a rolling restart of five nodes stays below.
+      - alert: SwitchboardLeaderChanges
+        expr: |
+          max by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            increase(switchboard_raft_leader_changes_total[15m])
+            * on (job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+              switchboard_process_info{role="directory"}
+          ) > 12
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The leader of {{ $labels.switchboard_cluster }} keeps changing.
+          runbook: docs/operate/runbook.md#switchboardleaderchanges
+
+      - alert: SwitchboardSlowDisk
+        expr: |
+          histogram_quantile(0.99, rate(switchboard_raft_fsync_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: More than 1 % of the disk flushes of {{ $labels.instance }} take over 0.5 s.
+          runbook: docs/operate/runbook.md#switchboardslowdisk
+
+      - alert: SwitchboardDiskLow
+        expr: switchboard_disk_free_bytes < 256 * 1024 * 1024 unless switchboard_disk_refusing == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has {{ $value | humanize1024 }}B of disk space left.
+          runbook: docs/operate/runbook.md#switchboarddisklow
+
+      - alert: SwitchboardDiskFull
+        expr: switchboard_disk_refusing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} refuses changes for lack of disk space.
+          runbook: docs/operate/runbook.md#switchboarddiskfull
+
+      - alert: SwitchboardStatesDiffer
+        expr: |
+          count by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            count by (namespace, switchboard_cluster, switchboard_cluster_id, revision) (
+              count_values by (namespace, switchboard_cluster, switchboard_cluster_id, revision) (
+                "hash",
+                switchboard_state_hash
+                * on (job, instance) group_left (revision)
+                  count_values by (job, instance) ("revision", switchboard_state_hash_revision)
+                * on (job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+                  switchboard_process_info{role="directory"}
+              )
+            ) > 1
+          )
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Directory nodes of {{ $labels.switchboard_cluster }} have different states at one
+            revision.
+          runbook: docs/operate/runbook.md#switchboardstatesdiffer
+
+      - alert: SwitchboardBackupFailing
+        expr: |
+          increase(switchboard_backup_failures_total[1h]) > 0
+          and time() - switchboard_backup_last_success_timestamp_seconds > switchboard_backup_interval_seconds
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Scheduled backups of {{ $labels.instance }} fail.
+          runbook: docs/operate/runbook.md#switchboardbackupfailing
+
+      - alert: SwitchboardBackupOverdue
+        expr: |
+          time() - switchboard_backup_last_success_timestamp_seconds > 2 * switchboard_backup_interval_seconds
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has no backup of the last two intervals.
+          runbook: docs/operate/runbook.md#switchboardbackupoverdue
+
+  - name: switchboard-gateways
+    rules:
+      - alert: SwitchboardReplicaStale
+        expr: switchboard_cache_stale == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            The copy of the directory at {{ $labels.instance }} does not follow the majority.
+          runbook: docs/operate/runbook.md#switchboardreplicastale
+
+      - alert: SwitchboardLeaseLost
+        expr: increase(switchboard_gateway_self_fenced_total[10m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} could not renew its lease in time.
+          runbook: docs/operate/runbook.md#switchboardleaselost
+
+      - alert: SwitchboardConnectionsNearLimit
+        expr: switchboard_gateway_connections / switchboard_gateway_connections_max > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its connections.
+          runbook: docs/operate/runbook.md#switchboardconnectionsnearlimit
+
+      - alert: SwitchboardKeySetFailing
+        expr: |
+          increase(switchboard_client_jwks_reads_total{result="failed"}[30m]) > 0
+          unless ignoring (result) increase(switchboard_client_jwks_reads_total{result="ok"}[30m]) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} can't load the key set for the tokens of clients.
+          runbook: docs/operate/runbook.md#switchboardkeysetfailing
+
+  - name: switchboard-deliveries
+    rules:
+      - alert: SwitchboardPushesFailing
+        expr: |
+          sum without (route, outcome) (
+            rate(switchboard_push_requests_total{outcome=~"failed|unavailable|timeout"}[5m])
+          )
+          / sum without (route, outcome) (rate(switchboard_push_requests_total[5m])) > 0.05
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            {{ $value | humanizePercentage }} of the pushes at {{ $labels.instance }} fail.
+          runbook: docs/operate/runbook.md#switchboardpushesfailing
+
+      - alert: SwitchboardUpstreamFailing
+        expr: |
+          sum without (type, result) (
+            rate(switchboard_upstream_requests_total{
+              result=~"timeout|unreachable|broken|overloaded|repeated|dropped|no_answer"
+            }[5m])
+          )
+          / sum without (type, result) (rate(switchboard_upstream_requests_total[5m])) > 0.05
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $value | humanizePercentage }} of the requests of {{ $labels.instance }} to your
+            services fail.
+          runbook: docs/operate/runbook.md#switchboardupstreamfailing
+
+      - alert: SwitchboardWebhookFailing
+        expr: |
+          max by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            switchboard_webhooks_failing
+            * on (job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+              switchboard_process_info{role="directory"}
+          ) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Webhooks of {{ $labels.switchboard_cluster }} refuse their events.
+          runbook: docs/operate/runbook.md#switchboardwebhookfailing
+
+      - alert: SwitchboardAppWebhookFailing
+        expr: |
+          sum without (result) (increase(switchboard_app_webhook_events_total{result="failed"}[5m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            A webhook of the app {{ $labels.app }} refuses events of {{ $labels.instance }}.
+          runbook: docs/operate/runbook.md#switchboardappwebhookfailing
+
+      - alert: SwitchboardWebhookEventsLost
+        expr: |
+          sum without (outcome) (increase(switchboard_webhook_events_total{outcome="dead"}[15m])) > 0
+          or sum without (result) (increase(switchboard_app_webhook_events_total{result="dropped"}[15m])) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} has given up events of a webhook.
+          runbook: docs/operate/runbook.md#switchboardwebhookeventslost
+
+      - alert: SwitchboardBridgeLosesMessages
+        expr: |
+          sum without (outcome) (
+            increase(switchboard_bridge_messages_total{outcome=~"dead|dropped|trimmed"}[15m])
+          ) > 0
+          or increase(switchboard_bridge_gaps_total[15m]) > 0
+          or increase(switchboard_bridge_interruptions_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The bridge {{ $labels.instance }} has given up or missed messages.
+          runbook: docs/operate/runbook.md#switchboardbridgelosesmessages
+
+  - name: switchboard-credentials
+    rules:
+      - alert: SwitchboardCertificateEnds
+        expr: switchboard_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The certificate for {{ $labels.certificate }} at {{ $labels.instance }} ends within 14
+            days, or has ended.
+          runbook: docs/operate/runbook.md#switchboardcertificateends
+
+      - alert: SwitchboardAuthorityEnds
+        expr: switchboard_authority_expiry_timestamp_seconds - time() < 30 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.authority }} in --{{ $labels.setting }} of {{ $labels.instance }} ends
+            within 30 days, or has ended.
+          runbook: docs/operate/runbook.md#switchboardauthorityends
+
+      # A key that was made for 14 days or less is meant to end.
+      - alert: SwitchboardKeyEnds
+        expr: |
+          max by (namespace, switchboard_cluster, switchboard_cluster_id, app, key) (
+            (switchboard_key_expiry_timestamp_seconds and switchboard_key_lifetime_seconds > 14 * 86400)
+            * on (job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+              switchboard_process_info{role="directory"}
+          ) - time() < 7 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The key {{ $labels.key }} of {{ $labels.switchboard_cluster }} ends within 7 days, or
+            has ended.
+          runbook: docs/operate/runbook.md#switchboardkeyends
+
+      - alert: SwitchboardReloadFailing
+        expr: switchboard_credentials_reload_failing == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            {{ $labels.instance }} can't use the files of a credential ({{ $labels.credential }}).
+          runbook: docs/operate/runbook.md#switchboardreloadfailing
+
+      - alert: SwitchboardSecretsDiffer
+        expr: |
+          group by (namespace, switchboard_cluster, switchboard_cluster_id) (switchboard_process_info)
+          and on (switchboard_cluster_id) stddev by (switchboard_cluster_id) (
+            switchboard_process_info{switchboard_cluster_id!=""}
+            * on (job, instance) group_left () max by (job, instance) (switchboard_cluster_secrets_checksum)
+          ) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Processes of {{ $labels.switchboard_cluster }} have different cluster secrets.
+          runbook: docs/operate/runbook.md#switchboardsecretsdiffer
+
+      - alert: SwitchboardAppSecretUnreadable
+        expr: |
+          max by (namespace, switchboard_cluster, switchboard_cluster_id) (
+            switchboard_app_secrets_unreadable
+            * on (job, instance) group_left (switchboard_cluster, switchboard_cluster_id)
+              switchboard_process_info{role="directory"}
+          ) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: >-
+            Directory nodes of {{ $labels.switchboard_cluster }} can't decrypt the secret of an
+            app.
+          runbook: docs/operate/runbook.md#switchboardappsecretunreadable
