@@ -12,6 +12,7 @@ use tokio_util::bytes::BytesMut;
 use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 
 use crate::data_dir::identity::Identity;
+use crate::net::discovery::Announcement;
 use crate::net::frame::{
     self, Answer, AppendAnswer, AppendMessage, FoundingMessage, Greeting, Hello, JoinMessage, Message, ReadMessage,
     Request, SnapshotAnswer, SnapshotHead, VoteMessage,
@@ -64,7 +65,9 @@ fn is_message(kind: u8, frame: &[u8]) -> bool {
         8 => reads_back::<SnapshotAnswer>(frame),
         9 => reads_back::<Request<FoundingMessage>>(frame),
         10 => reads_back::<Answer<FoundingMessage>>(frame),
-        _ => reads_back::<Answer<JoinMessage>>(frame),
+        11 => reads_back::<Answer<JoinMessage>>(frame),
+        12 => reads_back::<Request<Announcement>>(frame),
+        _ => reads_back::<Answer<Announcement>>(frame),
     }
 }
 

@@ -18,6 +18,7 @@ use crate::data_dir::identity::{Identity, IdentityError};
 use crate::disk::space::Space;
 use crate::entry::{Data, Entry, LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership, Vote};
 use crate::member_history::MemberHistory;
+use crate::net::discovery::{Admission, Announcement, DiscoveryAnswer};
 use crate::net::frame::{
     AppendAnswer, AppendMessage, FoundingAnswer, FoundingMessage, Greeting, Hello, JoinAnswer, Purpose, ReadAnswer,
     Refusal, SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
@@ -161,6 +162,30 @@ fn messages_of_version_1_keep_their_form() {
         JoinAnswer::Stored { nonce: 1004, process: 77, cluster_id: 1001, addresses: record(4).addresses },
     ];
     check("join-answer-1.hex", &answers);
+}
+
+#[test]
+fn messages_of_discovery_keep_their_form() {
+    check("discovery-purpose-2.hex", &[Purpose::Discovery]);
+    let addresses = record(4).addresses;
+    let announcement = Announcement { process: 77, addresses, cluster_id: 1001, last_log: Some(302), is_listed: true };
+    check("announcement-1.hex", &[announcement]);
+    let peer = || record(1).addresses.peer;
+    let admissions = [
+        Admission::Settled,
+        Admission::Spare,
+        Admission::Pending("why".to_owned()),
+        Admission::Removed,
+        Admission::Twin(peer()),
+    ];
+    let mut answers = vec![
+        DiscoveryAnswer::Empty { id: 1, record: record(1), nodes: BTreeSet::from([peer()]) },
+        DiscoveryAnswer::Sought { by: 2 },
+        DiscoveryAnswer::Restored,
+        DiscoveryAnswer::Follower { leader: Some(peer()) },
+    ];
+    answers.extend(admissions.map(DiscoveryAnswer::Leader));
+    check("discovery-answer-1.hex", &answers);
 }
 
 #[test]

@@ -11,7 +11,7 @@
 //! offline                      inspection of a stopped replica's data directory
 //! server/                      accepting side of the connections between members
 //! observer                     status of a replica, and signals of its changes
-//! membership/                  founding, changes and removal of members
+//! membership/                  founding, discovery, changes and removal of members
 //! propose reads                proposals; linearizable reads
 //! net/                         connecting side: messages, connections, senders for openraft
 //! elections/ compaction        when to ask for votes, and a leader's heartbeats; when to snapshot
@@ -92,6 +92,7 @@ pub use counters::{Counters, DURATION_BOUNDS, Durations};
 pub use data_dir::aged::write_aged;
 pub use data_dir::error::StartError;
 pub use data_dir::seed::write_seed;
+pub use data_dir::stored_id;
 pub use disk::space::Space;
 pub use leadership::Leadership;
 pub use machine::{FrozenState, StateMachine};

@@ -54,6 +54,7 @@ impl Observer {
                 leader = current;
                 count(&self.counters.leader_changes);
             }
+            self.record_addresses();
             changes.send_replace(self.status());
             let own_entry = own_entry(applied, awaits_own_entry);
             tokio::select! {
@@ -64,6 +65,11 @@ impl Observer {
         }
         // Watchers see the replica as it ended: without a leader.
         leadership.send_replace(None);
+    }
+
+    fn record_addresses(&self) {
+        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        self.local.addresses.record(members.nodes().map(|(id, record)| (*id, record.addresses.peer.clone())).collect());
     }
 
     fn status(&self) -> Status {

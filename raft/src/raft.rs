@@ -21,11 +21,12 @@ use crate::elections;
 use crate::leadership::{Leadership, leads};
 use crate::log::LogCloser;
 use crate::machine::StateMachine;
-use crate::membership;
 use crate::membership::bootstrap::Bootstrap;
 use crate::membership::changes::Members;
+use crate::membership::discovery::Discovery;
 use crate::membership::error::ChangeError;
 use crate::membership::roll_call::{self, Absentee};
+use crate::membership::{self, Ending};
 use crate::net::local_member::LocalMember;
 use crate::observer::{self, Observer};
 use crate::propose::{ProposalReply, Proposals, ProposeError};
@@ -58,6 +59,9 @@ pub enum FatalReason {
     /// Another process has this member's identity. Together they could vote twice.
     #[error("{0}")]
     Twin(String),
+    /// The member was removed while it was away, and the autopilot may take the node back.
+    #[error("this node was removed from the cluster while it was away; at its next start it joins as a new node")]
+    RemovedWhileAway,
     /// [`Raft::shutdown`] was called.
     #[error("the replica was shut down")]
     Stopped,
@@ -94,7 +98,7 @@ struct Inner {
     reads: Reads,
     proposals: Proposals,
     members: Arc<Members>,
-    twin: watch::Receiver<Option<String>>,
+    ending: watch::Receiver<Option<Ending>>,
     leadership: watch::Receiver<Option<Leadership>>,
     changes: watch::Receiver<Status>,
     tasks: Tasks,
@@ -138,20 +142,9 @@ impl Raft {
         let start::ReplicaParts { raft, local, links, log, progress, counters, snapshots, pristine, closer, lock } =
             start::build(&settings, machine, connect).await?;
         let tasks = Tasks::default();
-        let bootstrap = Arc::new(Bootstrap::new(local.clone(), settings.founders, pristine));
+        let bootstrap = Arc::new(Bootstrap::new(local.clone(), settings.founders.clone(), pristine));
         let reads =
             Reads::start(raft.clone(), local.clone(), links.clone(), progress.clone(), counters.clone(), &tasks);
-        let server = Server {
-            local: local.clone(),
-            raft: raft.clone(),
-            log,
-            progress: progress.clone(),
-            snapshots: snapshots.clone(),
-            bootstrap: bootstrap.clone(),
-            rounds: reads.local.clone(),
-            counters: counters.clone(),
-            admission: Admission::new(&local.limits),
-        };
         raft.run();
         elections::start(&raft, &local.elections, local.removed.subscribe(), &tasks);
         let observer = Observer {
@@ -168,7 +161,20 @@ impl Raft {
         });
         let members =
             Members::new(raft.clone(), local.clone(), links, progress.clone(), leadership.clone(), tasks.clone());
-        let twin = membership::start(&members, &bootstrap, settings.data_dir, settings.election.1, &tasks);
+        let discovery = Arc::new(Discovery::new(members.clone(), settings.nodes.clone(), settings.autopilot));
+        let ending = membership::start(&members, &bootstrap, &discovery, &settings, &tasks);
+        let server = Server {
+            local: local.clone(),
+            raft: raft.clone(),
+            log,
+            progress: progress.clone(),
+            snapshots: snapshots.clone(),
+            bootstrap: bootstrap.clone(),
+            discovery: discovery.clone(),
+            rounds: reads.local.clone(),
+            counters: counters.clone(),
+            admission: Admission::new(&local.limits),
+        };
         let proposals = Proposals::new(&local.limits);
         let inner = Inner {
             raft,
@@ -181,7 +187,7 @@ impl Raft {
             reads,
             proposals,
             members,
-            twin,
+            ending,
             leadership,
             changes,
             tasks,
@@ -279,6 +285,12 @@ impl Raft {
     /// at a higher cost.
     pub fn standing(&self) -> Standing {
         self.inner.bootstrap.standing()
+    }
+
+    /// Obstacle between this node and its place in the cluster, with the remedy. `None` once a
+    /// leader has confirmed the place, and for a node that has nothing to announce.
+    pub fn obstacle(&self) -> Option<String> {
+        self.inner.server.discovery.obstacle()
     }
 
     /// Voters that do not answer this member, or founders if the cluster is not founded yet. For
@@ -410,14 +422,21 @@ impl Raft {
     /// or another process has its identity; then the process must end too.
     pub async fn stopped(&self) -> FatalReason {
         let log = &self.inner.counters.log;
-        let mut twin = self.inner.twin.clone();
-        let twin = async move { twin.wait_for(Option::is_some).await.ok()?.clone() };
+        let mut ending = self.inner.ending.clone();
+        let ending = async move { ending.wait_for(Option::is_some).await.ok()?.clone() };
         tokio::select! {
             reason = ended(&self.inner.raft) => match log.failure() {
                 Some(failure) => FatalReason::Storage(failure.to_owned()),
                 None => reason,
             },
-            Some(twin) = twin => FatalReason::Twin(twin),
+            Some(ending) = ending => match ending {
+                Ending::RemovedWhileAway => FatalReason::RemovedWhileAway,
+                Ending::Twin(address) => FatalReason::Twin(format!(
+                    "another process answers at {address} as node {id} with the same data directory: one of them is a copy. \
+                     Stop one of the two and remove its directory",
+                    id = self.inner.local.id
+                )),
+            },
             () = log.failed() => FatalReason::Storage(log.failure().unwrap_or("the log failed").to_owned()),
         }
     }

@@ -1,6 +1,6 @@
 //! Settings and limits of a replica, with defaults and their reasons.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -109,8 +109,13 @@ pub struct Settings {
     pub founders: BTreeMap<NodeId, Addresses>,
     /// Whether this member waits until the members of an existing cluster add it.
     pub join: bool,
-    /// Addresses of this member, recorded when it joins. The peer address of a founder is taken
-    /// from `founders` instead.
+    /// Peer addresses of all nodes, this one included, in place of `founders` and `join`. The
+    /// member founds a cluster with them or joins theirs, and tells it when its own address changes.
+    pub nodes: BTreeSet<String>,
+    /// Whether this member, as the leader, promotes and replaces nodes that were started with
+    /// `nodes`. The directory of a removed member is then set aside for a node with another id.
+    pub autopilot: bool,
+    /// Addresses of this member. The peer address of a founder is taken from `founders` instead.
     pub advertise: Addresses,
     /// Interval of a leader's heartbeats. Default 100 ms.
     pub heartbeat: Duration,
@@ -127,8 +132,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Settings with every default. The caller fills in the addresses, and either the founders or
-    /// `join`.
+    /// Settings with every default. The caller fills in the addresses, and the founders, `join`
+    /// or the nodes.
     pub fn new(id: NodeId, cluster: impl Into<String>, data_dir: impl Into<PathBuf>, nonce: u64) -> Settings {
         Settings {
             id,
@@ -137,6 +142,8 @@ impl Settings {
             data_dir: data_dir.into(),
             founders: BTreeMap::new(),
             join: false,
+            nodes: BTreeSet::new(),
+            autopilot: false,
             advertise: Addresses::default(),
             heartbeat: Duration::from_millis(100),
             election: (Duration::from_millis(300), Duration::from_millis(600)),
@@ -152,10 +159,17 @@ impl Settings {
         if self.cluster.is_empty() || self.cluster.len() > Limits::CLUSTER_NAME_BYTES_MAX {
             return Err(format!("the cluster name must have 1 to {} bytes", Limits::CLUSTER_NAME_BYTES_MAX));
         }
-        if self.join != self.founders.is_empty() {
-            return Err("give either the initial members of a new cluster, or join".to_owned());
+        if [!self.founders.is_empty(), self.join, !self.nodes.is_empty()].into_iter().filter(|given| *given).count()
+            != 1
+        {
+            return Err(
+                "give either the initial members of a new cluster, or join, or the list of all nodes".to_owned()
+            );
         }
-        if !self.join && !self.founders.contains_key(&self.id) {
+        if !self.nodes.is_empty() && !self.nodes.contains(&self.advertise.peer) {
+            return Err(format!("the list of nodes lacks this one, {}", self.advertise.peer));
+        }
+        if !self.founders.is_empty() && !self.founders.contains_key(&self.id) {
             return Err(format!("node {} is not among its initial members", self.id));
         }
         if self.heartbeat < Duration::from_millis(5) || shortest < self.heartbeat * 2 || longest < self.heartbeat * 4 {

@@ -19,12 +19,13 @@ use crate::elections::{Elections, Timers};
 use crate::log::{LogCloser, LogReader};
 use crate::machine::StateMachine;
 use crate::membership::removal;
+use crate::net::address_book::AddressBook;
 use crate::net::decoder::Decoder;
 use crate::net::link::LinkPool;
 use crate::net::local_member::{LocalMember, PeerFormats};
 use crate::net::pacing::Pacing;
 use crate::net::peer::Peers;
-use crate::settings::Settings;
+use crate::settings::{NodeId, Settings};
 use crate::snapshot::Snapshots;
 use crate::stream::Connect;
 
@@ -90,6 +91,12 @@ pub(crate) struct ReplicaParts {
     pub(crate) lock: File,
 }
 
+/// Whether the member has grown from a seed, and has never stood for election.
+fn is_restored(progress: &Progress, log: &LogReader, id: NodeId) -> bool {
+    let is_alone = progress.membership().borrow().members.keys().eq([&id]);
+    is_alone && log.vote().is_none_or(|vote| vote.leader_id.term == 0)
+}
+
 /// Restores the state from disk: the snapshot, then the entries known to be committed.
 pub(crate) async fn build(
     settings: &Settings,
@@ -116,6 +123,7 @@ pub(crate) async fn build(
         peer_formats: PeerFormats::default(),
         limits: settings.limits.clone(),
         connect,
+        addresses: AddressBook::default(),
         pacing: Pacing::default(),
         decoder: Decoder::new(counters.clone()),
         disk_pressure: Arc::new(DiskPressure::new(settings.id, directory.space)),
@@ -142,6 +150,7 @@ pub(crate) async fn build(
         directory.closer.close().await;
         return Err(StartError::Twin { id: settings.id, address, dir: settings.data_dir.clone() });
     }
+    local.elections.hold(!settings.nodes.is_empty() && is_restored(&progress, &log, settings.id));
     Ok(ReplicaParts {
         raft,
         local,

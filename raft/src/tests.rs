@@ -2,6 +2,8 @@
 //! memory.
 
 #[cfg(feature = "simulation")]
+mod discovery;
+#[cfg(feature = "simulation")]
 mod elections;
 #[cfg(feature = "simulation")]
 mod links;

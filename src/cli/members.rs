@@ -6,6 +6,7 @@ use std::time::Duration;
 use axum::http::{Method, StatusCode};
 use bytes::Bytes;
 use clap::{Args, Subcommand};
+use switchboard_runtime::net::is_name_of;
 use switchboard_wire::http::{
     AddMemberBody, Cluster, LeaderAnswer, Member, MemberAnswer, MemberRole, TransferLeaderBody,
 };
@@ -33,7 +34,8 @@ const CAUGHT_UP: u64 = 1000;
 const EXAMPLES: &str = r#"Examples:
   switchboard members
   switchboard members add 4 10.0.0.4:7200 --voter
-  switchboard members remove 3"#;
+  switchboard members remove 3
+  switchboard members remove node-3"#;
 
 /// Arguments of `members`.
 #[derive(Debug, Clone, Args)]
@@ -76,27 +78,27 @@ pub enum MembersVerb {
     },
     /// Make a learner a voter
     Promote {
-        /// Id of the node
+        /// Id, host name or peer address of the node
         #[arg(add = Name::Node)]
-        id: u64,
+        id: String,
         /// API and output format.
         #[command(flatten)]
         api: ApiOptions,
     },
     /// Remove a node permanently. Its id and its data directory can never return
     Remove {
-        /// Id of the node
+        /// Id, host name or peer address of the node
         #[arg(add = Name::Node)]
-        id: u64,
+        id: String,
         /// API and output format.
         #[command(flatten)]
         api: ApiOptions,
     },
     /// Make another voter the leader
     TransferLeader {
-        /// Id of the voter
+        /// Id, host name or peer address of the voter
         #[arg(add = Name::Node)]
-        id: u64,
+        id: String,
         /// API and output format.
         #[command(flatten)]
         api: ApiOptions,
@@ -113,10 +115,12 @@ pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
             add(AddMemberBody { id: *id, peer: peer.clone(), role }, !no_wait, api).await
         }
         MembersVerb::Promote { id, api } => {
+            let id = id_of(id, api).await?;
             let answer = change(api, Method::POST, &format!("/v1/cluster/members/{id}/promote"), Bytes::new()).await?;
             tell(api, "members promote", &answer, |_: MemberAnswer| format!("node {id} is a voter"))
         }
         MembersVerb::Remove { id, api } => {
+            let id = id_of(id, api).await?;
             let answer = change(api, Method::DELETE, &format!("/v1/cluster/members/{id}"), Bytes::new()).await?;
             tell(api, "members remove", &answer, |_: MemberAnswer| {
                 format!(
@@ -125,10 +129,33 @@ pub(super) async fn run(args: &MembersArgs) -> Result<(), CommandError> {
             })
         }
         MembersVerb::TransferLeader { id, api } => {
-            let body = serde_json::to_vec(&TransferLeaderBody { to: *id }).expect("a body of ours has a JSON form");
+            let id = id_of(id, api).await?;
+            let body = serde_json::to_vec(&TransferLeaderBody { to: id }).expect("a body of ours has a JSON form");
             let answer = change(api, Method::POST, "/v1/cluster/transfer-leader", body.into()).await?;
             tell(api, "members transfer-leader", &answer, |LeaderAnswer { leader, .. }| format!("node {leader} leads"))
         }
+    }
+}
+
+/// Id of the member with this id, host name or peer address.
+async fn id_of(name: &str, api: &ApiOptions) -> Result<u64, CommandError> {
+    let name = name.trim();
+    if let Ok(id) = name.parse() {
+        return Ok(id);
+    }
+    let cluster: Cluster = print::body("members", &ApiClient::new(api)?.get("/v1/cluster").await?)?;
+    let listed = |members: &[&Member]| {
+        members.iter().map(|member| format!("{} at {}", member.id, member.peer)).collect::<Vec<_>>().join(", ")
+    };
+    let all: Vec<&Member> = cluster.members.iter().collect();
+    let named: Vec<&Member> = all.iter().copied().filter(|member| is_name_of(name, &member.peer)).collect();
+    match named[..] {
+        [member] => Ok(member.id),
+        [] => Err(CommandError::new(
+            Exit::NotFound,
+            format!("no member has the name {name:?}; there are {}", listed(&all)),
+        )),
+        _ => Err(CommandError::new(Exit::Usage, format!("{name:?} is the name of {}; give an id", listed(&named)))),
     }
 }
 

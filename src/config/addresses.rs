@@ -37,6 +37,10 @@ impl Protocol {
 pub(super) fn of_directory(args: &mut DirectoryArgs) -> Result<(), ConfigError> {
     clean("listen-api", &mut args.listen_api, Protocol::Http)?;
     clean("listen-peer", &mut args.listen_peer, Protocol::Peer)?;
+    args.nodes.retain(|address| !address.trim().is_empty());
+    for address in &mut args.nodes {
+        *address = peer(address).map_err(|why| refused("nodes", address, &why))?.to_ascii_lowercase();
+    }
     of_advertised(&mut args.advertise_peer, &mut args.advertise_api)
 }
 

@@ -35,9 +35,10 @@ const WEBHOOK_DEAD_AFTER_RANGE: RangeInclusive<Duration> = Duration::from_secs(1
 /// Run a directory node: a member of the Raft group that holds the map of connections
 #[derive(Debug, Clone, Args)]
 pub struct DirectoryArgs {
-    /// Number of this node in its group, from 1. Never reuse a number with another data directory
+    /// Number of this node in its group, from 1. Never reuse a number with another data directory.
+    /// With --nodes, the default is the number in the data directory, or a new one
     #[arg(long, value_name = "N", env = "SWITCHBOARD_ID")]
-    pub id: u64,
+    pub id: Option<u64>,
 
     /// Directory for the log and its snapshots
     #[arg(long, value_name = "DIR", env = "SWITCHBOARD_DATA_DIR")]
@@ -50,6 +51,16 @@ pub struct DirectoryArgs {
     /// Address for other processes of the cluster
     #[arg(long, value_name = "HOST:PORT", env = "SWITCHBOARD_LISTEN_PEER")]
     pub listen_peer: String,
+
+    /// Peer addresses of all directory nodes, the same list on each of them. The node finds its own
+    /// by its host name, and founds a cluster with the others or joins theirs
+    #[arg(long, value_name = "HOST:PORT,…", env = "SWITCHBOARD_NODES", value_delimiter = ',')]
+    pub nodes: Vec<String>,
+
+    /// As the leader, promote nodes with --nodes that have caught up, and replace the former member
+    /// of an address that returns with an empty data directory
+    #[arg(long, env = "SWITCHBOARD_AUTOPILOT")]
+    pub autopilot: bool,
 
     /// Peer addresses of all founding members, the same list on each of them: 1=A,2=A,3=A
     #[arg(
@@ -175,12 +186,13 @@ fn check_timers(heartbeat: Duration, (shortest, longest): (Duration, Duration)) 
 
 impl DirectoryArgs {
     /// Founding members by number; empty if this node joins a group.
-    fn founders(&self) -> Result<BTreeMap<u64, String>, ConfigError> {
+    fn founders(&self, own: u64) -> Result<BTreeMap<u64, String>, ConfigError> {
         let refuse = |why: String| Err(ConfigError(why));
-        if self.join != self.peers.is_empty() {
+        if [!self.nodes.is_empty(), !self.peers.is_empty(), self.join].into_iter().filter(|given| *given).count() != 1 {
             return refuse(String::from(
                 "give either --peers, the founding members with this one among them, such as \
-                 1=10.0.0.1:7200,2=10.0.0.2:7200,3=10.0.0.3:7200, or --join, to be added to a group",
+                 1=10.0.0.1:7200,2=10.0.0.2:7200,3=10.0.0.3:7200, or --join, to be added to a group, or --nodes, the \
+                 addresses of all nodes without numbers",
             ));
         }
         let peers: BTreeMap<u64, String> = self.peers.iter().cloned().collect();
@@ -188,15 +200,13 @@ impl DirectoryArgs {
             let ids: Vec<String> = self.peers.iter().map(|(id, _)| id.to_string()).collect();
             return refuse(format!("--peers names a node twice: {}; each has a number of its own", ids.join(", ")));
         }
-        if let Some((id, _)) =
-            peers.iter().find(|(id, peer)| **id != self.id && self.advertise_peer.as_ref() == Some(peer))
+        if let Some((id, _)) = peers.iter().find(|(id, peer)| **id != own && self.advertise_peer.as_ref() == Some(peer))
         {
             return refuse(format!("--advertise-peer is the address of node {id} in --peers; each node has its own"));
         }
-        if !self.join && !peers.contains_key(&self.id) {
+        if !peers.is_empty() && !peers.contains_key(&own) {
             return refuse(format!(
-                "--peers does not name this node ({}); it is the same list on every founding member",
-                self.id
+                "--peers does not name this node ({own}); it is the same list on every founding member"
             ));
         }
         Ok(peers)
@@ -209,12 +219,9 @@ impl DirectoryArgs {
     pub async fn settings(mut self) -> Result<Settings, ConfigError> {
         super::addresses::of_directory(&mut self)?;
         let refuse = |why: String| Err(ConfigError(why));
-        if self.id == 0 {
-            return refuse(String::from(
-                "--id is a whole number from 1, not 0; each node has its own, such as 1, 2 and 3",
-            ));
-        }
-        let peers = self.founders()?;
+        let id = super::node_list::id(&self)?;
+        let peers = self.founders(id)?;
+        super::node_list::choose_addresses(&mut self, &super::node_list::host_name())?;
         if self.snapshot_every < 100 {
             return refuse(format!(
                 "--snapshot-every is at least 100, not {}: more often, the node would do little else",
@@ -231,7 +238,7 @@ impl DirectoryArgs {
             ));
         }
         within("proposals-max", self.proposals_max, 64..=1_000_000, number)?;
-        let security = self.security.load(PeerName::node(self.id), self.insecure)?;
+        let security = self.security.load(PeerName::node(id), self.insecure)?;
         let mut api = security.protect(self.service_limits.limits(self.cors.cors_origins)?);
         api.goim = self.goim.nodes()?;
         within("audit-keep", self.audit_keep, AUDIT_KEEP_RANGE, time_text)?;
@@ -240,13 +247,13 @@ impl DirectoryArgs {
         let listeners = [("listen-api", &*self.listen_api), ("listen-peer", &*self.listen_peer)];
         check_loopback(self.insecure || security.authenticates(), &listeners).await?;
         // `--peers` contains the announced address of a founding member.
-        let has_peer = self.advertise_peer.is_some() || peers.contains_key(&self.id);
+        let has_peer = self.advertise_peer.is_some() || peers.contains_key(&id);
         check_advertised([
             ("peer", has_peer, &self.listen_peer),
             ("api", self.advertise_api.is_some(), &self.listen_api),
         ])?;
         Ok(Settings {
-            id: self.id,
+            id,
             cluster: self.cluster,
             data_dir: self.data_dir,
             listen_api: self.listen_api,
@@ -255,6 +262,8 @@ impl DirectoryArgs {
             advertise_api: self.advertise_api,
             peers,
             join: self.join,
+            nodes: self.nodes,
+            autopilot: self.autopilot,
             heartbeat: self.heartbeat,
             election: self.election,
             log_engine: self.log_engine,

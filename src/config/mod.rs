@@ -20,6 +20,7 @@ mod goim;
 mod goim_nodes;
 mod limits;
 mod names;
+mod node_list;
 mod origins;
 mod pings;
 mod policy;

@@ -68,7 +68,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub use app_upkeep::ConfiguredApps;
-pub use raft::LogEngine;
+pub use raft::{LogEngine, stored_id};
 pub use readiness::Readiness;
 pub use settings::{Settings, StartError};
 pub use switchboard_api::{ApiLimits, Origin};

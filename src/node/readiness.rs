@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use switchboard_peer::Cause;
 use switchboard_push::view::View;
-use switchboard_raft::{Absentee, MemberRole, Raft, Standing, Status};
+use switchboard_raft::{Absentee, MemberRole, Raft, Role, Standing, Status};
 use switchboard_runtime::chance;
 
 use crate::log::view::NodeView;
@@ -43,7 +43,14 @@ impl Readiness {
         if let Some(why) = members::shut_out(&self.raft) {
             return Err(why);
         }
-        if self.is_confirmed() {
+        let is_confirmed = self.is_confirmed();
+        // A rolling restart must not go on while this node's vote is still missing.
+        if let Some(obstacle) =
+            self.raft.obstacle().filter(|_| !is_confirmed || self.raft.status().role == Role::Learner)
+        {
+            return Err(obstacle);
+        }
+        if is_confirmed {
             return Ok(());
         }
         let status = self.raft.status();

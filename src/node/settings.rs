@@ -43,6 +43,10 @@ pub struct Settings {
     pub peers: BTreeMap<u64, String>,
     /// Whether to start empty and wait to be added to a cluster.
     pub join: bool,
+    /// Peer addresses of all nodes, in place of `peers` and `join`. `advertise_peer` is among them.
+    pub nodes: Vec<String>,
+    /// Whether this node, as the leader, promotes and replaces nodes that have such a list.
+    pub autopilot: bool,
     /// Interval of the leader's heartbeats.
     pub heartbeat: Duration,
     /// Shortest and longest silence of the leader after which a member starts an election.
@@ -91,7 +95,7 @@ pub enum StartError {
 }
 
 /// Settings of the log have the defaults of `raft/`. Every node needs an id, a data directory,
-/// listeners, and either peers or `join`; these are empty.
+/// listeners, and peers, `join` or nodes; these are empty.
 impl Default for Settings {
     fn default() -> Self {
         let log = raft::Settings::new(0, DEFAULT_CLUSTER, PathBuf::new(), 0);
@@ -105,6 +109,8 @@ impl Default for Settings {
             advertise_api: None,
             peers: BTreeMap::new(),
             join: log.join,
+            nodes: Vec::new(),
+            autopilot: log.autopilot,
             heartbeat: log.heartbeat,
             election: log.election,
             snapshot_every: log.limits.snapshot_every_entries,
@@ -158,6 +164,8 @@ impl Settings {
         raft::Settings {
             founders,
             join: self.join,
+            nodes: self.nodes.iter().cloned().collect(),
+            autopilot: self.autopilot,
             advertise,
             heartbeat: self.heartbeat,
             election: self.election,

@@ -23,7 +23,7 @@ use crate::shutdown::Shutdown;
 pub async fn run(args: DirectoryArgs) -> Result<(), CommandError> {
     let mut settings = args.settings().await?;
     settings.fit(net::open_as_many_as_allowed());
-    let (id, founds_alone) = (settings.id.to_string(), settings.peers.len() == 1);
+    let (id, founds_alone) = (settings.id.to_string(), settings.peers.len() + settings.nodes.len() == 1);
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);
     let upkeep = Credentials {

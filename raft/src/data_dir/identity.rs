@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::settings::{LogEngine, NodeId, Settings};
 
-const NAME: &str = "identity";
+pub(super) const NAME: &str = "identity";
 const MAGIC: &[u8; 4] = b"SWBI";
 const FORMAT: u8 = 2;
 /// Largest identity file, far above any real one.

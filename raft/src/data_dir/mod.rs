@@ -17,7 +17,7 @@ use crate::counters::LogCounters;
 use crate::disk::space::Headroom;
 use crate::disk::sync_dir;
 use crate::log::{self, LogCloser, LogOptions, LogStore, Owner};
-use crate::settings::{LogEngine, Settings};
+use crate::settings::{LogEngine, NodeId, Settings};
 use crate::snapshot::{self, Snapshots};
 use error::StartError;
 use identity::Identity;
@@ -46,6 +46,9 @@ pub(crate) fn open(settings: &Settings, counters: Arc<LogCounters>) -> Result<Op
         (log::dir_in(&settings.data_dir, settings.engine), snapshot::dir_in(&settings.data_dir));
     make_dirs(&[&settings.data_dir])?;
     let lock = lock(&settings.data_dir)?;
+    if settings.autopilot && removal_mark::exists(&settings.data_dir) {
+        removal_mark::set_aside(settings)?;
+    }
     let known = Identity::load(&settings.data_dir)?;
     let create = known.is_none();
     let identity = match known {
@@ -92,6 +95,14 @@ pub(crate) fn open(settings: &Settings, counters: Arc<LogCounters>) -> Result<Op
         return Err(e);
     }
     Ok(OpenDirectory { lock, identity, pristine, store: opened.store, closer: opened.closer, snapshots, space })
+}
+
+/// Id of the node that a data directory belongs to. `None` if a new node may begin there: the
+/// directory is new or, with `autopilot`, its node was removed. A start reports an identity that
+/// can't be read. Blocks.
+pub fn stored_id(data_dir: &Path, autopilot: bool) -> Option<NodeId> {
+    let identity = Identity::load(data_dir).ok()??;
+    Some(identity.id).filter(|_| !(autopilot && removal_mark::exists(data_dir)))
 }
 
 fn make_dirs(dirs: &[&PathBuf]) -> Result<(), StartError> {

@@ -109,8 +109,14 @@ impl Seed {
                 self.file.head.cluster, settings.cluster
             ));
         }
+        if !settings.nodes.is_empty() {
+            // Discovery holds the new cluster back until all other nodes are empty.
+            return Ok(());
+        }
         let Some(lowest) = settings.founders.keys().next() else {
-            return refuse("start this node with --peers, not with --join: it begins the new cluster".to_owned());
+            return refuse(
+                "start this node with --peers or --nodes, not with --join: it begins the new cluster".to_owned(),
+            );
         };
         if *lowest != settings.id {
             return refuse(format!(
@@ -138,7 +144,7 @@ impl Seed {
 
     /// Head of the first snapshot, with this node as the only voter.
     fn head(&self, identity: &Identity, settings: &Settings) -> Head {
-        let peer = settings.founders.get(&settings.id).map(|founder| founder.peer.clone()).unwrap_or_default();
+        let peer = settings.founders.get(&settings.id).unwrap_or(&settings.advertise).peer.clone();
         let record =
             MemberRecord { addresses: Addresses { peer, api: settings.advertise.api.clone() }, nonce: identity.nonce };
         let last = Some(first(identity.id, self.file.index()));

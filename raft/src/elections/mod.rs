@@ -61,6 +61,8 @@ pub(crate) struct Elections {
     log: LogReader,
     pub(crate) round_trips: RoundTrips,
     may_stand: AtomicBool,
+    /// Whether this member waits with the first election of a restored cluster.
+    held: AtomicBool,
     /// Whether this member, as a leader without a majority, pauses its heartbeats so that the
     /// others can elect another leader.
     heartbeats_paused: AtomicBool,
@@ -89,6 +91,7 @@ impl Elections {
             log,
             round_trips: RoundTrips::default(),
             may_stand: AtomicBool::new(true),
+            held: AtomicBool::new(false),
             heartbeats_paused: AtomicBool::new(false),
             pre_votes: Mutex::default(),
         }
@@ -97,6 +100,15 @@ impl Elections {
     /// Sets whether this member may ask for votes.
     pub(crate) fn allow_candidacy(&self, allowed: bool) {
         self.may_stand.store(allowed, Relaxed);
+    }
+
+    /// Holds back the first election of a restored cluster, or releases it.
+    pub(crate) fn hold(&self, held: bool) {
+        self.held.store(held, Relaxed);
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.held.load(Relaxed)
     }
 
     /// Whether this member sends no heartbeats for now, although it leads.
@@ -212,7 +224,7 @@ async fn stand_for_election(raft: &OpenRaft, elections: &Elections, removed: &wa
             }
             sleep(elections.timers.heartbeat).await;
         }
-        let may = elections.may_stand.load(Relaxed) && !*removed.borrow();
+        let may = elections.may_stand.load(Relaxed) && !elections.is_held() && !*removed.borrow();
         let (votes, alone) = voters(raft, elections.id);
         if !may || !votes {
             sleep(elections.timers.heartbeat).await;

@@ -8,7 +8,7 @@ use switchboard_test_support::golden as fixture;
 use switchboard_test_support::fuzz;
 
 /// Kinds of frames, in the order of `raft_frames`.
-const FRAMES: [&str; 12] = [
+const FRAMES: [&str; 14] = [
     "hello-2",
     "greeting-2",
     "append-1",
@@ -21,6 +21,8 @@ const FRAMES: [&str; 12] = [
     "founding-1",
     "founding-answer-1",
     "join-answer-1",
+    "announcement-1",
+    "discovery-answer-1",
 ];
 
 fn golden(name: &str) -> Vec<u8> {
@@ -28,7 +30,7 @@ fn golden(name: &str) -> Vec<u8> {
 }
 
 /// Kinds whose fixtures lack the number that precedes each message.
-const NUMBERED: [u8; 6] = [4, 5, 6, 9, 10, 11];
+const NUMBERED: [u8; 8] = [4, 5, 6, 9, 10, 11, 12, 13];
 
 /// Seeds from fixtures. Each fixture is a row of messages, taken as one frame from the first
 /// message and from a few later places on. A message must fill its frame, so every start of a

@@ -217,7 +217,7 @@ impl Bootstrap {
         }
         self.set_standing(Standing::Founding);
         if let Some(records) = self.founder_records(answers) {
-            self.initialize(raft, records).await;
+            initialize(raft, self.local.id, records).await;
         }
     }
 
@@ -259,13 +259,14 @@ impl Bootstrap {
         };
         self.founders.iter().map(record).collect()
     }
+}
 
-    async fn initialize(&self, raft: &OpenRaft, records: BTreeMap<NodeId, MemberRecord>) {
-        match raft.initialize(records).await {
-            Ok(()) => info!(id = self.local.id, "founded the cluster"),
-            // The replica has stored something in the meantime, so it is initialized already.
-            Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
-            Err(e) => error!(error = %e, "the cluster can't be founded"),
-        }
+/// Writes the first entry of a cluster, on its founder `id`.
+pub(super) async fn initialize(raft: &OpenRaft, id: NodeId, records: BTreeMap<NodeId, MemberRecord>) {
+    match raft.initialize(records).await {
+        Ok(()) => info!(id, "founded the cluster"),
+        // The replica has stored something in the meantime, so it is initialized already.
+        Err(RaftError::APIError(InitializeError::NotAllowed(_))) => {}
+        Err(e) => error!(error = %e, "the cluster can't be founded"),
     }
 }

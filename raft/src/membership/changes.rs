@@ -165,6 +165,38 @@ impl Members {
         self.change(&basis, Change::AddVoterIds(BTreeSet::from([id])), true).await
     }
 
+    /// Promotes learners in one change, if the voters are still `before`.
+    pub(super) async fn promote_together(
+        &self,
+        ids: BTreeSet<NodeId>,
+        before: &BTreeSet<NodeId>,
+    ) -> Result<u64, ChangeError> {
+        let _guard = self.lock()?;
+        let basis = self.stable_basis().await?;
+        if basis.voters() != *before {
+            return Err(ChangeError::Busy);
+        }
+        for id in &ids {
+            self.await_fitness(*id, self.member(&basis, *id)?).await?;
+        }
+        self.check_majority(&(before | &ids)).await?;
+        info!(?ids, "promoting learners to voters");
+        self.change(&basis, Change::AddVoterIds(ids), true).await
+    }
+
+    /// Records new addresses of a member. Every hello names the member's id and nonce, so a wrong
+    /// address can't make another node count for it.
+    pub(super) async fn set_record(&self, id: NodeId, record: MemberRecord) -> Result<u64, ChangeError> {
+        let _guard = self.lock()?;
+        let basis = self.stable_basis().await?;
+        let before = self.member(&basis, id)?;
+        if *before == record {
+            return Ok(basis.index());
+        }
+        info!(id, from = %before.addresses, to = %record.addresses, "recording the new addresses of a member");
+        self.change(&basis, Change::SetNodes(BTreeMap::from([(id, record)])), true).await
+    }
+
     /// See [`Raft::remove`](crate::Raft::remove).
     pub(crate) async fn remove(&self, id: NodeId) -> Result<u64, ChangeError> {
         let _guard = self.lock()?;
@@ -292,6 +324,16 @@ impl Members {
         sets.all(|voters| voters.contains(&id) == votes).then_some(SettledMember { record, votes, index })
     }
 
+    /// Whether this member leads, and no change in progress concerns the member with this id.
+    pub(super) fn is_settled(&self, id: NodeId) -> bool {
+        self.settled(id).is_some()
+    }
+
+    /// Latest membership in the log.
+    pub(super) fn membership(&self) -> Arc<StoredMembership> {
+        self.raft.server_metrics().borrow_watched().membership_config.clone()
+    }
+
     /// Checks a request to add a node that is a member already.
     async fn confirm_member(&self, id: NodeId, peer: &str, record: &MemberRecord) -> Result<(), ChangeError> {
         if record.addresses.peer != peer {
@@ -323,7 +365,7 @@ impl Members {
     }
 
     /// Asks the node at an address for its identity.
-    async fn identify(&self, id: NodeId, peer: &str) -> Result<JoinAnswer, ChangeError> {
+    pub(super) async fn identify(&self, id: NodeId, peer: &str) -> Result<JoinAnswer, ChangeError> {
         let (to, within) = (Destination::node(id, peer), self.local.limits.answer_within);
         let answer = self.links.call(&self.local, &to, JoinMessage, within).await;
         answer.map_err(|e| unanswered(id, peer, e))
@@ -394,20 +436,35 @@ impl Members {
     }
 
     /// Whether the member is known to have heard this leader after `since`.
-    fn follows(&self, id: NodeId, since: Instant) -> bool {
+    pub(super) fn follows(&self, id: NodeId, since: Instant) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&id).copied().flatten());
         id == self.local.id || heard.is_some_and(|heard| openraft::Instant::elapsed(&*heard) <= since.elapsed())
     }
 
+    /// Silence after which a member counts as absent.
+    pub(super) fn silence_max(&self) -> Duration {
+        self.local.silence_of(SILENT_HEARTBEATS_MAX)
+    }
+
+    /// Index of the last entry that the member has acknowledged to this leader.
+    pub(super) fn matched(&self, id: NodeId) -> Option<u64> {
+        let metrics = self.raft.metrics();
+        metrics.borrow_watched().replication.as_ref().and_then(|matched| matched.get(&id).cloned().flatten().index())
+    }
+
     /// Number of entries that the member lacks, as far as this leader knows.
     fn lag(&self, id: NodeId) -> u64 {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let matched = metrics.replication.as_ref().and_then(|matched| matched.get(&id).cloned().flatten().index());
-        let last = metrics.last_log_index.unwrap_or(0);
-        last.saturating_sub(matched.unwrap_or(0))
+        let last = self.raft.metrics().borrow_watched().last_log_index.unwrap_or(0);
+        last.saturating_sub(self.matched(id).unwrap_or(0))
+    }
+
+    /// Whether the member follows, has nearly all entries, and has space for more.
+    pub(super) fn keeps_up(&self, id: NodeId) -> bool {
+        let follows = Instant::now().checked_sub(self.silence_max()).is_some_and(|lately| self.follows(id, lately));
+        let has_caught_up = self.matched(id).is_some() && self.lag(id) <= self.local.limits.promote_lag_max;
+        follows && has_caught_up && self.local.disk_pressure.shortage_of(id).is_none()
     }
 
     /// Waits until a member is fit to vote or to lead. A member with another data directory never
@@ -443,7 +500,7 @@ impl Members {
     /// call.
     async fn check_majority(&self, voters: &BTreeSet<NodeId>) -> Result<(), ChangeError> {
         let began = Instant::now();
-        let deadline = Deadline::since(began, self.local.silence_of(SILENT_HEARTBEATS_MAX));
+        let deadline = Deadline::since(began, self.silence_max());
         let needed = voters.len() / 2 + 1;
         loop {
             let answering = voters.iter().filter(|id| self.follows(**id, began)).count();
@@ -460,7 +517,7 @@ impl Members {
     /// Best voter to take over: one that follows, preferably with disk space, and then the one that
     /// lacks the fewest entries.
     fn best_successor(&self, basis: &ChangeBasis) -> Option<NodeId> {
-        let lately = Instant::now().checked_sub(self.local.silence_of(SILENT_HEARTBEATS_MAX))?;
+        let lately = Instant::now().checked_sub(self.silence_max())?;
         let others = basis.voters().into_iter().filter(|id| *id != self.local.id && self.follows(*id, lately));
         others.min_by_key(|id| (self.local.disk_pressure.shortage_of(*id).is_some(), self.lag(*id)))
     }

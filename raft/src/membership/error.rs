@@ -47,9 +47,7 @@ pub enum ChangeError {
     #[error("the id {0} was used before, with another data directory; ids are never used again: choose a new one")]
     IdUsed(NodeId),
     /// The id belongs to a member with another address. Not applied.
-    #[error(
-        "node {id} is a member already, at {address}; to move it, remove it and add it with an empty directory and a new id"
-    )]
+    #[error("node {id} is a member already, at {address}; to move it, start it at its new address with --nodes")]
     Elsewhere {
         /// Id of the member.
         id: NodeId,

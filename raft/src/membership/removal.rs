@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tracing::{error, warn};
+use tracing::warn;
 
 use super::bootstrap::Bootstrap;
 use crate::apply::Progress;
@@ -34,20 +34,19 @@ pub(crate) async fn notice_removal(local: &LocalMember, progress: &Progress, boo
     bootstrap.set_standing(Standing::Removed);
 }
 
-/// Record of this member, if the group knows it at other addresses than its settings say.
-fn record_with_other_addresses(progress: &Progress, local: &LocalMember) -> Option<MemberRecord> {
+/// Record of this member, if the group knows it at another peer address than its settings say.
+fn record_elsewhere(progress: &Progress, local: &LocalMember) -> Option<MemberRecord> {
     let membership = progress.membership();
     let membership = membership.borrow();
     let record = membership.members.get(&local.id)?;
-    (record.nonce == local.nonce && record.addresses != local.advertise).then(|| record.clone())
+    (record.nonce == local.nonce && record.addresses.peer != local.advertise.peer).then(|| record.clone())
 }
 
 /// Address at which another process answers with this member's identity. Such a process can be
 /// found only if the group knows the member at another peer address than its own: of two processes
 /// at one address only one can be asked.
 pub(crate) async fn find_twin(progress: &Progress, local: &Arc<LocalMember>, links: &LinkPool) -> Option<String> {
-    let record =
-        record_with_other_addresses(progress, local).filter(|record| record.addresses.peer != local.advertise.peer)?;
+    let record = record_elsewhere(progress, local)?;
     let to = Destination::node(local.id, &record.addresses.peer);
     match links.call(local, &to, JoinMessage, local.limits.connect_within).await {
         Ok(JoinAnswer::Stored { nonce, process, .. }) if nonce == local.nonce && process != local.process => {
@@ -57,33 +56,28 @@ pub(crate) async fn find_twin(progress: &Progress, local: &Arc<LocalMember>, lin
     }
 }
 
-/// Warns if the group knows this member at other addresses than its own. Returns when another
-/// process answers there.
-pub(crate) async fn notice_twin(progress: &Progress, local: &Arc<LocalMember>, links: &LinkPool) -> String {
-    let mut warned = false;
+/// Warns if the group knows this member at another peer address, unless the member `can_move`.
+/// Returns that address when another process answers there.
+pub(crate) async fn notice_twin(
+    progress: &Progress,
+    local: &Arc<LocalMember>,
+    links: &LinkPool,
+    can_move: bool,
+) -> String {
+    let mut warns = !can_move;
     loop {
-        if let Some(record) = record_with_other_addresses(progress, local) {
-            if !warned {
-                warned = true;
+        if let Some(record) = record_elsewhere(progress, local) {
+            if std::mem::take(&mut warns) {
                 warn!(
                     id = local.id,
                     known = %record.addresses,
                     given = %local.advertise,
-                    "the group knows this node at other addresses than it was started with; they were fixed when it became a \
-                     member, and others connect to those. Start it with the known ones, or remove it and add it with an \
-                     empty directory and a new id"
+                    "the group knows this node at other addresses than it was started with, and others connect to those. \
+                     Start it with the known ones, or with --nodes if it has moved"
                 );
             }
             if let Some(address) = find_twin(progress, local, links).await {
-                error!(
-                    id = local.id,
-                    address, "another process answers as this node; one of the data directories is a copy"
-                );
-                return format!(
-                    "another process answers at {address} as node {id} with the same data directory: one of them is a copy. \
-                     Stop one of the two and remove its directory",
-                    id = local.id
-                );
+                return address;
             }
         }
         tokio::time::sleep(CHECK_INTERVAL).await;

@@ -28,6 +28,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
+use super::discovery::{Announcement, DiscoveryAnswer};
 use crate::disk::space::Space;
 use crate::entry::{SnapshotMeta, TypeConfig, Vote};
 use crate::layout;
@@ -86,6 +87,11 @@ impl Call for JoinMessage {
     type Answer = JoinAnswer;
 }
 
+impl Call for Announcement {
+    const PURPOSE: Purpose = Purpose::Discovery;
+    type Answer = DiscoveryAnswer;
+}
+
 /// Request of a [`Call`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Request<C> {
@@ -120,6 +126,8 @@ pub(crate) enum Purpose {
     /// Questions about the identity of a node, as before it is added. They need no known nonces
     /// either.
     Join,
+    /// Announcements of a node to any node at an address. Releases without them refuse the hello.
+    Discovery,
 }
 
 /// First message of the connector: both ends, and the purpose.

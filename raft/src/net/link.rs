@@ -11,6 +11,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::time::Instant;
 
 use super::decoder::Decoder;
+use super::discovery::ANY_NODE;
 use super::frame::{self, Answer, Call, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal, Request};
 use super::local_member::LocalMember;
 use crate::entry::MemberRecord;
@@ -21,8 +22,8 @@ use crate::settings::NodeId;
 pub(crate) struct Destination {
     pub(crate) id: NodeId,
     pub(crate) address: String,
-    /// Nonce of the data directory; 0 if it is not known, which is enough for `Founding` and `Join`
-    /// only.
+    /// Nonce of the data directory; 0 if it is not known, which is enough for `Founding`, `Join`
+    /// and `Discovery` only.
     nonce: u64,
 }
 
@@ -34,6 +35,12 @@ impl Destination {
     /// A node that need not be a member.
     pub(crate) fn node(id: NodeId, address: &str) -> Destination {
         Destination { id, address: address.to_owned(), nonce: 0 }
+    }
+
+    /// The same destination, at the current address of a member.
+    fn current(&self, local: &LocalMember) -> Destination {
+        let address = local.addresses.of(self.id).filter(|_| self.nonce != 0);
+        Destination { address: address.unwrap_or_else(|| self.address.clone()), ..*self }
     }
 }
 
@@ -78,6 +85,7 @@ impl Link {
         purpose: Purpose,
         within: Duration,
     ) -> Result<Link, LinkError> {
+        let to = &to.current(local);
         let (pace, connect_within) = (local.pacing.of(to.id, &to.address), local.limits.connect_within);
         Deadline::after(connect_within)
             .limit(pace.turn())
@@ -88,6 +96,8 @@ impl Link {
             // A member without disk space welcomes every snapshot, and then refuses it.
             Ok(_) if purpose == Purpose::Snapshot => {}
             Ok(_) => pace.welcomed(),
+            // Discovery reports its own obstacles.
+            Err(_) if to.id == ANY_NODE => {}
             Err(e) => pace.failed(e),
         }
         opened
@@ -135,7 +145,9 @@ impl Link {
         };
         wire.send(hello.encode()).await?;
         let greeting = wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
-        local.elections.round_trips.measured(to.id, connected.elapsed());
+        if to.id != ANY_NODE {
+            local.elections.round_trips.measured(to.id, connected.elapsed());
+        }
         let greeting = local.decoder.decode(Ok(greeting))?;
         if let Greeting::Welcome { version } = greeting {
             let formats = if version >= frame::SENDS_FORMATS {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::address_book::AddressBook;
 use super::decoder::Decoder;
 use super::pacing::Pacing;
 use crate::compaction::LaggingMembers;
@@ -29,6 +30,7 @@ pub(crate) struct LocalMember {
     pub(crate) peer_formats: PeerFormats,
     pub(crate) limits: Limits,
     pub(crate) connect: Arc<dyn Connect>,
+    pub(crate) addresses: AddressBook,
     pub(crate) pacing: Pacing,
     pub(crate) decoder: Decoder,
     pub(crate) disk_pressure: Arc<DiskPressure>,

@@ -23,6 +23,8 @@ use crate::entry::TypeConfig;
 use crate::log::LogReader;
 use crate::log_throttle::LogThrottle;
 use crate::membership::bootstrap::Bootstrap;
+use crate::membership::discovery::Discovery;
+use crate::net::discovery::Announcement;
 use crate::net::frame::{
     self, Answer, AppendAnswer, AppendMessage, Call, FoundingMessage, FramedStream, Greeting, Hello, JoinMessage,
     Purpose, ReadAnswer, ReadMessage, Refusal, Request, SnapshotAnswer, SnapshotHead, VoteAnswer, VoteMessage,
@@ -51,6 +53,7 @@ pub(crate) struct Server {
     pub(crate) progress: Arc<Progress>,
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) bootstrap: Arc<Bootstrap>,
+    pub(crate) discovery: Arc<Discovery>,
     pub(crate) rounds: LocalRounds,
     pub(crate) counters: Arc<ReplicaCounters>,
     pub(crate) admission: Admission,
@@ -133,6 +136,7 @@ impl Server {
             Purpose::Snapshot => self.serve_snapshots(wire).await,
             Purpose::Founding => self.serve_founding(wire, &hello).await,
             Purpose::Join => self.serve_join(wire).await,
+            Purpose::Discovery => self.serve_discovery(wire, &hello).await,
         }
     }
 
@@ -150,6 +154,12 @@ impl Server {
         let version = frame::common_version(hello.speaks)?;
         if hello.cluster != local.cluster {
             return Err(Refusal::Cluster { theirs: hello.cluster.clone(), ours: local.cluster.clone() });
+        }
+        if hello.purpose == Purpose::Discovery {
+            return Ok(version);
+        }
+        if ![0, local.nonce].contains(&hello.to_nonce) {
+            self.discovery.note_sought(hello.from);
         }
         if hello.to != local.id {
             return Err(Refusal::WrongNode { wanted: hello.to, here: local.id });
@@ -257,6 +267,14 @@ impl Server {
         while let Some(Request { number, body: JoinMessage }) = self.next_request(&mut wire).await? {
             let answer = self.bootstrap.introduce(&self.raft, self.progress.history().cluster_id).await?;
             self.answer::<JoinMessage>(&mut wire, number, answer).await?;
+        }
+        Ok(())
+    }
+
+    async fn serve_discovery(&self, mut wire: FramedStream, hello: &Hello) -> io::Result<()> {
+        while let Some(Request { number, body }) = self.next_request(&mut wire).await? {
+            let answer = self.discovery.answer(hello.from, hello.from_nonce, &body).await;
+            self.answer::<Announcement>(&mut wire, number, answer).await?;
         }
         Ok(())
     }

@@ -88,6 +88,14 @@ pub fn with_port(authority: &str, port: u16) -> String {
     if host.contains(':') { authority.to_owned() } else { format!("{authority}:{port}") }
 }
 
+/// Whether `name` is this address, its host, or the first labels of its host name.
+pub fn is_name_of(name: &str, address: &str) -> bool {
+    let (name, address) = (name.to_ascii_lowercase(), address.to_ascii_lowercase());
+    let host = split_address(&address).map_or("", |(host, _)| host.trim_matches(['[', ']']));
+    let is_short_form = host.parse::<IpAddr>().is_err() && host.starts_with(&format!("{name}."));
+    name == address || name == host || is_short_form
+}
+
 fn is_host(host: &str) -> bool {
     is_ipv6(host) || host.chars().all(|c| c.is_alphanumeric() || matches!(c, '-' | '.' | '_'))
 }

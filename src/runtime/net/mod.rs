@@ -30,7 +30,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub use address::{check_reachable, check_reachable_url, split_address, with_port};
+pub use address::{check_reachable, check_reachable_url, is_name_of, split_address, with_port};
 pub use address_limit::{AddressLimit, AddressPermit};
 pub use files::open_as_many_as_allowed;
 pub use log_throttle::LogThrottle;

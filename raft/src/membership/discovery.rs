@@ -1,0 +1,304 @@
+//! Discovery: a node with a list of all peer addresses founds a cluster or joins one by itself.
+//!
+//! The node announces itself to the listed addresses, again and again, until a leader says that it
+//! has its place (`admission`). Ids play no part in the list, so all nodes have the same settings.
+//!
+//! - *Only empty nodes found a cluster, and only all of them together.* The node with the first
+//!   address writes the first entry after a round in which every other listed node has answered
+//!   that it is empty and has the same list. A node that does not answer may be a survivor, so no
+//!   majority and no timeout suffices. The rest of the argument is that of `bootstrap`.
+//! - *An outdated list has a second guard.* An empty node refuses to found while a member of a
+//!   cluster looks for a former node at its address.
+//! - *An empty directory is a new node*, with a new id and a new nonce. It has no vote until a
+//!   leader, and so a majority of the former voters, has given it one.
+//! - *A restored state begins under the same condition as a founding.* So a backup that was
+//!   restored on several nodes, or beside a survivor, starts no second cluster.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use openraft::async_runtime::watch::WatchReceiver;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use super::Ending;
+use super::admission::Admissions;
+use super::bootstrap::{self, Bootstrap};
+use super::changes::Members;
+use crate::entry::MemberRecord;
+use crate::leadership::{leader_of, leads};
+use crate::net::discovery::{ANY_NODE, Admission, Announcement, DiscoveryAnswer};
+use crate::net::link::{Destination, LinkError};
+use crate::settings::NodeId;
+use crate::status::Standing;
+
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+
+/// Maximum wait for an answer. The leader may have to probe two addresses and commit a change.
+const ANSWER_WITHIN: Duration = Duration::from_secs(3);
+
+/// Time for which a member that looked for a former node here keeps this node from founding. A
+/// member without a leader asks for votes several times a second.
+const SOUGHT_FOR: Duration = Duration::from_secs(10);
+
+/// Answers of one round, by address.
+type Answers = BTreeMap<String, Result<DiscoveryAnswer, LinkError>>;
+
+/// Both sides of discovery on one node.
+pub(crate) struct Discovery {
+    members: Arc<Members>,
+    admissions: Admissions,
+    /// Peer addresses of all nodes; none for a node with founders or `join`.
+    nodes: BTreeSet<String>,
+    autopilot: bool,
+    progress: Mutex<DiscoveryProgress>,
+}
+
+#[derive(Default)]
+struct DiscoveryProgress {
+    obstacle: Option<String>,
+    /// Latest member that looked for a former node at this address.
+    sought: Option<(NodeId, Instant)>,
+    /// Whether a leader has confirmed this node's place since the start.
+    was_admitted: bool,
+}
+
+impl Discovery {
+    pub(crate) fn new(members: Arc<Members>, nodes: BTreeSet<String>, autopilot: bool) -> Discovery {
+        let obstacle = (!nodes.is_empty()).then(|| "this node looks for the others".to_owned());
+        let progress = Mutex::new(DiscoveryProgress { obstacle, ..DiscoveryProgress::default() });
+        Discovery { admissions: Admissions::new(members.clone(), autopilot), members, nodes, autopilot, progress }
+    }
+
+    /// See [`Raft::obstacle`](crate::Raft::obstacle).
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.progress().obstacle.clone()
+    }
+
+    /// Notes that a member of a cluster expects another node at this address.
+    pub(crate) fn note_sought(&self, by: NodeId) {
+        self.progress().sought = Some((by, Instant::now()));
+    }
+
+    /// Answers the announcement of the node with this id and nonce.
+    pub(crate) async fn answer(&self, id: NodeId, nonce: u64, announcement: &Announcement) -> DiscoveryAnswer {
+        let Members { raft, local, .. } = &*self.members;
+        if self.is_empty().await {
+            let empty =
+                || DiscoveryAnswer::Empty { id: local.id, record: self.own_record(), nodes: self.nodes.clone() };
+            return self.sought_by().map_or_else(empty, |by| DiscoveryAnswer::Sought { by });
+        }
+        if local.elections.is_held() {
+            return DiscoveryAnswer::Restored;
+        }
+        if leads(raft) {
+            return DiscoveryAnswer::Leader(self.admissions.decide(id, nonce, announcement).await);
+        }
+        self.admissions.note_move(id, nonce, announcement).await;
+        DiscoveryAnswer::Follower { leader: self.leader_address() }
+    }
+
+    /// Announces this node until it has its place. Returns the reason if the process must end.
+    pub(super) async fn run(&self, bootstrap: &Bootstrap) -> Option<Ending> {
+        let mut standing = bootstrap.changes();
+        tokio::select! {
+            Some(twin) = self.announce() => Some(Ending::Twin(twin)),
+            true = self.missed_removal(&mut standing) => Some(Ending::RemovedWhileAway),
+            else => None,
+        }
+    }
+
+    /// Waits for a removal. Returns whether the node is to start anew: the operator who removes a
+    /// running node wants it gone, but the one who starts a removed node wants it back.
+    async fn missed_removal(&self, standing: &mut watch::Receiver<Standing>) -> bool {
+        let is_removed = standing.wait_for(|standing| *standing == Standing::Removed).await.is_ok();
+        is_removed && self.autopilot && !self.nodes.is_empty() && !self.progress().was_admitted
+    }
+
+    /// Returns the address of a twin, if the leader has found one.
+    async fn announce(&self) -> Option<String> {
+        if self.nodes.is_empty() {
+            self.api_address_differs().await;
+        }
+        let (mut pause, mut hint) = (FIRST_PAUSE, None);
+        while !*self.members.local.removed.borrow() {
+            let answers = self.round(hint.take()).await;
+            let admission = answers.values().find_map(|answer| match answer {
+                Ok(DiscoveryAnswer::Leader(admission)) => Some(admission.clone()),
+                _ => None,
+            });
+            match admission {
+                Some(Admission::Settled) => {
+                    self.note_admitted();
+                    break;
+                }
+                Some(Admission::Spare) => self.note_admitted(),
+                Some(Admission::Pending(why)) => self.progress().obstacle = Some(why),
+                Some(Admission::Removed) => drop(self.members.local.removed.send_replace(true)),
+                Some(Admission::Twin(address)) => return Some(address),
+                None => hint = self.act_without_leader(&answers).await,
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+        None
+    }
+
+    /// Waits until the membership has this node with another API address. A node without a list
+    /// has nothing else to announce.
+    async fn api_address_differs(&self) {
+        let own = self.own_record();
+        let differs = |known: &MemberRecord| {
+            known.nonce == own.nonce && known.addresses.peer == own.addresses.peer && known.addresses != own.addresses
+        };
+        let mut applied = self.members.progress.membership();
+        // The members own the sender, so the wait can't fail.
+        let _ = applied.wait_for(|applied| applied.members.get(&self.members.local.id).is_some_and(differs)).await;
+    }
+
+    /// Announces this node to the leader alone if that suffices, and otherwise to all.
+    async fn round(&self, hint: Option<String>) -> Answers {
+        let Members { raft, local, links, .. } = &*self.members;
+        let announcement = &self.announcement();
+        if leads(raft) {
+            let answer = self.answer(local.id, local.nonce, announcement).await;
+            return Answers::from([(local.advertise.peer.clone(), Ok(answer))]);
+        }
+        let ask = async |address: String| {
+            let answer =
+                links.call(local, &Destination::node(ANY_NODE, &address), announcement.clone(), ANSWER_WITHIN).await;
+            (address, answer)
+        };
+        if let Some(leader) = hint.or_else(|| self.leader_address())
+            && let answer @ (_, Ok(DiscoveryAnswer::Leader(_))) = ask(leader).await
+        {
+            return Answers::from([answer]);
+        }
+        let others = self.nodes.iter().filter(|address| **address != local.advertise.peer).cloned();
+        join_all(others.map(ask).collect::<Vec<_>>()).await.into_iter().collect()
+    }
+
+    /// Founds the cluster or begins a restored one, if the answers allow that. Returns the address
+    /// of a leader that a follower has named.
+    async fn act_without_leader(&self, answers: &Answers) -> Option<String> {
+        let Members { raft, local, .. } = &*self.members;
+        let is_restored = local.elections.is_held();
+        if is_restored || self.is_empty().await {
+            let founders = self.founders(answers);
+            let begins = if is_restored { "the restored cluster begins" } else { "a new cluster is founded" };
+            self.progress().obstacle = Some(match &founders {
+                Ok(_) => format!("all nodes answer, and {begins} now"),
+                Err(obstacles) => format!(
+                    "no leader answers, and {begins} only when all other nodes answer that they are empty: {obstacles}"
+                ),
+            });
+            match founders {
+                Ok(_) if is_restored => local.elections.hold(false),
+                Ok(founders) if self.nodes.first() == Some(&local.advertise.peer) => {
+                    bootstrap::initialize(raft, local.id, founders).await;
+                }
+                _ => {}
+            }
+        } else if self.votes() {
+            // A voter without a leader lacks a majority, which the roll call explains.
+            self.progress().obstacle = None;
+        }
+        answers.values().find_map(|answer| match answer {
+            Ok(DiscoveryAnswer::Follower { leader }) => leader.clone(),
+            _ => None,
+        })
+    }
+
+    /// Records of all listed nodes, if all others are empty. Otherwise the obstacles.
+    fn founders(&self, answers: &Answers) -> Result<BTreeMap<NodeId, MemberRecord>, String> {
+        let local = &self.members.local;
+        let mut founders = BTreeMap::from([(local.id, self.own_record())]);
+        let mut obstacles: Vec<String> =
+            self.sought_by().map(|by| sought(&local.advertise.peer, by)).into_iter().collect();
+        for address in self.nodes.iter().filter(|address| **address != local.advertise.peer) {
+            let found = answers.get(address).ok_or_else(|| format!("{address} was not asked"));
+            match found.and_then(|answer| self.empty_node(address, answer)) {
+                Ok((id, _)) if founders.contains_key(&id) => obstacles.push(format!("{address} has the id {id}, too")),
+                Ok((id, record)) => drop(founders.insert(id, record)),
+                Err(obstacle) => obstacles.push(obstacle),
+            }
+        }
+        if obstacles.is_empty() { Ok(founders) } else { Err(obstacles.join("; ")) }
+    }
+
+    /// Id and record of the node at `address`, if it may be a founder.
+    fn empty_node(
+        &self,
+        address: &str,
+        answer: &Result<DiscoveryAnswer, LinkError>,
+    ) -> Result<(NodeId, MemberRecord), String> {
+        Err(match answer {
+            Ok(DiscoveryAnswer::Empty { nodes, .. }) if *nodes != self.nodes => {
+                format!("{address} has the list {nodes:?}, so give all the same --nodes")
+            }
+            Ok(DiscoveryAnswer::Empty { record, .. }) if record.addresses.peer != address => {
+                format!("{address} leads to the node {}", record.addresses.peer)
+            }
+            Ok(DiscoveryAnswer::Empty { id, record, .. }) => return Ok((*id, record.clone())),
+            Ok(DiscoveryAnswer::Sought { by }) => sought(address, *by),
+            Ok(DiscoveryAnswer::Restored) => format!("{address} holds a restored state, which only one node may have"),
+            Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_)) => format!(
+                "{address} holds the data of a cluster, which needs a majority of its voters, or force-new-cluster if they are lost"
+            ),
+            Err(LinkError::Unreachable { source, .. }) => format!("{address} does not answer ({source})"),
+            Err(LinkError::Refused { refusal, .. }) => format!("{address} refuses this node ({refusal})"),
+        })
+    }
+
+    fn announcement(&self) -> Announcement {
+        let Members { raft, local, progress, .. } = &*self.members;
+        Announcement {
+            process: local.process,
+            addresses: local.advertise.clone(),
+            cluster_id: progress.history().cluster_id,
+            last_log: raft.metrics().borrow_watched().last_log_index,
+            is_listed: !self.nodes.is_empty(),
+        }
+    }
+
+    /// Whether this node has never had an entry. A vote alone, for a founder that was lost right
+    /// after, does not count: it would prevent every further founding.
+    async fn is_empty(&self) -> bool {
+        let members = self.members.raft.with_raft_state(|state| state.membership_state.effective().nodes().count());
+        members.await.is_ok_and(|members| members == 0) && self.announcement().last_log.is_none()
+    }
+
+    fn votes(&self) -> bool {
+        let metrics = self.members.raft.server_metrics();
+        metrics.borrow_watched().membership_config.voter_ids().any(|id| id == self.members.local.id)
+    }
+
+    fn leader_address(&self) -> Option<String> {
+        let Members { raft, local, .. } = &*self.members;
+        local.addresses.of(leader_of(raft)?.0).filter(|address| *address != local.advertise.peer)
+    }
+
+    fn own_record(&self) -> MemberRecord {
+        MemberRecord { addresses: self.members.local.advertise.clone(), nonce: self.members.local.nonce }
+    }
+
+    fn sought_by(&self) -> Option<NodeId> {
+        self.progress().sought.filter(|(_, at)| at.elapsed() < SOUGHT_FOR).map(|(by, _)| by)
+    }
+
+    fn note_admitted(&self) {
+        let mut progress = self.progress();
+        (progress.obstacle, progress.was_admitted) = (None, true);
+    }
+
+    fn progress(&self) -> MutexGuard<'_, DiscoveryProgress> {
+        self.progress.lock().expect("nothing panics while it holds the progress")
+    }
+}
+
+fn sought(address: &str, by: NodeId) -> String {
+    format!("node {by} of an existing cluster looks for its former member at {address}")
+}

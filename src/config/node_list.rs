@@ -1,0 +1,144 @@
+//! Identity of a directory node that has the same settings as all others (`--nodes`): its id comes
+//! from its data directory, and its addresses from its host name.
+
+use std::ops::Range;
+
+use switchboard_runtime::chance;
+use switchboard_runtime::net::{check_reachable, is_name_of, split_address};
+
+use super::{ConfigError, DirectoryArgs};
+
+/// Ids of new nodes. They are random, because an id is never used twice and an empty node knows
+/// none of the earlier ones. The leader refuses a repeated one.
+const NEW_IDS: Range<u64> = 100_000_000..1_000_000_000;
+
+/// Longest list. Raft groups have far fewer members.
+const NODES_MAX: usize = 64;
+
+/// Name of this machine.
+pub(super) fn host_name() -> String {
+    rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// Id of the node: the given one, that of its data directory, or a new one.
+pub(super) fn id(args: &DirectoryArgs) -> Result<u64, ConfigError> {
+    match args.id {
+        Some(0) => Err(ConfigError(String::from(
+            "--id is a whole number from 1, not 0; each node has its own, such as 1, 2 and 3. With --nodes it is not needed",
+        ))),
+        Some(id) => Ok(id),
+        None if args.nodes.is_empty() => Err(ConfigError(String::from(
+            "--id is required with --peers and --join; or give --nodes, the peer addresses of all directory nodes",
+        ))),
+        None => Ok(switchboard_node::stored_id(&args.data_dir, args.autopilot)
+            .unwrap_or_else(|| NEW_IDS.start + chance::below(NEW_IDS.end - NEW_IDS.start))),
+    }
+}
+
+/// Sets the announced addresses of a node with a list, on the machine with this name.
+pub(super) fn choose_addresses(args: &mut DirectoryArgs, host_name: &str) -> Result<(), ConfigError> {
+    if args.nodes.is_empty() {
+        return Ok(());
+    }
+    if args.nodes.len() > NODES_MAX {
+        return Err(ConfigError(format!("--nodes has at most {NODES_MAX} addresses, not {}", args.nodes.len())));
+    }
+    if let Some((_, twice)) = args.nodes.iter().enumerate().find(|(at, node)| args.nodes[..*at].contains(node)) {
+        return Err(ConfigError(format!("--nodes names {twice} twice; each node has an address of its own")));
+    }
+    let own = own_entry(args, host_name)?;
+    if args.advertise_api.is_none()
+        && check_reachable(&args.listen_api).is_err()
+        && let (Ok((host, _)), Ok((_, port @ 1..))) = (split_address(&own), split_address(&args.listen_api))
+    {
+        args.advertise_api = Some(format!("{host}:{port}"));
+    }
+    args.advertise_peer = Some(own);
+    Ok(())
+}
+
+fn own_entry(args: &DirectoryArgs, host_name: &str) -> Result<String, ConfigError> {
+    let all = args.nodes.join(",");
+    let listed = |address: &str| args.nodes.iter().find(|node| node.eq_ignore_ascii_case(address)).cloned();
+    if let Some(given) = &args.advertise_peer {
+        let missing =
+            || ConfigError(format!("--advertise-peer {given} is not in --nodes {all}, which names all nodes"));
+        return listed(given).ok_or_else(missing);
+    }
+    if let Some(own) = listed(&args.listen_peer) {
+        return Ok(own);
+    }
+    let port = |address: &str| split_address(address).ok().map(|(_, port)| port);
+    for name in [host_name, host_name.split('.').next().unwrap_or_default()] {
+        let mut named: Vec<&String> = args.nodes.iter().filter(|node| is_name_of(name, node)).collect();
+        if named.len() > 1 {
+            named.retain(|node| port(node) == port(&args.listen_peer));
+        }
+        if let [own] = named[..] {
+            return Ok(own.clone());
+        }
+    }
+    Err(ConfigError(format!(
+        "--nodes {all} has no single entry for this host, {host_name:?}; the list names all nodes. Add this one, or choose \
+         its entry with --advertise-peer"
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        args: DirectoryArgs,
+    }
+
+    /// Announced addresses of a node on this host, which listens on all addresses.
+    fn announced(host: &str, nodes: &str, more: &[&str]) -> Result<String, String> {
+        let flags =
+            ["directory", "--data-dir=none", "--listen-api=0.0.0.0:7100", "--listen-peer=[::]:7200", "--nodes", nodes];
+        let mut args = Line::parse_from(flags.iter().chain(more)).args;
+        crate::config::addresses::of_directory(&mut args).map_err(|error| error.0)?;
+        assert!(NEW_IDS.contains(&id(&args).unwrap()));
+        choose_addresses(&mut args, host).map_err(|error| error.0)?;
+        Ok(format!("{} {}", args.advertise_peer.unwrap(), args.advertise_api.unwrap()))
+    }
+
+    #[test]
+    fn a_node_finds_its_entry_by_its_host_name() {
+        let pods = "sb-0.sb:7200, SB-1.sb:7200,sb-10.sb:7200,";
+        for (host, nodes, more, expected) in [
+            ("sb-0", pods, &[][..], "sb-0.sb:7200 sb-0.sb:7100"),
+            ("Sb-1", pods, &[], "sb-1.sb:7200 sb-1.sb:7100"),
+            ("sb-10.sb.prod.svc", pods, &[], "sb-10.sb:7200 sb-10.sb:7100"),
+            ("a.east", "a.east:7200,a.west:7200", &[], "a.east:7200 a.east:7100"),
+            ("a", "a:7201,a:7200", &["--advertise-api=lb:80"], "a:7200 lb:80"),
+            (
+                "other",
+                "[fd00::1]:7200,[fd00::2]:7200",
+                &["--advertise-peer=[FD00::2]:7200"],
+                "[fd00::2]:7200 [fd00::2]:7100",
+            ),
+        ] {
+            assert_eq!(announced(host, nodes, more).as_deref(), Ok(expected), "{host}");
+        }
+    }
+
+    #[test]
+    fn a_list_without_one_entry_for_the_node_is_refused() {
+        for (host, nodes, more, why) in [
+            ("sb-3", "sb-0:7200,sb-30:7200", &[][..], "this host, \"sb-3\""),
+            ("10", "10.0.0.1:7200", &[], "--advertise-peer"),
+            ("a", "a.east:7200,a.west:7200", &[], "no single entry"),
+            ("a", "a:7200,A:7200", &[], "a:7200 twice"),
+            ("a", "a,b", &[], "give a:PORT"),
+            ("a", "a:7200", &["--advertise-peer=b:7200"], "b:7200 is not in --nodes"),
+        ] {
+            let refused = announced(host, nodes, more).unwrap_err();
+            assert!(refused.contains(why), "{nodes}: {refused}");
+        }
+    }
+}
