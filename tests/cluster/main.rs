@@ -15,6 +15,7 @@ mod command_line;
 mod console;
 mod control;
 mod delivery;
+mod discovery;
 mod disk;
 mod drain;
 mod elections;

@@ -135,7 +135,16 @@ impl Cluster {
 
     /// Starts a node with these founders in its `--peers`, and with additional flags.
     pub async fn start_node_of(&mut self, id: u64, founders: RangeInclusive<u64>, flags: &[&str]) {
-        let mut arguments = self.arguments_of(id, founders);
+        self.launch_node(id, self.arguments_of(id, founders), flags).await;
+    }
+
+    /// Starts a node without an id, with these `--nodes`. The test refers to it as `place`.
+    pub async fn start_listed_node(&mut self, place: u64, nodes: &[String], flags: &[&str]) {
+        let arguments = arguments::listed_node(&self.network.ip(place), &self.data_dir(place), nodes);
+        self.launch_node(place, arguments, flags).await;
+    }
+
+    async fn launch_node(&mut self, id: u64, mut arguments: Vec<String>, flags: &[&str]) {
         arguments.extend(flags.iter().map(|flag| (*flag).to_owned()));
         let log = self.data.path().join(format!("node-{id}.log"));
         let mut environment = self.environment.clone();

@@ -14,7 +14,7 @@ pub const CLIENT_PORT: u16 = 8000;
 /// Verb and flags of a directory node. `founders` are the ids and peer addresses of the founding
 /// members; a node with another id joins later.
 pub fn directory_node(id: u64, ip: &str, data: &Path, founders: &[(u64, String)]) -> Vec<String> {
-    let mut arguments = command("directory", &id.to_string(), ip);
+    let mut arguments = named_command("directory", &id.to_string(), ip);
     arguments.extend(["--data-dir".to_owned(), data.display().to_string()]);
     if founders.iter().any(|(founder, _)| *founder == id) {
         let peers: Vec<String> = founders.iter().map(|(id, peer)| format!("{id}={peer}")).collect();
@@ -25,17 +25,30 @@ pub fn directory_node(id: u64, ip: &str, data: &Path, founders: &[(u64, String)]
     arguments
 }
 
+/// Verb and flags of a directory node without an id. `nodes` are the peer addresses of all nodes.
+pub fn listed_node(ip: &str, data: &Path, nodes: &[String]) -> Vec<String> {
+    let mut arguments = command("directory", ip);
+    arguments.extend(["--data-dir".to_owned(), data.display().to_string(), "--nodes".to_owned(), nodes.join(",")]);
+    arguments
+}
+
 /// Verb and flags of a gateway. `directory` are the peer addresses of directory nodes.
 pub fn gateway(id: &str, ip: &str, directory: &[String]) -> Vec<String> {
-    let mut arguments = command("gateway", id, ip);
+    let mut arguments = named_command("gateway", id, ip);
     arguments.extend(["--directory".to_owned(), directory.join(",")]);
     arguments.extend(["--listen-clients".to_owned(), format!("{ip}:{CLIENT_PORT}")]);
     arguments
 }
 
-fn command(verb: &str, id: &str, ip: &str) -> Vec<String> {
+fn named_command(verb: &str, id: &str, ip: &str) -> Vec<String> {
+    let mut arguments = command(verb, ip);
+    arguments.splice(1..1, ["--id".to_owned(), id.to_owned()]);
+    arguments
+}
+
+fn command(verb: &str, ip: &str) -> Vec<String> {
     let (api, peer) = (format!("{ip}:{API_PORT}"), format!("{ip}:{PEER_PORT}"));
-    [verb, "--id", id, "--listen-api", &api, "--listen-peer", &peer].map(str::to_owned).to_vec()
+    [verb, "--listen-api", &api, "--listen-peer", &peer].map(str::to_owned).to_vec()
 }
 
 #[cfg(test)]
