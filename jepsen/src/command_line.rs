@@ -90,6 +90,10 @@ struct Test {
     /// Number of directory nodes.
     #[arg(long, default_value_t = 3)]
     nodes: u64,
+    /// Start the nodes with one list of addresses, and leave additions and replacements to the
+    /// autopilot.
+    #[arg(long, conflicts_with = "previous")]
+    autopilot: bool,
     /// Number of gateways.
     #[arg(long, default_value_t = 3)]
     gateways: u64,
@@ -198,6 +202,7 @@ fn test_all(arguments: &Test) -> Result<Verdict, HarnessError> {
 fn test(arguments: &Test, workload: Workload, faults: Vec<Fault>, binary: PathBuf) -> Result<Results, HarnessError> {
     let seed = arguments.seed.unwrap_or_else(|| fastrand::u64(..1 << 48));
     let mut plan = Plan {
+        autopilot: arguments.autopilot,
         nodes: arguments.nodes,
         gateways: arguments.gateways,
         previous: arguments.previous.clone(),

@@ -40,6 +40,11 @@ impl Group {
         &self.founders
     }
 
+    /// Hosts that have a member or will have one.
+    pub(super) fn hosts(&self) -> impl Iterator<Item = &String> {
+        self.members.keys().filter(|name| !self.wanted.contains_key(*name)).chain(self.wanted.keys())
+    }
+
     /// Id of the node that is or will be on this host; 0 for none.
     pub(super) fn id(&self, name: &str) -> u64 {
         self.wanted.get(name).or_else(|| self.members.get(name)).copied().unwrap_or_default()
@@ -157,23 +162,51 @@ impl Cluster {
         let give_up = Instant::now() + within;
         for (name, id) in self.group.members.clone() {
             if self.group.wanted.get(&name) != Some(&id) {
-                self.change(Method::DELETE, &format!("/v1/cluster/members/{id}"), &Value::Null, give_up).await?;
+                if !(self.plan.autopilot && self.group.wanted.contains_key(&name)) {
+                    self.change(Method::DELETE, &format!("/v1/cluster/members/{id}"), &Value::Null, give_up).await?;
+                }
                 self.group.members.remove(&name);
                 self.discard(&name, id).await?;
             }
         }
-        for (name, id) in self.group.wanted.clone() {
-            if self.group.members.contains_key(&name) {
-                continue;
+        let mut new = self.group.wanted.clone();
+        new.retain(|name, _| !self.group.members.contains_key(name));
+        for name in new.keys() {
+            if !self.processes.contains_key(name) {
+                self.start_process(name).await.map_err(|error| error.to_string())?;
             }
-            if !self.processes.contains_key(&name) {
-                self.start_process(&name).await.map_err(|error| error.to_string())?;
+        }
+        for (name, id) in new {
+            if self.plan.autopilot {
+                self.await_vote(&name, id, give_up).await?;
+            } else {
+                let body = json!({ "id": id, "peer": self.addresses.place(&name).peer, "role": "voter" });
+                self.change(Method::POST, "/v1/cluster/members", &body, give_up).await?;
             }
-            let body = json!({ "id": id, "peer": self.addresses.place(&name).peer, "role": "voter" });
-            self.change(Method::POST, "/v1/cluster/members", &body, give_up).await?;
             self.group.members.insert(name, id);
         }
         Ok(())
+    }
+
+    /// Number of nodes that are added or removed together. The autopilot keeps the voters odd.
+    pub fn growth_step(&self) -> usize {
+        if self.plan.autopilot { 2 } else { 1 }
+    }
+
+    /// Waits until the autopilot has made the node on this host a voter.
+    async fn await_vote(&self, name: &str, id: u64, give_up: Instant) -> Result<(), String> {
+        let votes = |member: &Value| member["id"] == id && member["role"] == "voter";
+        loop {
+            let answer = self.ask(Method::GET, name, "/v1/cluster", &Value::Null, ANSWER_WITHIN).await;
+            let group = answer.map(|(_, body)| body).unwrap_or_default();
+            if group["changing"] == false && group["members"].as_array().is_some_and(|all| all.iter().any(votes)) {
+                return Ok(());
+            }
+            if Instant::now() > give_up {
+                return Err(format!("the autopilot has not made {name} a voter in time; its last answer was: {group}"));
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
     }
 
     /// Transfers the leadership to the member on this host.

@@ -71,7 +71,14 @@ impl Cluster {
 
     fn node_arguments(&self, host: &Host) -> Vec<String> {
         let (id, data) = (self.group.id(&host.name), self.data_dir(&host.name));
-        let mut arguments = arguments::directory_node(id, &host.ip, &data, self.group.founders());
+        let mut arguments = if self.plan.autopilot {
+            let nodes: Vec<String> = self.group.hosts().map(|name| self.addresses.place(name).peer.clone()).collect();
+            // The checkers and the certificates need ids that are known in advance.
+            let more = ["--autopilot".to_owned(), format!("--id={id}")];
+            arguments::listed_node(&host.ip, &data, &nodes).into_iter().chain(more).collect()
+        } else {
+            arguments::directory_node(id, &host.ip, &data, self.group.founders())
+        };
         arguments.extend(self.plan.node_flags.iter().cloned());
         arguments
     }

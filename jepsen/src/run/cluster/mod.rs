@@ -66,6 +66,8 @@ const PASSING: std::ops::Range<u64> = 150..250;
 pub struct Plan {
     /// Number of founding directory nodes.
     pub nodes: u64,
+    /// Whether the nodes join, get their votes and replace lost members by themselves.
+    pub autopilot: bool,
     /// Number of gateways.
     pub gateways: u64,
     /// Additional flags of every directory node.
@@ -101,6 +103,7 @@ impl Plan {
     pub fn of(binary: PathBuf) -> Self {
         Self {
             nodes: 3,
+            autopilot: false,
             gateways: 3,
             node_flags: Vec::new(),
             gateway_flags: Vec::new(),

@@ -85,27 +85,31 @@ async fn grow(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError>
     let members = cluster.members();
     let mut spares: Vec<String> = cluster.addresses().spares.iter().map(|place| place.name.clone()).collect();
     spares.retain(|name| !members.contains(name));
-    let Some(name) = rng.choice(spares) else {
+    let added = rng.choose_multiple(spares, cluster.growth_step());
+    if added.len() < cluster.growth_step() {
         return Err(FaultError::Skipped("the group is as large as it may be".to_owned()));
-    };
-    let id = cluster.want_new(&name);
-    change(cluster, json!({ "added": name, "id": id })).await
+    }
+    let ids: Vec<u64> = added.iter().map(|name| cluster.want_new(name)).collect();
+    change(cluster, json!({ "added": added, "ids": ids })).await
 }
 
 async fn shrink(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
     settled(cluster).await?;
     let spares: Vec<String> = cluster.addresses().spares.iter().map(|place| place.name.clone()).collect();
-    let added = cluster.free_members().into_iter().filter(|name| spares.contains(name)).collect();
-    let name = match rng.choice::<Vec<String>>(added) {
-        Some(name) => name,
-        None => {
-            grow(cluster, rng).await?;
-            let grown = cluster.free_members().into_iter().find(|name| spares.contains(name));
-            grown.ok_or_else(choice::enough)?
-        }
+    let free_spares = |cluster: &Cluster| -> Vec<String> {
+        cluster.free_members().into_iter().filter(|name| spares.contains(name)).collect()
     };
-    cluster.want_nobody(&name);
-    change(cluster, json!({ "removed": name })).await
+    if free_spares(cluster).is_empty() {
+        grow(cluster, rng).await?;
+    }
+    let removed = rng.choose_multiple(free_spares(cluster), cluster.growth_step());
+    if removed.len() < cluster.growth_step() {
+        return Err(choice::enough());
+    }
+    for name in &removed {
+        cluster.want_nobody(name);
+    }
+    change(cluster, json!({ "removed": removed })).await
 }
 
 async fn replace(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
