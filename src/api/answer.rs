@@ -10,7 +10,6 @@ use switchboard_directory::Revision;
 pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json");
 pub(super) const X_REVISION: HeaderName = HeaderName::from_static("x-revision");
 pub(super) const X_STALENESS: HeaderName = HeaderName::from_static("x-staleness-ms");
-pub(super) const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
 /// First capacity of a body. The answer to a push fits into it.
 const BODY_BYTES_USUAL: usize = 256;

@@ -92,7 +92,7 @@ async fn check(method: &Method, answer: Response) {
     let kind = parts.headers.get(header::CONTENT_TYPE);
     // goim has this answer for a negative limit, without a body.
     assert!(parts.status != StatusCode::INTERNAL_SERVER_ERROR || kind.is_none());
-    assert!(parts.headers.contains_key(answer::X_REQUEST_ID), "every answer names its request");
+    assert!(parts.headers.contains_key(switchboard_push::trace::X_REQUEST_ID), "every answer names its request");
     let is_json = kind == Some(&answer::JSON);
     if !is_json && parts.status.is_success() {
         // A watch does not end, and a backup is not text.

@@ -15,7 +15,7 @@ use switchboard_directory::{
 };
 use switchboard_runtime::net::framed::{self, Frame};
 use switchboard_wire::client::PushTail;
-use switchboard_wire::frames::{EarlierWatchMessage, Reply, WatchMessage};
+use switchboard_wire::frames::{DeliverFrame, EarlierWatchMessage, Reply, WatchMessage};
 use switchboard_wire::http;
 use switchboard_wire::peer::{
     Ack, Answer, ChangeRefusal, ChangeRefused, ClusterMark, Deliver, Delivered, Delivery, Failure, FoundUser,
@@ -23,6 +23,7 @@ use switchboard_wire::peer::{
     Member, Message, Missed, Onward, Payload, Pick, Purpose, Reached, Request, RequestBody, Response, Stamp,
     Subscribed, TargetStatus, Targets, Term, WatchFrame, WatchFrom, Whereabouts, Who,
 };
+use switchboard_wire::trace::Trace;
 use switchboard_wire::watch::{ANSWER_FRAME, EndedConnection, WatchAnswer, WatchRequest};
 
 use crate::log::replicated::{decode_entry, encode_entry};
@@ -234,6 +235,18 @@ fn what_version_4_adds_keeps_its_form() {
     let leader = WatchMessage::Leader(Leader { term: 9, peer: "node-2:7200".to_owned() });
     check_frame("leader-4.hex", &leader);
     check_frame("leader-7.hex", &EarlierWatchMessage(leader));
+}
+
+#[test]
+fn what_version_12_adds_keeps_its_form() {
+    let (id, data) = ("m-1".into(), Payload::Json("1".into()));
+    let message = Arc::new(Message { id, topic: None, event: None, data, ack: Ack::None, timeout_ms: 5, keep_ms: 6 });
+    let targets = Targets::Each(vec![ConnectionId { epoch: EPOCH, serial: 1 }]);
+    let deliver = Deliver { id: 1, message, targets, resolved: 9 };
+    let untraced = framed::encode(&DeliverFrame::from(deliver.clone()));
+    assert_eq!(untraced[4..], postcard::to_allocvec(&deliver).unwrap(), "the form of version 3");
+    let trace = Trace::read(Some("r-1"), ["00-5b8efff798038103d269b633813fc60c-eee19b7ec3c1b174-01"], ["a=1"]);
+    check_frame("deliver-12.hex", &DeliverFrame { deliver, trace: trace.map(Arc::new) });
 }
 
 #[test]

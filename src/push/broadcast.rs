@@ -17,6 +17,7 @@ use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
 use switchboard_wire::peer::{Deliver, Delivery, Pick, RESULTS_MAX, Reached, Targets};
 
 use crate::deliver_url::NoAnswer;
+use crate::hops::HopLog;
 use crate::key;
 use crate::order::{BroadcastTotals, Order, PushRefused, PushReport, Target, TargetResult};
 use crate::router::{Local, Router};
@@ -156,8 +157,10 @@ impl<V: View, L: Local> Router<V, L> {
     /// Delivers messages to sockets of this process.
     async fn enter_all(&self, lane: Lane<'_>) -> Vec<(usize, Gateway, GatewayReply)> {
         let entered = self.local.enter(lane.iter().map(|(_, order, gateway)| deliver(order, gateway)).collect()).await;
-        let outcomes = lane.into_iter().zip(entered).map(|((position, _, gateway), entered)| async move {
-            (position, gateway, told(Some(self.local.outcome(entered).await)))
+        let outcomes = lane.into_iter().zip(entered).map(|((position, order, gateway), entered)| async move {
+            let delivery = self.local.outcome(entered).await;
+            HopLog::of(order).handled(None, &delivery);
+            (position, gateway, told(Some(delivery)))
         });
         join_all(outcomes).await
     }
@@ -174,7 +177,7 @@ impl<V: View, L: Local> Router<V, L> {
                 async move {
                     let sent = match skip {
                         true => None,
-                        false => self.send_to(&gateway.session.addresses, deliver(order, &gateway)).await,
+                        false => self.send_to(&gateway.session, deliver(order, &gateway), order).await,
                     };
                     (gateway, sent)
                 }
@@ -200,9 +203,12 @@ impl<V: View, L: Local> Router<V, L> {
         for (position, order, gateway) in lane {
             let (to, pick) = ((gateway.epoch, gateway.url().expect("it is a custom gateway")), pick(order, &gateway));
             let told = match is_lost {
-                false => self.custom.deliver_to_many(to, &order.message, pick).await.into(),
+                false => {
+                    HopLog::of(order).sending(&gateway.session.gateway, "deliver_url");
+                    self.custom.deliver_to_many(to, order, pick).await.into()
+                }
                 true => {
-                    self.custom.skip(to, &order.message);
+                    self.custom.skip(to, order);
                     GatewayReply::Unreachable
                 }
             };

@@ -19,7 +19,8 @@ use switchboard_wire::http::{DeliverAnswer, DeliverBody};
 use switchboard_wire::peer::{Ack, Message, Payload, Pick, Reached, TargetStatus};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
-use crate::order::Replies;
+use crate::order::Order;
+use crate::trace::{self, Trace, log_traced};
 use crate::view::{LocatedConnection, View};
 use backlog::Backlogs;
 
@@ -101,19 +102,13 @@ impl CustomGateways {
 
     /// Posts a message for connections of one gateway. A connection without a result counts as
     /// gone.
-    pub(super) async fn deliver(
-        &self,
-        url: &str,
-        message: &Message,
-        group: Vec<LocatedConnection>,
-        replies: &Replies,
-    ) -> Vec<TargetAttempt> {
+    pub(super) async fn deliver(&self, url: &str, order: &Order, group: Vec<LocatedConnection>) -> Vec<TargetAttempt> {
         let body = DeliverBody {
             connections: group.iter().map(|found| found.id.to_string()).collect(),
             granted: group.iter().map(|found| found.connection.granted).max(),
-            ..body(message)
+            ..body(&order.message)
         };
-        let answer: DeliverAnswer = match self.post((group[0].id.epoch, url), message, &body).await {
+        let answer: DeliverAnswer = match self.post((group[0].id.epoch, url), order, &body).await {
             Ok(answer) => answer,
             Err(NoAnswer::Unknown) => return group.into_iter().map(|found| (found, Outcome::Unknown)).collect(),
             Err(NoAnswer::NotSent) => return unreachable(group),
@@ -122,7 +117,7 @@ impl CustomGateways {
         let outcome = |found: &LocatedConnection| {
             let Some(result) = results.get(&*found.id.to_string()) else { return Outcome::Status(TargetStatus::Gone) };
             if let Some(reply) = result.more.get("reply") {
-                replies.add(found.id, reply.to_string().into());
+                order.replies.add(found.id, reply.to_string().into());
             }
             Outcome::Status(result.status)
         };
@@ -133,47 +128,49 @@ impl CustomGateways {
     pub(super) async fn deliver_to_many(
         &self,
         to: Destination<'_>,
-        message: &Message,
+        order: &Order,
         Pick { devices, except, rate_per_s }: Pick,
     ) -> Result<Reached, NoAnswer> {
+        let message = &order.message;
         let body = DeliverBody {
             devices: devices.iter().map(ToString::to_string).collect(),
             except: except.iter().map(ToString::to_string).collect(),
             rate_per_s: Some(rate_per_s).filter(|rate| *rate > 0),
             ..broadcast(message, body(message))
         };
-        let BroadcastAnswer { delivered, acked, failed, excepted } = self.post(to, message, &body).await?;
+        let BroadcastAnswer { delivered, acked, failed, excepted } = self.post(to, order, &body).await?;
         let [written, failed, excepted] = [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
         let delivered = if message.ack == Ack::Client { acked.min(written) } else { written };
         Ok(Reached { delivered, failed: failed + written - delivered, excepted, ..Reached::default() })
     }
 
     /// Records a broadcast that is not posted.
-    pub(super) fn skip(&self, to: Destination<'_>, message: &Message) {
-        self.backlogs.add(to, &broadcast(message, DeliverBody::default()), Failure::Unreachable, &self.tasks);
+    pub(super) fn skip(&self, to: Destination<'_>, order: &Order) {
+        let body = broadcast(&order.message, DeliverBody::default());
+        self.backlogs.add(to, &body, order.trace.as_deref(), Failure::Unreachable, &self.tasks);
     }
 
     async fn post<A: DeserializeOwned>(
         &self,
         to @ (epoch, url): Destination<'_>,
-        message: &Message,
+        order: &Order,
         body: &DeliverBody,
     ) -> Result<A, NoAnswer> {
-        let (ack, within) = (message.ack, message.timeout_ms);
+        let (ack, within, trace) = (order.message.ack, order.message.timeout_ms, order.trace.as_deref());
         let terms = (ack == Ack::Client).then_some(AckTerms { ack, timeout_ms: within - (within / 10).min(100) });
         let request = DeliveryRequest { body, terms };
         let answer = match self.backlogs.is_stalled(epoch).await {
             true => Err(Failure::Unreachable),
-            false => post(&self.backlogs.http, url, &request, Duration::from_millis(within.into())).await,
+            false => post(&self.backlogs.http, url, &request, trace, Duration::from_millis(within.into())).await,
         };
         match answer {
             Ok(Some(answer)) => serde_json::from_slice(&answer).map_err(|error| {
-                tracing::debug!(url = without_secrets(url), %error, "a deliver_url gave an answer that can't be read");
+                log_traced!(DEBUG, trace, url = without_secrets(url), %error, "a deliver_url gave an answer that can't be read");
                 NoAnswer::Unknown
             }),
             Ok(None) => Err(NoAnswer::Unknown),
             Err(failure) => {
-                self.backlogs.add(to, body, failure, &self.tasks);
+                self.backlogs.add(to, body, trace, failure, &self.tasks);
                 let is_unsent = matches!(failure, Failure::Unusable | Failure::Unreachable | Failure::Unaccepted);
                 Err(if is_unsent { NoAnswer::NotSent } else { NoAnswer::Unknown })
             }
@@ -182,20 +179,29 @@ impl CustomGateways {
 }
 
 /// Posts JSON. Returns the body of the answer, or `None` if the gateway has refused the request.
-async fn post(http: &Client, url: &str, body: &impl Serialize, within: Duration) -> Result<Option<Vec<u8>>, Failure> {
+async fn post(
+    http: &Client,
+    url: &str,
+    body: &impl Serialize,
+    trace: Option<&Trace>,
+    within: Duration,
+) -> Result<Option<Vec<u8>>, Failure> {
     const OF_PROXIES: [StatusCode; 3] =
         [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
     let body = serde_json::to_vec(body).expect("the body has a JSON form");
-    let headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+    let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+    if let Some(trace) = trace {
+        trace::add_headers(trace, &mut headers);
+    }
     let deadline = Deadline::after(within);
     match http.request(Method::POST, url, headers, body.into(), within).await {
         Ok(answer) if answer.status.is_success() => Ok(Some(answer.body.into())),
         Ok(answer) => {
-            tracing::debug!(url = without_secrets(url), status = %answer.status, "a deliver_url refused a push");
+            log_traced!(DEBUG, trace, url = without_secrets(url), status = %answer.status, "a deliver_url refused a push");
             if OF_PROXIES.contains(&answer.status) { Err(Failure::Broken) } else { Ok(None) }
         }
         Err(error) => {
-            tracing::debug!(url = without_secrets(url), %error, "a deliver_url did not answer");
+            log_traced!(DEBUG, trace, url = without_secrets(url), %error, "a deliver_url did not answer");
             match error {
                 ClientError::TooLarge { .. } => Ok(None),
                 ClientError::Url { .. } | ClientError::Forbidden { .. } => Err(Failure::Unusable),

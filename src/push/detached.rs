@@ -10,10 +10,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use switchboard_directory::{ConnectionId, GatewayAddresses, Revision};
+use switchboard_directory::{ConnectionId, Revision, Session};
 use switchboard_wire::peer::{Ack, Deliver, Delivery, Message, Payload, TargetStatus, Targets, Whereabouts};
 
 use crate::attempt::Outcome;
+use crate::hops::HopLog;
 use crate::key;
 use crate::order::{Order, PushRefused, PushReport, Target, TargetResult};
 use crate::router::{Local, Router};
@@ -168,8 +169,8 @@ impl<V: View, L: Local> Router<V, L> {
         let message = if order.may_wait { Arc::clone(&order.message) } else { Arc::new(notice_of_miss()) };
         let delivery = Deliver { id: 0, message, targets, resolved: 0 };
         let kept = match self.local.epoch() == Some(epoch) {
-            true => Some(self.local.outcome(self.local.enter_one(delivery).await).await),
-            false => self.kept_by(&session.addresses, delivery).await,
+            true => Some(self.kept_here(delivery, order).await),
+            false => self.kept_by(&session, delivery, order).await,
         };
         match kept {
             Some(Delivery::Away(whereabouts)) if whereabouts.len() == ids.len() => {
@@ -185,8 +186,15 @@ impl<V: View, L: Local> Router<V, L> {
         }
     }
 
-    async fn kept_by(&self, addresses: &GatewayAddresses, delivery: Deliver) -> Option<Delivery> {
-        self.send_to(addresses, delivery).await?.outcome().await
+    async fn kept_here(&self, delivery: Deliver, order: &Order) -> Delivery {
+        let log = HopLog::new(order.trace.as_ref(), &delivery.message);
+        let kept = self.local.outcome(self.local.enter_one(delivery).await).await;
+        log.handled(None, &kept);
+        kept
+    }
+
+    async fn kept_by(&self, session: &Session, delivery: Deliver, order: &Order) -> Option<Delivery> {
+        self.send_to(session, delivery, order).await?.outcome().await
     }
 
     /// Pushes to the new connections of clients that have moved. Returns those that are gone again,

@@ -10,12 +10,14 @@
 //! - `deliver_url` reaches custom gateways by HTTP, and tells them what they missed
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
 //! - [`PushTally`] counts the results of recent pushes
+//! - [`trace`] puts a trace context into headers and log lines; [`HopLog`] logs the hops of a push
 //! - [`view`] is the read access to the directory, from memory
 
 mod attempt;
 mod broadcast;
 mod deliver_url;
 mod detached;
+mod hops;
 pub mod key;
 mod links;
 pub mod listeners;
@@ -25,8 +27,10 @@ mod router;
 mod tally;
 #[cfg(test)]
 mod tests;
+pub mod trace;
 pub mod view;
 
+pub use hops::HopLog;
 pub use links::{Links, QueryLinks};
 pub use order::{BroadcastTotals, Order, PushRefused, PushReport, Replies, Target, TargetResult};
 pub use router::{Local, Router};

@@ -8,10 +8,14 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_peer::streams::{BrokenStream, PendingRequest, PersistentStream, RequestStream, Routes, TaggedAnswer};
 use switchboard_runtime::chance::Hashing;
+use switchboard_wire::frames::DeliverFrame;
 use switchboard_wire::peer::{
     Deliver, Delivered, Delivery, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Hello, Purpose,
 };
+use switchboard_wire::versions::TRACES;
 use tokio::time::Instant;
+
+use crate::trace::{Trace, log_traced};
 
 /// Longest time to connect to a gateway and get its answer to the hello. A frozen gateway accepts
 /// connections and stays silent.
@@ -75,11 +79,13 @@ impl Links {
     }
 
     /// Sends a message to the gateway at `address`. After the return no later message can overtake
-    /// it. `None` means that the gateway can't be reached and nothing was sent.
-    pub async fn send(&self, address: &Arc<str>, delivery: Deliver) -> Option<SentMessage> {
-        let link = self.open(&mut *self.slot(address).0.lock().await, address).await?;
+    /// it. `None` means that the gateway can't be reached and nothing was sent. A gateway of an
+    /// earlier release gets the message without `trace`.
+    pub async fn send(&self, address: &Arc<str>, delivery: Deliver, trace: Option<&Arc<Trace>>) -> Option<SentMessage> {
+        let link = self.open(&mut *self.slot(address).0.lock().await, address, trace.map(Arc::as_ref)).await?;
+        let trace = trace.filter(|_| link.version() >= TRACES).cloned();
         let within = Duration::from_millis(delivery.message.timeout_ms.into()) + ANSWER_GRACE;
-        let sent = link.send(|id| Deliver { id, ..delivery }).await;
+        let sent = link.send(|id| DeliverFrame { deliver: Deliver { id, ..delivery }, trace }).await;
         Some(SentMessage { link, sent, within })
     }
 }
@@ -95,7 +101,7 @@ impl QueryLinks {
     pub async fn ask(&self, address: &Arc<str>, ask: GatewayAsk, within: Duration) -> Option<GatewayAnswer> {
         let asked = async {
             let slot = self.slot(address);
-            let link = self.open(&mut *slot.0.lock().await, address).await?;
+            let link = self.open(&mut *slot.0.lock().await, address, None).await?;
             if link.version() < ask.since() {
                 return None;
             }
@@ -112,7 +118,12 @@ impl<A: TaggedAnswer> Streams<A> {
     }
 
     /// Returns the stream to a gateway, and opens one if necessary.
-    async fn open(&self, state: &mut State<A>, address: &Arc<str>) -> Option<Arc<RequestStream<A>>> {
+    async fn open(
+        &self,
+        state: &mut State<A>,
+        address: &Arc<str>,
+        trace: Option<&Trace>,
+    ) -> Option<Arc<RequestStream<A>>> {
         match state {
             State::Open(line) => {
                 if let Some(link) = line.calls() {
@@ -125,7 +136,7 @@ impl<A: TaggedAnswer> Streams<A> {
         *state = match Box::pin(PersistentStream::open(&self.routes, address, &self.hello, CONNECT_TIMEOUT)).await {
             Ok(line) => State::Open(line),
             Err(error) => {
-                tracing::debug!(gateway = %address, %error, "a gateway can't be reached");
+                log_traced!(DEBUG, trace, gateway = %address, %error, "a gateway can't be reached");
                 State::FailedAt(Instant::now())
             }
         };

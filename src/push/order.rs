@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use switchboard_directory::{ConnectionId, Epoch, Revision};
 use switchboard_wire::peer::{Ack, Message, TargetStatus};
+use switchboard_wire::trace::Trace;
 
 use crate::view::LocatedConnection;
 
@@ -29,6 +30,8 @@ pub struct Order {
     pub if_match: Option<Epoch>,
     /// Whether a view of any age will do.
     pub is_cached: bool,
+    /// Trace context, if the caller has sent one.
+    pub trace: Option<Arc<Trace>>,
 }
 
 impl Order {
@@ -184,4 +187,18 @@ pub enum PushRefused {
         /// Whether other gateways, which did not know the key, may have written the message.
         partly: bool,
     },
+}
+
+impl PushRefused {
+    /// Name of the reason in metrics and logs.
+    pub fn word(&self) -> &'static str {
+        match self {
+            Self::Offline { .. } => "offline",
+            Self::Fenced { .. } => "fenced",
+            Self::Unavailable(_) | Self::Unreached { .. } => "unavailable",
+            Self::Busy { .. } => "rate_limited",
+            Self::KeyReused { .. } => "key_reused",
+            Self::Timeout => "timeout",
+        }
+    }
 }

@@ -21,12 +21,13 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::{FutureExt, StreamExt, stream};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Epoch, GatewayAddresses, Revision};
+use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
 use switchboard_runtime::net::http::Client;
 use switchboard_wire::peer::{Deliver, Delivery, TargetStatus, Targets};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
 use crate::deliver_url::CustomGateways;
+use crate::hops::HopLog;
 use crate::key;
 use crate::links::{Links, SentMessage};
 use crate::order::{Order, PushRefused, PushReport, Replies, Target, TargetResult};
@@ -385,16 +386,21 @@ impl<V: View, L: Local> Router<V, L> {
         let here = self.local.epoch() == Some(targets[0].epoch);
         let delivery = Deliver { id: 0, message: Arc::clone(message), targets: Targets::Each(targets), resolved };
         if here {
-            let entered = self.local.enter_one(delivery).await;
-            return Box::pin(async move { known_or_not(group, Some(self.local.outcome(entered).await), &answers) });
+            let (entered, log) = (self.local.enter_one(delivery).await, HopLog::of(order));
+            return Box::pin(async move {
+                let delivery = self.local.outcome(entered).await;
+                log.handled(None, &delivery);
+                known_or_not(group, Some(delivery), &answers)
+            });
         }
         if let (None, Some(url)) = (&session.addresses.peer, &session.addresses.deliver_url) {
+            HopLog::of(order).sending(&session.gateway, "deliver_url");
             // Requests by HTTP may overtake each other, and only the answer proves that a request
             // has arrived.
-            let tried = Box::pin(self.custom.deliver(url, message, group, &answers)).await;
+            let tried = Box::pin(self.custom.deliver(url, order, group)).await;
             return Box::pin(std::future::ready(tried));
         }
-        match self.send_to(&session.addresses, delivery).await {
+        match self.send_to(&session, delivery, order).await {
             Some(sent) => Box::pin(async move { known_or_not(group, sent.outcome().await, &answers) }),
             None => Box::pin(async move { unreachable(group) }),
         }
@@ -402,12 +408,13 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Sends a message to a gateway over its link. After the return no later message can overtake
     /// it. `None` if it was not sent.
-    pub(super) async fn send_to(&self, addresses: &GatewayAddresses, delivery: Deliver) -> Option<SentMessage> {
-        let address = addresses.peer.as_ref()?;
+    pub(super) async fn send_to(&self, session: &Session, delivery: Deliver, order: &Order) -> Option<SentMessage> {
+        let address = session.addresses.peer.as_ref()?;
+        HopLog::of(order).sending(&session.gateway, "link");
         // A gateway that does not read fills its link. A message that gets no room there before its
         // time-out was not sent.
         let room = Duration::from_millis(delivery.message.timeout_ms.into());
-        Deadline::after(room).limit(self.links.send(address, delivery)).await.ok().flatten()
+        Deadline::after(room).limit(self.links.send(address, delivery, order.trace.as_ref())).await.ok().flatten()
     }
 }
 

@@ -13,6 +13,7 @@ use switchboard_runtime::clock;
 use switchboard_wire::http::{PushCounts, PushStats};
 use switchboard_wire::peer::{Ack, TargetStatus};
 
+use crate::hops::TracedOrders;
 use crate::order::{Order, PushRefused, PushReport, Target};
 use crate::router::{Local, Router};
 use crate::view::View;
@@ -37,21 +38,25 @@ pub struct PushTally {
 }
 
 impl PushTally {
-    /// As [`Router::push`], and counts the result.
+    /// As [`Router::push`], and counts and logs the result.
     ///
     /// # Errors
     /// Those of the router.
     pub async fn push<V: View, L: Local>(&self, router: &Router<V, L>, order: Order) -> Pushed {
         let (target, ack) = (order.target.clone(), order.message.ack);
+        let traced = TracedOrders::new(std::slice::from_ref(&order));
         let pushed = router.push(order).await;
+        traced.finished(std::slice::from_ref(&pushed));
         self.count(&*router.view, &target, ack, &pushed, clock::wall_ms());
         pushed
     }
 
-    /// As [`Router::push_many`], and counts the results.
+    /// As [`Router::push_many`], and counts and logs the results.
     pub async fn push_many<V: View, L: Local>(&self, router: &Router<V, L>, orders: Vec<Order>) -> Vec<Pushed> {
         let targets: Vec<_> = orders.iter().map(|order| (order.target.clone(), order.message.ack)).collect();
+        let traced = TracedOrders::new(&orders);
         let results = router.push_many(orders).await;
+        traced.finished(&results);
         let now_ms = clock::wall_ms();
         for ((target, ack), pushed) in targets.iter().zip(&results) {
             self.count(&*router.view, target, *ack, pushed, now_ms);

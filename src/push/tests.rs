@@ -303,6 +303,7 @@ fn order(target: Target, id: &str) -> Order {
         replies: Replies::default(),
         if_match: None,
         is_cached: false,
+        trace: None,
     }
 }
 

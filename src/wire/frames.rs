@@ -5,8 +5,10 @@
 //! | start of every stream | [`Hello`] | [`HelloAnswer`] |
 //! | control, leases | [`RequestFrame`](super::request::RequestFrame) | [`Reply`] |
 //! | watch | [`WatchRequest`], before version 11 [`Stamp`] | [`WatchMessage`] |
-//! | link | [`Deliver`] | [`Delivered`] |
+//! | link | [`DeliverFrame`] | [`Delivered`] |
 //! | queries | [`GatewayRequest`] | [`GatewayResponse`] |
+
+use std::sync::Arc;
 
 use postcard::{Result, take_from_bytes, to_extend};
 use serde::de::DeserializeOwned;
@@ -16,6 +18,7 @@ use super::peer::{
     Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader, Response, Stamp,
     Term, WatchFrame,
 };
+use super::trace::Trace;
 use super::watch::{
     ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, Revocations, WatchAnswer,
     WatchRequest,
@@ -71,6 +74,36 @@ impl Frame for Reply {
         let (response, rest) = take_from_bytes(bytes)?;
         let (term, rest) = if rest.is_empty() { (None, rest) } else { take_as(Some, rest)? };
         Ok((Self { response, term }, rest))
+    }
+}
+
+/// Message to a gateway.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeliverFrame {
+    /// The message and its targets.
+    pub deliver: Deliver,
+    /// Trace context of the push. Since version 12; earlier versions refuse a frame with one.
+    pub trace: Option<Arc<Trace>>,
+}
+
+impl From<Deliver> for DeliverFrame {
+    fn from(deliver: Deliver) -> Self {
+        Self { deliver, trace: None }
+    }
+}
+
+impl Frame for DeliverFrame {
+    const STREAM: &'static str = Deliver::STREAM;
+
+    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
+        let bytes = self.deliver.append_to(bytes)?;
+        self.trace.iter().try_fold(bytes, |bytes, trace| to_extend(trace, bytes))
+    }
+
+    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+        let (deliver, rest) = Deliver::take_from(bytes)?;
+        let (trace, rest) = if rest.is_empty() { (None, rest) } else { take_as(Some, rest)? };
+        Ok((Self { deliver, trace }, rest))
     }
 }
 

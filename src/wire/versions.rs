@@ -27,3 +27,6 @@ pub const REPLIES: u8 = 5;
 
 /// First version in which a watcher sends requests, and not only stamps.
 pub const WATCH_REQUESTS: u8 = 11;
+
+/// First version in which a message to a gateway has the trace context of its push.
+pub const TRACES: u8 = 12;

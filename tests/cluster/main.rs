@@ -63,6 +63,7 @@ mod stop;
 mod tenancy;
 mod tokens;
 mod topics;
+mod trace_context;
 mod twins;
 mod upstream;
 mod waiting;

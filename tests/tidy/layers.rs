@@ -269,19 +269,21 @@ const NODE_ARROWS: [(&str, &[&str]); 23] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 12] = [
+const PUSH_ARROWS: [(&str, &[&str]); 14] = [
     ("view", &[]),
     ("listeners", &["view"]),
     ("key", &[]),
-    ("links", &[]),
+    ("trace", &[]),
+    ("links", &["trace"]),
     ("order", &["view"]),
+    ("hops", &["key", "order", "trace"]),
     ("attempt", &["view"]),
     ("parcel", &["order", "view"]),
-    ("deliver_url", &["attempt", "order", "view"]),
-    ("router", &["attempt", "deliver_url", "key", "links", "order", "parcel", "view"]),
-    ("broadcast", &["deliver_url", "key", "order", "router", "view"]),
-    ("detached", &["attempt", "key", "order", "router", "view"]),
-    ("tally", &["order", "router", "view"]),
+    ("deliver_url", &["attempt", "order", "trace", "view"]),
+    ("router", &["attempt", "deliver_url", "hops", "key", "links", "order", "parcel", "view"]),
+    ("broadcast", &["deliver_url", "hops", "key", "order", "router", "view"]),
+    ("detached", &["attempt", "hops", "key", "order", "router", "view"]),
+    ("tally", &["hops", "order", "router", "view"]),
 ];
 
 /// Parts of `raft/` that each part may import, in the same order.

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{FromRequestParts, Path};
+use axum::extract::{FromRequestParts, Path, Request};
 use axum::http::HeaderMap;
 use axum::http::header::IF_MATCH;
 use axum::http::request::Parts;
 use switchboard_directory::limits::{NAME_BYTES_MAX, USER_BYTES_MAX, is_name, is_optional_name, is_user};
 use switchboard_directory::{ConnectionId, Epoch, scope};
+use switchboard_push::trace::Trace;
 
 use crate::spelling::start_of;
 use crate::{ApiLimits, Error};
@@ -214,4 +215,9 @@ impl RequestId {
     pub(crate) fn text(&self) -> &str {
         self.0.to_str().expect("an id has only visible ASCII characters")
     }
+}
+
+/// Trace context of a request, if its caller has sent one.
+pub(crate) fn trace(request: &Request) -> Option<Arc<Trace>> {
+    request.extensions().get().cloned()
 }

@@ -3,7 +3,8 @@
 
 use std::time::Duration;
 
-use axum::http::{HeaderName, Method, header};
+use axum::http::{Method, header};
+use switchboard_push::trace::X_REQUEST_ID;
 use tower_http::cors::{AllowHeaders, Any, CorsLayer};
 
 use crate::Origin;
@@ -14,7 +15,6 @@ const REMEMBERED: Duration = Duration::from_secs(2 * 60 * 60);
 
 /// Creates the CORS layer; `None` without configured origins.
 pub(crate) fn layer(origins: &[Origin]) -> Option<CorsLayer> {
-    const X_REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
     if origins.is_empty() {
         return None;
     }

@@ -1,26 +1,25 @@
-//! Middleware for all requests: request ids, metrics, a log line at level `debug`, the budget for
-//! bodies, and headers for proxies.
+//! Middleware for all requests: request ids and trace context, metrics, log lines at level `debug`,
+//! the budget for bodies, and headers for proxies.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 
 use axum::body::HttpBody;
 use axum::extract::{ConnectInfo, MatchedPath, Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::Response;
+use switchboard_push::trace::{self, API_LOG, Trace, X_REQUEST_ID, log_hop};
 use switchboard_runtime::chance;
+use switchboard_wire::trace::is_request_id;
 use tokio::time::Instant;
 
-use crate::answer::X_REQUEST_ID;
 use crate::extract::body_budget::BodyShare;
 use crate::extract::request::RequestId;
 use crate::{Api, Error, telemetry};
 
 /// Label for requests without a route. Their paths are arbitrary and must not become labels.
 const NO_ROUTE: &str = "none";
-
-/// Maximum length of a request id from a caller.
-const REQUEST_ID_BYTES_MAX: usize = 128;
 
 /// Middleware for routes without further steps.
 pub(crate) async fn observe(State(api): State<Api>, mut request: Request, next: Next) -> Response {
@@ -35,6 +34,8 @@ type Logged = (Method, Option<String>, Option<SocketAddr>);
 pub(crate) struct Observation {
     began: Instant,
     id: HeaderValue,
+    /// `None` if the caller has sent neither a request id nor a `traceparent`.
+    trace: Option<Arc<Trace>>,
     route: Option<MatchedPath>,
     /// `None` if requests are not logged.
     logged: Option<Box<Logged>>,
@@ -44,7 +45,12 @@ pub(crate) struct Observation {
 impl Observation {
     pub(crate) fn begin(api: &Api, request: &mut Request) -> Self {
         let (began, id) = (Instant::now(), request_id(request.headers()));
-        request.extensions_mut().insert(RequestId(id.clone()));
+        let known = RequestId(id.clone());
+        let trace = trace::of_headers(request.headers()).map(|trace| Arc::new(trace.or_request_id(known.text())));
+        request.extensions_mut().insert(known);
+        if let Some(trace) = &trace {
+            request.extensions_mut().insert(Arc::clone(trace));
+        }
         let route = request.extensions().get::<MatchedPath>().cloned();
         let logged = tracing::enabled!(tracing::Level::DEBUG).then(|| {
             // Without the query, which may contain secrets. So may a path without a route: anything
@@ -53,7 +59,7 @@ impl Observation {
             let from = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|info| info.0);
             Box::new((request.method().clone(), path, from))
         });
-        Self { began, id, route, logged, _share: BodyShare::attach(&api.bodies, request) }
+        Self { began, id, trace, route, logged, _share: BodyShare::attach(&api.bodies, request) }
     }
 
     pub(crate) fn end(self, api: &Api, mut response: Response) -> Response {
@@ -64,7 +70,11 @@ impl Observation {
             telemetry::limit_exceeded(&api.process, limit);
         }
         if let Some((method, path, from)) = self.logged.as_deref() {
-            tracing::debug!(%method, path, route, status, ?took, ?from, request_id = ?self.id, "request");
+            let (request_id, trace_id) = (self.id.to_str().ok(), self.trace.as_deref().and_then(Trace::trace_id));
+            tracing::debug!(%method, path, route, status, ?took, ?from, request_id, trace_id, "request");
+        }
+        if let Some(trace) = &self.trace {
+            log_hop!(API_LOG, trace, route, status, ?took, "answered a request");
         }
         response.headers_mut().insert(X_REQUEST_ID, self.id);
         instruct_proxies(&mut response);
@@ -89,10 +99,7 @@ fn instruct_proxies(response: &mut Response) {
 
 /// Request id of the caller if it consists of visible ASCII characters, otherwise a new one.
 fn request_id(headers: &HeaderMap) -> HeaderValue {
-    let sane = |value: &&HeaderValue| {
-        !value.is_empty() && value.len() <= REQUEST_ID_BYTES_MAX && value.as_bytes().iter().all(u8::is_ascii_graphic)
-    };
-    match headers.get(X_REQUEST_ID).filter(sane) {
+    match headers.get(X_REQUEST_ID).filter(|id| is_request_id(id.as_bytes())) {
         Some(id) => id.clone(),
         None => HeaderValue::try_from(chance::nonce()).expect("letters and digits"),
     }

@@ -66,6 +66,7 @@ impl ChannelEvent<'_> {
             replies,
             if_match: None,
             is_cached: false,
+            trace: None,
         }
     }
 }

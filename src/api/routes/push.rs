@@ -118,8 +118,8 @@ async fn to_user(
     let user = tenant.user(user.text())?;
     let fresh = Freshness::of_push(&query, &api.limits)?;
     let id = message_id(request.headers(), &["user", &user])?;
-    let body = body(request, &api.limits).await?;
-    push(&api, order(Target::User(user), body, id, &tenant, &api.limits)?, &fresh).await
+    let (trace, body) = (request::trace(&request), body(request, &api.limits).await?);
+    push(&api, Order { trace, ..order(Target::User(user), body, id, &tenant, &api.limits)? }, &fresh).await
 }
 
 /// `POST /v1/connections/{id}/push`
@@ -134,10 +134,10 @@ async fn to_connection(
     let fresh = Freshness::of_push(&query, &api.limits)?;
     let if_match = request::if_match(request.headers(), "epoch of the connection")?;
     let id = message_id(request.headers(), &["connection", connection.text()])?;
-    let body = body(request, &api.limits).await?;
+    let (trace, body) = (request::trace(&request), body(request, &api.limits).await?);
     let target = target.ok_or_else(|| no_such_connection(connection.text(), api.backend.view()))?;
     let order = order(Target::Connection(target), body, id, &tenant, &api.limits)?;
-    push(&api, Order { if_match, ..order }, &fresh).await
+    push(&api, Order { if_match, trace, ..order }, &fresh).await
 }
 
 /// `POST /v1/topics/{topic}/push`
@@ -167,8 +167,8 @@ async fn to_many(
 ) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
     let id = message_id(request.headers(), named)?;
-    let body = body(request, &api.limits).await?;
-    push(&api, order(target, body, id, tenant, &api.limits)?, &fresh).await
+    let (trace, body) = (request::trace(&request), body(request, &api.limits).await?);
+    push(&api, Order { trace, ..order(target, body, id, tenant, &api.limits)? }, &fresh).await
 }
 
 fn body(request: Request, limits: &ApiLimits) -> impl Future<Output = Result<PushBody, Error>> {
@@ -180,7 +180,7 @@ fn body(request: Request, limits: &ApiLimits) -> impl Future<Output = Result<Pus
 /// `POST /v1/push:batch`
 async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
-    let headers = request.headers().clone();
+    let (headers, trace) = (request.headers().clone(), request::trace(&request));
     let PushBatch { items } = request::json(request, api.limits.push_batch_bytes_max, &api.limits).await?;
     if items.len() > api.limits.push_items_max {
         let why = format!("items: {}; at most {} a batch", items.len(), api.limits.push_items_max);
@@ -195,7 +195,7 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
             Ok(order) => check_target(&api, &caller, &order.target).await.map(|()| order),
             Err(refused) => Err(refused),
         };
-        results.push(permitted.map(|order| orders.push(order)));
+        results.push(permitted.map(|order| orders.push(Order { trace: trace.clone(), ..order })));
     }
     fresh.prepare(api.backend.view(), &mut orders).await?;
     let ids: Vec<_> = orders.iter().map(|order| (Arc::clone(&order.message.id), is_accepted(order))).collect();
@@ -309,12 +309,7 @@ fn outcome_label(pushed: &Result<PushReport, PushRefused>) -> &'static str {
             PushOutcome::Failed => "failed",
             PushOutcome::Accepted => "accepted",
         },
-        Err(PushRefused::Offline { .. }) => "offline",
-        Err(PushRefused::Fenced { .. }) => "fenced",
-        Err(PushRefused::Unavailable(_) | PushRefused::Unreached { .. }) => "unavailable",
-        Err(PushRefused::Busy { .. }) => "rate_limited",
-        Err(PushRefused::KeyReused { .. }) => "key_reused",
-        Err(PushRefused::Timeout) => "timeout",
+        Err(refused) => refused.word(),
     }
 }
 
@@ -438,6 +433,7 @@ pub(crate) fn order(
         replies: Replies::default(),
         if_match: None,
         is_cached: false,
+        trace: None,
     })
 }
 

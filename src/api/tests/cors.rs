@@ -64,7 +64,8 @@ async fn a_foreign_page_changes_nothing_and_services_proxies_and_the_console_wor
     }
     let link = [(site, "cross-site"), ("sec-fetch-dest", "document")];
     assert_eq!(api.call(Method::GET, "/v1/stats", &link, "").await.status, 200);
-    let asks = [("origin", "https://app.example.com"), PREFLIGHT[0], ("access-control-request-headers", "traceparent")];
+    let tracing = "traceparent,tracestate,x-request-id";
+    let asks = [("origin", "https://app.example.com"), PREFLIGHT[0], ("access-control-request-headers", tracing)];
     let preflight = api.call(Method::OPTIONS, "/v1/users/a/push", &asks, "").await;
-    assert_eq!(preflight.header("access-control-allow-headers"), Some("traceparent"));
+    assert_eq!(preflight.header("access-control-allow-headers"), Some(tracing));
 }

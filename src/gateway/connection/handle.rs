@@ -7,6 +7,7 @@ use switchboard_directory::limits::CODE_SUPERSEDED;
 use switchboard_directory::{Epoch, Policy, Reason, Register, Release, Revision, Serial};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::close::CloseCode;
+use switchboard_wire::trace::Trace;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -144,6 +145,23 @@ impl ConnectionContext {
     }
 }
 
+/// Milliseconds in 48 bits, which last for 8,900 years. They fit into the padding of a [`Handle`].
+#[derive(Debug, Clone, Copy)]
+struct ShortMillis([u8; 6]);
+
+impl ShortMillis {
+    fn new(ms: u64) -> Self {
+        let [low @ .., _, _] = ms.to_le_bytes();
+        Self(low)
+    }
+
+    fn get(self) -> u64 {
+        let mut bytes = [0; 8];
+        bytes[..6].copy_from_slice(&self.0);
+        u64::from_le_bytes(bytes)
+    }
+}
+
 /// Connection of one client. Times are in milliseconds since the gateway started.
 #[derive(Debug)]
 pub(crate) struct Handle {
@@ -154,7 +172,9 @@ pub(crate) struct Handle {
     owner: Option<Arc<Self>>,
     context: Arc<ConnectionContext>,
     serial: AtomicU64,
-    opened_ms: u64,
+    opened_ms: ShortMillis,
+    /// Trace context of the client's handshake, for requests to the services of the operator.
+    pub(crate) trace: Option<Arc<Trace>>,
     heartbeat: ClientHeartbeat,
     pub(crate) permissions: ClientPermissions,
     /// Policy from the client's token; without one the policy of the gateway applies.
@@ -170,7 +190,8 @@ impl Handle {
             kind: ClientKind::Native,
             owner: None,
             serial: AtomicU64::new(0),
-            opened_ms: now_ms,
+            opened_ms: ShortMillis::new(now_ms),
+            trace: None,
             heartbeat: ClientHeartbeat::new(now_ms, context.heartbeat),
             context,
             permissions: ClientPermissions::default(),
@@ -195,7 +216,7 @@ impl Handle {
 
     /// Pings the client at this interval, if that is shorter than the one of the gateway.
     pub(crate) fn with_heartbeat(mut self, interval_ms: Option<u64>) -> Self {
-        self.heartbeat.shorten(interval_ms, self.opened_ms, self.context.heartbeat);
+        self.heartbeat.shorten(interval_ms, self.opened_ms.get(), self.context.heartbeat);
         self
     }
 
@@ -212,7 +233,11 @@ impl Handle {
     /// Creates the handle for a further name of the client.
     pub(crate) fn alias(self: &Arc<Self>, client: ClientInfo, policy: Policy) -> Self {
         let alias = Self::new(client, Arc::clone(&self.context), self.context.now_ms());
-        Self { owner: Some(Arc::clone(self)), ..alias.speaking(self.kind, Liveness::Unchecked).with_policy(policy) }
+        Self {
+            owner: Some(Arc::clone(self)),
+            trace: self.trace.clone(),
+            ..alias.speaking(self.kind, Liveness::Unchecked).with_policy(policy)
+        }
     }
 
     pub(crate) fn is_alias(&self) -> bool {
@@ -231,6 +256,7 @@ impl Handle {
         Self {
             permissions: self.permissions.clone(),
             policy: self.policy,
+            trace: self.trace.clone(),
             ..fresh.speaking(self.kind, self.heartbeat.liveness)
         }
     }

@@ -79,7 +79,7 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
     protocol: &mut P,
     arrival: Box<Arrival<P::Request>>,
 ) -> Option<(ConnectionPermit, Connection<'a, T>)> {
-    let (Arrival { permit, remote, deadline, request }, began) = (*arrival, Instant::now());
+    let (Arrival { permit, remote, deadline, trace, request }, began) = (*arrival, Instant::now());
     let rate = TokenBucket::new(P::frame_burst(driver.limits()), driver.now_ms());
     let mut newcomer = Newcomer { driver, socket, rate, deadline, remote };
     let admitted = match permit.is_over_limit() {
@@ -87,7 +87,8 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
         false => protocol.admit(&mut newcomer, request).await,
     };
     let Newcomer { socket, rate, .. } = newcomer;
-    let register = |(handle, topics)| {
+    let register = |(mut handle, topics): (Handle, _)| {
+        handle.trace = trace;
         let handle = Arc::new(handle);
         driver.register(&handle, topics).map(|()| handle)
     };

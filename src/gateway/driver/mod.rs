@@ -22,7 +22,9 @@ mod writing;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::http::HeaderMap;
 use switchboard_directory::Reason;
+use switchboard_push::trace::{self, Trace};
 use switchboard_runtime::clock;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::close::CloseCode;
@@ -92,6 +94,12 @@ impl Driver {
     /// Milliseconds since the gateway started.
     pub(crate) fn now_ms(&self) -> u64 {
         self.peers.common.now_ms()
+    }
+
+    /// Trace context of a handshake, if this gateway has a service to pass it on to.
+    pub(crate) fn trace_of(&self, headers: &HeaderMap) -> Option<Arc<Trace>> {
+        let has_service = self.upstream.is_some() || self.peers.settings.upstream.connect_url.is_some();
+        has_service.then(|| trace::of_headers(headers)).flatten().map(Arc::new)
     }
 
     /// Creates the handle of an identified client.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use switchboard_api::token_bucket::TokenBucket;
 use switchboard_deadline::Deadline;
 use switchboard_wire::close::CloseCode;
+use switchboard_wire::trace::Trace;
 
 use super::{DisconnectCause, Driver, Step};
 use crate::admission::connection_limit::ConnectionPermit;
@@ -19,6 +20,8 @@ pub(crate) struct Arrival<R> {
     pub(crate) remote: Option<Arc<str>>,
     /// End of the time for the identification.
     pub(crate) deadline: Deadline,
+    /// Trace context of the handshake.
+    pub(crate) trace: Option<Arc<Trace>>,
     pub(crate) request: R,
 }
 

@@ -13,10 +13,11 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_peer::streams::{CallerLimit, CallerPermit, Identity, IncomingStream, TaggedAnswer, greet};
-use switchboard_push::Local;
+use switchboard_push::{HopLog, Local};
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{Listener, ReadHalf, Stream, WriteHalf};
-use switchboard_wire::peer::{Deliver, Delivered, Purpose};
+use switchboard_wire::frames::DeliverFrame;
+use switchboard_wire::peer::{Delivered, Purpose};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -84,7 +85,9 @@ async fn serve(
         IncomingStream::Http(_) => refused("a gateway serves HTTP on its other listeners"),
         IncomingStream::Raft(_) => refused("a gateway takes no part in replication"),
         IncomingStream::Peer { hello, reader, writer, version, .. } => match hello.purpose {
-            Purpose::Link => serve_link((reader, writer), version, deliveries, limits.deliveries_max).await,
+            Purpose::Link => {
+                serve_link((reader, writer), &hello.from, version, deliveries, limits.deliveries_max).await
+            }
             Purpose::Ask => queries::serve((reader, writer), version, context, limits.questions_max).await,
             // The caller only wanted the answer to its hello.
             Purpose::Identify => Ok(()),
@@ -99,16 +102,19 @@ async fn serve(
 /// are answered in any order.
 async fn serve_link(
     (reader, writer): (FrameReader<ReadHalf>, WriteHalf),
+    from: &str,
     version: u8,
     deliveries: &Deliveries,
     deliveries_max: usize,
 ) -> io::Result<()> {
-    let begin = |arrived: Vec<Deliver>| async move {
-        let ids: Vec<_> = arrived.iter().map(|delivery| delivery.id).collect();
-        ids.into_iter().zip(deliveries.enter(arrived).await)
+    let begin = |arrived: Vec<DeliverFrame>| async move {
+        let tag = |of: &DeliverFrame| (of.deliver.id, HopLog::new(of.trace.as_ref(), &of.deliver.message));
+        let tags: Vec<_> = arrived.iter().map(tag).collect();
+        tags.into_iter().zip(deliveries.enter(arrived.into_iter().map(|frame| frame.deliver).collect()).await)
     };
-    let finish = |(id, entered)| async move {
+    let finish = |((id, log), entered): ((u64, HopLog), _)| async move {
         let delivery = deliveries.outcome(entered).await;
+        log.handled(Some(from), &delivery);
         Delivered { id, delivery: delivery::in_version(version, delivery) }
     };
     answer_each(reader, writer, deliveries_max, begin, finish).await

@@ -14,15 +14,17 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Map, Value};
 use switchboard_deadline::Deadline;
+use switchboard_push::trace::{Trace, UPSTREAM_LOG, log_hop, log_traced};
+use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{ClientError, Response};
-use switchboard_runtime::{chance, clock};
 use switchboard_wire::http::{AdmissionBody, InApp};
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-use super::service::{Service, json};
+use super::service::{PostContext, Service, json};
 use super::verdict;
+use crate::connection::handle::Handle;
 use crate::metrics::GatewayMetrics;
 use crate::settings::UpstreamSettings;
 use crate::tokens::{Grant, TokenError};
@@ -46,6 +48,7 @@ pub(crate) struct RequestAttributes {
     origin: Option<String>,
     user_agent: Option<String>,
     cookie: Option<String>,
+    trace: Option<Arc<Trace>>,
 }
 
 /// Identity and credentials that a client claims.
@@ -107,7 +110,7 @@ impl AdmissionError {
 }
 
 impl From<Option<Arc<str>>> for RequestAttributes {
-    /// Attributes of a client whose headers are no longer known.
+    /// Attributes of a client without headers.
     fn from(remote: Option<Arc<str>>) -> Self {
         Self { remote, ..Self::default() }
     }
@@ -115,13 +118,18 @@ impl From<Option<Arc<str>>> for RequestAttributes {
 
 impl RequestAttributes {
     /// Selects the headers that the service receives.
-    pub(crate) fn of(headers: &HeaderMap, remote: Option<Arc<str>>) -> Self {
+    pub(crate) fn of(headers: &HeaderMap, remote: Option<Arc<str>>, trace: Option<Arc<Trace>>) -> Self {
         let text = |name, between: &str| {
             let values: Vec<&str> = headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).collect();
             (!values.is_empty()).then(|| values.join(between))
         };
         let (origin, user_agent) = (text(header::ORIGIN, ", "), text(header::USER_AGENT, " "));
-        Self { remote, origin, user_agent, cookie: text(header::COOKIE, "; ") }
+        Self { remote, origin, user_agent, cookie: text(header::COOKIE, "; "), trace }
+    }
+
+    /// Attributes of a connected client, whose headers are no longer known.
+    pub(crate) fn of_connected(handle: &Handle) -> Self {
+        Self { trace: handle.trace.clone(), ..handle.client.remote.clone().into() }
     }
 }
 
@@ -155,10 +163,12 @@ impl Admission {
         attributes: &RequestAttributes,
         grant: impl Fn(Map<String, Value>) -> Decision<T>,
     ) -> Result<T, AdmissionError> {
-        let began = Instant::now();
-        let decided = self.decide(claimed, attributes, grant).await;
+        let (began, post) = (Instant::now(), PostContext::new(attributes.trace.as_deref()));
+        let decided = self.decide(claimed, attributes, &post, grant).await;
         let result = decided.as_ref().map_or_else(|denied| denied.reason, |_| "ok");
         self.meters.upstream_asked("authorize", result, Some(began.elapsed()));
+        let connection = claimed.connection.as_deref();
+        log_hop!(UPSTREAM_LOG, &post.trace, kind = "authorize", connection, result, "asked the upstream");
         decided
     }
 
@@ -166,6 +176,7 @@ impl Admission {
         &self,
         claimed: &ClientClaims<'_>,
         attributes: &RequestAttributes,
+        post: &PostContext,
         grant: impl Fn(Map<String, Value>) -> Decision<T>,
     ) -> Result<T, AdmissionError> {
         let Ok(_place) = self.places.try_acquire() else {
@@ -196,12 +207,13 @@ impl Admission {
         let deadline = Deadline::after(self.within);
         let _turn = deadline.limit(self.turns.acquire()).await.map_err(|_| no_answer())?;
         let left = deadline.left();
-        read(self.service.post(&chance::nonce(), body, left).await, no_answer, grant, &self.invalid_responses)
+        read(self.service.post(post, body, left).await, &post.trace, no_answer, grant, &self.invalid_responses)
     }
 }
 
 fn read<T>(
     answered: Result<Response, ClientError>,
+    trace: &Trace,
     no_answer: impl Fn() -> AdmissionError,
     grant: impl Fn(Map<String, Value>) -> Decision<T>,
     invalid_responses: &LogThrottle,
@@ -214,7 +226,7 @@ fn read<T>(
     match answer.status {
         StatusCode::OK => claims(&answer.body).and_then(grant).map_err(|why| {
             if invalid_responses.is_due() {
-                tracing::warn!(%why, "the authorization service sent an invalid response");
+                log_traced!(WARN, Some(trace), %why, "the authorization service sent an invalid response");
             }
             no_answer()
         })?,
@@ -223,7 +235,7 @@ fn read<T>(
         }
         StatusCode::FORBIDDEN => Err(denied(AdmissionErrorKind::Forbidden, "forbidden", "you may not connect")),
         status => {
-            tracing::debug!(%status, "the authorization service made no decision");
+            log_traced!(DEBUG, Some(trace), %status, "the authorization service made no decision");
             Err(no_answer())
         }
     }
@@ -254,7 +266,13 @@ mod tests {
     fn decided(status: u16, body: &str) -> Result<Grant, AdmissionError> {
         let status = StatusCode::from_u16(status).unwrap();
         let answer = Response { status, headers: HeaderMap::new(), body: body.to_owned().into() };
-        read(Ok(answer), || AdmissionError::for_now("no_answer", "later"), granted, &LogThrottle::default())
+        read(
+            Ok(answer),
+            &Trace::default(),
+            || AdmissionError::for_now("no_answer", "later"),
+            granted,
+            &LogThrottle::default(),
+        )
     }
 
     #[test]

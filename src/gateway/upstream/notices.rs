@@ -11,13 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde_json::value::RawValue;
 use switchboard_directory::{ConnectionId, Epoch, Reason, Serial, scope};
+use switchboard_push::trace::{UPSTREAM_LOG, log_hop};
 use switchboard_runtime::net::http::{ClientError, Response};
 use switchboard_runtime::{chance, clock};
 use switchboard_wire::http::{InApp, UpstreamBody, UpstreamKind};
 use tokio::time::{Instant, sleep};
 
 use super::ordered_queue::PostKind;
-use super::service::json;
+use super::service::{PostContext, json};
 use super::{PendingPost, Upstream, enqueue, send_posts};
 use crate::connection::handle::Handle;
 use crate::settings::UpstreamEvent;
@@ -32,7 +33,8 @@ const FIRST_PAUSE: Duration = Duration::from_millis(250);
 /// Notice about one connection.
 pub(super) struct Notice {
     /// The same for all attempts.
-    id: String,
+    post: PostContext,
+    connection: String,
     kind: UpstreamKind,
     body: Bytes,
     happened: Instant,
@@ -80,9 +82,9 @@ pub(crate) fn disconnected(
 
 fn tell(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
     let body = UpstreamBody { at: Some(clock::rfc3339(clock::wall_ms())), ..body };
-    let (id, kind) = (chance::nonce(), body.kind);
+    let (post, connection, kind) = (PostContext::new(handle.trace.as_deref()), body.connection.clone(), body.kind);
     let body = json(&InApp::new(scope::app_of(&handle.client.user), body));
-    let notice = Notice { id, kind, body, happened: Instant::now(), attempts: 0 };
+    let notice = Notice { post, connection, kind, body, happened: Instant::now(), attempts: 0 };
     if enqueue(upstream, handle.serial(), PendingPost::Notice(notice), PostKind::Notice).is_err() {
         upstream.meters.upstream_asked(kind.word(), "dropped", None);
     }
@@ -99,7 +101,9 @@ pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice,
         _ if notice.happened.elapsed() + pause < REPEAT_FOR => "repeated",
         _ => "dropped",
     };
-    upstream.meters.upstream_asked(notice.kind.word(), result, answered.map(|_| began.elapsed()));
+    let (kind, connection) = (notice.kind.word(), &*notice.connection);
+    upstream.meters.upstream_asked(kind, result, answered.map(|_| began.elapsed()));
+    log_hop!(UPSTREAM_LOG, &notice.post.trace, kind, connection, result, "asked the upstream");
     (result == "repeated").then(|| (Notice { attempts: notice.attempts + 1, ..notice }, pause))
 }
 
@@ -108,7 +112,7 @@ async fn attempt(upstream: &Upstream, notice: &Notice) -> Option<Result<Response
     if !upstream.notice_pace.lock().try_begin(Instant::now()) {
         return None;
     }
-    let answered = upstream.service.post(&notice.id, notice.body.clone(), upstream.settings.timeout).await;
+    let answered = upstream.service.post(&notice.post, notice.body.clone(), upstream.settings.timeout).await;
     let mut pace = upstream.notice_pace.lock();
     match is_retryable(&answered) {
         true => pace.fail(Instant::now()),

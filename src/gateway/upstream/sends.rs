@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use serde_json::value::RawValue;
-use switchboard_directory::scope;
+use switchboard_directory::{ConnectionId, scope};
+use switchboard_push::trace::{Trace, UPSTREAM_LOG, log_hop};
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
 use switchboard_wire::client::{RawValueEq, ServerFrame};
 use switchboard_wire::http::{InApp, UpstreamBody, UpstreamKind};
 use tokio::time::Instant;
 
 use super::ordered_queue::{PostKind, QueueFull};
-use super::service::json;
+use super::service::{PostContext, json};
 use super::verdict::{self, SendFailure};
 use super::{PendingPost, Upstream, enqueue};
 use crate::connection::handle::Handle;
@@ -32,6 +32,8 @@ pub(crate) struct SendRequest {
     pub(crate) id: Option<RawValueEq>,
     pub(crate) event: Option<String>,
     pub(crate) data: Option<RawValueEq>,
+    /// `traceparent` and `tracestate`, which replace those of the handshake.
+    pub(crate) trace: Option<Box<Trace>>,
 }
 
 /// Message that waits for a worker.
@@ -53,6 +55,7 @@ pub(crate) fn take(upstream: Option<&Arc<Upstream>>, handle: &Arc<Handle>, sent:
     }
     let text = |part: &Option<RawValueEq>| part.as_ref().map_or(0, |part| part.0.get().len());
     let bytes = text(&sent.id) + text(&sent.data) + sent.event.as_ref().map_or(0, String::len) + OVERHEAD_BYTES;
+    let bytes = bytes + sent.trace.as_deref().map_or(0, Trace::bytes);
     let id = sent.id.clone();
     let message = PendingPost::Message(Message { handle: Arc::clone(handle), sent, taken: Instant::now() });
     let full = enqueue(upstream, handle.serial(), message, PostKind::Message { bytes }).err()?;
@@ -64,10 +67,16 @@ pub(crate) fn take(upstream: Option<&Arc<Upstream>>, handle: &Arc<Handle>, sent:
 
 /// Posts a message and answers the client.
 pub(super) async fn post(upstream: &Upstream, message: Message) {
-    let began = Instant::now();
-    let outcome = pass_on(upstream, &message).await;
+    let (began, handle) = (Instant::now(), &message.handle);
+    let mut post = PostContext::new(handle.trace.as_deref());
+    if let Some(of_frame) = &message.sent.trace {
+        post.trace = post.trace.with_parent_of(of_frame);
+    }
+    let outcome = pass_on(upstream, &message, &post).await;
     let result = outcome.as_ref().map_or_else(|refused| refused.result, |_| "ok");
     upstream.meters.upstream_asked("send", result, Some(began.elapsed()));
+    let connection = || Some(ConnectionId { epoch: handle.grant()?.epoch, serial: handle.serial() }.to_string());
+    log_hop!(UPSTREAM_LOG, &post.trace, kind = "send", connection = connection(), result, "asked the upstream");
     let answer = match (outcome, message.sent.id) {
         (Ok(_), None) => return,
         (Ok(data), Some(re)) => {
@@ -79,7 +88,11 @@ pub(super) async fn post(upstream: &Upstream, message: Message) {
     message.handle.notice(Notice::Frame(answer.to_json().into()));
 }
 
-async fn pass_on(upstream: &Upstream, message: &Message) -> Result<Option<Box<RawValue>>, SendFailure> {
+async fn pass_on(
+    upstream: &Upstream,
+    message: &Message,
+    post: &PostContext,
+) -> Result<Option<Box<RawValue>>, SendFailure> {
     let Message { handle, sent, taken } = message;
     let left = upstream.settings.timeout.saturating_sub(taken.elapsed());
     if left.is_zero() {
@@ -96,7 +109,7 @@ async fn pass_on(upstream: &Upstream, message: &Message) -> Result<Option<Box<Ra
         ..upstream.body(handle, bound, UpstreamKind::Send)
     };
     let body = InApp::new(scope::app_of(&handle.client.user), body);
-    match while_served(handle, upstream.service.post(&chance::nonce(), json(&body), left)).await {
+    match while_served(handle, upstream.service.post(post, json(&body), left)).await {
         Some(answered) => verdict::of(answered),
         None => {
             let message = "the connection was not served for a moment; the upstream may have got it";

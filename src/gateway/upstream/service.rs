@@ -7,12 +7,31 @@ use axum::http::{HeaderMap, HeaderValue, Method};
 use bytes::Bytes;
 use serde::Serialize;
 use switchboard_api::signature::{SignedPosts, Signer};
-use switchboard_runtime::clock;
+use switchboard_push::trace::{self, Trace, log_traced};
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{Client, ClientError, PeerKind, Response};
+use switchboard_runtime::{chance, clock};
 
 /// Maximum size of a response, the same as for the frames of clients.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 10;
+
+/// Names of one post. Its repetitions have the same ones.
+#[derive(Debug)]
+pub(super) struct PostContext {
+    /// Unique id, which the signature covers.
+    id: String,
+    /// Trace context. It has a request id.
+    pub(super) trace: Trace,
+}
+
+impl PostContext {
+    /// Names a new post about a client with this trace context. Without a request id of the client,
+    /// the id of the post serves as one.
+    pub(super) fn new(of_client: Option<&Trace>) -> Self {
+        let id = chance::nonce();
+        Self { trace: of_client.cloned().unwrap_or_default().or_request_id(&id), id }
+    }
+}
 
 /// Service that receives `POST` requests.
 #[derive(Debug)]
@@ -30,11 +49,17 @@ impl Service {
         Self { url, signed: signer.map(SignedPosts::new), http, warnings: LogThrottle::default() }
     }
 
-    /// Posts JSON and waits for the whole response. Repetitions of the same content have the same
-    /// `id`.
-    pub(super) async fn post(&self, id: &str, json: Bytes, within: Duration) -> Result<Response, ClientError> {
+    /// Posts JSON and waits for the whole response.
+    pub(super) async fn post(
+        &self,
+        post: &PostContext,
+        json: Bytes,
+        within: Duration,
+    ) -> Result<Response, ClientError> {
+        let PostContext { id, trace } = post;
         let send = |mut headers: HeaderMap, within| {
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+            trace::add_headers(trace, &mut headers);
             self.http.request(Method::POST, &self.url, headers, json.clone(), within)
         };
         let answered = match &self.signed {
@@ -44,15 +69,15 @@ impl Service {
             None => send(HeaderMap::new(), within).await,
         };
         if let Err(error) = &answered {
-            self.log_failure(error);
+            self.log_failure(trace, error);
         }
         answered
     }
 
     /// Logs the error for the operator. Clients do not receive it, because it contains the address.
-    fn log_failure(&self, error: &ClientError) {
+    fn log_failure(&self, trace: &Trace, error: &ClientError) {
         if self.warnings.is_due() {
-            tracing::warn!(%error, "the upstream or authorization service does not respond");
+            log_traced!(WARN, Some(trace), %error, "the upstream or authorization service does not respond");
         }
     }
 }

@@ -15,8 +15,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::{OutgoingStream, Routes};
-use switchboard_wire::frames::Reply;
-use switchboard_wire::peer::{ClusterMark, Deliver, Delivered, GatewayRequest, GatewayResponse, Hello};
+use switchboard_wire::frames::{DeliverFrame, Reply};
+use switchboard_wire::peer::{ClusterMark, Delivered, GatewayRequest, GatewayResponse, Hello};
 use switchboard_wire::request::RequestFrame;
 
 /// Requests that wait to be written: enough to fill a write, few enough to notice a stalled stream.
@@ -43,7 +43,7 @@ impl TaggedAnswer for Reply {
 }
 
 impl TaggedAnswer for Delivered {
-    type Request = Deliver;
+    type Request = DeliverFrame;
 
     fn id(&self) -> u64 {
         self.id

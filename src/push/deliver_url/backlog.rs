@@ -24,6 +24,7 @@ use tokio::sync::watch;
 use tokio::time::sleep;
 
 use super::{Destination, Failure, post};
+use crate::trace::{Trace, log_traced};
 use crate::view::View;
 
 /// Time after a timeout in which pushes wait for the answer to the notice. The cause of the timeout
@@ -105,14 +106,21 @@ impl Backlogs {
     }
 
     /// Records a push that failed, and has the gateway told by one of `tasks`.
-    pub(super) fn add(self: &Arc<Self>, to: Destination<'_>, push: &DeliverBody, failure: Failure, tasks: &TaskSet) {
+    pub(super) fn add(
+        self: &Arc<Self>,
+        to: Destination<'_>,
+        push: &DeliverBody,
+        trace: Option<&Trace>,
+        failure: Failure,
+        tasks: &TaskSet,
+    ) {
         let ((epoch, url), labels) = (to, [("process", Arc::clone(&self.process))]);
         metrics::counter!("switchboard_custom_gateway_misses_total", &labels).increment(1);
         if failure == Failure::Unusable {
             return;
         }
         if self.warnings.is_due() {
-            tracing::warn!(epoch, url = without_secrets(url), ?failure, "a custom gateway may miss pushes");
+            log_traced!(WARN, trace, epoch, url = without_secrets(url), ?failure, "a custom gateway may miss pushes");
         }
         let by_session = &mut *self.by_session.lock();
         let start = || {
@@ -128,7 +136,7 @@ impl Backlogs {
         while let Some(missed) = self.take(epoch) {
             let id = format!("m-{}", chance::nonce());
             let notice = json!({ "id": id, "connections": [], "data": null, "missed": missed });
-            let failure = post(&self.http, &url, &notice, NOTICE_TIMEOUT).await.err();
+            let failure = post(&self.http, &url, &notice, None, NOTICE_TIMEOUT).await.err();
             let failure = failure.filter(|failure| *failure != Failure::Unusable);
             self.conclude(epoch, missed, failure);
             if failure.is_some_and(|failure| !failure.is_stall()) {

@@ -71,7 +71,7 @@ fn watches_read_back() {
 
 #[test]
 fn deliveries_and_queries_read_back() {
-    round_trips(RandomValues::value::<Deliver>);
+    round_trips(|values| DeliverFrame { deliver: values.value(), trace: values.value() });
     round_trips(RandomValues::value::<Delivered>);
     round_trips(RandomValues::value::<GatewayRequest>);
     round_trips(RandomValues::value::<GatewayResponse>);

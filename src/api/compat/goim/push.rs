@@ -16,6 +16,7 @@ use bytes::Bytes;
 use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
+use switchboard_push::trace::{Trace, log_traced};
 use switchboard_push::{Order, PushRefused, PushReport, Target};
 use switchboard_wire::goim;
 use switchboard_wire::http::PushBody;
@@ -45,6 +46,7 @@ struct Message {
     rate_per_s: u64,
     /// Whether the service asks for the outcome. The answer then waits for the sockets.
     wants_outcome: bool,
+    trace: Option<Arc<Trace>>,
 }
 
 /// Receivers of a list, each with its name in the request and its user.
@@ -166,13 +168,13 @@ async fn message(
     target: &[&str],
     request: Request,
 ) -> Result<Message, Refusal> {
-    let id = message_id(request.headers(), target)?;
+    let (id, trace) = (message_id(request.headers(), target)?, request::trace(&request));
     // Base64 makes the message longer by a third.
     let bytes_max = api.limits.push_bytes_max / 4 * 3;
     let payload = request::raw(request, bytes_max, &api.limits).await;
     let payload = payload.map_err(|error| if error.is_too_large() { error.beyond("push_bytes_max") } else { error })?;
     let wants_outcome = !matches!(text(query, OUTCOME), "" | "0" | "false");
-    Ok(Message { id, operation, payload, rate_per_s: 0, wants_outcome })
+    Ok(Message { id, operation, payload, rate_per_s: 0, wants_outcome, trace })
 }
 
 impl Message {
@@ -190,7 +192,7 @@ impl Message {
             rate_per_s: self.rate_per_s,
             ..PushBody::default()
         };
-        order(target, body, Arc::clone(&self.id), &tenant, &api.limits)
+        Ok(Order { trace: self.trace.clone(), ..order(target, body, Arc::clone(&self.id), &tenant, &api.limits)? })
     }
 }
 
@@ -229,8 +231,9 @@ type Results = Vec<Result<PushReport, PushRefused>>;
 async fn send(api: &Api, route: &'static str, orders: Vec<Order>) -> Result<Result<Results, PushRefused>, Refusal> {
     let Some(first) = orders.first() else { return Ok(Ok(Vec::new())) };
     let within = Duration::from_millis(first.message.timeout_ms.into()) + RESOLVE;
+    let trace = first.trace.clone();
     let pushed = within_or_timeout(route, within, api, orders).await;
-    report(api, route, &pushed);
+    report(api, route, trace.as_deref(), &pushed);
     match failure(&pushed) {
         // The key comes from the caller, so the caller has to learn what is wrong with it.
         Some(reused @ PushRefused::KeyReused { .. }) => Err(Error::from(reused.clone()).into()),
@@ -253,14 +256,22 @@ fn failure(pushed: &[Result<PushReport, PushRefused>]) -> Option<&PushRefused> {
 }
 
 /// Logs failures, which the service may not see. Metrics count all of them.
-fn report(api: &Api, route: &'static str, pushed: &[Result<PushReport, PushRefused>]) {
+fn report(api: &Api, route: &'static str, trace: Option<&Trace>, pushed: &[Result<PushReport, PushRefused>]) {
     let refused = pushed.iter().filter_map(|pushed| pushed.as_ref().err());
     let refused: Vec<_> = refused.filter(|refused| !matches!(refused, PushRefused::Offline { .. })).collect();
     let failed: u64 = pushed.iter().flatten().map(|pushed| Outcome::of(pushed).failed).sum();
     if (failed > 0 || !refused.is_empty()) && api.goim_failures.is_due() {
         let why = refused.first().map(ToString::to_string);
         let receivers = refused.len();
-        tracing::warn!(route, failed, receivers, why, "a push from a service of goim did not reach all of its clients");
+        log_traced!(
+            WARN,
+            trace,
+            route,
+            failed,
+            receivers,
+            why,
+            "a push from a service of goim did not reach all of its clients"
+        );
     }
 }
 

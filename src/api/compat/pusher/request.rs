@@ -9,12 +9,13 @@ use bytes::Bytes;
 use md5::{Digest, Md5};
 use percent_encoding::percent_decode_str;
 use switchboard_directory::{App, Apps};
+use switchboard_push::trace::Trace;
 use switchboard_push::view::FreshnessError;
 use switchboard_runtime::clock;
 
 use crate::error::shortened;
-use crate::extract::body;
 use crate::extract::tenant::Tenant;
+use crate::extract::{body, request};
 use crate::pusher::find_app;
 use crate::pusher::limits::BODY_BYTES_MAX;
 use crate::pusher::signature::{check_secret, is_signed};
@@ -107,6 +108,7 @@ pub(super) struct SignedRequest {
     pub(super) name: String,
     pub(super) query: Parameters,
     pub(super) body: Bytes,
+    pub(super) trace: Option<Arc<Trace>>,
 }
 
 impl FromRequest<Api> for SignedRequest {
@@ -117,6 +119,7 @@ impl FromRequest<Api> for SignedRequest {
         if let Some(why) = api.backend.shut_out() {
             return Err(Refusal(StatusCode::SERVICE_UNAVAILABLE, why));
         }
+        let trace = request::trace(&request);
         let (mut parts, body) = request.into_parts();
         let path = RawPathParams::from_request_parts(&mut parts, &()).await.map_err(|_| "The path is not UTF-8")?;
         let segment = |wanted| path.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
@@ -142,7 +145,7 @@ impl FromRequest<Api> for SignedRequest {
         if !(claimed.eq_ignore_ascii_case(&digest) || claimed.is_empty() && body.is_empty()) {
             return Err(unauthorized(format!("Invalid body_md5: the body has the digest {digest}")));
         }
-        Ok(Self { app, name: segment("name").unwrap_or_default().to_owned(), query, body })
+        Ok(Self { app, name: segment("name").unwrap_or_default().to_owned(), query, body, trace })
     }
 }
 

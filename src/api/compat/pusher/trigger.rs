@@ -119,7 +119,7 @@ pub(crate) const ROUTES: &[Route] = &[
 /// `POST /apps/{app}/events`
 async fn one(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
     let event: PostedEvent = parse(&request.body)?;
-    send(&api, &request.app, event.orders(&request.app, CHANNELS_MAX)?).await?;
+    send(&api, &request, event.orders(&request.app, CHANNELS_MAX)?).await?;
     let attributes = event.attributes()?;
     if attributes.is_empty() {
         return Ok(Json(json!({})));
@@ -142,7 +142,7 @@ async fn batch(State(api): State<Api>, request: SignedRequest) -> Result<Json<Va
         orders.extend(event.orders(app, 1)?);
         queries.push((event.channels(), event.attributes()?));
     }
-    send(&api, app, orders).await?;
+    send(&api, &request, orders).await?;
     if queries.iter().all(|(_, attributes)| attributes.is_empty()) {
         return Ok(Json(json!({})));
     }
@@ -160,7 +160,9 @@ fn parse<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<T, Refusal> {
     })
 }
 
-async fn send(api: &Api, app: &App, orders: Vec<Order>) -> Result<(), Refusal> {
+async fn send(api: &Api, request: &SignedRequest, mut orders: Vec<Order>) -> Result<(), Refusal> {
+    let SignedRequest { app, trace, .. } = request;
+    orders.iter_mut().for_each(|order| order.trace.clone_from(trace));
     let rate = app.settings.events_per_second;
     if !api.event_rates.take(&app.id, rate, orders.len()) {
         let why = format!("The app may send {rate} events a second to this process; see its events_per_second");

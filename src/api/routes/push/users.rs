@@ -44,10 +44,12 @@ pub(crate) const ROUTES: &[Route] = &[Route {
 async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
     let id = message_id(request.headers(), &[&caller.tenant.stored("users")])?;
+    let trace = request::trace(&request);
     let bytes_max = api.limits.push_bytes_max + api.limits.lookup_bytes_max;
     let body: UsersPushBody = request::json(request, bytes_max, &api.limits).await?;
     let (users, mut orders) = orders(body, &caller.tenant, Arc::clone(&id), &api.limits)?;
     orders.retain(|order| matches!(&order.target, Target::User(user) if caller.reaches_user(user)));
+    orders.iter_mut().for_each(|order| order.trace.clone_from(&trace));
     fresh.prepare(api.backend.view(), &mut orders).await?;
     let pushed = match orders.first() {
         None => Vec::new(),

@@ -38,7 +38,7 @@ impl Handle {
         let register_ms = match (outbox.grant(), outbox.pending_ms()) {
             (Some(_), _) => u64::MAX,
             (None, Some(since_ms)) => since_ms + self.context.pending_wait_ms,
-            (None, None) => self.opened_ms + self.context.register_wait_ms,
+            (None, None) => self.opened_ms.get() + self.context.register_wait_ms,
         };
         let drain_ms = outbox.drain_close_ms().unwrap_or(u64::MAX);
         let over = [(silent_ms, CloseCode::NoPong), (register_ms, CloseCode::Overloaded), (drain_ms, CloseCode::Drain)];

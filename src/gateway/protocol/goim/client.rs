@@ -259,7 +259,7 @@ impl GoimClient<'_> {
         };
         let data = data.expect("text has a JSON form");
         let event = Some(frame.operation.to_string());
-        let message = SendRequest { id: None, event, data: Some(RawValueEq(data)) };
+        let message = SendRequest { id: None, event, data: Some(RawValueEq(data)), trace: None };
         // goim answers before its service does, so the client hears of no refusal.
         let _ = upstream::take(self.goim.driver.upstream.as_ref(), handle, message);
     }

@@ -82,7 +82,7 @@ async fn enter(
     });
     let remote: Option<Arc<str>> = Some(address.to_string().into());
     let request = RequestAttributes::from(remote.clone());
-    let arrival = Arrival { permit: permit.ok()?, remote, deadline, request };
+    let arrival = Arrival { permit: permit.ok()?, remote, deadline, trace: None, request };
     Some((TcpTransport::new(ReadThrottle::new(stream, limits), first, Frame::first_length, limits), Box::new(arrival)))
 }
 

@@ -57,7 +57,8 @@ fn admit(driver: &Driver, request: &Request) -> Result<(Box<Arrival<RequestAttri
     driver.entrance.check_origin(headers)?;
     let (address, remote) = client_address(request);
     let permit = driver.entrance.take_permit(headers, address)?;
-    let attributes = RequestAttributes::of(headers, remote.clone());
+    let trace = driver.trace_of(headers);
+    let attributes = RequestAttributes::of(headers, remote.clone(), trace.clone());
     let deadline = Deadline::after(driver.limits().connect_timeout);
-    Ok((Box::new(Arrival { permit, remote, deadline, request: attributes }), switching(&key, None)))
+    Ok((Box::new(Arrival { permit, remote, deadline, trace, request: attributes }), switching(&key, None)))
 }

@@ -134,7 +134,7 @@ async fn check(
                 connection: handle.grant().map(id),
                 foreign: None,
             };
-            admission.ask(&claimed, &RequestAttributes::from(who.remote.clone())).await?
+            admission.ask(&claimed, &RequestAttributes::of_connected(handle)).await?
         }
         (None, Some(tokens), Some(token)) => tokens.verify(token).await?,
         (None, Some(_), None) => return Err(TokenError::Missing.into()),

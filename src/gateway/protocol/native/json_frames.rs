@@ -9,6 +9,7 @@ use switchboard_directory::{App, ConnectionId, scope};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame, push_frame};
 use switchboard_wire::close;
+use switchboard_wire::trace::Trace;
 
 use super::credentials::RefreshRequest;
 use super::follow::FollowRequest;
@@ -165,6 +166,7 @@ pub(super) fn read(text: &str) -> ClientRequest {
                     id: frame.id.map(owned),
                     event,
                     data: frame.data.map(owned),
+                    trace: trace_of(text).map(Box::new),
                 }))
             }
             Err(_) => refuse("bad_request", String::from("the \"event\" of a send frame is a text")),
@@ -174,6 +176,23 @@ pub(super) fn read(text: &str) -> ClientRequest {
             refuse("bad_request", format!("there is no frame of type {kind:?}{}", diagnosis::meant_kind(&kind)))
         }
     }
+}
+
+/// Trace context of a `send` frame. The released [`ClientFrame`] has no place for it. A value of
+/// another type counts as absent, because released gateways ignore these names.
+fn trace_of(frame: &str) -> Option<Trace> {
+    #[derive(Deserialize)]
+    struct Fields<'a> {
+        #[serde(borrow)]
+        traceparent: Option<&'a RawValue>,
+        #[serde(borrow)]
+        tracestate: Option<&'a RawValue>,
+    }
+    // Most frames have none, and are not parsed twice.
+    let Fields { traceparent, tracestate } =
+        frame.contains("traceparent").then(|| serde_json::from_str(frame))?.ok()?;
+    let text = |value: Option<&RawValue>| serde_json::from_str::<String>(value?.get()).ok();
+    Trace::read(None, text(traceparent).as_deref(), text(tracestate).as_deref())
 }
 
 /// Parses a frame, which has to be an object. The deserializer alone would also accept an array of

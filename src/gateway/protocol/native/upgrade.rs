@@ -145,10 +145,12 @@ fn admit(state: &UpgradeState, request: &Request) -> Result<(Box<Arrival<Opening
     }
     let permit = driver.entrance.take_permit(headers, address)?;
     let accept = switching(&key, offered.contains(&SUBPROTOCOL).then_some(SUBPROTOCOL));
-    let attributes = authenticator.admission.as_ref().map(|_| Box::new(RequestAttributes::of(headers, remote.clone())));
+    let trace = driver.trace_of(headers);
+    let attributes = || Box::new(RequestAttributes::of(headers, remote.clone(), trace.clone()));
+    let attributes = authenticator.admission.is_some().then(attributes);
     let (deadline, request) =
         (Deadline::after(driver.limits().connect_timeout), OpeningRequest { attributes, connect: query.connect() });
-    Ok((Box::new(Arrival { permit, remote, deadline, request }), accept))
+    Ok((Box::new(Arrival { permit, remote, deadline, trace, request }), accept))
 }
 
 /// Refuses a client that offers only unsupported subprotocols. A browser would close the connection

@@ -50,8 +50,8 @@ async fn upgrade(
     let (parts, _) = request.into_parts();
     match admit(&state, &key, parts.uri.query().unwrap_or_default(), &parts.headers, address).await {
         Ok((app, permit)) => {
-            let arrival =
-                Arrival { permit, remote, deadline: Deadline::after(driver.limits().connect_timeout), request: () };
+            let deadline = Deadline::after(driver.limits().connect_timeout);
+            let arrival = Arrival { permit, remote, deadline, trace: driver.trace_of(&parts.headers), request: () };
             driver.tasks.run(client::serve(Arc::clone(&state.pusher), upgraded, app, Box::new(arrival)));
         }
         Err((close, result)) => {

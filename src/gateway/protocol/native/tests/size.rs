@@ -15,7 +15,7 @@ async fn an_idle_client_stays_small() {
         switchboard_deadline::Deadline::after(patience()),
         OpeningRequest { attributes: None, connect: ConnectRequest::default() },
     );
-    let arrival = Box::new(Arrival { permit, remote: None, deadline, request });
+    let arrival = Box::new(Arrival { permit, remote: None, deadline, trace: None, request });
     let (stream, _other) = tokio::io::duplex(1);
     let task =
         size_of_val(&client::serve(Arc::clone(&bench.native), WebSocket::new(stream, bench.driver.limits()), arrival));

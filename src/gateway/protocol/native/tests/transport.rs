@@ -57,7 +57,8 @@ async fn a_client_on_another_transport_is_registered_gets_pushes_and_is_closed()
     let ((output, from_gateway), (to_gateway, input)) = (duplex(64), mpsc::channel(1));
     let permit = bench.driver.entrance.connection_limit.take(bench.address.ip()).unwrap();
     let request = OpeningRequest { attributes: None, connect: Default::default() };
-    let arrival = Box::new(Arrival { permit, remote: None, deadline: Deadline::after(patience()), request });
+    let arrival =
+        Box::new(Arrival { permit, remote: None, deadline: Deadline::after(patience()), trace: None, request });
     let served = client::serve(Arc::clone(&bench.native), Lines { output, input, is_torn: false }, arrival);
     let mut lines = BufReader::new(from_gateway).lines();
     let mut expect = async |kind: &str| {
