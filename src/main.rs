@@ -23,7 +23,23 @@ unsafe extern "C" {
 /// process alive.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Limits the lookup of host names to the two sources that a static glibc contains. For others in
+/// `nsswitch.conf`, it would load modules of the machine, and those of another glibc can crash it.
+#[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+#[expect(unsafe_code, reason = "glibc has no safe interface for it")]
+fn use_builtin_resolvers() {
+    use std::ffi::{c_char, c_int};
+
+    unsafe extern "C" {
+        fn __nss_configure_lookup(database: *const c_char, services: *const c_char) -> c_int;
+    }
+    // SAFETY: `nss.h` declares it so. Both strings end with NUL, and no other thread runs.
+    unsafe { __nss_configure_lookup(c"hosts".as_ptr(), c"files dns".as_ptr()) };
+}
+
 fn main() -> ExitCode {
+    #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
+    use_builtin_resolvers();
     // A huge page is resident as a whole, which doubles the memory of many small objects. A kernel
     // without the option has no such pages.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
