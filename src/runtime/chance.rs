@@ -46,10 +46,12 @@ pub fn nonce_after(prefix: &str) -> String {
 /// Unpredictable bytes from the operating system. In a simulation they follow from the seed, too.
 pub fn secret() -> [u8; 32] {
     let mut secret = [0; 32];
-    #[cfg(feature = "simulation")]
-    RNG.with_borrow_mut(|rng| rng.fill(&mut secret));
-    #[cfg(not(feature = "simulation"))]
-    getrandom::fill(&mut secret).expect("a running system has random bytes");
+    // A build of the whole workspace gives the feature to the real program, which has no seed.
+    if cfg!(feature = "simulation") && SEED.load(Ordering::Relaxed) != 0 {
+        RNG.with_borrow_mut(|rng| rng.fill(&mut secret));
+    } else {
+        getrandom::fill(&mut secret).expect("a running system has random bytes");
+    }
     secret
 }
 
