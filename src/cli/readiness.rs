@@ -18,6 +18,10 @@ const WITHIN: Duration = Duration::from_secs(5);
 /// Interval between two attempts.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
+/// Time for which a refused key is tried again. A new cluster is ready a moment before its leader
+/// has stored the first key.
+const FIRST_KEY_WITHIN: Duration = Duration::from_secs(2);
+
 /// State to wait for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Readiness {
@@ -31,6 +35,8 @@ pub enum Readiness {
 enum NotReady {
     /// The next attempt may succeed.
     Yet(String),
+    /// The key is unknown, perhaps only for a moment.
+    Key(CommandError),
     /// No attempt will succeed.
     Ever(CommandError),
 }
@@ -39,14 +45,23 @@ enum NotReady {
 pub(super) async fn wait(caller: &ApiClient, wanted: Readiness, limit: Duration) -> Result<(), CommandError> {
     let deadline = Deadline::after(limit);
     let mut why = String::from("no process has answered yet");
+    let mut refusal: Option<(Deadline, CommandError)> = None;
     while !deadline.has_passed() {
         match deadline.limit(look(caller, wanted)).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(NotReady::Ever(failed))) => return Err(failed),
-            Ok(Err(NotReady::Yet(reason))) => why = reason,
+            Ok(Err(NotReady::Key(failed))) => {
+                if refusal.get_or_insert((Deadline::after(FIRST_KEY_WITHIN), failed)).0.has_passed() {
+                    break;
+                }
+            }
+            Ok(Err(NotReady::Yet(reason))) => (why, refusal) = (reason, None),
             Err(_) => break,
         }
         sleep(LOOK_EVERY.min(deadline.left())).await;
+    }
+    if let Some((_, failed)) = refusal {
+        return Err(failed);
     }
     let advice = "start the missing processes, or wait longer with --timeout";
     Err(CommandError::new(Exit::Timeout, format!("the cluster is not ready after {limit:?}: {why}; {advice}")))
@@ -79,7 +94,8 @@ async fn look_at(caller: &ApiClient, api: &str, process: Response, wanted: Readi
     let answer = caller.get_at(api, "/v1/gateways", WITHIN).await;
     let answer = answer.map_err(|error| NotReady::Yet(error.to_string()))?;
     if matches!(answer.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
-        return Err(NotReady::Ever(CommandError::of_answer("status", &Answer::new(api, answer))));
+        let not_ready = if answer.status == StatusCode::UNAUTHORIZED { NotReady::Key } else { NotReady::Ever };
+        return Err(not_ready(CommandError::of_answer("status", &Answer::new(api, answer))));
     }
     let Some(list) = serde_json::from_slice::<Gateways>(&answer.body).ok().filter(|_| answer.status.is_success())
     else {
