@@ -15,17 +15,18 @@ use crate::cli::{
     ClientVerb, Exit, ManArgs, OutputOptions, SHELL_VARIABLE, answer_shell, note, print_line, print_manual,
 };
 use crate::config::{
-    ConfigError, DevArgs, DirectoryArgs, FileFlags, GatewayArgs, ROLES, SettingNames, Variables, apply_environment,
-    apply_file, check_together, clean_arguments, file_of, print,
+    ConfigError, DevArgs, DirectoryArgs, FileFlags, GatewayArgs, ROLES, SettingNames, StandaloneArgs, Variables,
+    apply_environment, apply_file, check_together, clean_arguments, file_of, print,
 };
 use crate::roles;
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
-  switchboard dev                     # a whole cluster on this machine
+  switchboard dev                           # a whole cluster on this machine
+  switchboard standalone --data-dir data    # durable and secured
   switchboard status
   switchboard push user alice --event hello --data '{"n":1}'
-  switchboard help push               # or: man switchboard-push"#;
+  switchboard help push                     # or: man switchboard-push"#;
 
 /// A Raft-consistent connection directory for WebSocket clusters
 #[derive(Debug, Parser)]
@@ -56,6 +57,7 @@ enum LogFormatArg {
 #[derive(Debug, Subcommand)]
 enum Verb {
     Dev(Box<DevArgs>),
+    Standalone(Box<StandaloneArgs>),
     Directory(Box<DirectoryArgs>),
     Gateway(Box<GatewayArgs>),
     /// Check or print the configuration without starting anything
@@ -142,6 +144,7 @@ pub async fn run(arguments: Vec<OsString>) -> ExitCode {
     }
     let done = match command_line.verb {
         Verb::Dev(args) => roles::dev(*args).await,
+        Verb::Standalone(args) => roles::standalone(*args).await,
         Verb::Directory(args) => roles::directory(*args).await,
         Verb::Gateway(args) => roles::gateway(*args).await,
         Verb::Config(ConfigVerb::Check(args)) => check(args, &of_file, file.as_ref()).await,
@@ -164,6 +167,7 @@ impl Verb {
         match self {
             Self::Dev(args) => args.tokens.advice(),
             Self::Gateway(args) => args.tokens.advice(),
+            Self::Standalone(args) => args.advice(),
             _ => None,
         }
     }
@@ -286,6 +290,7 @@ async fn check(args: RoleArgs, of_file: &FileFlags, file: Option<&PathBuf>) -> R
         }
         match command_line.verb {
             Verb::Dev(args) => drop(args.gateways().await.map_err(named)?),
+            Verb::Standalone(args) => args.check().await.map_err(named)?,
             Verb::Directory(args) => elections.push(args.settings().await.map_err(named)?.election.1),
             Verb::Gateway(args) => {
                 let mut settings = args.settings().await.map_err(named)?;

@@ -9,6 +9,7 @@ pub mod config;
 #[cfg(any(test, feature = "fuzzing"))]
 #[doc(hidden)]
 pub mod fuzz;
+mod installation;
 #[doc(hidden)]
 pub mod process_list;
 pub mod roles;

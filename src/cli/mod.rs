@@ -16,10 +16,12 @@ mod completion;
 mod connections;
 mod drain;
 mod failed;
+mod first_commands;
 mod force_new_cluster;
 mod gateways;
 mod history;
 mod http;
+mod init;
 mod keys;
 mod kick;
 mod logout;
@@ -56,9 +58,11 @@ pub use check::CheckArgs;
 pub use completion::{CompletionArgs, SHELL_VARIABLE, answer as answer_shell};
 pub use connections::{ConnectionsArgs, ConnectionsVerb};
 pub use failed::{CommandError, Exit};
+pub(crate) use first_commands::FirstCommands;
 pub use force_new_cluster::ForceNewClusterArgs;
 pub use gateways::{GatewaysArgs, GatewaysVerb};
 pub use history::HistoryArgs;
+pub use init::InitArgs;
 pub use keys::{CreateArgs, KeysArgs, KeysVerb};
 pub use kick::KickArgs;
 pub use logout::LogoutArgs;
@@ -80,6 +84,8 @@ pub use whereis::WhereisArgs;
 /// Verb that is a client of a running cluster, or works on its files.
 #[derive(Debug, Clone, Subcommand)]
 pub enum ClientVerb {
+    /// Write secrets and configuration files for the hosts of a cluster, and print the next steps
+    Init(InitArgs),
     /// Show the directory nodes, the leader, and the number of connections
     Status(StatusArgs),
     /// List, add, promote or remove directory nodes, or move leadership
@@ -137,6 +143,7 @@ impl ClientVerb {
     /// Runs the verb, and reports an error on stderr.
     pub async fn run(self) -> Exit {
         let done = match self {
+            Self::Init(args) => init::run(&args),
             Self::Status(args) => status::run(&args).await,
             Self::Members(args) => members::run(&args).await,
             Self::Whereis(args) => whereis::run(&args).await,

@@ -4,16 +4,14 @@ use std::io::ErrorKind;
 use std::path::Path;
 
 use super::{CommandError, Exit};
-
-/// File that exists in every data directory.
-const IDENTITY: &str = "identity";
+use crate::installation::is_data_dir;
 
 /// Checks that the data directory of a node exists and is readable. `flag` is the flag that names
 /// it.
 pub(super) fn check_data_dir(flag: &str, dir: &Path) -> Result<(), CommandError> {
     let shown = dir.display();
     let why = match std::fs::read_dir(dir) {
-        Ok(_) if dir.join(IDENTITY).exists() => return Ok(()),
+        Ok(_) if is_data_dir(dir) => return Ok(()),
         Ok(_) => String::from("this is no data directory of a node; give the one that a node was started with"),
         Err(error) => match error.kind() {
             ErrorKind::NotFound => {
@@ -65,7 +63,7 @@ mod tests {
             let message = refused(path);
             assert!(message.contains(why) && message.contains(path.to_str().unwrap()), "{message}");
         }
-        std::fs::write(dir.path().join(IDENTITY), "").unwrap();
+        std::fs::write(dir.path().join("identity"), "").unwrap();
         assert_eq!(check_data_dir("--data-dir", dir.path()), Ok(()));
         assert_eq!(check_backup(&file), Ok(()));
         assert!(check_backup(&missing).unwrap_err().message.contains("no such file"));

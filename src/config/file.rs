@@ -58,8 +58,8 @@ pub type FileFlags = BTreeMap<String, Vec<String>>;
 
 /// Makes the values of the file the defaults of flags, and returns the flags that it sets.
 ///
-/// `[directory]`, `[gateway]` and `[dev]` apply to the roles, `[client]` to the verbs that are
-/// clients of a running cluster, and keys above all tables to every verb.
+/// A table of [`ROLES`] applies to its role, `[client]` to the verbs that are clients of a running
+/// cluster, and keys above all tables to every verb.
 ///
 /// # Errors
 /// When the file can't be read, or has an unknown table or key.
@@ -104,7 +104,7 @@ pub(super) fn apply_text(mut command: Command, path: &Path, text: &str) -> Resul
 }
 
 /// Verbs that run a process of the cluster.
-pub const ROLES: [&str; 3] = ["directory", "gateway", "dev"];
+pub const ROLES: [&str; 4] = ["directory", "gateway", "standalone", "dev"];
 
 /// Table for all verbs that are clients of a running cluster.
 const CLIENT: &str = "client";

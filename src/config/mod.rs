@@ -28,6 +28,7 @@ pub mod print;
 mod raw;
 mod resume;
 mod security;
+mod standalone;
 mod tokens;
 mod units;
 mod upstream;
@@ -47,6 +48,7 @@ pub use pings::PingArgs;
 pub use policy::PolicyArgs;
 pub use resume::ResumeArgs;
 pub use security::{OpenRoutes, Security, SecurityArgs};
+pub use standalone::StandaloneArgs;
 pub use tokens::TokenArgs;
 pub use upstream::UpstreamArgs;
 

@@ -127,6 +127,15 @@ impl TokenArgs {
         }))
     }
 
+    /// Whether a setting names a key for tokens.
+    pub(super) fn has_keys(&self) -> bool {
+        !self.client_token_hmac_secret_file.is_empty()
+            || self.client_token_hmac_secret_key.is_some()
+            || !self.client_token_public_key_file.is_empty()
+            || self.client_token_jwks_file.is_some()
+            || self.client_token_jwks_url.is_some()
+    }
+
     /// Allowed origins; `None` if all are allowed.
     pub(super) fn origins(&self) -> Result<Option<Vec<Pattern>>, ConfigError> {
         client_origins(&self.client_allowed_origins)

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use switchboard_directory::KeyHash;
 use switchboard_peer::Cause;
 use switchboard_push::view::View;
 use switchboard_raft::{Absentee, MemberRole, Raft, Role, Standing, Status};
@@ -69,6 +70,11 @@ impl Readiness {
     /// be started later.
     pub fn is_member(&self) -> bool {
         self.raft.standing() == Standing::Member
+    }
+
+    /// Whether the state of this node has had this first key, be it valid or revoked.
+    pub fn knows_first_key(&self, key: &KeyHash) -> bool {
+        self.view.state.read().was_first_key(key)
     }
 
     /// Whether this node is shut out, or has found too few voters for a majority.

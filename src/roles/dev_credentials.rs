@@ -1,7 +1,6 @@
 //! Credentials of a development cluster: everything that a secure cluster needs, generated.
 
-use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,10 +14,11 @@ use switchboard_runtime::net::read_text;
 use switchboard_runtime::net::tls::{
     Authority, CertificateOrder, Lifetime, ListenerTls, PeerCredentials, PeerName, PeerTls,
 };
-use switchboard_runtime::secrets::{ClusterSecrets, random_text, write_private};
+use switchboard_runtime::secrets::{ClusterSecrets, random_text};
 
 use super::failed;
 use crate::cli::CommandError;
+use crate::installation::keep_or_write;
 
 /// Names in the certificate of the listeners.
 const HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -42,9 +42,8 @@ pub(super) struct DevCredentials {
 impl DevCredentials {
     /// Creates the files in `dir`, or uses those that are there.
     pub(super) fn in_dir(dir: PathBuf) -> Result<Self, CommandError> {
-        std::fs::create_dir_all(&dir).map_err(failed)?;
         for name in ["cluster.secret", "key", "token.secret", "app.secret"] {
-            keep_or_write(&dir.join(name), random_text).map_err(failed)?;
+            keep_or_write(&dir.join(name), &random_text()).map_err(failed)?;
         }
         if !dir.join("server.pem").exists() {
             let authority = Authority::create(Lifetime::Of(VALID_FOR));
@@ -52,8 +51,8 @@ impl DevCredentials {
             let order = CertificateOrder { hosts, uris: Vec::new(), lifetime: Lifetime::Of(VALID_FOR) };
             let issued = authority.issue(&order).map_err(failed)?;
             let pem = format!("{}{}", issued.certificate_pem(), issued.key_pem());
-            keep_or_write(&dir.join("ca.pem"), || authority.certificate_pem()).map_err(failed)?;
-            keep_or_write(&dir.join("server.pem"), || pem).map_err(failed)?;
+            keep_or_write(&dir.join("ca.pem"), &authority.certificate_pem()).map_err(failed)?;
+            keep_or_write(&dir.join("server.pem"), &pem).map_err(failed)?;
         }
         let secrets = ClusterSecrets::read(&[dir.join("cluster.secret")]).map_err(failed)?;
         let server = dir.join("server.pem");
@@ -122,13 +121,5 @@ impl DevCredentials {
              export SWITCHBOARD_API=https://{node} SWITCHBOARD_KEY_FILE={dir}/key SWITCHBOARD_CA_FILE={dir}/ca.pem\n  \
              switchboard keys create shop --role push\n"
         ))
-    }
-}
-
-/// Writes a file with a secret, unless it exists.
-fn keep_or_write(path: &Path, text: impl FnOnce() -> String) -> io::Result<()> {
-    match write_private(path, &text()) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
-        written => written,
     }
 }

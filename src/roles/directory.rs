@@ -7,7 +7,9 @@ use futures_util::FutureExt;
 use switchboard_api::telemetry;
 use switchboard_node::{self as node, Node};
 use switchboard_runtime::net;
+use tokio::task::JoinSet;
 use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
 
 use super::credentials::Credentials;
 use super::waiting::{self, MOMENT};
@@ -23,9 +25,21 @@ use crate::shutdown::Shutdown;
 pub async fn run(args: DirectoryArgs) -> Result<(), CommandError> {
     let mut settings = args.settings().await?;
     settings.fit(net::open_as_many_as_allowed());
-    let (id, founds_alone) = (settings.id.to_string(), settings.peers.len() + settings.nodes.len() == 1);
     let shutdown = Shutdown::default();
-    let mut tasks = housekeeping(&shutdown);
+    let _tasks = housekeeping(&shutdown);
+    let start = async |settings, stop| Node::start(settings, stop).await.map_err(failed);
+    serve(settings, start, &shutdown, ReadyLine::print).await
+}
+
+/// Starts a node with `start`, and runs it until `shutdown`. `print` gets its lines for stdout.
+pub(super) async fn serve(
+    settings: node::Settings,
+    start: impl AsyncFnOnce(node::Settings, CancellationToken) -> Result<Node, CommandError>,
+    shutdown: &Shutdown,
+    mut print: impl FnMut(&mut ReadyLine, bool) + Send + 'static,
+) -> Result<(), CommandError> {
+    let (id, founds_alone) = (settings.id.to_string(), settings.peers.len() + settings.nodes.len() == 1);
+    let mut tasks = JoinSet::new();
     let upkeep = Credentials {
         process: telemetry::process_name("directory", &id),
         secrets: settings.secrets.clone(),
@@ -33,7 +47,7 @@ pub async fn run(args: DirectoryArgs) -> Result<(), CommandError> {
         listener: settings.api.listener.tls.clone(),
     };
     tasks.spawn(upkeep.keep_current(Arc::clone(&shutdown.reload)));
-    let node = Node::start(settings, shutdown.stop.child_token()).await.map_err(failed)?;
+    let node = start(settings, shutdown.stop.child_token()).await?;
     tracing::info!(node = %id, api = %node.api, peer = %node.peer, "this directory node listens");
     let mut line = ReadyLine {
         ready: false,
@@ -48,7 +62,8 @@ pub async fn run(args: DirectoryArgs) -> Result<(), CommandError> {
     // A script may wait for this line before it starts the other nodes.
     let first_within = if readiness.is_member() || founds_alone { MOMENT } else { Duration::ZERO };
     let check = move || readiness.check();
-    let report = waiting::tell(format!("directory node {id}"), first_within, check, move |ready| line.print(ready));
+    let report =
+        waiting::tell(format!("directory node {id}"), first_within, check, move |ready| print(&mut line, ready));
     tasks.spawn(shutdown.stop.clone().run_until_cancelled_owned(report).map(drop));
     tokio::select! {
         ended = node.wait() => ended.map_err(failed),

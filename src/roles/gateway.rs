@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use switchboard_api::telemetry;
-use switchboard_gateway::Gateway;
+use switchboard_gateway::{Gateway, Settings};
 use switchboard_runtime::net;
+use tokio::task::JoinSet;
 
 use super::credentials::Credentials;
 use super::waiting::{self, MOMENT};
@@ -23,9 +24,19 @@ pub async fn run(args: GatewayArgs) -> Result<(), CommandError> {
     if let Some(fewer) = settings.fit(net::open_as_many_as_allowed()) {
         tracing::info!(gateway = %settings.id, "{fewer}");
     }
-    let (id, credentials) = (settings.id.clone(), settings.pusher_only || settings.asks_who_clients_are());
     let shutdown = Shutdown::default();
-    let mut tasks = housekeeping(&shutdown);
+    let _tasks = housekeeping(&shutdown);
+    serve(settings, &shutdown, ReadyLine::print).await
+}
+
+/// Starts a gateway, and runs it until `shutdown`. `print` gets its lines for stdout.
+pub(super) async fn serve(
+    settings: Settings,
+    shutdown: &Shutdown,
+    mut print: impl FnMut(&mut ReadyLine, bool) + Send + 'static,
+) -> Result<(), CommandError> {
+    let (id, credentials) = (settings.id.clone(), settings.pusher_only || settings.asks_who_clients_are());
+    let mut tasks = JoinSet::new();
     let upkeep = Credentials {
         process: telemetry::process_name("gateway", &id),
         secrets: None,
@@ -49,7 +60,7 @@ pub async fn run(args: GatewayArgs) -> Result<(), CommandError> {
     };
     let readiness = gateway.readiness();
     let report =
-        waiting::tell(format!("gateway {id}"), MOMENT, move || readiness.check(), move |ready| line.print(ready));
+        waiting::tell(format!("gateway {id}"), MOMENT, move || readiness.check(), move |ready| print(&mut line, ready));
     tasks.spawn(shutdown.stop.clone().run_until_cancelled_owned(report).map(drop));
     gateway.wait().await.map_err(failed)
 }

@@ -5,11 +5,13 @@ mod dev;
 mod dev_credentials;
 mod directory;
 mod gateway;
+mod standalone;
 mod waiting;
 
 pub use dev::{is_child as is_dev_child, run as dev};
 pub use directory::run as directory;
 pub use gateway::run as gateway;
+pub use standalone::run as standalone;
 
 use std::io::{self, Write};
 

@@ -281,17 +281,6 @@ async fn the_command_line_shows_and_pushes() {
     assert!(code == 3 && !err.is_empty());
     let (code, _, err) = run(&["status", "--api", "http://127.0.0.1:1"]).await;
     assert!(code == 4 && err.contains("127.0.0.1:1"), "{err}");
-    for secret in ["cluster.secret", "first.key", "token.secret"] {
-        std::fs::write(cluster.file(secret), "0123456789abcdef0123456789abcdef").unwrap();
-    }
-    for name in ["directory-1.toml", "gw-1.toml"] {
-        let settings = std::fs::read_to_string(format!("{}/deploy/{name}", env!("CARGO_MANIFEST_DIR"))).unwrap();
-        let file = cluster.file(name).display().to_string();
-        let dir = cluster.file("").display().to_string();
-        std::fs::write(&file, settings.replace("/etc/switchboard/", &dir)).unwrap();
-        let (code, out, err) = run(&["config", "check", "--config", &file]).await;
-        assert!(code == 0 && out.contains("ok"), "{file}: {out}{err}");
-    }
     let (code, _, err) = run(&["gateway", "--id", "x"]).await;
     assert!(code == 2 && err.contains("--directory"), "{err}");
 }

@@ -29,6 +29,7 @@ mod goim;
 mod goim_http;
 mod harness;
 mod history;
+mod installation;
 mod javascript;
 mod large_bodies;
 mod lasting_faults;

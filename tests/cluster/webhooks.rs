@@ -21,8 +21,8 @@ use crate::harness::{Cluster, Load, Socket, eventually, in_time, scaled};
 
 /// Receiver of webhooks. It refuses all requests that contain the user [`REFUSED`], until `refuses`
 /// is cleared.
-struct Receiver {
-    url: String,
+pub struct Receiver {
+    pub url: String,
     /// Accepted changes, in the order of their arrival.
     taken: Arc<Mutex<Vec<Value>>>,
     refuses: Arc<AtomicBool>,
@@ -32,7 +32,7 @@ struct Receiver {
 const REFUSED: &str = "refused";
 
 impl Receiver {
-    async fn start(secret: &'static str) -> Self {
+    pub async fn start(secret: &'static str) -> Self {
         let (taken, refuses) = (Arc::<Mutex<Vec<Value>>>::default(), Arc::new(AtomicBool::new(true)));
         let (noted, refusing) = (Arc::clone(&taken), Arc::clone(&refuses));
         let take = async move |headers: HeaderMap, body: Bytes| {
@@ -64,7 +64,7 @@ impl Receiver {
         by_user(taken.into_iter().filter(|event| seen.insert(mark(event))))
     }
 
-    fn has(&self, user: &str) -> bool {
+    pub fn has(&self, user: &str) -> bool {
         self.taken.lock().unwrap().iter().any(|event| event["user"] == user)
     }
 }

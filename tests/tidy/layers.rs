@@ -6,12 +6,13 @@ use crate::words::Where;
 
 /// Parts of the program that each part may import. A part stands below all parts that import it.
 /// The folders of `src/` with a Cargo.toml are packages; their manifests say what they may import.
-const ARROWS: [(&str, &[&str]); 8] = [
+const ARROWS: [(&str, &[&str]); 9] = [
+    ("installation", &[]),
     ("shutdown", &[]),
     // Verbs that work on the files of a node that does not run.
-    ("cli", &["shutdown"]),
-    ("config", &[]),
-    ("roles", &["cli", "config", "shutdown"]),
+    ("cli", &["installation", "shutdown"]),
+    ("config", &["installation"]),
+    ("roles", &["cli", "config", "installation", "shutdown"]),
     ("command_line", &["cli", "config", "roles"]),
     // For jepsen/fuzz and for tests.
     ("fuzz", &["command_line", "config"]),

@@ -29,7 +29,7 @@ const READS_UNDER_WAY: usize = 4;
 #[derive(Debug)]
 pub(crate) struct NodeView {
     raft: Raft,
-    state: Arc<ReplicatedDirectory>,
+    pub(crate) state: Arc<ReplicatedDirectory>,
     pub(crate) confirmed: Arc<LastConfirmedRead>,
 }
 

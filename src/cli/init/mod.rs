@@ -1,0 +1,114 @@
+//! `switchboard init`: secrets and configuration files for the hosts of a secured cluster.
+
+mod plan;
+mod processes;
+mod settings;
+mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::path::{Path, PathBuf};
+
+use clap::Args;
+use switchboard_wire::peer::DEFAULT_CLUSTER;
+
+use super::{CommandError, Exit, print};
+use crate::installation::{is_data_dir, standalone_node_dir};
+use plan::Plan;
+use processes::Role;
+use settings::Template;
+use steps::{CONFIG_DIR, STATE_DIR, Steps};
+
+/// Examples in the long help.
+const EXAMPLES: &str = "Examples:
+  switchboard init --dir cluster --nodes a,b,c --gateways x,y
+  switchboard init --dir cluster --nodes a,b,c,d,e --gateways x,y,z    # growth: keeps secrets and edits
+  switchboard init --dir cluster --nodes a,b,c --gateways a,b --from /var/lib/switchboard/standalone
+  switchboard init --dir secrets                                       # only the three secrets";
+
+/// Arguments of `init`.
+#[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
+pub struct InitArgs {
+    /// Directory for the secrets, and for a folder of files for each host. Existing secrets stay,
+    /// and only the list of nodes changes in existing files
+    #[arg(long, value_name = "DIR")]
+    pub dir: PathBuf,
+    /// Hosts of all directory nodes: names or IP addresses. A port replaces the peer port 7200, and
+    /// the API lies 100 below it
+    #[arg(long, value_name = "HOST[:PORT],…", value_delimiter = ',')]
+    pub nodes: Vec<String>,
+    /// Hosts of all gateways. A port replaces the peer port 8200; the API lies 100 below it, and
+    /// the port for clients 200
+    #[arg(long, value_name = "HOST[:PORT],…", value_delimiter = ',', requires = "nodes")]
+    pub gateways: Vec<String>,
+    /// Data directory of `switchboard standalone` on this machine. The cluster takes over its
+    /// secrets, and the first of --nodes continues its state
+    #[arg(long, value_name = "DIR", requires = "nodes")]
+    pub from: Option<PathBuf>,
+    /// Directory of configuration files and secrets on the hosts
+    #[arg(long, value_name = "DIR", default_value = CONFIG_DIR, value_parser = dir_on_hosts)]
+    pub config_dir: String,
+    /// Directory of data and backups on the hosts
+    #[arg(long, value_name = "DIR", default_value = STATE_DIR, value_parser = dir_on_hosts)]
+    pub state_dir: String,
+    /// Name of the cluster
+    #[arg(long, value_name = "NAME", default_value = DEFAULT_CLUSTER, value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    pub cluster: String,
+}
+
+/// Writes the files, and prints the next steps.
+pub(super) fn run(args: &InitArgs) -> Result<(), CommandError> {
+    print::line(write(args)?.as_bytes())
+}
+
+/// Writes the files, and returns the next steps.
+fn write(args: &InitArgs) -> Result<String, CommandError> {
+    let refused = |why: String| CommandError::new(Exit::Usage, format!("init: {why}"));
+    let processes = processes::parse(&args.nodes, &args.gateways).map_err(refused)?;
+    let dir = absolute("--dir", &args.dir).map_err(refused)?;
+    let from = args.from.as_deref().map(standalone_dir).transpose().map_err(refused)?;
+    let successor = from.as_deref().zip(processes.first());
+    let (config_dir, state_dir) = (args.config_dir.as_str(), args.state_dir.as_str());
+    let template = Template {
+        cluster: &args.cluster,
+        nodes: processes.iter().filter(|process| process.role == Role::Node).map(|node| node.peer()).collect(),
+        config_dir,
+        state_dir,
+        successor: successor.map(|(from, node)| (node, standalone_node_dir(from).to_string_lossy().into_owned())),
+    };
+    let failed = |why: String| CommandError::new(Exit::Failed, format!("init: {why}"));
+    let plan = Plan::new(&dir, from.as_deref(), &processes, &template).map_err(failed)?;
+    plan.write().map_err(failed)?;
+    let successor = successor.map(|(_, node)| node);
+    Ok(Steps { dir: &dir, config_dir, state_dir, processes: &processes, files: &plan.files, successor }.text())
+}
+
+/// Parses a directory on the hosts, and removes slashes at its end.
+fn dir_on_hosts(text: &str) -> Result<String, &'static str> {
+    let dir = text.trim_end_matches('/');
+    // Settings with files are lists, which a comma would split.
+    if !dir.starts_with('/') || dir.contains(|c: char| c == ',' || c.is_control()) {
+        return Err("it is an absolute path without commas and control characters, such as /srv/switchboard");
+    }
+    Ok(dir.to_owned())
+}
+
+/// Absolute path that can stand in a configuration file and in a comment for a shell.
+fn absolute(flag: &str, dir: &Path) -> Result<PathBuf, String> {
+    let path = std::path::absolute(dir).map_err(|error| format!("{flag} {}: {error}", dir.display()))?;
+    match path.to_str() {
+        Some(text) if !text.contains(char::is_control) => Ok(path),
+        _ => Err(format!("{flag} {}: give a path in UTF-8, without control characters", path.display())),
+    }
+}
+
+/// Checks that `switchboard standalone` has run in a directory.
+fn standalone_dir(dir: &Path) -> Result<PathBuf, String> {
+    let dir = absolute("--from", dir)?;
+    match dir.read_dir() {
+        Ok(_) if is_data_dir(&standalone_node_dir(&dir)) => Ok(dir),
+        Ok(_) => Err(format!("--from {}: this is not the --data-dir of `switchboard standalone`", dir.display())),
+        Err(error) => Err(format!("--from {} can't be read: {error}", dir.display())),
+    }
+}

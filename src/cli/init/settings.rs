@@ -1,0 +1,163 @@
+//! Configuration file of a process: its first text, and the update of its list of nodes.
+
+use std::ops::Range;
+
+use switchboard_wire::peer::DEFAULT_CLUSTER;
+use toml::Value;
+use toml::de::{DeTable, DeValue};
+
+use super::processes::{Process, Role};
+use crate::installation::{CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET};
+
+/// Facts that the files of all processes share.
+#[derive(Debug)]
+pub(super) struct Template<'a> {
+    pub(super) cluster: &'a str,
+    /// Peer addresses of all nodes.
+    pub(super) nodes: Vec<String>,
+    /// Folder of configuration files and secrets on the hosts.
+    pub(super) config_dir: &'a str,
+    /// Folder of data and backups on the hosts.
+    pub(super) state_dir: &'a str,
+    /// Node that continues a standalone installation, with the data directory of that one.
+    pub(super) successor: Option<(&'a Process, String)>,
+}
+
+impl Template<'_> {
+    /// Text of a new file.
+    pub(super) fn text(&self, process: &Process) -> String {
+        let (verb, list) = (process.role.verb(), process.role.list_key());
+        let mut lines = vec![
+            format!("# Edits stay: a later `switchboard init` changes only `{list}`."),
+            format!("[{verb}]"),
+            format!("{list} = {}", self.list()),
+        ];
+        lines.extend((self.cluster != DEFAULT_CLUSTER).then(|| line("cluster", self.cluster)));
+        lines.extend(match process.role {
+            Role::Node => self.of_node(process),
+            Role::Gateway => self.of_gateway(process),
+        });
+        lines.extend([
+            String::from("\n# Without TLS here or at a proxy, keys and tokens cross the network in plain text."),
+            format!("# {}", self.file("tls_cert_file", "tls.pem")),
+            format!("# {}", self.file("tls_key_file", "tls.key")),
+        ]);
+        lines.join("\n") + "\n"
+    }
+
+    fn of_node(&self, node: &Process) -> Vec<String> {
+        let state = |name: &str| format!("{}/{}", self.state_dir, node.own(name));
+        let data_dir = self.data_dir_of_standalone(node).map_or_else(|| state("directory"), str::to_owned);
+        let mut lines = vec![String::from("autopilot = true"), line("data_dir", &data_dir)];
+        lines.extend(listeners(node));
+        lines.extend([
+            self.file("cluster_secret_file", CLUSTER_SECRET),
+            self.file("first_key_file", FIRST_KEY),
+        ]);
+        lines
+    }
+
+    fn of_gateway(&self, gateway: &Process) -> Vec<String> {
+        let mut lines = vec![
+            line("id", &gateway.own(&gateway.host)),
+            line("listen_clients", &gateway.listener(gateway.clients_port())),
+        ];
+        lines.extend(listeners(gateway));
+        lines.extend([
+            self.file("cluster_secret_file", CLUSTER_SECRET),
+            self.file("client_token_hmac_secret_file", TOKEN_SECRET),
+            String::from("\n# URL at which clients reach this gateway, or its load balancer."),
+            format!("# {}", line("advertise_url", "wss://chat.example.com/ws")),
+        ]);
+        lines
+    }
+
+    fn data_dir_of_standalone(&self, node: &Process) -> Option<&str> {
+        self.successor.as_ref().filter(|(successor, _)| *successor == node).map(|(_, dir)| dir.as_str())
+    }
+
+    fn file(&self, key: &str, name: &str) -> String {
+        line(key, &format!("{}/{name}", self.config_dir))
+    }
+
+    fn list(&self) -> Value {
+        Value::from(self.nodes.clone())
+    }
+
+    /// Text of an existing file with the current list of nodes, and every other byte unchanged.
+    pub(super) fn updated(&self, process: &Process, text: &str) -> Result<String, String> {
+        let file = DeTable::parse(text).map_err(|error| format!("it is not TOML: {error}"))?;
+        let (verb, list) = (process.role.verb(), process.role.list_key());
+        let find = |key: &str| setting(file.get_ref(), verb, key);
+        // The node would miss its entry in the list, or start without the state of its predecessor.
+        let own_entry = (process.role == Role::Node).then(|| ("advertise_peer", process.peer()));
+        let data_dir = self.data_dir_of_standalone(process).map(|dir| ("data_dir", dir.to_owned()));
+        for (key, wanted) in own_entry.into_iter().chain(data_dir) {
+            if let Some((DeValue::String(found), _)) = find(key)
+                && !found.eq_ignore_ascii_case(&wanted)
+            {
+                return Err(format!("its `{key}` is {found}, but these arguments need {wanted}"));
+            }
+        }
+        let (value, span) = find(list).ok_or_else(|| format!("it has no `{list}` in [{verb}]"))?;
+        if let DeValue::Array(items) = value
+            && items.iter().map(|item| item.get_ref().as_str()).eq(self.nodes.iter().map(|node| Some(node.as_str())))
+        {
+            return Ok(text.to_owned());
+        }
+        Ok(format!("{}{}{}", &text[..span.start], self.list(), &text[span.end..]))
+    }
+}
+
+/// Whether a configuration file uses the file with this secret.
+pub(super) fn names_secret(text: &str, secret: &str) -> bool {
+    text.lines().any(|line| !line.trim_start().starts_with('#') && line.contains(secret))
+}
+
+fn listeners(process: &Process) -> [String; 4] {
+    [
+        line("listen_api", &process.listener(process.api_port())),
+        line("listen_peer", &process.listener(process.peer_port)),
+        line("advertise_api", &process.address(process.api_port())),
+        line("advertise_peer", &process.peer()),
+    ]
+}
+
+fn line(key: &str, value: &str) -> String {
+    format!("{key} = {}", Value::from(value))
+}
+
+/// Value of a setting, and its position in the text. A key has `_` or `-` between its words.
+fn setting<'a, 'i>(file: &'a DeTable<'i>, table: &str, key: &str) -> Option<(&'a DeValue<'i>, Range<usize>)> {
+    let entry = |table: &'a DeTable<'i>, key: &str| {
+        table.iter().find(|(name, _)| name.get_ref().replace('-', "_") == key).map(|(_, value)| value)
+    };
+    let value = entry(entry(file, table)?.get_ref().as_table()?, key)?;
+    Some((value.get_ref(), value.span()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_update_changes_the_list_and_nothing_else() {
+        let node = Process { role: Role::Node, host: String::from("a"), peer_port: 7200 };
+        let nodes = vec![node.peer(), String::from("b:7200")];
+        let template = Template { cluster: "c", nodes, config_dir: "/e", state_dir: "/v", successor: None };
+        let with = |list: &str| format!("# ü nodes = []\r\n[directory]\r\nnodes  =  {list} # ours\r\nheartbeat='1s'");
+        for list in ["[\n  'a:7200', # first\n]", "'a:7200'", "[]"] {
+            assert_eq!(template.updated(&node, &with(list)), Ok(with(r#"["a:7200", "b:7200"]"#)));
+        }
+        let current = with("[ 'a:7200',\n'b:7200' ]");
+        assert_eq!(template.updated(&node, &current), Ok(current));
+        for (text, why) in [
+            ("[directory", "not TOML"),
+            ("[gateway]\nnodes = []", "no `nodes` in [directory]"),
+            ("[directory]\nnodes = []\nadvertise-peer = 'z:7200'", "is z:7200, but these arguments need a:7200"),
+        ] {
+            let refused = template.updated(&node, text).unwrap_err();
+            assert!(refused.contains(why), "{refused}");
+        }
+    }
+}

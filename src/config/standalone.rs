@@ -1,0 +1,327 @@
+//! Settings of `standalone`: the flags of a gateway and of a directory node, without those that
+//! connect processes. A flag that both roles have applies to both.
+
+use std::ffi::OsString;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use clap::builder::Resettable;
+use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use switchboard_gateway as gateway;
+use switchboard_node as node;
+use switchboard_runtime::net::{check_reachable, split_address};
+use switchboard_runtime::secrets::random_text;
+
+use super::raw::is_switch;
+use super::{ConfigError, DirectoryArgs, GatewayArgs, addresses};
+use crate::installation::{CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET, is_data_dir, standalone_node_dir};
+
+/// Name of the gateway. The name of the host would change with each container.
+const GATEWAY_ID: &str = "standalone";
+
+/// Default address of the API.
+const LISTEN_API: &str = "127.0.0.1:8100";
+
+/// Default address for clients.
+const LISTEN_CLIENTS: &str = "127.0.0.1:8000";
+
+/// Settings of the roles that make no sense for one secured process, or that it chooses itself.
+const OMITTED: [&str; 15] = [
+    "id",
+    "directory",
+    "peers",
+    "join",
+    "nodes",
+    "autopilot",
+    "listen_peer",
+    "advertise_peer",
+    "heartbeat",
+    "election",
+    "log_engine",
+    "peer_ca_file",
+    "peer_cert_file",
+    "peer_key_file",
+    "insecure",
+];
+
+const ABOUT: &str = "Run a durable, secured installation on one machine: a directory node and a gateway in one process";
+
+/// Examples in the long help.
+const EXAMPLES: &str = "Examples:
+  switchboard standalone --data-dir data
+  switchboard standalone --data-dir /data --listen-clients 0.0.0.0:8000 --listen-api 0.0.0.0:8100
+  switchboard standalone --data-dir data --tls-cert-file chain.pem --tls-key-file key.pem --policy newest_wins";
+
+/// Values of the flags of `standalone`.
+#[derive(Debug, Clone)]
+pub struct StandaloneArgs(ArgMatches);
+
+impl Args for StandaloneArgs {
+    fn augment_args(command: Command) -> Command {
+        let (gateway, node) = (command_of::<GatewayArgs>(), command_of::<DirectoryArgs>());
+        let is_new = |arg: &&Arg| gateway.get_arguments().all(|known| known.get_id() != arg.get_id());
+        let mut flags: Vec<&Arg> = gateway.get_arguments().chain(node.get_arguments().filter(is_new)).collect();
+        flags.retain(|arg| !OMITTED.contains(&arg.get_id().as_str()));
+        flags.sort_by_key(|arg| arg.get_id() != "data_dir");
+        command.about(ABOUT).after_long_help(EXAMPLES).args(flags.into_iter().cloned().map(adapted))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for StandaloneArgs {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        Ok(Self(matches.clone()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        self.0 = matches.clone();
+        Ok(())
+    }
+}
+
+fn command_of<A: Args>() -> Command {
+    A::augment_args(Command::new(GATEWAY_ID))
+}
+
+/// Flag of a role, with the default and the help that it has here.
+fn adapted(arg: Arg) -> Arg {
+    let arg = arg.display_order(Resettable::Reset);
+    let help = |arg: Arg, text: &'static str| arg.help(text).long_help(Resettable::Reset);
+    match arg.get_id().as_str() {
+        "listen_clients" => arg.required(false).default_value(LISTEN_CLIENTS),
+        "listen_api" => arg.required(false).default_value(LISTEN_API),
+        "data_dir" => help(arg, "Directory for the state, and for the secrets that the first start creates"),
+        "cluster_secret_file" => help(arg, "Files with the cluster secret, instead of cluster.secret in --data-dir"),
+        "first_key_file" => help(arg, "File with the first key for services, instead of first.key in --data-dir"),
+        _ => arg,
+    }
+}
+
+/// Arguments of the two roles.
+struct Roles {
+    node: DirectoryArgs,
+    gateway: GatewayArgs,
+}
+
+impl Roles {
+    async fn settings(self) -> Result<(node::Settings, gateway::Settings), ConfigError> {
+        let gateway = self.gateway.settings().await?;
+        Ok((self.node.settings().await?, gateway))
+    }
+}
+
+impl StandaloneArgs {
+    /// Value of `--data-dir`.
+    pub fn data_dir(&self) -> PathBuf {
+        self.0.get_one::<PathBuf>("data_dir").expect("the flag is required").clone()
+    }
+
+    /// Loopback address for the listeners that only this process uses: that of the API, if that is
+    /// one.
+    pub fn inner_ip(&self) -> IpAddr {
+        let api = self.0.get_one::<String>("listen_api").and_then(|api| api.parse::<SocketAddr>().ok());
+        api.map(|api| api.ip()).filter(IpAddr::is_loopback).unwrap_or(Ipv4Addr::LOCALHOST.into())
+    }
+
+    /// Advice for settings that are valid, but probably not intended.
+    pub fn advice(&self) -> Option<String> {
+        self.as_given(self.some_peer()).ok()?.gateway.tokens.advice()
+    }
+
+    /// Files with the first key and with the secret of tokens, if there are any.
+    pub fn key_and_token_files(&self) -> (Option<PathBuf>, Option<PathBuf>) {
+        let Ok(Roles { node, gateway }) = self.roles(self.some_peer()) else { return (None, None) };
+        (node.first_key_file, gateway.tokens.client_token_hmac_secret_file.into_iter().next())
+    }
+
+    /// Secrets that a start has to create in the data directory.
+    ///
+    /// # Errors
+    /// When the state exists, and its cluster secret does not.
+    pub fn missing_secrets(&self) -> Result<Vec<&'static str>, ConfigError> {
+        let dir = self.data_dir();
+        let refused = |why: String| ConfigError(format!("--data-dir {}: {why}", dir.display()));
+        if is_data_dir(&dir) {
+            return Err(refused(String::from("this is the data of a directory node; give another directory")));
+        }
+        let has_state = standalone_node_dir(&dir).read_dir().is_ok_and(|mut entries| entries.next().is_some());
+        let mut missing = Vec::new();
+        for name in own_secrets(&self.as_given(self.some_peer())?) {
+            match (name, dir.join(name).try_exists().map_err(|error| refused(error.to_string()))?) {
+                (_, true) => {}
+                // The operator has removed the key. A new one would be valid without anybody's wish.
+                (FIRST_KEY, false) if has_state => {}
+                (CLUSTER_SECRET, false) if has_state => {
+                    return Err(refused(format!(
+                        "it has a state, but no {CLUSTER_SECRET}; put that file back. Otherwise `switchboard init` \
+                         with this directory creates one, and the secrets of webhooks and apps are lost"
+                    )));
+                }
+                (_, false) => missing.push(name),
+            }
+        }
+        Ok(missing)
+    }
+
+    /// Checks the settings of the node, which listens at `peer`, and of the gateway. The secrets
+    /// have to exist.
+    ///
+    /// # Errors
+    /// The first invalid setting, with the reason.
+    pub async fn settings(&self, peer: SocketAddr) -> Result<(node::Settings, gateway::Settings), ConfigError> {
+        self.roles(peer)?.settings().await
+    }
+
+    /// Checks the settings without a start. Secrets that the start would create may be missing.
+    ///
+    /// # Errors
+    /// The first invalid setting, with the reason.
+    pub async fn check(&self) -> Result<(), ConfigError> {
+        let (missing, mut roles) = (self.missing_secrets()?, self.roles(self.some_peer())?);
+        let Roles { node, gateway } = &mut roles;
+        if missing.contains(&CLUSTER_SECRET) {
+            node.security.cluster_secret_file.clear();
+            gateway.security.cluster_secret_file.clear();
+            gateway.insecure = true;
+        }
+        if missing.contains(&TOKEN_SECRET) {
+            gateway.tokens.client_token_hmac_secret_file.clear();
+            gateway.tokens.client_token_hmac_secret_key = random_text().parse().ok();
+        }
+        roles.settings().await.map(drop)
+    }
+
+    /// Peer address for checks, which bind nothing.
+    fn some_peer(&self) -> SocketAddr {
+        SocketAddr::new(self.inner_ip(), 1)
+    }
+
+    /// Arguments of the roles, with the files in the data directory.
+    fn roles(&self, peer: SocketAddr) -> Result<Roles, ConfigError> {
+        let (dir, mut roles) = (self.data_dir(), self.as_given(peer)?);
+        for name in own_secrets(&roles) {
+            let (Roles { node, gateway }, file) = (&mut roles, dir.join(name));
+            match name {
+                FIRST_KEY => node.first_key_file = file.exists().then_some(file),
+                TOKEN_SECRET => gateway.tokens.client_token_hmac_secret_file.push(file),
+                _ => {
+                    node.security.cluster_secret_file.push(file.clone());
+                    gateway.security.cluster_secret_file.push(file);
+                }
+            }
+        }
+        let Roles { node, gateway } = &mut roles;
+        node.data_dir = standalone_node_dir(&dir);
+        // Services use the API of the gateway, which relays requests for the node.
+        node.advertise_api = None;
+        node.security.tls_cert_file.clear();
+        node.security.tls_key_file.clear();
+        addresses::of_gateway(gateway)?;
+        if let (None, Ok((_, port @ 1..))) = (&gateway.advertise_api, split_address(&gateway.listen_api)) {
+            // No other process needs the address, so a wildcard needs no --advertise-api.
+            gateway.advertise_api = check_reachable(&gateway.listen_api).err().map(|_| format!("127.0.0.1:{port}"));
+        }
+        Ok(roles)
+    }
+
+    /// Arguments of the roles, with the values of the flags and the addresses between the roles.
+    fn as_given(&self, peer: SocketAddr) -> Result<Roles, ConfigError> {
+        let (any, peer) = (SocketAddr::new(peer.ip(), 0).to_string(), peer.to_string());
+        Ok(Roles {
+            node: self.role(&["--nodes", &peer, "--listen-peer", &peer, "--listen-api", &any])?,
+            gateway: self.role(&["--id", GATEWAY_ID, "--directory", &peer, "--listen-peer", &any])?,
+        })
+    }
+
+    /// Parses `flags` for a role. The values of `standalone` are the defaults of all others.
+    fn role<A: Args + FromArgMatches>(&self, flags: &[&str]) -> Result<A, ConfigError> {
+        let command = command_of::<A>().no_binary_name(true).mut_args(|arg| {
+            let (values, arg) = (self.values_of(&arg), arg.env(Resettable::Reset));
+            if values.is_empty() { arg } else { arg.default_values(values).required(false) }
+        });
+        let parsed = command.try_get_matches_from(flags).and_then(|matches| A::from_arg_matches(&matches));
+        parsed.map_err(|error| ConfigError(error.to_string()))
+    }
+
+    fn values_of(&self, arg: &Arg) -> Vec<OsString> {
+        let id = arg.get_id().as_str();
+        if OMITTED.contains(&id) {
+            Vec::new()
+        } else if is_switch(arg) {
+            vec![self.0.get_flag(id).to_string().into()]
+        } else {
+            self.0.get_raw(id).into_iter().flatten().map(OsString::from).collect()
+        }
+    }
+}
+
+/// Secrets in the data directory: those that no setting replaces.
+fn own_secrets(Roles { node, gateway }: &Roles) -> Vec<&'static str> {
+    let admits_otherwise = gateway.tokens.has_keys()
+        || gateway.upstream.connect_url.is_some()
+        || gateway.pusher_only
+        || gateway.anonymous_clients;
+    let secrets = [
+        (CLUSTER_SECRET, node.security.cluster_secret_file.is_empty()),
+        (FIRST_KEY, node.first_key_file.is_none()),
+        (TOKEN_SECRET, !admits_otherwise),
+    ];
+    secrets.into_iter().filter(|(_, is_own)| *is_own).map(|(name, _)| name).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::time::Duration;
+
+    use switchboard_api::KeyPolicy;
+
+    use super::*;
+    use crate::installation::{keep_or_write, new_secret};
+
+    fn args(dir: &Path, flags: &str) -> StandaloneArgs {
+        let words = ["standalone", "--data-dir", dir.to_str().unwrap()].into_iter().chain(flags.split_whitespace());
+        StandaloneArgs(command_of::<StandaloneArgs>().try_get_matches_from(words).unwrap())
+    }
+
+    #[tokio::test]
+    async fn each_flag_reaches_its_roles_and_wildcards_need_nothing_else() {
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path().join("a, b");
+        let flags = "--listen-api 0.0.0.0:8100 --listen-clients [::]:8000 --cluster c --lease 9s --audit-keep 48h \
+                     --push-items-max 7 --client-token-audience a,b --proxy-protocol --trusted-proxies 10.0.0.0/8";
+        let args = args(&dir, flags);
+        args.check().await.unwrap();
+        assert!(!dir.exists(), "a check creates nothing");
+        assert!(args.settings(args.some_peer()).await.unwrap_err().0.contains(CLUSTER_SECRET));
+        for name in args.missing_secrets().unwrap() {
+            keep_or_write(&dir.join(name), &new_secret()).unwrap();
+        }
+        let (node, gateway) = args.settings(args.some_peer()).await.unwrap();
+        assert_eq!((&*node.cluster, &*gateway.cluster, gateway.lease), ("c", "c", Duration::from_secs(9)));
+        assert_eq!((node.api.push_items_max, gateway.api.push_items_max), (7, 7));
+        assert_eq!((node.audit_keep, &*node.listen_api), (Duration::from_secs(48 * 3600), "127.0.0.1:0"));
+        assert_eq!((node.api.access.keys, gateway.api.access.keys), (KeyPolicy::Required, KeyPolicy::Required));
+        assert!(node.first_key.is_some() && gateway.proxies.proxy_protocol);
+        assert_eq!(gateway.tokens.unwrap().audience, ["a", "b"]);
+    }
+
+    #[test]
+    fn secrets_are_created_unless_a_setting_replaces_them_or_a_state_had_others() {
+        let scratch = tempfile::tempdir().unwrap();
+        let dir = scratch.path();
+        let missing = |flags| args(dir, flags).missing_secrets().map_err(|error| error.0);
+        assert_eq!(missing("").unwrap(), [CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET]);
+        for other in ["--connect-url http://a", "--pusher-only", "--client-token-jwks-file f", "--anonymous-clients"] {
+            assert_eq!(missing(other).unwrap(), [CLUSTER_SECRET, FIRST_KEY], "{other}");
+        }
+        assert_eq!(missing("--cluster-secret-file a --first-key-file b").unwrap(), [TOKEN_SECRET]);
+        keep_or_write(&standalone_node_dir(dir).join("identity"), "").unwrap();
+        assert!(missing("").unwrap_err().contains("no cluster.secret"));
+        assert_eq!(missing("--cluster-secret-file a").unwrap(), [TOKEN_SECRET]);
+        assert!(args(&standalone_node_dir(dir), "").missing_secrets().unwrap_err().0.contains("of a directory node"));
+    }
+}

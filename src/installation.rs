@@ -1,0 +1,70 @@
+//! Files of an installation that `init` and `standalone` create: their names, and their creation.
+
+use std::fs::{DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use switchboard_runtime::secrets::random_text;
+use tempfile::NamedTempFile;
+
+/// File with the secret that all processes share.
+pub(crate) const CLUSTER_SECRET: &str = "cluster.secret";
+
+/// File with the first key for the API.
+pub(crate) const FIRST_KEY: &str = "first.key";
+
+/// File with the secret that signs tokens of clients.
+pub(crate) const TOKEN_SECRET: &str = "token.secret";
+
+/// Data directory of the node of `standalone --data-dir DIR`. It lies beside the secrets, because a
+/// restore needs an empty directory.
+pub(crate) fn standalone_node_dir(dir: &Path) -> PathBuf {
+    dir.join("directory")
+}
+
+/// Whether a directory node has been started with this data directory.
+pub(crate) fn is_data_dir(dir: &Path) -> bool {
+    dir.join("identity").exists()
+}
+
+/// Text of a new file with a secret.
+pub(crate) fn new_secret() -> String {
+    random_text() + "\n"
+}
+
+/// Writes a file that only its owner can read, unless the file exists. Creates missing folders for
+/// the same owner. After a crash, the file is complete or absent.
+pub(crate) fn keep_or_write(path: &Path, text: &str) -> io::Result<()> {
+    if path.try_exists()? {
+        return Ok(());
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(folder_of(path))?;
+    match draft(path, text)?.persist_noclobber(path) {
+        // Another process was faster.
+        Err(refused) if refused.error.kind() == io::ErrorKind::AlreadyExists => Ok(()),
+        Err(refused) => Err(refused.error),
+        Ok(_) => File::open(folder_of(path))?.sync_all(),
+    }
+}
+
+/// Replaces the text of a file at once, and keeps its permissions and links to it.
+pub(crate) fn rewrite(path: &Path, text: &str) -> io::Result<()> {
+    let path = path.canonicalize()?;
+    let draft = draft(&path, text)?;
+    draft.as_file().set_permissions(path.metadata()?.permissions())?;
+    draft.persist(&path)?;
+    Ok(())
+}
+
+/// Temporary file beside `path` with this text on disk, and mode 0600.
+fn draft(path: &Path, text: &str) -> io::Result<NamedTempFile> {
+    let mut file = NamedTempFile::new_in(folder_of(path))?;
+    file.write_all(text.as_bytes())?;
+    file.as_file().sync_all()?;
+    Ok(file)
+}
+
+fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}

@@ -1,0 +1,185 @@
+//! Process with a directory node and a gateway: a whole installation on one machine.
+//!
+//! The gateway starts after the node and ends before it, so that it can open and end its session.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, absolute};
+use std::sync::Arc;
+use std::time::Duration;
+
+use switchboard_api::telemetry;
+use switchboard_deadline::Deadline;
+use switchboard_directory::KeyHash;
+use switchboard_gateway::{self as gateway, CLIENT_PATH};
+use switchboard_node::{self as node, Node};
+use switchboard_runtime::net::{self, Listener};
+use tokio::sync::{Notify, oneshot};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+
+use super::{ReadyLine, failed, housekeeping, print_line};
+use crate::cli::{CommandError, FirstCommands};
+use crate::config::StandaloneArgs;
+use crate::installation::{keep_or_write, new_secret};
+use crate::shutdown::Shutdown;
+
+/// Open files for the node: an eighth of those of the process, and at most this number. Only the
+/// gateway connects to the node.
+const NODE_FILES_MAX: usize = 4096;
+
+/// Longest wait for the node to store the first key and the apps. After that, the gateway starts
+/// without them, and its health check says what it waits for.
+const PREPARED_WITHIN: Duration = Duration::from_secs(10);
+
+/// Interval between checks in that time.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// Check whether the state has what the settings of the node put there.
+type IsPrepared = Box<dyn Fn() -> bool + Send + Sync>;
+
+/// Runs both roles until a signal ends them, or one of them fails.
+///
+/// # Errors
+/// When a setting is invalid, a role can't start, or the log fails.
+pub async fn run(args: StandaloneArgs) -> Result<(), CommandError> {
+    create_secrets(&args)?;
+    let any = SocketAddr::new(args.inner_ip(), 0).to_string();
+    let (api, peer) = (Listener::bind(&any).await.map_err(failed)?, Listener::bind(&any).await.map_err(failed)?);
+    let (mut of_node, mut of_gateway) = args.settings(peer.address()).await?;
+    if let Some(fewer) = fit(&mut of_node, &mut of_gateway) {
+        tracing::info!("{fewer}");
+    }
+    let print = reporter(args, &of_gateway);
+
+    let shutdown = Shutdown::default();
+    let mut tasks = housekeeping(&shutdown);
+    telemetry::show_all_roles();
+    let node_ends = Shutdown { kill: shutdown.kill.clone(), ..Shutdown::default() };
+    let gateway_ends = Shutdown { reload: Arc::default(), ..shutdown.clone() };
+    tasks.spawn(pass_on(Arc::clone(&shutdown.reload), [&node_ends, &gateway_ends].map(|it| Arc::clone(&it.reload))));
+
+    let (started, has_started) = oneshot::channel();
+    let start = async |settings, stop| start_node(settings, (api, peer), stop, started).await;
+    let node = async {
+        let ended = super::directory::serve(of_node, start, &node_ends, |_, _| {}).await;
+        shutdown.kill.cancel();
+        ended
+    };
+    let gateway = async {
+        let _then_the_node = node_ends.stop.clone().drop_guard();
+        let may_start = tokio::select! {
+            may_start = wait_for_node(has_started) => may_start,
+            () = shutdown.stop.cancelled() => false,
+            () = shutdown.kill.cancelled() => false,
+        };
+        if may_start { super::gateway::serve(of_gateway, &gateway_ends, print).await } else { Ok(()) }
+    };
+    let (of_node, of_gateway) = tokio::join!(node, gateway);
+    of_node.and(of_gateway)
+}
+
+fn create_secrets(args: &StandaloneArgs) -> Result<(), CommandError> {
+    for name in args.missing_secrets()? {
+        let file = args.data_dir().join(name);
+        keep_or_write(&file, &new_secret())
+            .map_err(|error| failed(format!("--data-dir: {} can't be written: {error}", file.display())))?;
+        tracing::info!(file = %file.display(), "a secret was created");
+    }
+    Ok(())
+}
+
+/// Shares the open files of the process between the roles. Returns a log message if there can be
+/// fewer clients than configured.
+fn fit(node: &mut node::Settings, gateway: &mut gateway::Settings) -> Option<String> {
+    let files = net::open_as_many_as_allowed();
+    let of_node = (files / 8).min(NODE_FILES_MAX);
+    node.fit(of_node);
+    gateway.fit(files - of_node)
+}
+
+/// Passes each request for a reload on to both roles.
+async fn pass_on(from: Arc<Notify>, to: [Arc<Notify>; 2]) {
+    loop {
+        from.notified().await;
+        to.iter().for_each(|role| role.notify_one());
+    }
+}
+
+/// Starts the node, unless its cluster has grown.
+async fn start_node(
+    settings: node::Settings,
+    (api, peer): (Listener, Listener),
+    stop: CancellationToken,
+    started: oneshot::Sender<IsPrepared>,
+) -> Result<Node, CommandError> {
+    let (dir, first_key) = (settings.data_dir.clone(), settings.first_key.as_ref().map(|key| key.hash));
+    let node = Node::start_on(settings, api, peer, stop).await.map_err(failed)?;
+    let members = node.status().members.len();
+    if members > 1 {
+        return Err(failed(format!(
+            "{} belongs to a cluster of {members} directory nodes, which can't reach a standalone process; start it \
+             with `switchboard directory`",
+            dir.display()
+        )));
+    }
+    let (readiness, has_apps) = (node.readiness(), node.has_apps.clone());
+    let is_stored = move |key: Option<&KeyHash>| key.is_none_or(|key| readiness.knows_first_key(key));
+    // The receiver is gone if the process ends already.
+    let _ = started.send(Box::new(move || is_stored(first_key.as_ref()) && *has_apps.borrow()));
+    Ok(node)
+}
+
+/// Waits until the first key and the apps work, so that they do when the gateway is ready. Returns
+/// `false` if the node did not start.
+async fn wait_for_node(has_started: oneshot::Receiver<IsPrepared>) -> bool {
+    let Ok(is_prepared) = has_started.await else { return false };
+    let deadline = Deadline::after(PREPARED_WITHIN);
+    while !is_prepared() && !deadline.has_passed() {
+        sleep(LOOK_EVERY).await;
+    }
+    true
+}
+
+/// Printer of the lines of the gateway as those of the process, after a text for people.
+fn reporter(args: StandaloneArgs, gateway: &gateway::Settings) -> impl FnMut(&mut ReadyLine, bool) + use<> {
+    let tls = gateway.api.listener.tls.clone();
+    let mut unprinted = Some(args);
+    move |line, ready| {
+        if let Some(args) = unprinted.take() {
+            let secure = if tls.is_some() { "s" } else { "" };
+            let at = |address: &str| for_callers(address, tls.as_ref().and_then(|tls| tls.host()));
+            let api = format!("http{secure}://{}", at(&line.api));
+            let clients = format!("ws{secure}://{}{CLIENT_PATH}", at(line.clients.as_deref().unwrap_or_default()));
+            print_line(&introduction(&args, &api, &clients));
+        }
+        line.role = "standalone";
+        line.print(ready);
+    }
+}
+
+/// Address at which callers on this machine reach a listener. `host` is the name in its
+/// certificate.
+fn for_callers(listener: &str, host: Option<String>) -> String {
+    match (listener.parse::<SocketAddr>(), host) {
+        (Ok(address), Some(host)) => format!("{host}:{}", address.port()),
+        (Ok(address), None) if address.ip().is_unspecified() => format!("{}:{}", Ipv4Addr::LOCALHOST, address.port()),
+        _ => listener.to_owned(),
+    }
+}
+
+/// Addresses, places of the secrets, and commands that use them.
+fn introduction(args: &StandaloneArgs, api: &str, clients: &str) -> String {
+    let whole = |path: &Path| absolute(path).unwrap_or_else(|_| path.to_owned());
+    let (key, secret) = args.key_and_token_files();
+    let (key, secret) = (key.as_deref().map(whole), secret.as_deref().map(whole));
+    let commands = FirstCommands {
+        api: api.to_owned(),
+        key_file: key.as_deref(),
+        clients: secret.as_deref().map(|secret| (clients.to_owned(), secret)),
+    };
+    format!(
+        "Clients  {clients}\nAPI      {api}\nSecrets  {}\n\nTry, as a user who may read the secrets:\n  {}\n",
+        whole(&args.data_dir()).display(),
+        commands.lines().join("\n  ")
+    )
+}
