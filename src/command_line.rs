@@ -1,7 +1,7 @@
 //! The command line: parses verbs and settings, and runs the verb.
 
 use std::ffi::{OsStr, OsString};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
@@ -12,11 +12,12 @@ use switchboard_runtime::net;
 use switchboard_runtime::net::http::Authorities;
 
 use crate::cli::{
-    ClientVerb, Exit, ManArgs, OutputOptions, SHELL_VARIABLE, answer_shell, note, print_line, print_manual,
+    ClientVerb, Exit, HealthArgs, ManArgs, OutputOptions, SHELL_VARIABLE, answer_shell, check_health, note, print_line,
+    print_manual,
 };
 use crate::config::{
     ConfigError, DevArgs, DirectoryArgs, FileFlags, GatewayArgs, ROLES, SettingNames, StandaloneArgs, Variables,
-    apply_environment, apply_file, check_together, clean_arguments, file_of, print,
+    apply_environment, apply_file, check_together, clean_arguments, file_of, own_apis, print,
 };
 use crate::roles;
 
@@ -65,6 +66,7 @@ enum Verb {
     Config(ConfigVerb),
     /// Print a manual page, or write all of them into a directory
     Man(ManArgs),
+    Health(HealthArgs),
     #[command(flatten)]
     Client(Box<ClientVerb>),
 }
@@ -118,6 +120,19 @@ struct Invocation {
 
 /// Runs the command line of the process.
 pub async fn run(arguments: Vec<OsString>) -> ExitCode {
+    let code = run_verb(arguments.clone()).await;
+    // Docker reserves the other exit codes of a health check.
+    if code != ExitCode::SUCCESS && is_health(&arguments) { ExitCode::FAILURE } else { code }
+}
+
+/// Whether the verb is `health`, also in a command line that can't be parsed.
+fn is_health(arguments: &[OsString]) -> bool {
+    let command = CommandLine::command();
+    let verb = arguments.iter().skip(1).find_map(|word| command.find_subcommand(word));
+    verb.is_some_and(|verb| verb.get_name() == "health")
+}
+
+async fn run_verb(arguments: Vec<OsString>) -> ExitCode {
     let file = file_of(&arguments, &variable);
     if let Some(shell) = variable(OsStr::new(SHELL_VARIABLE)) {
         // Completion also works with a configuration that has mistakes.
@@ -150,6 +165,7 @@ pub async fn run(arguments: Vec<OsString>) -> ExitCode {
         Verb::Config(ConfigVerb::Check(args)) => check(args, &of_file, file.as_ref()).await,
         Verb::Config(ConfigVerb::Print(args)) => print(args, file.as_ref()),
         Verb::Man(args) => print_manual(&args, &CommandLine::command()),
+        Verb::Health(args) => return health(&args, file.as_deref()).await.into(),
         Verb::Client(verb) => return verb.run().await.into(),
     };
     match done {
@@ -159,6 +175,12 @@ pub async fn run(arguments: Vec<OsString>) -> ExitCode {
             exit.into()
         }
     }
+}
+
+/// Checks the process that the arguments name, or else the environment or the file.
+async fn health(args: &HealthArgs, file: Option<&Path>) -> Exit {
+    let own = own_apis(file, &variable);
+    check_health(args, own).await.inspect_err(roles::CommandError::report).map_or(Exit::Failed, |()| Exit::Done)
 }
 
 impl Verb {

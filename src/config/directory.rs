@@ -15,6 +15,7 @@ use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::secret_file::read_secret;
 use switchboard_runtime::secrets::SECRET_CHARS_MIN;
 
+use super::backups::BackupArgs;
 use super::goim_nodes::GoimNodesArgs;
 use super::limits::{HEADING, ServiceLimitArgs, number, within};
 use super::origins::CorsArgs;
@@ -128,6 +129,10 @@ pub struct DirectoryArgs {
     /// Time until a change that a webhook refuses becomes a dead letter
     #[arg(long, value_name = "TIME", env = "SWITCHBOARD_WEBHOOK_DEAD_AFTER", default_value = time_text(Settings::default().webhook_dead_after), value_parser = duration)]
     pub webhook_dead_after: Duration,
+
+    /// Scheduled backups.
+    #[command(flatten)]
+    pub backups: BackupArgs,
 
     /// Web pages that may call the API.
     #[command(flatten)]
@@ -254,6 +259,7 @@ impl DirectoryArgs {
         ])?;
         Ok(Settings {
             id,
+            backups: self.backups.schedule(&self.data_dir)?,
             cluster: self.cluster,
             data_dir: self.data_dir,
             listen_api: self.listen_api,

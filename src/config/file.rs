@@ -82,7 +82,9 @@ pub(super) fn apply_text(mut command: Command, path: &Path, text: &str) -> Resul
             }
             Value::Table(settings) if name == CLIENT => {
                 let verbs: Vec<String> = command.get_subcommands().map(|verb| verb.get_name().to_owned()).collect();
-                let verbs: Vec<&String> = verbs.iter().filter(|verb| !ROLES.contains(&verb.as_str())).collect();
+                // `health` checks a process of this file, not the cluster that the table names.
+                let is_client = |verb: &&String| !ROLES.contains(&verb.as_str()) && *verb != "health";
+                let verbs: Vec<&String> = verbs.iter().filter(is_client).collect();
                 let defaults = defaults(&command, &verbs, settings).map_err(wrong)?;
                 for verb in verbs {
                     command = command.mut_subcommand(verb, |verb| with_defaults(verb, &defaults));

@@ -28,6 +28,7 @@ use crate::api::backups::Backups;
 use crate::api::topics::Topics;
 use crate::app_secrets::AppSecrets;
 use crate::app_upkeep::AppUpkeep;
+use crate::backup_schedule::BackupTask;
 use crate::changes::hub::WatchHub;
 use crate::feed::Feeds;
 use crate::gateway_versions::GatewayVersions;
@@ -168,6 +169,7 @@ impl Components {
         let sealing = self.webhook_secrets().keep_sealed(self.adoption(), self.leases.clone());
         let backend = Arc::new(self.backend(requests.clone(), Arc::clone(&view), Arc::clone(&hashes), feeds));
         let app_webhooks = self.app_webhooks(Arc::clone(&backend));
+        let backups = self.scheduled_backups(&backend.backups);
         let router = api::router(backend, self.settings.api.clone());
         let limits = self.settings.api.listener(&self.process);
         let streams = Streams {
@@ -201,6 +203,7 @@ impl Components {
         tasks.spawn(releases.run());
         tasks.spawn(webhooks.run());
         tasks.spawn(sealing);
+        tasks.spawn(backups);
         tasks.spawn(self.app_upkeep().run());
         tasks.spawn(view.keep_confirming());
         tasks.spawn(self.readiness.clone().keep_asking());
@@ -226,6 +229,18 @@ impl Components {
             readiness: self.readiness.clone(),
             app_secrets: Arc::clone(&self.app_secrets),
             process: Arc::clone(&self.process),
+        }
+    }
+
+    /// Task that makes scheduled backups. Without a schedule it ends at once.
+    fn scheduled_backups(&self, backups: &Backups) -> impl Future<Output = ()> + use<> {
+        let (raft, view) = (self.raft.clone(), Arc::clone(&self.readiness.view));
+        let schedule = self.settings.backups.clone();
+        let task = schedule.map(|schedule| BackupTask::new(schedule, raft, view, backups.clone(), &self.process));
+        async move {
+            if let Some(task) = task {
+                task.run().await;
+            }
         }
     }
 

@@ -8,6 +8,7 @@
 //! - `requests/`: requests of gateways and other nodes; changes of the membership
 //! - `streams/`: peer listener: control streams, watches, relayed streams
 //! - `api/`: backend of the HTTP API, backups, topic lists
+//! - `backup_schedule/`: scheduled backups and their retention
 //!
 //! `assemble` builds the components and starts their tasks. `upkeep` ends bans, `readiness` tells
 //! whether the node should get traffic, and `offline` works on the files of stopped nodes.
@@ -23,6 +24,7 @@ mod api;
 mod app_secrets;
 mod app_upkeep;
 mod assemble;
+mod backup_schedule;
 mod changes;
 mod destinations;
 mod feed;
@@ -68,6 +70,7 @@ use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 pub use app_upkeep::ConfiguredApps;
+pub use backup_schedule::BackupSchedule;
 pub use raft::{LogEngine, stored_id};
 pub use readiness::Readiness;
 pub use settings::{Settings, StartError};

@@ -3,8 +3,9 @@
 //! These functions block, because each serves a CLI verb that does nothing else.
 
 mod first_revision;
+mod scratch;
 
-use std::io;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,6 +15,7 @@ use switchboard_raft::{self as raft, About, Backup, MemberRole, Survey, UpTo};
 use switchboard_runtime::{chance, clock};
 use switchboard_wire::http::{INVARIANTS_HOLD, cluster_id, hex};
 
+use crate::backup_schedule::folder;
 use crate::changes::hub::{Retention, WatchHub};
 use crate::log::replicated::{FrozenDirectory, ReplicatedDirectory};
 use crate::log::url_cipher::UrlCipher;
@@ -22,7 +24,7 @@ use first_revision::FirstRevision;
 /// Error while reading or writing the files of a node.
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
-    /// A backup can't be read, or is damaged.
+    /// A backup can't be read, or is damaged. The text does not name the backup.
     #[error("{0}")]
     Backup(String),
     /// A data directory can't be read, or is damaged.
@@ -34,6 +36,9 @@ pub enum FilesError {
     /// No revisions are left for a new cluster.
     #[error("{0}")]
     Numbers(#[from] NoRevisionsLeft),
+    /// No directory takes the copy of a log. The text has the reason for each.
+    #[error("the log is read from a copy, and no directory takes it ({0}); name one with room in TMPDIR")]
+    NoScratch(String),
     /// The new directory can't be written.
     #[error("{}: {source}", dir.display())]
     Write {
@@ -129,15 +134,21 @@ impl BackupFacts {
 /// Reads and checks a whole backup. Damage after the header is part of the result, not an error.
 ///
 /// # Errors
-/// If the file is missing, is no backup, or has a damaged header.
-pub fn inspect(file: &Path) -> Result<BackupFacts, FilesError> {
-    let opened = open(file)?;
-    let bytes = opened.bytes().map_err(|error| unreadable(file, &error))?;
-    let (state, damage) = match load(&opened) {
+/// If the stream can't be read, is no backup, or has a damaged header.
+pub fn inspect(backup: &mut dyn Read) -> Result<BackupFacts, FilesError> {
+    // The remaining limit tells the length of a pipe.
+    let mut counted = backup.take(u64::MAX);
+    let (about, loaded) = load(&mut counted)?;
+    let (state, damage) = match loaded {
         Ok(directory) => (Some(StateFacts::of(&directory)), None),
         Err(error) => (None, Some(error.to_string())),
     };
-    let About { format, cluster, cluster_id: id, index, term, members } = opened.about();
+    let rest = io::copy(&mut counted, &mut io::sink());
+    if damage.is_none() {
+        rest.map_err(|error| unreadable(&error))?;
+    }
+    let bytes = u64::MAX - counted.limit();
+    let About { format, cluster, cluster_id: id, index, term, members } = about;
     let role = |role| if role == MemberRole::Voter { "voter" } else { "learner" };
     let members =
         members.into_iter().map(|(id, at, as_)| MemberFacts { id, role: role(as_), peer: at.peer, api: at.api });
@@ -145,31 +156,36 @@ pub fn inspect(file: &Path) -> Result<BackupFacts, FilesError> {
     Ok(BackupFacts { format, cluster, cluster_id: cluster_id(id), revision, term, bytes, members, state, damage })
 }
 
-fn open(file: &Path) -> Result<Backup, FilesError> {
-    // The error text names the file already.
-    Backup::open(file).map_err(|error| FilesError::Backup(error.to_string()))
-}
-
-fn unreadable(file: &Path, error: &io::Error) -> FilesError {
-    FilesError::Backup(format!("{}: {error}", file.display()))
+fn unreadable(error: &io::Error) -> FilesError {
+    FilesError::Backup(error.to_string())
 }
 
 /// Checks every block of a backup without decoding the state, which is faster than [`inspect`].
 /// Returns the revision and the id of the cluster.
 ///
 /// # Errors
-/// If the file can't be read, or is damaged.
-pub fn verify(file: &Path) -> Result<(Revision, String), FilesError> {
-    let opened = open(file)?;
-    opened.verify().map_err(|error| unreadable(file, &error))?;
-    let about = opened.about();
-    Ok((about.index, cluster_id(about.cluster_id)))
+/// If the stream can't be read, or is damaged.
+pub fn verify(backup: &mut dyn Read) -> io::Result<(Revision, String)> {
+    let (about, state) = Backup::read(backup, None)?;
+    state.map(|()| (about.index, cluster_id(about.cluster_id)))
 }
 
-fn load(backup: &Backup) -> io::Result<Directory> {
+/// Reads the description of a backup, and its state unless that is damaged.
+fn load(backup: &mut dyn Read) -> Result<(About, io::Result<Directory>), FilesError> {
     let machine = rebuilt();
-    backup.restore(&machine)?;
-    Ok(machine.frozen())
+    let (about, state) = Backup::read(backup, Some(&machine)).map_err(|error| unreadable(&error))?;
+    Ok((about, state.map(|()| machine.frozen())))
+}
+
+/// Newest scheduled backup of each cluster that has some in a directory.
+///
+/// # Errors
+/// If the directory can't be listed.
+pub fn newest_backups(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut backups = folder::newest_first(folder::list(dir)?, clock::wall_ms());
+    backups.sort_by_key(|backup| backup.cluster_id);
+    backups.dedup_by_key(|backup| backup.cluster_id);
+    Ok(backups.iter().map(|backup| dir.join(backup.to_string())).collect())
 }
 
 /// Creates a state machine without watchers.
@@ -210,10 +226,9 @@ pub struct NewCluster {
 /// # Errors
 /// If the backup is damaged or violates an invariant, or if the directory is not empty or can't be
 /// written.
-pub fn restore(file: &Path, data_dir: &Path, revision_above: Revision) -> Result<NewCluster, FilesError> {
-    let opened = open(file)?;
-    let directory = load(&opened).map_err(|error| unreadable(file, &error))?;
-    let about = opened.about();
+pub fn restore(backup: &mut dyn Read, data_dir: &Path, revision_above: Revision) -> Result<NewCluster, FilesError> {
+    let (about, loaded) = load(backup)?;
+    let directory = loaded.map_err(|error| unreadable(&error))?;
     begin(&directory, (&about.cluster, about.cluster_id), data_dir, revision_above)
 }
 
@@ -282,13 +297,13 @@ impl DirectoryFacts {
     }
 }
 
-/// Checks a whole data directory, and rebuilds its state as a start would. Changes nothing there:
-/// the log is copied to the system's directory for temporary files.
+/// Checks a whole data directory, and rebuilds its state as a start would. Changes none of its
+/// files: the log is read from a temporary copy.
 ///
 /// # Errors
 /// If a process uses the directory, or a file is damaged or missing.
 pub async fn check(data_dir: &Path) -> Result<DirectoryFacts, FilesError> {
-    let (survey, machine) = rebuild(data_dir, UpTo::Committed).await?;
+    let (survey, machine) = rebuild(data_dir, None, UpTo::Committed).await?;
     Ok(DirectoryFacts::new(&survey, &machine.frozen()))
 }
 
@@ -303,16 +318,38 @@ pub async fn force_new(
     data_dir: &Path,
     revision_above: Revision,
 ) -> Result<(DirectoryFacts, NewCluster), FilesError> {
-    let (survey, machine) = rebuild(old_dir, UpTo::Everything).await?;
+    let (survey, machine) = rebuild(old_dir, Some(data_dir), UpTo::Everything).await?;
     let directory = machine.frozen();
     let begun = begin(&directory, (&survey.cluster, survey.cluster_id), data_dir, revision_above)?;
     Ok((DirectoryFacts::new(&survey, &directory), begun))
 }
 
-async fn rebuild(data_dir: &Path, up_to: UpTo) -> Result<(Survey, ReplicatedDirectory), FilesError> {
-    let scratch = tempfile::Builder::new().prefix("switchboard-log-").tempdir();
-    let scratch = scratch.map_err(|source| FilesError::Write { dir: std::env::temp_dir(), source })?;
-    let machine = rebuilt();
-    let survey = raft::survey(data_dir, scratch.path(), up_to, &machine).await?;
-    Ok((survey, machine))
+/// Rebuilds the state of a data directory. The copy of its log goes into the first of these that
+/// takes it: the system's directory for temporary files, `new_dir`, the data directory itself.
+async fn rebuild(
+    data_dir: &Path,
+    new_dir: Option<&Path>,
+    up_to: UpTo,
+) -> Result<(Survey, ReplicatedDirectory), FilesError> {
+    let (temporary, leftovers) = (std::env::temp_dir(), scratch::leftovers(data_dir));
+    let mut refusals = Vec::new();
+    for place in [Some(&*temporary), new_dir, Some(data_dir)].into_iter().flatten() {
+        let created = if Some(place) == new_dir { std::fs::create_dir_all(place) } else { Ok(()) };
+        let refusal = match created.and_then(|()| scratch::create_in(place)) {
+            Ok(copy) => {
+                let machine = rebuilt();
+                match raft::survey(data_dir, copy.path(), up_to, &machine).await {
+                    Err(raft::StartError::Io { source, .. }) if source.kind() == io::ErrorKind::StorageFull => source,
+                    Err(error) => return Err(error.into()),
+                    Ok(survey) => {
+                        scratch::remove(&leftovers);
+                        return Ok((survey, machine));
+                    }
+                }
+            }
+            Err(error) => error,
+        };
+        refusals.push(format!("{}: {}", place.display(), refusal.kind()));
+    }
+    Err(FilesError::NoScratch(refusals.join("; ")))
 }

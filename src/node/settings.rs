@@ -16,6 +16,7 @@ use switchboard_runtime::secrets::ClusterSecrets;
 use switchboard_wire::peer::DEFAULT_CLUSTER;
 
 use crate::app_upkeep::ConfiguredApps;
+use crate::backup_schedule::BackupSchedule;
 use crate::changes::hub::Retention;
 use crate::webhooks;
 
@@ -75,6 +76,8 @@ pub struct Settings {
     pub apps: ConfiguredApps,
     /// Time for which audit records are retained.
     pub audit_keep: Duration,
+    /// Scheduled backups, if any.
+    pub backups: Option<BackupSchedule>,
     /// Engine that stores the log.
     pub log_engine: raft::LogEngine,
     /// Shared secrets of the cluster, which encrypt the secrets of webhooks.
@@ -123,6 +126,7 @@ impl Default for Settings {
             first_key: None,
             apps: ConfiguredApps::None,
             audit_keep: AUDIT_KEEP,
+            backups: None,
             log_engine: log.engine,
             secrets: None,
             tls: None,

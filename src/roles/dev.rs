@@ -15,7 +15,7 @@ mod playground;
 mod ports;
 mod supervisor;
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::FutureExt;
@@ -59,9 +59,8 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     let settings = args.gateways().await?;
     let shutdown = Shutdown::default();
     let mut tasks = housekeeping(&shutdown);
-    // Dropping this removes the directory, after all processes that write into it have ended.
-    let temporary = tempfile::Builder::new().prefix("switchboard-dev-").tempdir().map_err(failed)?;
-    let data_dir = args.data_dir.clone().unwrap_or_else(|| temporary.path().to_owned());
+    // The temporary directory is dropped after all processes that write into it have ended.
+    let (data_dir, _temporary) = data_dir(&args)?;
     let secrets_dir = args.secure.then(|| data_dir.join("credentials"));
     let credentials = secrets_dir.clone().map(DevCredentials::in_dir).transpose()?;
     let authenticates_clients = args.secure || settings.asks_who_clients_are();
@@ -96,6 +95,17 @@ pub async fn run(args: DevArgs) -> Result<(), CommandError> {
     let ended = wait(node_supervisors, gateway_supervisors, &shutdown).await;
     tracing::info!("the cluster has ended");
     ended
+}
+
+/// Data directory of the cluster. Without `--data-dir` it is a temporary one, which lasts as long
+/// as the second value.
+fn data_dir(args: &DevArgs) -> Result<(PathBuf, Option<tempfile::TempDir>), CommandError> {
+    if let Some(dir) = &args.data_dir {
+        return Ok((dir.clone(), None));
+    }
+    let temporary = tempfile::Builder::new().prefix("switchboard-dev-").tempdir();
+    let temporary = temporary.map_err(|error| failed(format!("no temporary directory: {error}; give --data-dir")))?;
+    Ok((temporary.path().to_owned(), Some(temporary)))
 }
 
 /// Orders for the nodes and for the gateways, at reserved ports.

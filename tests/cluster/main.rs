@@ -5,6 +5,7 @@
 
 mod applications;
 mod apps;
+mod backups;
 mod bridges;
 mod chaos;
 mod churn;
@@ -28,6 +29,7 @@ mod global_names;
 mod goim;
 mod goim_http;
 mod harness;
+mod health;
 mod history;
 mod installation;
 mod javascript;

@@ -220,7 +220,7 @@ const API_ARROWS: [(&str, &[&str]); 34] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-const NODE_ARROWS: [(&str, &[&str]); 23] = [
+const NODE_ARROWS: [(&str, &[&str]); 24] = [
     ("changes", &[]),
     ("metrics", &[]),
     ("log", &["changes", "metrics"]),
@@ -235,11 +235,12 @@ const NODE_ARROWS: [(&str, &[&str]); 23] = [
     ("streams", &["app_secrets", "changes", "leases", "log", "metrics", "requests"]),
     ("webhooks", &["feed", "leases", "log", "webhook_secrets"]),
     ("api", &["feed", "log", "readiness", "requests"]),
-    ("settings", &["app_upkeep", "changes", "log", "webhooks"]),
+    ("backup_schedule", &["api", "log"]),
+    ("settings", &["app_upkeep", "backup_schedule", "changes", "log", "webhooks"]),
     ("upkeep", &["leases", "log"]),
     ("gauges", &["app_secrets", "changes", "log", "readiness"]),
     ("destinations", &["log"]),
-    ("offline", &["changes", "log"]),
+    ("offline", &["backup_schedule", "changes", "log"]),
     // For simulations, for jepsen/fuzz and for tests.
     ("probe", &["log", "settings"]),
     ("fuzz", &["log"]),
@@ -250,6 +251,7 @@ const NODE_ARROWS: [(&str, &[&str]); 23] = [
             "api",
             "app_secrets",
             "app_upkeep",
+            "backup_schedule",
             "changes",
             "destinations",
             "feed",
@@ -352,7 +354,21 @@ const RAFT_ARROWS: [(&str, &[&str]); 33] = [
         ],
     ),
     ("observer", &["apply", "counters", "entry", "leadership", "membership", "net", "settings", "status", "tasks"]),
-    ("offline", &["counters", "data_dir", "disk", "entry", "log", "machine", "member_history", "settings", "snapshot"]),
+    (
+        "offline",
+        &[
+            "counters",
+            "data_dir",
+            "disk",
+            "entry",
+            "log",
+            "machine",
+            "member_history",
+            "settings",
+            "snapshot",
+            "status",
+        ],
+    ),
     (
         "start",
         &[

@@ -12,8 +12,8 @@ use tokio::sync::Semaphore;
 /// done.
 const AT_ONCE: usize = 2;
 
-/// Service that takes snapshots and sends backups.
-#[derive(Debug)]
+/// Service that takes snapshots and sends backups. Clones share the limit of concurrent backups.
+#[derive(Debug, Clone)]
 pub(crate) struct Backups {
     raft: Raft,
     permits: Arc<Semaphore>,
@@ -30,13 +30,19 @@ impl Backups {
         Ok(SnapshotTaken { revision })
     }
 
-    /// Takes a snapshot of the applied state and opens its file.
+    /// Opens a backup for a caller of the API.
     pub(crate) async fn backup(&self) -> Result<Backup, StateError> {
+        let backup = self.open().await?;
+        tracing::info!(revision = backup.revision, bytes = backup.bytes, "a backup is being sent");
+        Ok(backup)
+    }
+
+    /// Takes a snapshot of the applied state and opens its file.
+    pub(crate) async fn open(&self) -> Result<Backup, StateError> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| StateError::Busy)?;
         let backup = self.raft.backup().await.map_err(|error| unavailable(&error))?;
         let revision = backup.about().index;
         let bytes = backup.bytes().map_err(|error| StateError::Unavailable(format!("the snapshot: {error}")))?;
-        tracing::info!(revision, bytes, "a backup is being sent");
         // When a reader disconnects, the parts are dropped, and the permit with them.
         let parts = backup.parts().map(move |part| {
             let _held = &permit;

@@ -29,4 +29,4 @@ pub use proxies::{Network, Proxies, begins_header as begins_proxy_header};
 pub use refusals::warn_of_proxy_header;
 pub use serve::{ListenerInfo, LongTargets, ServeLimits, serve, serve_stream};
 pub use socket::Socket;
-pub use tls::{Authorities, AuthoritiesError, DialFn, connect_encrypted};
+pub use tls::{Authorities, AuthoritiesError, DialFn, connect_encrypted, connect_unverified};

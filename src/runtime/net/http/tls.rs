@@ -145,7 +145,10 @@ fn configure(Authorities(named): Authorities) -> io::Result<Arc<ClientConfig>> {
              (ca-certificates), or name some with --ca-file"
         )));
     }
-    let verifier = ServerVerifier::new(Arc::new(roots), ServerRule::Host(trusted));
+    with_verifier(ServerVerifier::new(Arc::new(roots), ServerRule::Host(trusted)))
+}
+
+fn with_verifier(verifier: Arc<ServerVerifier>) -> io::Result<Arc<ClientConfig>> {
     let versions = ClientConfig::builder_with_provider(client_provider()).with_safe_default_protocol_versions();
     let builder = versions.map_err(io::Error::other)?.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = builder.with_no_client_auth();
@@ -171,8 +174,23 @@ pub async fn connect_encrypted(
     if let Some(own) = own {
         config.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
     }
+    connect_with(Arc::new(config), address, name).await
+}
+
+/// Opens an encrypted connection to `address` (`host:port`), and accepts any certificate. Anybody
+/// may be at the other end, so the caller must send nothing secret.
+///
+/// # Errors
+/// When the server is not reached, or speaks no TLS.
+pub async fn connect_unverified(address: &str) -> io::Result<net::Stream> {
+    let config = with_verifier(ServerVerifier::new(Arc::new(RootCertStore::empty()), ServerRule::Unverified))?;
+    // With an IP address as its name, the server presents its default certificate.
+    connect_with(config, address, ServerName::from(std::net::Ipv4Addr::LOCALHOST)).await
+}
+
+async fn connect_with(config: Arc<ClientConfig>, address: &str, name: ServerName<'static>) -> io::Result<net::Stream> {
     let plain = net::connect(address).await?;
-    let handshake = TlsConnector::from(Arc::new(config)).connect(name, plain);
+    let handshake = TlsConnector::from(config).connect(name, plain);
     match Deadline::after(HANDSHAKE_TIMEOUT).limit(handshake).await {
         Ok(Ok(encrypted)) => Ok(net::Stream::encrypted(encrypted, Arc::default())),
         Ok(Err(error)) => Err(io::Error::other(in_words(&error))),

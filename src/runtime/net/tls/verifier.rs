@@ -13,7 +13,7 @@ use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, Sign
 use super::certificate::name_covers;
 use super::{CertificateFacts, provider};
 
-/// Servers that a verifier accepts, if their certificates are valid now.
+/// Servers that a verifier accepts. A certificate that is checked must be valid now.
 #[derive(Debug)]
 pub(in crate::net) enum ServerRule {
     /// Processes of the cluster: a trusted authority has issued the certificate, for any host.
@@ -22,6 +22,8 @@ pub(in crate::net) enum ServerRule {
     /// as with curl: `openssl req -x509` marks its certificates as authorities, which the library
     /// refuses for a server.
     Host(Vec<CertificateDer<'static>>),
+    /// Every server, for a health check that sends nothing secret.
+    Unverified,
 }
 
 /// Verifier of servers.
@@ -70,6 +72,7 @@ impl ServerCertVerifier for ServerVerifier {
                 .map(|()| parsed)
         });
         match &self.rule {
+            ServerRule::Unverified => {}
             ServerRule::AnyHost => drop(issued?),
             ServerRule::Host(trusted) => {
                 if let Err(error) = issued.and_then(|parsed| rustls::client::verify_server_name(&parsed, server)) {
