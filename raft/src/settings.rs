@@ -110,7 +110,7 @@ pub struct Settings {
     /// Whether this member waits until the members of an existing cluster add it.
     pub join: bool,
     /// Peer addresses of all nodes, this one included, in place of `founders` and `join`. The
-    /// member founds a cluster with them or joins theirs, and tells it when its own address changes.
+    /// member founds a cluster with them or joins theirs, and announces a new address.
     pub nodes: BTreeSet<String>,
     /// Whether this member, as the leader, promotes and replaces nodes that were started with
     /// `nodes`. The directory of a removed member is then set aside for a node with another id.

@@ -1,5 +1,5 @@
-//! Directory nodes with one list of addresses in place of ids: founding, growth, lost volumes, moves
-//! and restores, with real processes under load.
+//! Directory nodes with one list of addresses in place of ids: founding, growth, lost volumes,
+//! moves and restores, with real processes under load.
 
 use std::ops::RangeInclusive;
 
@@ -39,7 +39,7 @@ fn id(cluster: &Cluster, place: u64) -> u64 {
 /// Waits until exactly the running nodes vote, at their addresses, and all are ready.
 async fn all_vote(cluster: &Cluster) {
     let described = |(place, node): (&u64, &crate::harness::Process)| {
-        json!([id(cluster, *place), "voter", cluster.peer(*place), node.api()]).to_string()
+        json!([id(cluster, *place), "voter", cluster.peer(*place), node.address("api")]).to_string()
     };
     let mut expected: Vec<String> = cluster.nodes.iter().map(described).collect();
     expected.sort();
@@ -129,7 +129,7 @@ async fn two_empty_nodes_of_three_wait_until_the_survivor_begins_a_new_cluster()
 async fn numbered_nodes_keep_their_ids_with_a_list_and_change_their_addresses() {
     let mut cluster = Cluster::start(3, 0).await;
     kill(&mut cluster, 2);
-    let balancer = format!("http://{}", cluster.peer(9));
+    let balancer = cluster.peer(9);
     cluster.start_node_with(2, &["--advertise-api", &balancer]).await;
     eventually("the API address follows the settings", async || {
         let group = cluster.http.try_get(&cluster.node(1).api(), "/v1/cluster").await?.body;

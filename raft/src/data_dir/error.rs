@@ -15,12 +15,14 @@ pub enum StartError {
     #[error("invalid settings: {0}")]
     Settings(String),
     /// The data directory belongs to another node or cluster, or was written by another version.
-    #[error("{0}. Point the node at its own data directory, or start with an empty one, --join and a new id")]
+    #[error(
+        "{0}. Point the node at its own data directory, or start with an empty one, --join and a new id, or with --nodes"
+    )]
     Foreign(String),
     /// The data directory was written with another log engine.
     #[error(
         "{dir} was written with the log engine {found}, not with {asked}. Start with --log-engine {found}; to change the \
-         engine of a node, remove it from its cluster and start it with an empty directory, --join and a new id"
+         engine of a node, remove it from its cluster and start it with an empty directory, --join and a new id, or with --nodes"
     )]
     Engine {
         /// The data directory.
@@ -34,13 +36,13 @@ pub enum StartError {
     /// must not go on.
     #[error(
         "{0}. Part of what this node has acknowledged is lost. Keep the directory for inspection; remove the node from \
-         its cluster and start it with an empty directory, --join and a new id"
+         its cluster and start it with an empty directory, --join and a new id, or with --nodes"
     )]
     Damaged(String),
     /// The data directory belongs to a member that was removed.
     #[error(
         "{dir} is the data directory of node {id}, which was removed from the cluster; neither is ever used again. Start with \
-         an empty directory, --join and a new id",
+         an empty directory, --join and a new id, or with --nodes",
         dir = .0.display(), id = .1
     )]
     Removed(PathBuf, NodeId),

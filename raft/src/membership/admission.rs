@@ -1,8 +1,8 @@
 //! Admission: the leader's decisions about nodes that announce themselves (`discovery`).
 //!
 //! Every decision is one checked change of `changes`, and the node asks again until nothing is left
-//! to do. So a new leader continues where the last one stopped. No step lowers the number of further
-//! failures that the group survives:
+//! to do. So a new leader continues where the last one stopped. No step lowers the number of
+//! further failures that the group survives:
 //!
 //! - *A newcomer becomes a learner*, which counts for no majority.
 //! - *The autopilot removes a member only if an empty node answers at its address*, and the member
@@ -10,7 +10,8 @@
 //!   removes nobody.
 //! - *The autopilot promotes to odd numbers of voters*, one learner or two at once, after they have
 //!   kept up for a while. Each such change lets the group survive one more failure.
-//! - *A member moves* if it answers at its new address, and no other process answers at the old one.
+//! - *A member moves* if it answers at its new address, and no other process answers at the old
+//!   one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

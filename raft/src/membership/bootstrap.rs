@@ -85,7 +85,7 @@ impl Bootstrap {
             Standing::Removed => error!(
                 id = self.local.id,
                 "this node was removed from the cluster and takes no part any more; stop it, and start it with an empty \
-                 directory, --join and a new id if it is to come back"
+                 directory, --join and a new id, or with --nodes, if it is to come back"
             ),
             other => info!(id = self.local.id, standing = ?other, "the standing of this node has changed"),
         }

@@ -22,6 +22,7 @@ use futures_util::future::join_all;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use tracing::warn;
 
 use super::Ending;
 use super::admission::Admissions;
@@ -133,6 +134,7 @@ impl Discovery {
             match admission {
                 Some(Admission::Settled) => {
                     self.note_admitted();
+                    self.warn_of_unlisted_members();
                     break;
                 }
                 Some(Admission::Spare) => self.note_admitted(),
@@ -244,7 +246,10 @@ impl Discovery {
             }
             Ok(DiscoveryAnswer::Empty { id, record, .. }) => return Ok((*id, record.clone())),
             Ok(DiscoveryAnswer::Sought { by }) => sought(address, *by),
-            Ok(DiscoveryAnswer::Restored) => format!("{address} holds a restored state, which only one node may have"),
+            Ok(DiscoveryAnswer::Restored) if self.members.local.elections.is_held() => {
+                format!("{address} holds a restored state, too, and only one node may")
+            }
+            Ok(DiscoveryAnswer::Restored) => format!("{address} holds a restored state, and is about to begin with it"),
             Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_)) => format!(
                 "{address} holds the data of a cluster, which needs a majority of its voters, or force-new-cluster if they are lost"
             ),
@@ -287,6 +292,18 @@ impl Discovery {
 
     fn sought_by(&self) -> Option<NodeId> {
         self.progress().sought.filter(|(_, at)| at.elapsed() < SOUGHT_FOR).map(|(by, _)| by)
+    }
+
+    fn warn_of_unlisted_members(&self) {
+        let group = self.members.membership();
+        let addresses = group.nodes().map(|(_, record)| &record.addresses.peer);
+        let unlisted: Vec<&String> = addresses.filter(|address| !self.nodes.contains(*address)).collect();
+        if !self.nodes.is_empty() && !unlisted.is_empty() {
+            warn!(
+                ?unlisted,
+                "--nodes lacks members; add or remove them, or nodes that lose their disks may found a second cluster"
+            );
+        }
     }
 
     fn note_admitted(&self) {

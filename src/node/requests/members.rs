@@ -8,7 +8,7 @@ use super::Requests;
 
 /// Answer of a removed node to every request.
 const REMOVED: &str = "this node was removed from the cluster; ask another one. To bring it back, start it with an empty \
-                       data directory, --join and a new id, and add it again";
+                       data directory, --join and a new id, and add it again; or with --nodes";
 
 /// Reason why a node must not answer for the cluster at all: it is no longer a member, or can't
 /// become one.

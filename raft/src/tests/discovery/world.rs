@@ -1,5 +1,5 @@
-//! Machines with listed nodes in simulated time, with a writer, and invariants that are checked at
-//! every step.
+//! Machines with listed nodes in simulated time (`start_paused = true`), with a writer, and
+//! invariants that are checked at every step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
