@@ -146,6 +146,8 @@ async fn a_gateway_that_can_not_decode_its_watch_says_so_and_blames_no_quorum() 
         eventually(&format!("{listener}{path} names the cause"), names_cause).await;
     }
     assert!(cluster.metric(&api, "switchboard_undecodable_frames_total").await >= 1.0);
+    eventually("it is a metric", async || (cluster.metric(&api, "switchboard_cache_stale").await == 1.0).then_some(()))
+        .await;
     let log = cluster.gateway("gw-1").log();
     for warning in ["a frame can't be decoded", "does not follow it"] {
         assert!(log.lines().any(|line| line.contains("WARN") && line.contains(warning)), "{warning}: {log}");

@@ -40,6 +40,7 @@ mod links;
 mod logout;
 mod manual;
 mod members;
+mod metrics;
 mod odd_texts;
 mod old_gateways;
 mod openapi;

@@ -5,6 +5,7 @@
 //! finding.
 
 mod layers;
+mod monitoring;
 mod source;
 mod words;
 
