@@ -165,7 +165,8 @@ impl CustomGateways {
         };
         match answer {
             Ok(Some(answer)) => serde_json::from_slice(&answer).map_err(|error| {
-                log_traced!(DEBUG, trace, url = without_secrets(url), %error, "a deliver_url gave an answer that can't be read");
+                let url = without_secrets(url);
+                log_traced!(DEBUG, trace, url, %error, "a deliver_url gave an answer that can't be read");
                 NoAnswer::Unknown
             }),
             Ok(None) => Err(NoAnswer::Unknown),
@@ -197,7 +198,8 @@ async fn post(
     match http.request(Method::POST, url, headers, body.into(), within).await {
         Ok(answer) if answer.status.is_success() => Ok(Some(answer.body.into())),
         Ok(answer) => {
-            log_traced!(DEBUG, trace, url = without_secrets(url), status = %answer.status, "a deliver_url refused a push");
+            let url = without_secrets(url);
+            log_traced!(DEBUG, trace, url, status = %answer.status, "a deliver_url refused a push");
             if OF_PROXIES.contains(&answer.status) { Err(Failure::Broken) } else { Ok(None) }
         }
         Err(error) => {

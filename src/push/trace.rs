@@ -49,7 +49,7 @@ macro_rules! log_traced {
         );
     }};
     ($level:ident, $trace:expr, $($event:tt)+) => {
-        $crate::log_traced!(target: module_path!(), $level, $trace, $($event)+)
+        $crate::trace::log_traced!(target: module_path!(), $level, $trace, $($event)+)
     };
 }
 
@@ -60,9 +60,9 @@ macro_rules! log_hop {
     ($target:expr, $trace:expr, $($event:tt)+) => {{
         let trace: &$crate::trace::Trace = $trace;
         if trace.is_unsampled() {
-            $crate::log_traced!(target: $target, TRACE, Some(trace), $($event)+);
+            $crate::trace::log_traced!(target: $target, TRACE, Some(trace), $($event)+);
         } else {
-            $crate::log_traced!(target: $target, DEBUG, Some(trace), $($event)+);
+            $crate::trace::log_traced!(target: $target, DEBUG, Some(trace), $($event)+);
         }
     }};
 }

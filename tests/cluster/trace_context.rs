@@ -159,7 +159,8 @@ async fn a_deliver_url_gets_the_headers_with_every_attempt_and_its_warning_has_t
     let mut custom = Receiver::start(|body| {
         let status = if body["data"] == "fails" { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
         let result = if body["data"] == "left" { "gone" } else { "written" };
-        (status, json!({ "results": [{ "connection": body["connections"][0].as_str().unwrap_or(""), "status": result }], "delivered": 1 }))
+        let connection = body["connections"][0].as_str().unwrap_or("");
+        (status, json!({ "results": [{ "connection": connection, "status": result }], "delivered": 1 }))
     })
     .await;
     let cluster = logging_cluster().await;
