@@ -47,9 +47,9 @@ pub enum SnapshotVerb {
     /// Create a new cluster from a backup. Sessions and connections are dropped, all other data is
     /// kept
     ///
-    /// The data directory belongs to the first node of the new cluster, the lowest id in its
-    /// --peers. Stop every node of the old cluster first, and never start one again: gateways that
-    /// find both clusters would follow different ones.
+    /// The data directory belongs to one node of the new cluster: any of --nodes, or the lowest id
+    /// in --peers. Stop every node of the old cluster first, and never start one again: gateways
+    /// that find both clusters would follow different ones.
     Restore {
         /// Path of the backup, - for standard input, or a --backup-dir for its newest backup
         #[arg(value_name = "FILE")]
@@ -162,7 +162,8 @@ pub(super) fn show_begun(begun: &NewCluster, output: OutputOptions) -> Result<()
         ("connections ended", begun.connections_ended.to_string()),
     ])?;
     let next = format!(
-        "\nNever start a node of the old cluster again. Start the first node of the new one, N, as\n  switchboard directory --id N \
+        "\nNever start a node of the old cluster again. With --nodes, start one node on this directory and all others \
+         on empty ones. Otherwise start the first node of the new one, N, as\n  switchboard directory --id N \
          --cluster {} --data-dir {} --peers N=HOST:PORT …",
         begun.cluster,
         begun.data_dir.display()

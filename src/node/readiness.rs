@@ -137,7 +137,7 @@ fn without_quorum(status: &Status, absentees: Option<Vec<String>>) -> String {
     }
     format!(
         "no leader: {answering} of {voters} voters answer{absent}, and {quorum} are enough to elect one; if that takes longer \
-         than seconds, see their logs"
+         than seconds, see their logs: a leader may be unable to reach this node"
     )
 }
 

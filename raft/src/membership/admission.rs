@@ -55,6 +55,9 @@ impl From<ChangeError> for Admission {
             ChangeError::NoQuorum | ChangeError::NoMajority { .. } => {
                 pending("no majority of the voters answers; start them, or use force-new-cluster if their data is lost")
             }
+            ChangeError::NobodyThere { address, why, .. } => {
+                pending(format_args!("the leader can't reach it at {address} ({why}); a new name may not resolve yet"))
+            }
             other => pending(other),
         }
     }

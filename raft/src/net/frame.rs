@@ -173,7 +173,7 @@ pub(crate) enum Refusal {
     WrongNode { wanted: NodeId, here: NodeId },
     #[error(
         "it looks for another data directory of node {0}: the one that the group knows was lost. Start the node with an \
-         empty directory, --join and a new id"
+         empty directory, --join and a new id, or with --nodes"
     )]
     OtherDirectory(NodeId),
     #[error("node {0} comes with another data directory than the one that the group knows")]
@@ -184,7 +184,7 @@ pub(crate) enum Refusal {
     NoSpace(NodeId),
     #[error(
         "node {0} was removed from the cluster; its id and its data directory are never used again. Start it with an empty \
-         directory, --join and a new id"
+         directory, --join and a new id, or with --nodes"
     )]
     Removed(NodeId),
 }

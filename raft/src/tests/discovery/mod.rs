@@ -229,6 +229,9 @@ async fn crashes_partitions_and_lost_volumes_during_growth_lose_no_write_and_fou
         world.links.heal();
         world.start_all().await;
         world.settle(world.list.len() as u64).await;
+        for place in 1..=5 {
+            world.stop(place).await;
+        }
     }
     assert!(lost > 0);
 }
