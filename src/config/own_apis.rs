@@ -9,9 +9,7 @@ use toml::Table;
 use super::environment::Environment;
 use super::file::ROLES;
 use super::raw::bare;
-
-/// Default API address of `standalone`, the only role that has one.
-const STANDALONE_API: &str = "127.0.0.1:8100";
+use super::standalone::LISTEN_API as STANDALONE_API;
 
 /// Values of `--listen-api` that processes with this environment and this file have. The file was
 /// checked when the command line was parsed.

@@ -20,7 +20,7 @@ use crate::installation::{CLUSTER_SECRET, FIRST_KEY, TOKEN_SECRET, is_data_dir, 
 const GATEWAY_ID: &str = "standalone";
 
 /// Default address of the API.
-const LISTEN_API: &str = "127.0.0.1:8100";
+pub(super) const LISTEN_API: &str = "127.0.0.1:8100";
 
 /// Default address for clients.
 const LISTEN_CLIENTS: &str = "127.0.0.1:8000";
@@ -152,7 +152,7 @@ impl StandaloneArgs {
         for name in own_secrets(&self.as_given(self.some_peer())?) {
             match (name, dir.join(name).try_exists().map_err(|error| refused(error.to_string()))?) {
                 (_, true) => {}
-                // The operator has removed the key. A new one would be valid without anybody's wish.
+                // The operator has deleted the file, and a new key would replace the first one.
                 (FIRST_KEY, false) if has_state => {}
                 (CLUSTER_SECRET, false) if has_state => {
                     return Err(refused(format!(

@@ -188,6 +188,11 @@ async fn the_files_and_the_steps_of_init_give_a_secured_cluster() {
     let token = site.try_out(after_the_start).await;
     push_to(&gateway, &token, &site.admin("cluster"), &nodes[2].api(), "alice").await;
     assert_secured(&gateway, &nodes[2].api()).await;
+    eventually("a node saves a backup", async || {
+        let mut files = fs::read_dir(site.path("var/backups-7201")).ok()?.flatten();
+        files.find(|file| file.file_name().to_string_lossy().ends_with(".backup"))
+    })
+    .await;
     assert!(secrets_in(&site.path("cluster")).iter().all(|secret| !steps.contains(secret)));
 }
 

@@ -74,7 +74,9 @@ impl Process {
     /// Parses `HOST` or `HOST:PORT`.
     fn parse(role: Role, text: &str) -> Result<Self, String> {
         let (host, port) = match text.rsplit_once(':') {
-            Some((host, port)) if !host.contains(':') || host.ends_with(']') => (host, Some(port)),
+            Some((host, port)) if !port.contains('/') && (!host.contains(':') || host.ends_with(']')) => {
+                (host, Some(port))
+            }
             _ => (text, None),
         };
         let host = parse_host(host)?;

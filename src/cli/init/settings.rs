@@ -50,7 +50,12 @@ impl Template<'_> {
         let data_dir = self.data_dir_of_standalone(node).map_or_else(|| state("directory"), str::to_owned);
         let mut lines = vec![String::from("autopilot = true"), line("data_dir", &data_dir)];
         lines.extend(listeners(node));
-        lines.extend([self.file("cluster_secret_file", CLUSTER_SECRET), self.file("first_key_file", FIRST_KEY)]);
+        lines.extend([
+            self.file("cluster_secret_file", CLUSTER_SECRET),
+            self.file("first_key_file", FIRST_KEY),
+            String::from("\n# Scheduled backups. Copy them to another machine."),
+            line("backup_dir", &state("backups")),
+        ]);
         lines
     }
 

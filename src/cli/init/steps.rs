@@ -13,6 +13,9 @@ pub(super) const CONFIG_DIR: &str = "/etc/switchboard";
 /// Folder to which these units may write.
 pub(super) const STATE_DIR: &str = "/var/lib/switchboard";
 
+/// Without `-n`, `ssh` would read the commands that were pasted after it.
+const SSH_WITHOUT_INPUT: &str = "ssh -n";
+
 const TLS: &str = "\
 # The processes encrypt their streams to each other. Clients and the API have no TLS yet: end it at
 # a proxy, or give each process a certificate for its host with tls_cert_file and tls_key_file.";
@@ -79,7 +82,7 @@ impl Steps<'_> {
                     "tar -cf - --owner=switchboard:0 --group=switchboard:0 -C {} {} |\n  {}",
                     quoted(&self.dir.join(&first.host).to_string_lossy()),
                     names.join(" "),
-                    on_host(first, &unpack)
+                    on_host(first, "ssh", &unpack)
                 ));
             }
         }
@@ -92,7 +95,9 @@ impl Steps<'_> {
         if let Some(node) = self.successor {
             lines
                 .push(format!("#    First stop the standalone process for good. {} continues its state.", node.peer()));
-            lines.extend(has_units.then(|| on_host(node, "sudo systemctl disable --now switchboard")));
+            lines.extend(
+                has_units.then(|| on_host(node, SSH_WITHOUT_INPUT, "sudo systemctl disable --now switchboard")),
+            );
         }
         if has_units && self.state_dir != STATE_DIR {
             lines.push(format!("#    The units of the nodes need ReadWritePaths={}.", self.state_dir));
@@ -100,7 +105,11 @@ impl Steps<'_> {
         for process in self.processes.iter().filter(|process| self.is_new(process)) {
             let verb = process.role.verb();
             lines.push(if has_units {
-                on_host(process, &format!("sudo systemctl enable --now switchboard-{verb}@{}", process.own(verb)))
+                on_host(
+                    process,
+                    SSH_WITHOUT_INPUT,
+                    &format!("sudo systemctl enable --now switchboard-{verb}@{}", process.own(verb)),
+                )
             } else {
                 let file = format!("{}/{}", self.config_dir, process.file());
                 format!("#    On {}: switchboard --config {} {verb}", process.host, quoted(&file))
@@ -144,10 +153,10 @@ impl Steps<'_> {
 }
 
 /// Command that runs `command` on the host of a process.
-fn on_host(process: &Process, command: &str) -> String {
+fn on_host(process: &Process, ssh: &str, command: &str) -> String {
     if process.is_loopback() {
         format!("sh -c {}", quoted(command))
     } else {
-        format!("ssh {} {}", process.host, quoted(command))
+        format!("{ssh} {} {}", process.host, quoted(command))
     }
 }

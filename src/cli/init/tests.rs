@@ -71,7 +71,8 @@ fn a_host_gets_the_files_of_its_roles_and_no_other_secret() {
     ] {
         assert!(files[file].lines().any(|found| found == line), "{}", files[file]);
     }
-    for step in ["ssh fd00::2 'sudo systemctl enable --now switchboard-directory@directory'", "Prefer 3 or 5", "TLS"] {
+    for step in ["ssh -n fd00::2 'sudo systemctl enable --now switchboard-directory@directory'", "Prefer 3 or 5", "TLS"]
+    {
         assert!(said.contains(step), "{said}");
     }
 }
@@ -94,8 +95,8 @@ fn growth_keeps_secrets_and_edits_and_names_only_the_new_steps() {
         assert_eq!(after[path], text.replace(r#"["a:7200"]"#, r#"["a:7200", "b:7200", "c:7200"]"#), "{path}");
     }
     assert_eq!(after["c/cluster.secret"], before["cluster.secret"]);
-    assert!(said.contains("/x gateway.toml |") && said.contains("ssh b 'sudo systemctl"), "{said}");
-    assert!(!said.contains("ssh a 'sudo systemctl"), "{said}");
+    assert!(said.contains("/x gateway.toml |") && said.contains("ssh -n b 'sudo systemctl"), "{said}");
+    assert!(!said.contains("ssh -n a 'sudo systemctl"), "{said}");
 }
 
 #[test]
