@@ -349,7 +349,12 @@ async fn rebuild(
             }
             Err(error) => error,
         };
-        refusals.push(format!("{}: {}", place.display(), refusal.kind()));
+        let why = match refusal.kind() {
+            io::ErrorKind::NotFound => String::from("no such directory"),
+            // The text of the error has the random name of the copy.
+            kind => kind.to_string(),
+        };
+        refusals.push(format!("{}: {why}", place.display()));
     }
     Err(FilesError::NoScratch(refusals.join("; ")))
 }

@@ -159,9 +159,9 @@ impl Folder {
         Ok((PartialFile(path), file))
     }
 
-    /// Gives a verified file its name, and then removes the oldest backups beyond `keep`. If another
-    /// node has added a backup to those `found` before, that one serves this interval instead.
-    /// Returns the backup that does.
+    /// Gives a verified file its name, and then removes the oldest backups beyond `keep`. If
+    /// another node has added a backup to those `found` before, that one serves this interval
+    /// instead. Returns the backup that does.
     pub(super) fn publish(
         &self,
         partial: PartialFile,

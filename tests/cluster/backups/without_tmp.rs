@@ -2,9 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use switchboard_test_kit::{installed, skip_unsupported};
 
 use super::{ban, kill};
-use crate::harness::{Cluster, Process, verb};
+use crate::harness::{Cluster, PROGRAM, Process, verb};
 
 /// Everything below a directory, with the contents of the files.
 fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -53,11 +56,22 @@ async fn a_data_directory_is_checked_and_recovered_without_a_change() {
 async fn a_development_cluster_needs_only_its_data_directory() {
     let place = Cluster::found(0);
     let text = |name| place.file(name).to_str().unwrap().to_owned();
-    let (words, nowhere) = (["dev", "--ports", "auto", "--directories", "1", "--gateways", "1"], text("nowhere"));
-    let refused = verb(&words, &[("TMPDIR", &nowhere)]).await;
+    let (words, nowhere) = (["dev", "--directories", "1", "--gateways", "1"], text("nowhere"));
+    let refused = verb(&[&words[..], &["--ports", "auto"]].concat(), &[("TMPDIR", &nowhere)]).await;
     assert!(refused.code == 1 && refused.err.contains("give --data-dir"), "{refused:?}");
-    let words = [&words.map(str::to_owned)[..], &[String::from("--data-dir"), text("data")]].concat();
-    let mut dev = Process::start_in(&words, &place.file("dev.log"), &[(String::from("TMPDIR"), nowhere)]).await;
+
+    // `--data-dir` needs the fixed ports, so the cluster gets a network namespace of its own.
+    let (Some(unshare), Some(ip)) = (installed("unshare"), installed("ip")) else { return };
+    let script = r#""$0" link set lo up && exec "$@""#;
+    let isolated = ["--map-root-user", "--net", "sh", "-c", script, ip.to_str().unwrap()];
+    if !Command::new(&unshare).args(isolated).arg("true").output().unwrap().status.success() {
+        return skip_unsupported("no network namespace");
+    }
+    let data_dir = text("data");
+    let words = [&isolated[..], &[PROGRAM], &words, &["--data-dir", &data_dir]].concat();
+    let words: Vec<String> = words.into_iter().map(str::to_owned).collect();
+    let environment = [(String::from("TMPDIR"), nowhere)];
+    let mut dev = Process::start_program(unshare, &words, &place.file("dev.log"), &environment).await;
     dev.terminate();
     assert_eq!(dev.ended().await, 0);
 }
