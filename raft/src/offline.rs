@@ -1,10 +1,9 @@
-//! Inspection of a stopped replica's data directory, which stays unchanged, and of a backup that
-//! arrives as a stream.
+//! Inspection of a stopped replica's data directory, which stays unchanged.
 //!
 //! Opening a log repairs its end, so the log is read from a copy. The result is what a start would
 //! find and do.
 
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -22,8 +21,7 @@ use crate::machine::StateMachine;
 use crate::member_history::MemberHistory;
 use crate::settings::{Limits, NodeId};
 use crate::snapshot::backup::{About, Backup};
-use crate::snapshot::{self, BlockReader, FORMAT, Head, SnapshotFile};
-use crate::status::MemberRole;
+use crate::snapshot::{self, SnapshotFile};
 
 /// Entries up to which the state is rebuilt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,40 +105,6 @@ pub async fn survey(
         torn_bytes: counters.bytes_cut(),
         rebuilt: found.rebuilt,
     })
-}
-
-impl Backup {
-    /// Reads a backup in one pass, so that a pipe needs no copy in a file. Checks every block and
-    /// the whole, and restores the state into `machine` if there is one. Returns the description,
-    /// and the result for the state behind it. Blocks.
-    ///
-    /// # Errors
-    /// When the stream is no backup, or has a damaged head.
-    pub fn read(from: &mut dyn Read, machine: Option<&dyn StateMachine>) -> io::Result<(About, io::Result<()>)> {
-        let (mut reader, head) = BlockReader::new(from)?;
-        let about = About::of(&head);
-        let state = match machine {
-            Some(machine) => machine.restore(about.index, &mut reader).and_then(|()| reader.finish()).map(drop),
-            None => reader.verify(),
-        };
-        Ok((about, state))
-    }
-}
-
-impl About {
-    fn of(head: &Head) -> About {
-        let (last, members) = (head.meta.last_log_id, head.meta.last_membership.membership());
-        let role =
-            |id| if members.voter_ids().any(|voter| voter == id) { MemberRole::Voter } else { MemberRole::Learner };
-        About {
-            format: FORMAT,
-            cluster: head.cluster.clone(),
-            cluster_id: head.history.cluster_id,
-            index: last.map_or(0, |id| id.index),
-            term: last.map_or(0, |id| id.leader_id.term),
-            members: members.nodes().map(|(id, record)| (*id, record.addresses.clone(), role(*id))).collect(),
-        }
-    }
 }
 
 /// Snapshot that a start would use. Unlike a start, this function removes nothing.

@@ -1,12 +1,12 @@
 //! Backups: a snapshot as a stream of bytes, and as a file that describes itself.
 
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use futures_util::{Stream, stream};
 
-use super::{FORMAT, SnapshotFile};
+use super::{BlockReader, FORMAT, Head, SnapshotFile};
 use crate::machine::StateMachine;
 use crate::settings::{Addresses, NodeId};
 use crate::status::MemberRole;
@@ -41,6 +41,22 @@ pub struct About {
     pub members: Vec<(NodeId, Addresses, MemberRole)>,
 }
 
+impl About {
+    fn of(head: &Head) -> About {
+        let (last, members) = (head.meta.last_log_id, head.meta.last_membership.membership());
+        let role =
+            |id| if members.voter_ids().any(|voter| voter == id) { MemberRole::Voter } else { MemberRole::Learner };
+        About {
+            format: FORMAT,
+            cluster: head.cluster.clone(),
+            cluster_id: head.history.cluster_id,
+            index: last.map_or(0, |id| id.index),
+            term: last.map_or(0, |id| id.leader_id.term),
+            members: members.nodes().map(|(id, record)| (*id, record.addresses.clone(), role(*id))).collect(),
+        }
+    }
+}
+
 impl Backup {
     pub(crate) fn new(file: SnapshotFile) -> Backup {
         Backup { file }
@@ -56,17 +72,7 @@ impl Backup {
 
     /// Description of the backup.
     pub fn about(&self) -> About {
-        let (head, members) = (&self.file.head, self.file.head.meta.last_membership.membership());
-        let voters: Vec<NodeId> = members.voter_ids().collect();
-        let role = |id| if voters.contains(id) { MemberRole::Voter } else { MemberRole::Learner };
-        About {
-            format: FORMAT,
-            cluster: head.cluster.clone(),
-            cluster_id: head.history.cluster_id,
-            index: self.file.index(),
-            term: head.meta.last_log_id.map_or(0, |id| id.leader_id.term),
-            members: members.nodes().map(|(id, record)| (*id, record.addresses.clone(), role(id))).collect(),
-        }
+        About::of(&self.file.head)
     }
 
     /// Length in bytes.
@@ -85,13 +91,20 @@ impl Backup {
         self.file.verify()
     }
 
-    /// Restores the state into a machine, and checks every block and the whole. Returns the SHA-256
-    /// of the state. Blocks.
+    /// Reads a backup in one pass, so that a pipe needs no copy in a file. Checks every block and
+    /// the whole, and restores the state into `machine` if there is one. Returns the description,
+    /// and the result for the state behind it. Blocks.
     ///
     /// # Errors
-    /// When the backup is damaged or ends early, or the machine refuses the state.
-    pub fn restore(&self, machine: &dyn StateMachine) -> io::Result<[u8; 32]> {
-        self.file.restore(machine)
+    /// When the stream is no backup, or has a damaged head.
+    pub fn read(from: &mut dyn Read, machine: Option<&dyn StateMachine>) -> io::Result<(About, io::Result<()>)> {
+        let (mut reader, head) = BlockReader::new(from)?;
+        let about = About::of(&head);
+        let state = match machine {
+            Some(machine) => machine.restore(about.index, &mut reader).and_then(|()| reader.finish()).map(drop),
+            None => reader.verify(),
+        };
+        Ok((about, state))
     }
 
     /// Bytes of the backup, in parts that are read on demand. Must be polled within a tokio

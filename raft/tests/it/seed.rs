@@ -9,6 +9,10 @@ use switchboard_raft::*;
 use crate::harness::{Cluster, copy_all};
 use crate::register::Registers;
 
+fn restore(mut backup: &[u8], machine: &Registers) -> std::io::Result<()> {
+    Backup::read(&mut backup, Some(machine))?.1
+}
+
 /// Index far above those that the tests write.
 const BASE: u64 = 1 << 40;
 const NEW_ID: u64 = 0xfeed;
@@ -27,7 +31,7 @@ async fn seeded() -> Cluster {
     let cluster = one_with_data().await;
     let file = save(&cluster).await;
     let machine = Registers::default();
-    Backup::open(&file).unwrap().restore(&machine).unwrap();
+    restore(&fs::read(&file).unwrap(), &machine).unwrap();
     let next = Cluster::new([1]);
     write_seed(&next.data_dir(1), "test", NEW_ID, BASE, &*machine.freeze()).unwrap();
     next
@@ -59,20 +63,18 @@ async fn a_backup_says_what_it_is_and_where_it_is_damaged() {
     assert_eq!(Some(about.cluster_id), status.cluster_id);
     assert_eq!(about.members.len(), 1);
     let machine = Registers::default();
-    let sha = backup.restore(&machine).unwrap();
+    let whole = fs::read(&file).unwrap();
+    restore(&whole, &machine).unwrap();
     assert_eq!(machine.map(), cluster.machine(1).map());
     let again = save(&cluster).await;
-    assert_eq!(Backup::open(&again).unwrap().restore(&machine).unwrap(), sha, "equal states have equal hashes");
+    assert_eq!(fs::read(again).unwrap(), whole, "equal states have equal backups");
 
-    let whole = fs::read(&file).unwrap();
     for at in 0..whole.len() {
         let mut damaged = whole.clone();
         damaged[at] ^= 4;
-        fs::write(&file, &damaged).unwrap();
-        let read = Backup::open(&file).and_then(|backup| backup.restore(&Registers::default()));
+        let read = restore(&damaged, &Registers::default());
         assert!(read.is_err(), "a flipped bit in byte {at} is noticed");
-        fs::write(&file, &whole[..at]).unwrap();
-        let read = Backup::open(&file).and_then(|backup| backup.restore(&Registers::default()));
+        let read = restore(&whole[..at], &Registers::default());
         let text = read.unwrap_err().to_string();
         assert!(text.contains("ends early"), "cut at {at}: {text}");
     }
