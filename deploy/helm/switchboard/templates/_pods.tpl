@@ -1,0 +1,133 @@
+{{/* Parts that the pods of nodes, gateways and jobs share. */}}
+
+{{/* Metadata of a pod. Takes (list $ VALUES COMPONENT). */}}
+{{- define "switchboard.podMetadata" -}}
+{{- $values := index . 1 -}}
+labels:
+  {{- merge (include "switchboard.component" (list (first .) (last .)) | fromYaml) $values.podLabels | toYaml | nindent 2 }}
+{{- with $values.podAnnotations }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
+{{/* Rights and placement of a pod. Takes (list $ VALUES COMPONENT). */}}
+{{- define "switchboard.pod" -}}
+{{- $ := first . -}}
+{{- $values := index . 1 -}}
+{{- $selector := dict "matchLabels" (include "switchboard.component" (list $ (last .)) | fromYaml) -}}
+automountServiceAccountToken: false
+{{- /* The variables of Services named switchboard-… would look like settings. */}}
+enableServiceLinks: false
+securityContext:
+  {{- $restricted := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") "fsGroupChangePolicy" "OnRootMismatch" }}
+  {{- mergeOverwrite $restricted $.Values.podSecurityContext | toYaml | nindent 2 }}
+{{- with $.Values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+{{- with $values.spreading }}
+topologySpreadConstraints:
+  {{- range . }}
+  - {{ merge (dict "labelSelector" $selector) . | toJson }}
+  {{- end }}
+{{- end }}
+{{- range $key := list "nodeSelector" "affinity" "tolerations" "priorityClassName" }}
+{{- with get $values $key }}
+{{ $key }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Image, rights and resources of a container. Takes (list $ VALUES). */}}
+{{- define "switchboard.container" -}}
+{{- $ := first . -}}
+name: switchboard
+image: {{ printf "%s:%s" $.Values.image.repository ($.Values.image.tag | default $.Chart.AppVersion | toString) | quote }}
+imagePullPolicy: {{ $.Values.image.pullPolicy }}
+terminationMessagePolicy: FallbackToLogsOnError
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+resources: {{ (last .).resources | toJson }}
+{{- end }}
+
+{{/* Flags from the `settings` of a component. Kubernetes reads `$$` as `$`. */}}
+{{- define "switchboard.flags" -}}
+{{- range $key, $value := .settings }}
+{{- $texts := list }}
+{{- range kindIs "slice" $value | ternary $value (list $value) }}
+{{- if not (kindIs "invalid" .) }}
+{{- $texts = append $texts (kindIs "string" . | ternary . (toJson .)) }}
+{{- end }}
+{{- end }}
+{{- with join "," $texts }}
+- {{ printf "--%s=%s" (replace "_" "-" $key) . | replace "$" "$$" | toJson }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Variables of both roles, and then those of the operator. Takes the values of a component. */}}
+{{- define "switchboard.env" -}}
+- {name: SWITCHBOARD_CLUSTER_SECRET_FILE, value: /secrets/cluster.secret}
+{{- if .tlsSecret }}
+- {name: SWITCHBOARD_TLS_CERT_FILE, value: /tls/tls.crt}
+- {name: SWITCHBOARD_TLS_KEY_FILE, value: /tls/tls.key}
+{{- end }}
+{{- range .env }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* Probes. A missing majority fails only readiness: no restart mends it. */}}
+{{- define "switchboard.probes" -}}
+{{- $scheme := empty .tlsSecret | ternary "HTTP" "HTTPS" -}}
+startupProbe:
+  httpGet: {path: /livez, port: api, scheme: {{ $scheme }}}
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 300
+livenessProbe:
+  httpGet: {path: /livez, port: api, scheme: {{ $scheme }}}
+  periodSeconds: 10
+  timeoutSeconds: 5
+  failureThreshold: 6
+readinessProbe:
+  httpGet: {path: /readyz, port: api, scheme: {{ $scheme }}}
+  periodSeconds: 2
+  timeoutSeconds: 2
+  failureThreshold: 3
+{{- end }}
+
+{{/* Mounts of both roles. Whole folders, because a `subPath` misses the rotation of a secret. */}}
+{{- define "switchboard.volumeMounts" -}}
+- {name: secrets, mountPath: /secrets, readOnly: true}
+{{- if .tlsSecret }}
+- {name: tls, mountPath: /tls, readOnly: true}
+{{- end }}
+{{- range .volumeMounts }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
+
+{{/* Volumes of both roles. Takes (list $ VALUES KEYS), with the keys of the Secret that it needs. */}}
+{{- define "switchboard.volumes" -}}
+{{- $values := index . 1 -}}
+- name: secrets
+  secret:
+    secretName: {{ include "switchboard.secret" (first .) | quote }}
+    defaultMode: 288 # 0440
+    items:
+      {{- range last . }}
+      - {key: {{ . }}, path: {{ . }}}
+      {{- end }}
+{{- with $values.tlsSecret }}
+- name: tls
+  secret: {secretName: {{ quote . }}, defaultMode: 288}
+{{- end }}
+{{- range $values.volumes }}
+- {{ toJson . }}
+{{- end }}
+{{- end }}
