@@ -90,9 +90,9 @@ apt_install() (
     DEBIAN_FRONTEND=noninteractive "${apt[@]}" install --yes --no-install-recommends "$@"
 )
 
-# conda_install FOLDER PACKAGE
+# conda_install FOLDER PACKAGE...
 conda_install() {
-    has micromamba && micromamba create --quiet --yes --prefix "$tools/$1" --channel conda-forge "$2"
+    has micromamba && micromamba create --quiet --yes --prefix "$tools/$1" --channel conda-forge "${@:2}"
 }
 
 install_debian_programs() {
