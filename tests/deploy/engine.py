@@ -1,4 +1,4 @@
-"""Stand-in for a Docker engine: the `docker` commands of the manual, on what the real Compose renders."""
+"""Stand-in for a Docker engine: the commands of the manual, on the output of the real Compose."""
 
 import json
 import os

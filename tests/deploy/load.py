@@ -1,4 +1,4 @@
-"""Real clients, a service that sends them numbered pushes, and a watch for users that go offline."""
+"""Real clients, numbered pushes to them, and a watch for users that go offline."""
 
 import http.client
 import itertools
@@ -62,7 +62,7 @@ class Load:
             return 0, error
 
     def deliver(self, api: str, user: str) -> tuple[tuple[str, int], int]:
-        """Repeats a push until it is acknowledged, as a service does. Returns it, and its repetitions."""
+        """Repeats a push until it is acknowledged. Returns it, and its repetitions."""
         number, deadline = next(self.numbers), time.monotonic() + STEP_LIMIT
         repetitions = 0
         while True:

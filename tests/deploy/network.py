@@ -1,4 +1,4 @@
-"""Network of containers: a bridge, addresses that never return, a name server, and TCP forwarders."""
+"""Network of containers: a bridge, ever new addresses, a name server, and TCP forwarders."""
 
 import itertools
 import random
@@ -36,7 +36,7 @@ class Network:
         self.resolve: Callable[[str], list[str]] = lambda _: []
         Path("/run/netns").mkdir(exist_ok=True)
         run("mount", "-t", "tmpfs", "netns", "/run/netns")
-        # Without an address of its own, a bridge takes that of a port, and changes it with the ports.
+        # Without an address of its own, a bridge changes its address with its ports.
         run("ip", "link", "add", "pods", "address", "02:00:00:00:00:01", "up", "type", "bridge")
         run("ip", "address", "add", f"{HOST}/24", "dev", "pods")
         server = socket.socket(type=socket.SOCK_DGRAM)

@@ -1,4 +1,4 @@
-"""The procedures of docs/operate/compose.md with deploy/compose.yaml and the real HAProxy, under load."""
+"""The procedures of docs/operate/compose.md with the real HAProxy, under load."""
 
 import json
 import shutil

@@ -1,4 +1,4 @@
-"""Life of an installation by its page of the manual, which is the same with the chart and with compose."""
+"""Life of an installation by its page of the manual, for the chart and the compose file."""
 
 import json
 import time

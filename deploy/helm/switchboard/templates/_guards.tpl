@@ -10,7 +10,7 @@
 {{- join " " $names -}}
 {{- end }}
 
-{{/* Comparison of the values with the ConfigMap of the last installation, if its volumes exist. */}}
+{{/* Comparison with the ConfigMap of the last installation, if its volumes exist. */}}
 {{- define "switchboard.guards" -}}
 {{- $nodes := .Values.nodes -}}
 {{- if and $nodes.removedFrom (ne (int $nodes.removedFrom) (int $nodes.replicas)) -}}
@@ -60,7 +60,7 @@
 {{- end -}}
 {{- end }}
 
-{{/* Kubernetes refuses a change of the claims of a StatefulSet, but only in the middle of an upgrade. */}}
+{{/* Kubernetes refuses other claims in a StatefulSet, but only in the middle of an upgrade. */}}
 {{- define "switchboard.guardBackups" -}}
 {{- $name := printf "%s-node" (include "switchboard.name" .) -}}
 {{- with lookup "apps/v1" "StatefulSet" .Release.Namespace $name -}}

@@ -112,7 +112,7 @@ readinessProbe:
 {{- end }}
 {{- end }}
 
-{{/* Volumes of both roles. Takes (list $ VALUES KEYS), with the keys of the Secret that it needs. */}}
+{{/* Volumes of both roles. Takes (list $ VALUES KEYS), with keys of the Secret. */}}
 {{- define "switchboard.volumes" -}}
 {{- $values := index . 1 -}}
 - name: secrets

@@ -50,7 +50,7 @@ spec:
             - {name: peer, containerPort: 8200}
           {{- include "switchboard.probes" $gateways | nindent 10 }}
           {{- with $gateways.stopDelaySeconds }}
-          {{- /* A draining gateway refuses clients, and load balancers learn late that a pod ends. */}}
+          {{- /* A draining gateway refuses clients, and load balancers learn that late. */}}
           lifecycle:
             preStop: {sleep: {seconds: {{ . }}}}
           {{- end }}

@@ -1,4 +1,4 @@
-{{- /* Command on the volumes of a stopped node. A Job can't change, so its name follows its command. */}}
+{{- /* Command on the volumes of a stopped node. A Job can't change, so its name has a hash. */}}
 {{- $nodes := .Values.nodes }}
 {{- if $nodes.job.command }}
 {{- $volumes := ternary (list "data" "backups") (list "data") $nodes.backups.enabled }}
