@@ -69,8 +69,9 @@ fn config(settings: &Settings, timers: &Timers) -> Result<Config, StartError> {
         // A restarted leader stands for election like every member, because its state as a leader
         // is gone.
         enable_leader_restore: Some(false),
-        // A member whose log went backwards has lost entries that it acknowledged.
-        allow_log_reversion: None,
+        // A member on an old copy of its directory gets its entries again, and `net::peer` logs an
+        // error. Otherwise it would vote without them, and the leader would count on them.
+        allow_log_reversion: Some(true),
         ..Config::default()
     };
     config.validate().map_err(|e| StartError::Settings(e.to_string()))

@@ -17,8 +17,8 @@ use openraft::network::{
     Backoff, NetBackoff, NetSnapshot, NetStreamAppend, NetTransferLeader, NetVote, RPCOption, RaftNetworkFactory,
 };
 use openraft::raft::{
-    AppendEntriesRequest, SnapshotResponse, StreamAppendResult, TransferLeaderRequest, TransferLeaderResponse,
-    VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, StreamAppendError, StreamAppendResult, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{LogIdOptionExt, OptionalSend};
 use tokio::time::{Instant, Sleep, sleep_until};
@@ -60,7 +60,9 @@ impl Peers {
             to,
             purpose,
             link: Mutex::new(None),
+            acknowledged: None,
             failed_snapshots: LogThrottle::default(),
+            reversions: LogThrottle::default(),
         }
     }
 }
@@ -90,7 +92,10 @@ pub(crate) struct Peer {
     /// Connection that is kept between sessions. The lock is never contended; it is there because
     /// streams need not be `Sync`.
     link: Mutex<Option<Link>>,
+    /// Index of the last entry that the member has acknowledged to this sender.
+    acknowledged: Option<u64>,
     failed_snapshots: LogThrottle,
+    reversions: LogThrottle,
 }
 
 /// Error for a member that can't be reached or refuses: openraft pauses before its next request.
@@ -126,6 +131,26 @@ impl Peer {
         let total = self.local.limits.connect_within + within;
         let answer = self.links.call_within(&self.local, &self.to, request, total, within).await;
         answer.map_err(|e| RPCError::Unreachable(unreachable(&e)))
+    }
+
+    /// Logs an answer that shows that the member lacks an entry that it has acknowledged. A
+    /// heartbeat names only such entries.
+    fn check_for_reversion(&mut self, answer: &StreamAppendResult<TypeConfig>) {
+        match answer {
+            Ok(matched) => self.acknowledged = self.acknowledged.max(matched.index()),
+            Err(StreamAppendError::Conflict(missing)) => {
+                let was_acknowledged = self.acknowledged.take() >= Some(missing.index);
+                if (was_acknowledged || self.purpose == Purpose::Heartbeat) && self.reversions.is_due() {
+                    tracing::error!(
+                        node = self.to.id,
+                        index = missing.index,
+                        "a node has lost entries that it acknowledged, and gets them again. It runs on an old copy of its \
+                         data directory, which can lose acknowledged changes; give such a node an empty one instead"
+                    );
+                }
+            }
+            Err(StreamAppendError::HigherVote(_)) => {}
+        }
     }
 
     fn stopped(&self) -> RPCError<TypeConfig> {
@@ -315,6 +340,7 @@ where
                 return Poll::Ready(Some(Err(broken(self.peer.to.id, &e))));
             }
         };
+        self.peer.check_for_reversion(&answer);
         if answer.is_err() {
             // After a conflict or a higher vote, the other side reads no further on this stream.
             self.link = None;
