@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use tracing::warn;
 
 use super::changes::Members;
@@ -58,6 +58,7 @@ impl From<ChangeError> for Admission {
             ChangeError::NobodyThere { address, why, .. } => {
                 pending(format_args!("the leader can't reach it at {address} ({why}); a new name may not resolve yet"))
             }
+            ChangeError::Busy => pending("it changes other members first"),
             other => pending(other),
         }
     }
@@ -106,24 +107,11 @@ impl Admissions {
                     "node {former} is still the member at {peer}; if its data is lost: switchboard members remove {former}"
                 )));
             }
-            if !matches!(self.members.identify(id, peer).await?, JoinAnswer::Waiting { .. }) {
-                return Err(pending("its data directory is not empty"));
-            }
-            if !self.stays_silent(former).await {
-                return Err(pending(format_args!("node {former} has the address {peer}, too, and still answers")));
-            }
-            self.members.remove(former).await?;
+            self.members.remove_former(former, id, peer).await?;
             warn!(former, id, %peer, "a node has returned with an empty data directory, and replaces the former member");
         }
         self.members.add(id, peer).await?;
         Ok(pending("it is a learner now, and catches up"))
-    }
-
-    /// Whether a member answers none of the heartbeats that are sent after this call.
-    async fn stays_silent(&self, id: NodeId) -> bool {
-        let began = Instant::now();
-        sleep(self.members.silence_max()).await;
-        !self.members.follows(id, began)
     }
 
     /// Promotes a learner if that is due.

@@ -226,6 +226,30 @@ impl Members {
         self.change(&basis, change, false).await
     }
 
+    /// Removes the silent member `former`, at whose address the empty node `id` answers.
+    pub(super) async fn remove_former(&self, former: NodeId, id: NodeId, peer: &str) -> Result<u64, ChangeError> {
+        let began = Instant::now();
+        // Without a majority this lasts, and must not keep others from the lock.
+        let mut voters = self.basis()?.voters();
+        self.check_majority(&voters).await?;
+        tokio::time::sleep_until(began + self.silence_max()).await;
+        let _guard = self.lock()?;
+        let basis = self.stable_basis().await?;
+        if basis.voters() != voters {
+            return Err(ChangeError::Busy);
+        }
+        // The last check before the change: the former member may have got its disk back meanwhile.
+        let is_empty = matches!(self.identify(id, peer).await?, JoinAnswer::Waiting { .. });
+        if !is_empty || self.follows(former, began) {
+            let why =
+                if is_empty { format!("node {former} has this address, too") } else { "it is not empty".to_owned() };
+            return Err(ChangeError::WrongNewcomer { id, address: peer.to_owned(), why });
+        }
+        let ids = BTreeSet::from([former]);
+        let change = if voters.remove(&former) { Change::RemoveVoters(ids) } else { Change::RemoveNodes(ids) };
+        self.change(&basis, change, false).await
+    }
+
     /// See [`Raft::transfer_leader`](crate::Raft::transfer_leader).
     pub(crate) async fn transfer_leader(&self, to: NodeId) -> Result<(), ChangeError> {
         let _guard = self.lock()?;
@@ -436,7 +460,7 @@ impl Members {
     }
 
     /// Whether the member is known to have heard this leader after `since`.
-    pub(super) fn follows(&self, id: NodeId, since: Instant) -> bool {
+    fn follows(&self, id: NodeId, since: Instant) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let heard = metrics.heartbeat.as_ref().and_then(|heard| heard.get(&id).copied().flatten());
@@ -444,7 +468,7 @@ impl Members {
     }
 
     /// Silence after which a member counts as absent.
-    pub(super) fn silence_max(&self) -> Duration {
+    fn silence_max(&self) -> Duration {
         self.local.silence_of(SILENT_HEARTBEATS_MAX)
     }
 

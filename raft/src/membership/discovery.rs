@@ -192,7 +192,12 @@ impl Discovery {
             let founders = self.founders(answers);
             let begins = if is_restored { "the restored cluster begins" } else { "a new cluster is founded" };
             self.progress().obstacle = Some(match &founders {
-                Ok(_) => format!("all nodes answer, and {begins} now"),
+                Ok(_) if is_restored => format!("all nodes answer, and {begins} now"),
+                Ok(_) => format!(
+                    "all nodes answer, and {first} founds the cluster when it reaches all of them, this one included; its \
+                     /readyz names any obstacle",
+                    first = self.nodes.first().map_or("", String::as_str)
+                ),
                 Err(obstacles) => format!(
                     "no leader answers, and {begins} only when all other nodes answer that they are empty: {obstacles}"
                 ),
@@ -242,7 +247,7 @@ impl Discovery {
                 format!("{address} has the list {nodes:?}, so give all the same --nodes")
             }
             Ok(DiscoveryAnswer::Empty { record, .. }) if record.addresses.peer != address => {
-                format!("{address} leads to the node {}", record.addresses.peer)
+                format!("{address} leads to the node {}, so correct the list or the name", record.addresses.peer)
             }
             Ok(DiscoveryAnswer::Empty { id, record, .. }) => return Ok((*id, record.clone())),
             Ok(DiscoveryAnswer::Sought { by }) => sought(address, *by),
@@ -250,6 +255,11 @@ impl Discovery {
                 format!("{address} holds a restored state, too, and only one node may")
             }
             Ok(DiscoveryAnswer::Restored) => format!("{address} holds a restored state, and is about to begin with it"),
+            Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_))
+                if self.members.local.elections.is_held() =>
+            {
+                format!("{address} holds the data of the former cluster, so stop it and move its data directory away")
+            }
             Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_)) => format!(
                 "{address} holds the data of a cluster, which needs a majority of its voters, or force-new-cluster if they are lost"
             ),

@@ -91,6 +91,29 @@ async fn silence_removes_nobody_and_nothing_is_replaced_without_a_majority() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn voters_whose_volumes_come_back_stay_members() {
+    let mut world = World::founded(3).await;
+    let voters = world.voters();
+    for round in 0..effort(6, 40) {
+        let leader = world.leader().unwrap().status().id;
+        let followers: Vec<Place> = (1..=3).filter(|place| world.id(*place) != leader).collect();
+        let volumes = world.volumes.clone();
+        for place in &followers {
+            world.lose_volume(*place).await;
+        }
+        world.start_all().await;
+        world.pass(SECOND + Duration::from_millis(170 * round)).await;
+        for place in &followers {
+            world.stop(*place).await;
+        }
+        world.volumes = volumes;
+        world.start_all().await;
+        world.settle(3).await;
+        assert_eq!(world.voters(), voters, "round {round}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn without_the_autopilot_the_operator_removes_and_promotes() {
     let mut world = World::new(3);
     world.autopilot = false;
