@@ -130,7 +130,7 @@ fn show(facts: &BackupFacts) -> Result<(), CommandError> {
         ("revision", facts.revision.to_string()),
         ("term", facts.term.to_string()),
         ("bytes", facts.bytes.to_string()),
-        ("members", members.join("\n")),
+        ("members", members.join(", ")),
         ("connections", or_none(state.map(|state| state.connections))),
         ("users", or_none(state.map(|state| state.users))),
         ("sessions", or_none(state.map(|state| state.sessions))),

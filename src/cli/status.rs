@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_api::nodes::X_NODE;
 use switchboard_runtime::net::http::ClientError;
-use switchboard_wire::http::{Cluster, ErrorBody, ErrorCode, Stats};
+use switchboard_wire::http::{Cluster, ErrorBody, ErrorCode, Member, Stats};
 
 use super::http::{Answer, ApiClient, explain};
 use super::print::{self, or_none};
@@ -165,6 +165,16 @@ async fn show(found: &GroupReport, leads: &str, caller: &ApiClient, output: Outp
     members::show(cluster, output)
 }
 
+/// Reason why the process at the address of a member is not that member, as after a lost disk.
+async fn other_node(caller: &ApiClient, member: &Member) -> Option<String> {
+    let answer = Answer::new(&member.api, caller.get_at(&member.api, "/v1/cluster", WITHIN).await.ok()?);
+    // A member answers this route without a majority, too. An empty node lacks the keys for it.
+    unavailable(&answer).or_else(|| {
+        let node = serde_json::from_slice::<Cluster>(&answer.body).ok()?.node.filter(|node| *node != member.id)?;
+        Some(format!("node {node} runs in its place, without its data"))
+    })
+}
+
 /// Members that answer this command.
 struct RollCall {
     /// Ids of members that do not answer, with the reasons.
@@ -181,7 +191,7 @@ impl RollCall {
             match answer {
                 Ok(answer) if answer.headers.contains_key(X_NODE) => {}
                 Ok(answer) if answer.status.is_success() => confirmed_by = Some(member.api.clone()),
-                Ok(_) => {}
+                Ok(_) => absentees.extend(other_node(caller, member).await.map(|why| (member.id, why))),
                 Err(error) => absentees.push((member.id, error.to_string())),
             }
         }

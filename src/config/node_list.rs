@@ -47,6 +47,11 @@ pub(super) fn choose_addresses(args: &mut DirectoryArgs, host_name: &str) -> Res
         return Err(ConfigError(format!("--nodes names {twice} twice; each node has an address of its own")));
     }
     let own = own_entry(args, host_name)?;
+    if args.advertise_peer.is_none() && port(&own) == port(&args.listen_api) && port(&own) != port(&args.listen_peer) {
+        return Err(ConfigError(format!(
+            "--nodes has {own}, with the port of --listen-api; give that of --listen-peer"
+        )));
+    }
     if args.advertise_api.is_none()
         && check_reachable(&args.listen_api).is_err()
         && let (Ok((host, _)), Ok((_, port @ 1..))) = (split_address(&own), split_address(&args.listen_api))
@@ -55,6 +60,10 @@ pub(super) fn choose_addresses(args: &mut DirectoryArgs, host_name: &str) -> Res
     }
     args.advertise_peer = Some(own);
     Ok(())
+}
+
+fn port(address: &str) -> Option<u16> {
+    split_address(address).ok().map(|(_, port)| port)
 }
 
 fn own_entry(args: &DirectoryArgs, host_name: &str) -> Result<String, ConfigError> {
@@ -68,7 +77,6 @@ fn own_entry(args: &DirectoryArgs, host_name: &str) -> Result<String, ConfigErro
     if let Some(own) = listed(&args.listen_peer) {
         return Ok(own);
     }
-    let port = |address: &str| split_address(address).ok().map(|(_, port)| port);
     for name in [host_name, host_name.split('.').next().unwrap_or_default()] {
         let mut named: Vec<&String> = args.nodes.iter().filter(|node| is_name_of(name, node)).collect();
         if named.len() > 1 {
@@ -134,6 +142,7 @@ mod tests {
             ("10", "10.0.0.1:7200", &[], "--advertise-peer"),
             ("a", "a.east:7200,a.west:7200", &[], "no single entry"),
             ("a", "a:7200,A:7200", &[], "a:7200 twice"),
+            ("a", "a:7100,b:7100", &[], "the port of --listen-api"),
             ("a", "a,b", &[], "give a:PORT"),
             ("a", "a:7200", &["--advertise-peer=b:7200"], "b:7200 is not in --nodes"),
         ] {

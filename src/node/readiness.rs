@@ -133,7 +133,9 @@ fn without_quorum(status: &Status, absentees: Option<Vec<String>>) -> String {
     let answering = voters.saturating_sub(absentees.len());
     let absent = if absentees.is_empty() { String::new() } else { format!(" ({})", absentees.join("; ")) };
     if answering < quorum {
-        return format!("no quorum: {answering} of {voters} voters answer, {quorum} must{absent}; start the others");
+        return format!(
+            "no quorum: {answering} of {voters} voters answer, {quorum} must{absent}; start the others, or use force-new-cluster if their data is lost"
+        );
     }
     format!(
         "no leader: {answering} of {voters} voters answer{absent}, and {quorum} are enough to elect one; if that takes longer \

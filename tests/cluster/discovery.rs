@@ -111,7 +111,11 @@ async fn two_empty_nodes_of_three_wait_until_the_survivor_begins_a_new_cluster()
     start_all(&mut cluster, 1..=2, 1..=3).await;
     waits_because(&cluster, 1, &format!("{} does not answer", cluster.peer(3))).await;
     cluster.node(3).thaw();
-    waits_because(&cluster, 1, "force-new-cluster").await;
+    for place in 1..=3 {
+        waits_because(&cluster, place, "force-new-cluster").await;
+    }
+    let status = cluster.verb(&["status", "--api", &cluster.node(3).api()]).await;
+    assert!(status.code == 4 && status.err.contains("1 of 3 voters answer"), "{status:?}");
 
     kill(&mut cluster, 3);
     let (old, new) = (cluster.file("survivor"), cluster.data_dir(3));
@@ -143,4 +147,29 @@ async fn numbered_nodes_keep_their_ids_with_a_list_and_change_their_addresses() 
     start_all(&mut cluster, 11..=13, 11..=13).await;
     all_vote(&cluster).await;
     assert_eq!([11, 12, 13].map(|place| id(&cluster, place)), [1, 2, 3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_on_an_old_copy_of_its_directory_is_reported_and_gets_its_entries_again() {
+    let mut cluster = Cluster::start(3, 0).await;
+    let (leader, follower) = (cluster.leader().await, cluster.follower().await);
+    let (dir, copy) = (cluster.data_dir(follower), cluster.file("copy"));
+    kill(&mut cluster, follower);
+    assert!(std::process::Command::new("cp").arg("-a").args([&dir, &copy]).status().unwrap().success());
+    cluster.start_node(follower).await;
+    let banned = cluster.verb(&["bans", "add", "mallory", "--api", &cluster.node(leader).api()]).await;
+    assert_eq!(banned.code, 0, "{banned:?}");
+    eventually("the follower has acknowledged everything", async || {
+        let group = cluster.http.try_get(&cluster.node(leader).api(), "/v1/cluster").await?.body;
+        group["members"].as_array()?.iter().all(|member| member["last_log"] == group["applied"]).then_some(())
+    })
+    .await;
+    kill(&mut cluster, follower);
+    std::fs::remove_dir_all(&dir).unwrap();
+    std::fs::rename(&copy, &dir).unwrap();
+    cluster.start_node(follower).await;
+    cluster.wait_ready().await;
+    let bans = cluster.verb(&["bans", "--api", &cluster.node(follower).api()]).await;
+    assert!(bans.out.contains("mallory"), "{bans:?}");
+    assert!(cluster.nodes.values().any(|node| node.log().contains("has lost entries that it acknowledged")));
 }
