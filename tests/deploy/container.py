@@ -64,7 +64,7 @@ class Container:
     def start(self, command: list[str], streams: Sequence[int] = ()) -> None:
         root = shlex.quote(str(self.image))
         lines = [f"hostname {self.host_name}", f"mount --bind -o ro {root} {root}"]
-        system = [Mount(Path(path), path, False) for path in ("/proc", "/dev/null", "/dev/urandom")]
+        system = [Mount(Path(path), path, False) for path in ("/proc", "/dev/null", "/dev/random", "/dev/urandom")]
         for mount in [*system, Mount(Path("/etc/resolv.conf"), "/etc/resolv.conf", True), *self.mounts]:
             point = self.image / mount.target.lstrip("/")
             (point if mount.source.is_dir() else point.parent).mkdir(parents=True, exist_ok=True)
