@@ -1,5 +1,5 @@
-//! Behaviour of the processes: none may panic, end by itself, fail to recover from a fault, or
-//! receive a frame that it can't decode.
+//! Behaviour of the processes: none may panic, end by itself, fail to recover from a fault, lose
+//! acknowledged entries, or receive a frame that it can't decode.
 
 use std::path::Path;
 
@@ -14,6 +14,9 @@ const PANIC: &str = "panicked at";
 
 /// Text of the warning about a frame that a process could not decode.
 pub const UNDECODABLE: &str = "a frame can't be decoded";
+
+/// Text of a leader's error about a member whose log went backwards.
+pub const LOST_ENTRIES: &str = "has lost entries that it acknowledged";
 
 /// Checks the violations that the nemesis recorded, and the logs in the folder of the run.
 pub fn check(history: &History, folder: &Path) -> CheckResult {
@@ -33,7 +36,7 @@ pub fn check(history: &History, folder: &Path) -> CheckResult {
         let name = file.file_name().to_string_lossy().into_owned();
         logs += 1;
         lines += text.lines().count() as u64;
-        for (sign, kind) in [(PANIC, "panic"), (UNDECODABLE, "undecodable frame")] {
+        for (sign, kind) in [(PANIC, "panic"), (UNDECODABLE, "undecodable frame"), (LOST_ENTRIES, "lost entries")] {
             for line in text.lines().filter(|line| line.contains(sign)) {
                 anomalies.push(Anomaly { name: kind.to_owned(), what: format!("{name}: {line}"), events: Vec::new() });
             }

@@ -11,7 +11,7 @@ use tracing_subscriber::layer::{Context, SubscriberExt};
 
 use super::book::Trace;
 use super::machine::current;
-use crate::check::processes::UNDECODABLE;
+use crate::check::processes::{LOST_ENTRIES, UNDECODABLE};
 
 /// Reads the warnings of this thread while the returned guard lives.
 pub(super) fn listen(book: Trace) -> DefaultGuard {
@@ -26,12 +26,11 @@ impl<S: Subscriber> Layer<S> for Warnings {
         event.record(&mut |field: &Field, value: &dyn Debug| {
             write!(line, " {field}={value:?}").expect("writing to a string can't fail");
         });
-        if line.contains(UNDECODABLE) {
-            let name = current().and_then(|process| self.0.pages().names.get(process.host).cloned());
-            self.0.violate(
-                "every frame can be decoded",
-                format!("{} warns:{line}", name.as_deref().unwrap_or("a client")),
-            );
+        for (sign, invariant) in [(UNDECODABLE, "every frame can be decoded"), (LOST_ENTRIES, "I10")] {
+            if line.contains(sign) {
+                let name = current().and_then(|process| self.0.pages().names.get(process.host).cloned());
+                self.0.violate(invariant, format!("{} warns:{line}", name.as_deref().unwrap_or("a client")));
+            }
         }
     }
 }
