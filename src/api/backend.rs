@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope};
+use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Order, PushRefused, PushReport, PushTally};
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
@@ -76,6 +77,9 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Delivers pushes in order, and returns a result for each.
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>>;
+
+    /// Store of the messages that rules cover.
+    fn store(&self) -> &dyn MessageStore;
 
     /// Results of the recent pushes of this process.
     fn pushes(&self) -> &PushTally;

@@ -493,6 +493,10 @@ impl Backend for TestBackend {
         Box::pin(ready(self.resolve(&order)))
     }
 
+    fn store(&self) -> &dyn switchboard_push::store::MessageStore {
+        panic!("no rule covers a stream")
+    }
+
     fn pushes(&self) -> &switchboard_push::PushTally {
         &self.tally
     }

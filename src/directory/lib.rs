@@ -44,6 +44,7 @@ mod sessions;
 mod shares;
 mod snapshot;
 mod state;
+mod streams;
 mod subject;
 mod topics;
 mod urls;
@@ -72,6 +73,7 @@ pub use restore::{NoRevisionsLeft, RESTORE_DISTANCE, REVISION_MAX};
 pub use revocations::{Revocation, RevocationRefused, RevokedUsers};
 pub use snapshot::SnapshotError;
 pub use state::Directory;
+pub use streams::{Retention, StoreChoice, Stream, StreamKind};
 pub use webhooks::{
     DeadLetter, Failing, FeedPlace, Registered, Secret, Webhook, WebhookRefused, WebhookReport, trim_letters,
 };

@@ -8,6 +8,7 @@ use switchboard_api::nodes::NodeClients;
 use switchboard_api::{Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History};
 use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Session};
 use switchboard_peer::Directory;
+use switchboard_push::store::MessageStore;
 use switchboard_push::view::View;
 use switchboard_push::{Order, PushRefused, PushReport, PushTally, Router};
 use switchboard_runtime::clock::millis;
@@ -130,6 +131,10 @@ impl Backend for GatewayBackend {
 
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
         Box::pin(self.pushes().push_many(&self.router, orders))
+    }
+
+    fn store(&self) -> &dyn MessageStore {
+        self.router.store()
     }
 
     fn pushes(&self) -> &PushTally {

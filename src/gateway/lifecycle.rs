@@ -258,7 +258,14 @@ fn backend(
 ) -> Arc<GatewayBackend> {
     let to_callers = Client::to_callers(Arc::clone(&driver.peers.settings.api.destinations));
     let process = telemetry::process_name("gateway", &driver.peers.settings.id);
-    let router = Router::new(Arc::clone(&driver.peers.replica), Arc::clone(deliveries), links, to_callers, process);
+    let router = Router::new(
+        Arc::clone(&driver.peers.replica),
+        Arc::clone(deliveries),
+        links,
+        to_callers,
+        Arc::clone(&driver.peers.store),
+        process,
+    );
     Arc::new(GatewayBackend {
         settings: Arc::clone(&driver.peers.settings),
         directory: directory.clone(),

@@ -15,6 +15,7 @@ use switchboard_push::{Links, PushTally, QueryLinks, Router};
 use switchboard_raft::Raft;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::{Listener, http};
+use switchboard_store::SelectedStore;
 use switchboard_wire::http::Info;
 use switchboard_wire::peer::{Hello, Purpose};
 use tokio::runtime::Handle;
@@ -350,9 +351,10 @@ impl Components {
         let links = Links::new(cluster, name, self.others.routes().clone());
         let asks = QueryLinks::for_questions(cluster, name, self.others.routes().clone());
         let process = Arc::clone(&self.process);
+        let store = Arc::new(SelectedStore::default());
         NodeBackend {
             feeds,
-            router: Router::new(Arc::clone(&view), Arc::new(NoSockets), links, self.to_callers(), process),
+            router: Router::new(Arc::clone(&view), Arc::new(NoSockets), links, self.to_callers(), store, process),
             view,
             pushes: PushTally::default(),
             readiness: self.readiness.clone(),

@@ -9,6 +9,7 @@
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
 //! - `deliver_url` reaches custom gateways by HTTP, and tells them what they missed
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
+//! - [`store`] numbers and keeps messages, in the form of [`stored`]
 //! - [`PushTally`] counts the results of recent pushes
 //! - [`trace`] puts a trace context into headers and log lines; [`HopLog`] logs the hops of a push
 //! - [`view`] is the read access to the directory, from memory
@@ -24,6 +25,8 @@ pub mod listeners;
 mod order;
 mod parcel;
 mod router;
+pub mod store;
+pub mod stored;
 mod tally;
 #[cfg(test)]
 mod tests;

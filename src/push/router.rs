@@ -32,6 +32,7 @@ use crate::key;
 use crate::links::{Links, SentMessage};
 use crate::order::{Order, PushRefused, PushReport, Replies, Target, TargetResult};
 use crate::parcel::{self, Parcel};
+use crate::store::MessageStore;
 use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, LocatedConnection, VIEW_AGE_MAX, View};
 
 /// Users of a list whose detached clients are looked for at the same time.
@@ -73,6 +74,7 @@ pub struct Router<V, L> {
     pub(super) local: Arc<L>,
     links: Links,
     pub(super) custom: CustomGateways,
+    pub(super) store: Arc<dyn MessageStore>,
     process: Arc<str>,
 }
 
@@ -82,9 +84,21 @@ type Resolved = Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>;
 impl<V: View, L: Local> Router<V, L> {
     /// Creates a router that reads `view`. It delivers to `local` sockets directly, to gateways
     /// over `links`, and to custom gateways by `http`. `process` is a label of its metrics.
-    pub fn new(view: Arc<V>, local: Arc<L>, links: Links, http: Client, process: Arc<str>) -> Self {
+    pub fn new(
+        view: Arc<V>,
+        local: Arc<L>,
+        links: Links,
+        http: Client,
+        store: Arc<dyn MessageStore>,
+        process: Arc<str>,
+    ) -> Self {
         let custom = CustomGateways::new(http, Arc::<V>::clone(&view), Arc::clone(&process));
-        Self { view, local, links, custom, process }
+        Self { view, local, links, custom, store, process }
+    }
+
+    /// Store of the cluster.
+    pub fn store(&self) -> &dyn MessageStore {
+        &*self.store
     }
 
     /// Pushes a message. Returns when every target has answered, or the message has timed out.

@@ -4,6 +4,7 @@
 mod lists;
 mod reachability;
 mod spread;
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -265,7 +266,14 @@ impl Bench {
         let here = view.open("here", None);
         *sockets.epoch.lock().unwrap() = Some(here);
         let links = Links::new("test", "a test", Routes::new("test", "a test"));
-        let router = Router::new(Arc::clone(&view), Arc::clone(&sockets), links, Client::new(), "test".into());
+        let router = Router::new(
+            Arc::clone(&view),
+            Arc::clone(&sockets),
+            links,
+            Client::new(),
+            Arc::new(stored::NoStore),
+            "test".into(),
+        );
         Self { view, sockets, router, here }
     }
 

@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use switchboard_directory::{Connection, ConnectionId, DrainMark, Epoch, Revision, Session};
+use switchboard_directory::{
+    Connection, ConnectionId, DrainMark, Epoch, Revision, Session, StoreChoice, Stream, StreamKind,
+};
 
 pub use former_connections::{FormerConnections, RESUME_WINDOW_MAX};
 pub use outage::Outage;
@@ -132,6 +134,16 @@ pub trait View: Send + Sync + 'static {
     /// Live sessions with subscribers of a topic, ordered by epoch. Every process holds these in
     /// memory.
     fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>>;
+
+    /// Stream of the user or topic with this stored name, if a rule covers it.
+    fn stream(&self, _kind: StreamKind, _name: &str) -> Option<Stream> {
+        None
+    }
+
+    /// Store of the cluster; `None` before the first rule.
+    fn store_choice(&self) -> Option<StoreChoice> {
+        None
+    }
 
     /// Numbers of live connections and online users.
     fn counts(&self) -> AtRevision<ConnectionCounts>;

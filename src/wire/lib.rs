@@ -9,6 +9,7 @@
 //! - `peer`: internal binary protocol (sessions, watches, delivery); `raft/` has its own frames
 //! - `request`, `watch`, `versions`: its requests, further frames of watches, and its versions
 //! - `frames`: the one type that both ends of each of its streams use
+//! - `stored`: positions of stored messages, and the requests of their store
 //! - `trace`: trace context of pushes and of requests to the upstream
 //! - `client`: JSON frames of client WebSockets
 //! - `goim`: names of goim's clients and services
@@ -39,6 +40,9 @@ mod released;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod request;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod stored;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod trace;

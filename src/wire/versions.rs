@@ -30,3 +30,6 @@ pub const WATCH_REQUESTS: u8 = 11;
 
 /// First version in which a message to a gateway has the trace context of its push.
 pub const TRACES: u8 = 12;
+
+/// First version with stored messages: their rules in watches, and streams to the embedded store.
+pub const STORED_MESSAGES: u8 = 13;

@@ -1,6 +1,7 @@
 //! One connected client: its outbox, heartbeat, timeouts and replay buffer.
 
 pub(super) mod close_reason;
+pub(super) mod cursors;
 mod decisions;
 pub(super) mod handle;
 pub(super) mod heartbeat;

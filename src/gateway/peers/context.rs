@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
+use switchboard_push::store::MessageStore;
 use switchboard_push::{PushTally, QueryLinks};
 use switchboard_runtime::lock::Lock;
+use switchboard_store::SelectedStore;
 use tokio::sync::mpsc;
 
 use super::event_cache::EventCache;
@@ -35,6 +37,7 @@ pub(crate) struct PeerContext {
     /// Queries to other gateways.
     pub(crate) links: QueryLinks,
     pub(crate) commands: mpsc::Sender<RegistrarCommand>,
+    pub(crate) store: Arc<dyn MessageStore>,
 }
 
 impl PeerContext {
@@ -49,7 +52,21 @@ impl PeerContext {
         let presence =
             Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), links.clone()));
         let (event_cache, resume_key) = (Lock::default(), ResumeTokenKey::default());
+        let store = Arc::new(SelectedStore::default());
         let pushes = PushTally::default();
-        Self { settings, common, table, lease, replica, presence, resume_key, event_cache, pushes, links, commands }
+        Self {
+            settings,
+            common,
+            table,
+            lease,
+            replica,
+            presence,
+            resume_key,
+            event_cache,
+            pushes,
+            links,
+            commands,
+            store,
+        }
     }
 }

@@ -10,6 +10,7 @@ use switchboard_api::{
 };
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, Session, Topic};
 use switchboard_peer as client;
+use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{Local, Order, PushRefused, PushReport, PushTally, QueryLinks, Router};
 use switchboard_raft::Space;
@@ -159,6 +160,10 @@ impl Backend for NodeBackend {
 
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
         Box::pin(self.pushes.push_many(&self.router, orders))
+    }
+
+    fn store(&self) -> &dyn MessageStore {
+        self.router.store()
     }
 
     fn pushes(&self) -> &PushTally {

@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 use switchboard_directory::Revision;
 
+use crate::stored::Link;
+
 /// Event of the push that replaces a message which the client rejects.
 pub const DROPPED_EVENT: &str = "switchboard.dropped";
 
@@ -96,7 +98,10 @@ impl PushTail {
         field(&mut tail, "id", id);
         // An id that is longer than any generated one is not compared.
         let id_end = u16::try_from(tail.len() - AFTER_ID.len()).unwrap_or_default();
-        for (name, value) in [("topic", topic), ("event", event)] {
+        // A replacement has no topic, so a client would take its position for that of the inbox.
+        let link = Link::of_message_id(id).filter(|_| topic.is_some() || event != Some(DROPPED_EVENT));
+        let position = link.map(|link| link.position.to_string());
+        for (name, value) in [("topic", topic), ("event", event), ("position", position.as_deref())] {
             if let Some(value) = value {
                 field(&mut tail, name, value);
             }
@@ -135,6 +140,13 @@ impl PushTail {
     pub fn id(&self) -> &str {
         // A message from another process can contain anything.
         self.text.get(BEFORE_ID.len()..self.id_end.into()).unwrap_or_default()
+    }
+
+    /// Topic and link of a stored message. Without a topic, the message is from an inbox.
+    #[doc(hidden)]
+    pub fn stored(&self) -> Option<(Option<&str>, Link)> {
+        let link = Link::of_message_id(self.id()).filter(|_| !self.is_notice())?;
+        Some((self.labels.topic.as_deref(), link))
     }
 
     /// Length of the shared part, in bytes.

@@ -13,6 +13,7 @@ use switchboard_wire::trace::Trace;
 
 use super::credentials::RefreshRequest;
 use super::follow::FollowRequest;
+use super::recovery_request::RecoveryRequest;
 use super::subscribe::SubscriptionRequest;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
@@ -226,11 +227,12 @@ pub(crate) struct ConnectRequest {
 
 /// Wishes of a client. A value of another type counts as absent, because released gateways ignore
 /// these names; `welcome` shows the heartbeat that applies.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct ConnectOptions {
     pub(crate) heartbeat_ms: Option<u64>,
     /// Whether the client knows the frames `subscribed` and `unsubscribed`.
     pub(crate) topic_events: bool,
+    pub(crate) recovery: RecoveryRequest,
 }
 
 impl ConnectOptions {
@@ -239,7 +241,7 @@ impl ConnectOptions {
         match name {
             "heartbeat_ms" => self.heartbeat_ms = value.parse().ok().filter(|ms| *ms > 0),
             "topic_events" => self.topic_events = value == "1" || value.eq_ignore_ascii_case("true"),
-            _ => {}
+            _ => self.recovery.take(name, value),
         }
     }
 
@@ -251,8 +253,10 @@ impl ConnectOptions {
             #[serde(borrow)]
             topic_events: Option<&'a RawValue>,
         }
-        let (Fields { heartbeat_ms, topic_events }, mut options) =
-            (serde_json::from_str(text).unwrap_or_default(), Self::default());
+        let (Fields { heartbeat_ms, topic_events }, mut options) = (
+            serde_json::from_str(text).unwrap_or_default(),
+            Self { recovery: RecoveryRequest::of_frame(text), ..Self::default() },
+        );
         for (name, value) in [("heartbeat_ms", heartbeat_ms), ("topic_events", topic_events)] {
             options.take(name, value.map_or("", RawValue::get));
         }
@@ -281,6 +285,7 @@ impl ConnectRequest {
             options: ConnectOptions {
                 heartbeat_ms: self.options.heartbeat_ms.or(query.options.heartbeat_ms),
                 topic_events: self.options.topic_events || query.options.topic_events,
+                recovery: self.options.recovery.with(query.options.recovery),
             },
             topics,
             ..self

@@ -11,6 +11,8 @@ mod follow;
 pub mod fuzz;
 mod hello;
 pub(crate) mod json_frames;
+#[allow(dead_code, reason = "the cursors follow")]
+pub(crate) mod recovery_request;
 mod subscribe;
 #[cfg(test)]
 mod tests;

@@ -1,0 +1,139 @@
+//! Wishes of a client about stored messages. A value of another type counts as absent, because
+//! released gateways ignore these names.
+
+use std::collections::BTreeMap;
+
+use serde::Deserialize;
+use serde_json::Value;
+use switchboard_wire::stored::Position;
+
+use crate::connection::cursors::Start;
+
+/// Starts of the streams of a new connection, or of the topics of a `subscribe` frame.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct RecoveryRequest {
+    /// Value of `recover`.
+    pub(crate) recover: Option<bool>,
+    /// Position in the inbox; the inner `None` stands for text that is no position.
+    pub(crate) inbox_since: Option<Option<Position>>,
+    pub(crate) inbox_last: Option<u32>,
+    /// Positions in topics, by their names as the client has them. The empty name stands for all.
+    pub(crate) since: BTreeMap<String, Option<Position>>,
+    pub(crate) last: Option<u32>,
+}
+
+impl RecoveryRequest {
+    /// Takes a parameter of a URL.
+    pub(crate) fn take(&mut self, name: &str, value: &str) {
+        let value = value.trim();
+        match name {
+            _ if value.is_empty() => {}
+            "recover" => self.recover = Some(value == "1" || value.eq_ignore_ascii_case("true")),
+            "inbox_since" => self.inbox_since = Some(value.parse().ok()),
+            "inbox_last" => self.inbox_last = count(value),
+            "last" => self.last = count(value),
+            "since" => {
+                let (position, topic) = value.split_once(':').unwrap_or((value, ""));
+                self.since.insert(topic.to_owned(), position.parse().ok());
+            }
+            _ => {}
+        }
+    }
+
+    /// Reads the fields of a `connect` or `subscribe` frame.
+    pub(crate) fn of_frame(text: &str) -> Self {
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
+        struct Fields {
+            recover: Value,
+            inbox_since: Value,
+            inbox_last: Value,
+            since: Value,
+            last: Value,
+        }
+        let Fields { recover, inbox_since, inbox_last, since, last } = serde_json::from_str(text).unwrap_or_default();
+        let mut request = Self::default();
+        if let Value::Object(positions) = &since {
+            let named = positions.iter().filter(|(_, position)| !text_of(position).is_empty());
+            request.since.extend(named.map(|(topic, position)| (topic.clone(), text_of(position).parse().ok())));
+        } else {
+            request.take("since", &text_of(&since));
+        }
+        let others = [("recover", recover), ("inbox_since", inbox_since), ("inbox_last", inbox_last), ("last", last)];
+        others.iter().for_each(|(name, value)| request.take(name, &text_of(value)));
+        request
+    }
+
+    /// Adds the wishes of a URL to those of a frame, which take precedence.
+    pub(crate) fn with(self, mut query: Self) -> Self {
+        query.since.extend(self.since);
+        Self {
+            recover: self.recover.or(query.recover),
+            inbox_since: self.inbox_since.or(query.inbox_since),
+            inbox_last: self.inbox_last.or(query.inbox_last),
+            since: query.since,
+            last: self.last.or(query.last),
+        }
+    }
+
+    /// Whether the connection follows all of its streams.
+    pub(crate) fn is_on(&self) -> bool {
+        let has_position = self.since.values().chain(&self.inbox_since).any(Option::is_some);
+        self.recover.unwrap_or(has_position || self.last.or(self.inbox_last).is_some())
+    }
+
+    pub(crate) fn start_of_inbox(&self) -> Start {
+        start(self.inbox_since, self.inbox_last)
+    }
+
+    pub(crate) fn start_of_topic(&self, topic: &str) -> Start {
+        start(self.since.get(topic).or_else(|| self.since.get("")).copied(), self.last)
+    }
+}
+
+fn start(since: Option<Option<Position>>, last: Option<u32>) -> Start {
+    match (since, last) {
+        (Some(Some(position)), _) => Start::Since(position),
+        (Some(None), _) => Start::Invalid,
+        (None, Some(count)) => Start::Last(count),
+        (None, None) => Start::Now,
+    }
+}
+
+fn count(text: &str) -> Option<u32> {
+    text.parse::<u64>().ok().map(|count| u32::try_from(count).unwrap_or(u32::MAX))
+}
+
+fn text_of(value: &Value) -> String {
+    match value {
+        Value::Null => String::new(),
+        Value::String(text) => text.clone(),
+        other => other.to_string(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const AT: Position = Position { offset: 10, tag: 1 };
+
+    #[test]
+    fn a_url_and_a_frame_say_the_same() {
+        let mut query = RecoveryRequest::default();
+        for (name, value) in [("since", "a-00000001:room:7"), ("last", " 5"), ("inbox_since", "A-00000001")] {
+            query.take(name, value);
+        }
+        let frame = r#"{"since":{"room:7":"a-00000001","b":null,"c":""},"last":"5","inbox_since":"a-00000001"}"#;
+        assert_eq!(RecoveryRequest::of_frame(frame), query);
+        assert_eq!((query.start_of_topic("room:7"), query.start_of_topic("b")), (Start::Since(AT), Start::Last(5)));
+        assert_eq!((query.start_of_inbox(), query.is_on()), (Start::Since(AT), true));
+    }
+
+    #[test]
+    fn values_with_another_meaning_ask_for_nothing() {
+        let request = RecoveryRequest::of_frame(r#"{"since":1700000000,"last":"name","recover":null}"#);
+        assert_eq!((request.is_on(), request.start_of_topic("a")), (false, Start::Invalid));
+        assert!(!RecoveryRequest::of_frame(r#"{"last":3,"recover":false}"#).is_on());
+    }
+}

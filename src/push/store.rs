@@ -1,0 +1,35 @@
+//! Interface of the engines that number and keep messages. A store routes nothing.
+
+use std::fmt::Debug;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use switchboard_directory::Stream;
+use switchboard_wire::stored::{Append, Link, Page, Read, StoreError};
+
+/// Longest time until a store answers or fails.
+pub const STORE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Store of messages.
+///
+/// - Each stream has a *head*: the position that its next message follows. Any access creates a
+///   missing head, with the store's clock in microseconds as offset and a random tag.
+/// - A head outlives the last access to its stream by the age limit, and by at least 7 days.
+/// - A store that may have lost acknowledged messages begins a new *era*. The first access to a
+///   stream in an era gives its head a larger offset, at least the clock, and a new tag. Readers see
+///   a gap there, and retained messages stay readable.
+/// - A read shows every append that was acknowledged before it began, and no message beyond the
+///   limits that come with the request.
+/// - Every call ends within [`STORE_TIMEOUT`]. Callers of a store that is known to be down fail at
+///   once.
+pub trait MessageStore: Debug + Send + Sync + 'static {
+    /// Appends messages, with one result for each. Those of one stream keep their order. A repeated
+    /// key returns the link of its first message, unless the store has lost that message.
+    fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>>;
+
+    /// Reads a part of a stream.
+    fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, StoreError>>;
+
+    /// Deletes the messages of a stream, and returns their number. The head stays.
+    fn delete(&self, stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>>;
+}

@@ -1,0 +1,28 @@
+//! Tests of stored pushes.
+
+use crate::store::MessageStore;
+use futures_util::future::{BoxFuture, ready};
+use switchboard_directory::Stream;
+use switchboard_wire::stored::{Append, Link, Page, Read, StoreError};
+
+/// Store of the cluster, as one process reaches it.
+#[derive(Debug, Default)]
+pub(super) struct NoStore;
+
+fn no_store() -> StoreError {
+    StoreError::Unavailable(String::from("the cluster has no message store yet"))
+}
+
+impl MessageStore for NoStore {
+    fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
+        Box::pin(ready(vec![Err(no_store()); appends.len()]))
+    }
+
+    fn read(&self, _: Read) -> BoxFuture<'_, Result<Page, StoreError>> {
+        Box::pin(ready(Err(no_store())))
+    }
+
+    fn delete(&self, _: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(ready(Err(no_store())))
+    }
+}

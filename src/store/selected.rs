@@ -1,0 +1,28 @@
+//! Store that the settings of a process and the directory select.
+
+use futures_util::future::{BoxFuture, ready};
+use switchboard_directory::Stream;
+use switchboard_push::store::MessageStore;
+use switchboard_wire::stored::{Append, Link, Page, Read, StoreError};
+
+/// Store of the cluster, as one process reaches it.
+#[derive(Debug, Default)]
+pub struct SelectedStore {}
+
+fn no_store() -> StoreError {
+    StoreError::Unavailable(String::from("the cluster has no message store yet"))
+}
+
+impl MessageStore for SelectedStore {
+    fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
+        Box::pin(ready(vec![Err(no_store()); appends.len()]))
+    }
+
+    fn read(&self, _: Read) -> BoxFuture<'_, Result<Page, StoreError>> {
+        Box::pin(ready(Err(no_store())))
+    }
+
+    fn delete(&self, _: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(ready(Err(no_store())))
+    }
+}

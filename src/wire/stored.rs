@@ -1,0 +1,177 @@
+//! Stored messages: positions, and the requests and answers of a store.
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use switchboard_directory::Stream;
+
+/// Separator of the parts that the id of a stored message ends with. Other ids have none.
+const ID_SEPARATOR: char = '.';
+
+/// Place in a stream: after one message, or after a loss. Users see it as opaque text.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Position {
+    /// Number that grows along the stream. It stays below 2^53, which Lua counts exactly.
+    pub offset: u64,
+    /// Random number. It tells two histories apart that have reached the same offset.
+    pub tag: u32,
+}
+
+/// Text that no store has given out.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("not a position; use the `position` of a stored message unchanged")]
+pub struct NotAPosition;
+
+impl fmt::Display for Position {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:x}-{:08x}", self.offset, self.tag)
+    }
+}
+
+impl FromStr for Position {
+    type Err = NotAPosition;
+
+    fn from_str(text: &str) -> Result<Self, NotAPosition> {
+        let (offset, tag) = text.trim().split_once('-').ok_or(NotAPosition)?;
+        let offset = u64::from_str_radix(offset, 16).ok().filter(|offset| *offset < 1 << 53);
+        Ok(Self { offset: offset.ok_or(NotAPosition)?, tag: tag_of(tag).ok_or(NotAPosition)? })
+    }
+}
+
+fn tag_of(text: &str) -> Option<u32> {
+    u32::from_str_radix(text, 16).ok().filter(|_| text.len() == 8)
+}
+
+/// Position of a message, and the tag of the position before it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    /// Position after the message.
+    pub position: Position,
+    /// Tag of the head that the message was appended to.
+    pub previous_tag: u32,
+}
+
+impl Link {
+    /// Position right before the message.
+    pub fn previous(&self) -> Position {
+        Position { offset: self.position.offset.saturating_sub(1), tag: self.previous_tag }
+    }
+
+    /// Id of the stored message. As part of the id, the link passes replay buffers, custom gateways
+    /// and gateways of earlier releases unchanged.
+    pub fn message_id(&self, plain_id: &str) -> String {
+        format!("{plain_id}{ID_SEPARATOR}{}{ID_SEPARATOR}{:08x}", self.position, self.previous_tag)
+    }
+
+    /// Link in the id of a message; `None` if the message is not stored.
+    pub fn of_message_id(id: &str) -> Option<Self> {
+        let (position, previous_tag) = id.split_once(ID_SEPARATOR)?.1.split_once(ID_SEPARATOR)?;
+        Some(Self { position: position.parse().ok()?, previous_tag: tag_of(previous_tag)? })
+    }
+}
+
+/// Message for the end of a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Append {
+    /// Stream with its limits.
+    pub stream: Stream,
+    /// Encoded message, at most [`Retention::bytes`](switchboard_directory::Retention) long.
+    pub body: Bytes,
+    /// Set if the sender may repeat the message.
+    pub key: Option<AppendKey>,
+}
+
+/// Idempotency key of a message, valid within its stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppendKey {
+    /// Id that all repetitions share: ASCII, at most 64 bytes.
+    pub id: Arc<str>,
+    /// Digest of the content, equal in all processes.
+    pub digest: u64,
+    /// Time for which the store remembers the key, in seconds.
+    pub memory_s: u32,
+}
+
+/// Request for a part of a stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Read {
+    /// Stream with its limits.
+    pub stream: Stream,
+    /// First wanted message.
+    pub from: ReadFrom,
+    /// Maximum number of messages; 0 asks only for the bounds.
+    pub count_max: u32,
+    /// Maximum size of the bodies, in bytes. The first message comes whatever its size.
+    pub bytes_max: u32,
+}
+
+/// Start of a read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ReadFrom {
+    /// First retained message with a larger offset.
+    After(u64),
+    /// Oldest of this many newest messages.
+    Last(u32),
+}
+
+/// Stored message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    /// Place in the stream.
+    pub link: Link,
+    /// Time of the append on the store's clock, in ms since 1970.
+    pub at_ms: u64,
+    /// Body of the [`Append`].
+    pub body: Bytes,
+}
+
+/// Part of a stream, with the bounds of the stream at the same moment.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Page {
+    /// Position before the oldest retained message; `head` if there is none.
+    pub oldest: Position,
+    /// Position that the next message will follow.
+    pub head: Position,
+    /// Retained messages from the start of the read on, ordered by offset, none left out.
+    pub entries: Vec<Entry>,
+}
+
+/// Failure of a store. The texts are sentences for operators, without secrets.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+pub enum StoreError {
+    /// The store can't be used now. Nothing was changed.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The store did not answer. The change may have taken effect.
+    #[error("{0}")]
+    Unknown(String),
+    /// The store has no room. Nothing was changed.
+    #[error("{0}")]
+    Full(String),
+    /// The key came with another digest before. Nothing was changed.
+    #[error("the key was used for another message")]
+    KeyReused,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_link_survives_the_id_of_its_message() {
+        let link = Link { position: Position { offset: 1_798_000_000_000_000, tag: 7 }, previous_tag: u32::MAX };
+        assert_eq!(Link::of_message_id(&link.message_id("m-k-00ff")), Some(link));
+        assert_eq!(Link::of_message_id("m-k-00ff"), None);
+        assert_eq!(format!(" {}\r\n", link.position).to_uppercase().parse(), Ok(link.position));
+    }
+
+    #[test]
+    fn a_cut_or_foreign_position_is_refused() {
+        for text in ["", "0", "12", "6-", "-00000007", "6-0000007", "é-00000007", "20000000000000-00000007"] {
+            assert_eq!(text.parse::<Position>(), Err(NotAPosition), "{text}");
+        }
+    }
+}
