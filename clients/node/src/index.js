@@ -13,6 +13,9 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./events.js').Change} Change
  * @typedef {import('./events.js').ChangeType} ChangeType
  * @typedef {import('./events.js').Compacted} Compacted
+ * @typedef {import('./messages.js').MessageRange} MessageRange
+ * @typedef {import('./messages.js').Messages} Messages
+ * @typedef {import('./messages.js').StoredMessage} StoredMessage
  * @typedef {import('./pushes.js').BatchItem} BatchItem
  * @typedef {import('./pushes.js').Push} Push
  * @typedef {import('./pushes.js').PushOptions} PushOptions

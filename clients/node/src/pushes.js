@@ -8,6 +8,7 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @property {'none' | 'written' | 'client'} [ack] condition for `delivered`; default `written`
  * @property {number} [timeoutMs] maximum wait for `ack`; default 2,000
  * @property {number} [ttlMs] how long the message waits for disconnected clients
+ * @property {boolean} [store] true stores a push to a user; false skips the rule of a topic
  * @property {readonly string[]} [devices] only these devices
  * @property {readonly string[]} [except] not these connections
  * @property {number} [ratePerS] connections per second, for a topic or everybody with `ack` `none`
@@ -22,8 +23,8 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
 
 /**
  * The message went out. `delivered`, `partial`, `failed`: it reached all, some or none of the
- * connections. `accepted`: it waits for sockets or disconnected clients. `stale`: nothing failed,
- * but the cluster had no majority, so the message may have missed new clients.
+ * connections. `accepted`: it waits for sockets or disconnected clients, or is stored. `stale`:
+ * nothing failed, but the cluster had no majority, so the message may have missed new clients.
  * @typedef {object} Sent
  * @property {'delivered' | 'partial' | 'failed' | 'accepted' | 'stale'} outcome
  * @property {string} id ID of the message
@@ -31,6 +32,8 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @property {number} failed connections that did not get it, or not in time
  * @property {number} queued disconnected clients that get it if they resume
  * @property {number} revision
+ * @property {string} [position] place of a stored message in its stream
+ * @property {boolean} [offline] whether a stored message found nobody; absent if unknown
  */
 
 /**
@@ -47,6 +50,8 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * Nobody was connected. This is exact.
  * @typedef {object} Offline
  * @property {'offline'} outcome
+ * @property {true} offline
+ * @property {undefined} [position]
  * @property {number} queued disconnected clients that still get the message if they resume
  * @property {number} asOfRevision
  */
@@ -58,6 +63,8 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @property {'unavailable' | 'unknown'} outcome
  * @property {SwitchboardError} error
  * @property {string} idempotencyKey key with which the call can be repeated
+ * @property {undefined} [offline]
+ * @property {undefined} [position]
  */
 
 /**
@@ -65,6 +72,8 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @typedef {object} Refused
  * @property {'refused'} outcome
  * @property {SwitchboardError} error
+ * @property {undefined} [offline]
+ * @property {undefined} [position]
  */
 
 /**
@@ -79,10 +88,11 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  */
 
 /** @param {Push} push */
-export function pushBody({ data, event, ack, timeoutMs, ttlMs, devices, except, ratePerS }) {
+export function pushBody({ data, event, ack, timeoutMs, ttlMs, store, devices, except, ratePerS }) {
   const bytes = data instanceof ArrayBuffer ? new Uint8Array(data) : data;
   const payload = bytes instanceof Uint8Array ? { data_b64: Buffer.from(bytes).toString('base64') } : { data };
-  return { ...payload, event, ack, devices, except, timeout_ms: timeoutMs, ttl_ms: ttlMs, rate_per_s: ratePerS };
+  const times = { timeout_ms: timeoutMs, ttl_ms: ttlMs, rate_per_s: ratePerS };
+  return { ...payload, event, ack, store, devices, except, ...times };
 }
 
 /**
@@ -131,7 +141,8 @@ export function userResult(entry, { id, revision, stale }, attempts) {
 export function errorResult(error, { idempotencyKey, lost }) {
   const { code, body } = error;
   if (lost) return unknown(error.message, idempotencyKey);
-  if (code === 'offline') return { outcome: 'offline', queued: body.queued ?? 0, asOfRevision: body.as_of_revision };
+  if (code === 'offline')
+    return { outcome: 'offline', offline: true, queued: body.queued ?? 0, asOfRevision: body.as_of_revision };
   return isTransient(error) ? { outcome: error.code, error, idempotencyKey } : { outcome: 'refused', error };
 }
 
@@ -140,10 +151,12 @@ export function errorResult(error, { idempotencyKey, lost }) {
  * @param {Attempts} attempts
  * @returns {Sent | Unsettled}
  */
-function sent({ id, outcome, delivered = 0, failed = 0, queued = 0, revision, stale }, { idempotencyKey, lost }) {
-  if (lost && outcome === 'failed') return unknown('no connection was reached', idempotencyKey);
+function sent(answer, { idempotencyKey, lost }) {
+  const { id, outcome, delivered = 0, failed = 0, queued = 0, revision, stale, position, offline } = answer;
+  if (lost && outcome === 'failed' && !position) return unknown('no connection was reached', idempotencyKey);
   const isStale = stale && (outcome === 'delivered' || outcome === 'accepted');
-  return { outcome: isStale ? 'stale' : outcome, id, delivered, failed, queued, revision };
+  const stored = position ? { position, offline } : {};
+  return { outcome: isStale ? 'stale' : outcome, id, delivered, failed, queued, revision, ...stored };
 }
 
 /**

@@ -1,13 +1,15 @@
-/** Client of the HTTP API: pushes, lookups, control of users, and watches. */
+/** Client of the HTTP API: pushes, stored messages, lookups, control of users, and watches. */
 import { randomUUID } from 'node:crypto';
 import { Cluster } from './cluster.js';
 import { camelCased, json, query, segment } from './encoding.js';
 import { SwitchboardError } from './errors.js';
+import { readMessages } from './messages.js';
 import { errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
 import { Watch } from './watch.js';
 
 /**
  * @import { CallOptions, ClusterSettings } from './cluster.js'
+ * @import { MessageRange } from './messages.js'
  * @import { Attempts, BatchItem, Offline, Push, PushOptions } from './pushes.js'
  * @import { PushResult, Refused, Unsettled, UserResult } from './pushes.js'
  * @import { WatchOptions } from './watch.js'
@@ -160,6 +162,42 @@ export class Service {
     if ('outcome' in pushed) return items.map(() => pushed);
     const { results, stale } = pushed.answer;
     return results.map((/** @type {object} */ item) => itemResult({ stale, ...item }, pushed));
+  }
+
+  /**
+   * Reads the stored messages of a user. Each page has its own deadline.
+   * @param {string} user
+   * @param {MessageRange & CallOptions} [options]
+   */
+  async userMessages(user, options) {
+    return this.#messages(`/v1/users/${segment(user)}/messages`, options);
+  }
+
+  /**
+   * Reads the stored messages of a topic. Each page has its own deadline.
+   * @param {string} topic
+   * @param {MessageRange & CallOptions} [options]
+   */
+  async topicMessages(topic, options) {
+    return this.#messages(`/v1/topics/${segment(topic)}/messages`, options);
+  }
+
+  /**
+   * Deletes the stored messages of a user, and returns their number.
+   * @param {string} user
+   * @param {CallOptions} [options]
+   */
+  async deleteUserMessages(user, options) {
+    return this.#deleteMessages(`/v1/users/${segment(user)}/messages`, options);
+  }
+
+  /**
+   * Deletes the stored messages of a topic, and returns their number.
+   * @param {string} topic
+   * @param {CallOptions} [options]
+   */
+  async deleteTopicMessages(topic, options) {
+    return this.#deleteMessages(`/v1/topics/${segment(topic)}/messages`, options);
   }
 
   /**
@@ -329,6 +367,23 @@ export class Service {
     const { deadlineMs, signal } = options;
     const request = { path: path + query({ ...freshness(options), ...parameters }), deadlineMs, signal };
     return (await this.#cluster.call(body ? { ...request, method: 'POST', body: json(body) } : request)).answer;
+  }
+
+  /**
+   * @param {string} path
+   * @param {MessageRange & CallOptions} [options]
+   */
+  #messages(path, { deadlineMs, signal, ...range } = {}) {
+    return readMessages((page) => this.#read(path, { deadlineMs, signal }, { parameters: { ...page } }), range);
+  }
+
+  /**
+   * @param {string} path
+   * @param {CallOptions} [options]
+   * @returns {Promise<number>}
+   */
+  async #deleteMessages(path, { deadlineMs, signal } = {}) {
+    return (await this.#cluster.call({ method: 'DELETE', path, changes: true, deadlineMs, signal })).answer.deleted;
   }
 
   /**

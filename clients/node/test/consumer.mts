@@ -15,6 +15,11 @@ export async function reached(): Promise<number | undefined> {
   return result.outcome === 'delivered' ? result.results.length : undefined;
 }
 
+export async function afterStoring(): Promise<unknown> {
+  const { offline, position } = await service.pushToUser('alice', { data: 1, store: true });
+  return offline ? position : (await service.userMessages('alice', { since: position })).messages[0]?.data;
+}
+
 export async function firstUser(): Promise<string | undefined> {
   for await (const event of await service.watch({ types: ['user.online'] })) {
     if (event.type !== 'compacted') return event.user;

@@ -78,6 +78,7 @@ function renamed(value, rename) {
 
 /** @type {(name: string, value: any) => unknown} */
 const write = (_, value) => {
+  if (value?.type === 'Buffer') return { $bytes: value.data };
   if (value instanceof Map) return Object.fromEntries(value);
   if (value instanceof TypeError) return { code: 'argument', message: value.message };
   if (value instanceof Error) return { code: 'code' in value ? value.code : value.name, message: value.message };
