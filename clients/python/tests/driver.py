@@ -88,7 +88,7 @@ def option(item: tuple[str, Any]) -> tuple[str, Any]:
 def write(value: object) -> object:
     if isinstance(value, Exception):
         return {"code": getattr(value, "code", "argument"), "message": str(value)}
-    return vars(value)
+    return {"$bytes": list(value)} if isinstance(value, bytes) else vars(value)
 
 
 async def main() -> None:

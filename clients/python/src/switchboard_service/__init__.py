@@ -6,6 +6,7 @@ from ._deliveries import AcknowledgingClient, Client, Message
 from ._errors import SwitchboardError
 from ._events import Change, ChangeType, Compacted
 from ._lookups import Connection, Member, Members, Topic, User
+from ._messages import Messages, StoredMessage
 from ._options import BatchItem
 from ._pushes import Offline, PushResult, Receipt, Refused, Sent, Unsettled
 from ._registry import Registration, Registry
@@ -28,6 +29,7 @@ __all__ = [
     "Member",
     "Members",
     "Message",
+    "Messages",
     "Offline",
     "PushResult",
     "Receipt",
@@ -36,6 +38,7 @@ __all__ = [
     "Registry",
     "Sent",
     "Service",
+    "StoredMessage",
     "Subscription",
     "SubscriptionRefusal",
     "SwitchboardError",

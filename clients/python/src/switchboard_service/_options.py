@@ -28,6 +28,8 @@ class MessageOptions(TypedDict, total=False):
     """Maximum wait for `ack`; default 2."""
     ttl: float
     """How long the message waits for disconnected clients."""
+    store: bool
+    """True stores a push to a user; False skips the rule of a topic."""
     devices: Iterable[str]
     """Only these devices."""
     exclude: Iterable[str]
@@ -52,6 +54,17 @@ class BatchItem(MessageOptions, total=False):
     user: str
     connection: str
     topic: str
+
+
+class RangeOptions(CallOptions, total=False):
+    """Stored messages to read. Without `since` and `last` a read starts at the oldest one."""
+
+    since: str | None
+    """Only messages after this position; wins over `last`."""
+    last: int | None
+    """Only this many newest messages; 0 gives the current position."""
+    limit: int | None
+    """Maximum number of messages; default: all."""
 
 
 class DisconnectOptions(CallOptions, total=False):

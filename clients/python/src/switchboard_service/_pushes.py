@@ -33,8 +33,8 @@ class Sent:
 
     outcome: Literal["delivered", "partial", "failed", "accepted", "stale"]
     """`delivered`, `partial`, `failed`: it reached all, some or none of the connections.
-    `accepted`: it waits for sockets or disconnected clients. `stale`: nothing failed, but the
-    cluster had no majority, so the message may have missed new clients."""
+    `accepted`: it waits for sockets or disconnected clients, or is stored. `stale`: nothing failed,
+    but the cluster had no majority, so the message may have missed new clients."""
     id: str
     revision: int
     delivered: int = 0
@@ -44,6 +44,10 @@ class Sent:
     results: list[Receipt] = field(default_factory=list)
     """Empty for a user of a list."""
     unanswered: list[str] = field(default_factory=list)
+    position: str | None = None
+    """Place of a stored message in its stream."""
+    offline: bool | None = None
+    """Whether a stored message found nobody; `None` if unknown."""
 
 
 @dataclass(frozen=True)
@@ -54,6 +58,8 @@ class Offline:
     queued: int = 0
     """Disconnected clients that still get the message if they resume."""
     outcome: Literal["offline"] = "offline"
+    offline: Literal[True] = True
+    position: None = None
 
 
 @dataclass(frozen=True)
@@ -65,6 +71,8 @@ class Unsettled:
     error: SwitchboardError
     idempotency_key: str
     """Key with which the call can be repeated."""
+    offline: None = None
+    position: None = None
 
 
 @dataclass(frozen=True)
@@ -73,6 +81,8 @@ class Refused:
 
     error: SwitchboardError
     outcome: Literal["refused"] = "refused"
+    offline: None = None
+    position: None = None
 
 
 PushResult = Sent | Offline | Unsettled
@@ -141,6 +151,7 @@ def _message(data: object, options: MessageOptions) -> Json:
         "ack": options.get("ack"),
         "timeout_ms": milliseconds(options.get("timeout")),
         "ttl_ms": milliseconds(options.get("ttl")),
+        "store": options.get("store"),
         "devices": listed(options.get("devices")),
         "except": listed(options.get("exclude")),
         "rate_per_s": options.get("rate_per_s"),
@@ -175,7 +186,7 @@ class _Push:
 
     def sent(self, answer: Json, lost: bool) -> PushResult:
         outcome = answer["outcome"]
-        if lost and outcome == "failed":
+        if lost and outcome == "failed" and "position" not in answer:
             return self._unknown("no connection was reached")
         if answer.get("stale") and outcome in ("delivered", "accepted"):
             outcome = "stale"

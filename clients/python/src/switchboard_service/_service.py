@@ -3,11 +3,21 @@
 from collections.abc import Iterable
 from typing import Self, Unpack
 
-from . import _control, _lookups, _pushes, _watch
+from . import _control, _lookups, _messages, _pushes, _watch
 from ._control import Disconnection, Subscription
 from ._failover import ATTEMPT, DEADLINE, Cluster
 from ._lookups import Connection, Members, Topic, User
-from ._options import BatchItem, BatchOptions, CallOptions, DisconnectOptions, PushOptions, ReadOptions, WatchOptions
+from ._messages import Messages
+from ._options import (
+    BatchItem,
+    BatchOptions,
+    CallOptions,
+    DisconnectOptions,
+    PushOptions,
+    RangeOptions,
+    ReadOptions,
+    WatchOptions,
+)
 from ._pushes import PushResult, Refused
 from ._transport import Transport
 from ._watch import Watch
@@ -56,6 +66,22 @@ class Service:
         """Sends up to 1,000 messages in order, and returns a result for each."""
         return self._transport.run(_pushes.batch(items, options))
 
+    def user_messages(self, user: str, **options: Unpack[RangeOptions]) -> Messages:
+        """Reads the stored messages of a user. Each page has its own deadline."""
+        return self._read(_messages.Reader("users", user, options))
+
+    def topic_messages(self, topic: str, **options: Unpack[RangeOptions]) -> Messages:
+        """Reads the stored messages of a topic. Each page has its own deadline."""
+        return self._read(_messages.Reader("topics", topic, options))
+
+    def delete_user_messages(self, user: str, **options: Unpack[CallOptions]) -> int:
+        """Deletes the stored messages of a user, and returns their number."""
+        return self._transport.run(_messages.delete("users", user, options))
+
+    def delete_topic_messages(self, topic: str, **options: Unpack[CallOptions]) -> int:
+        """Deletes the stored messages of a topic, and returns their number."""
+        return self._transport.run(_messages.delete("topics", topic, options))
+
     def user(self, user: str, **options: Unpack[ReadOptions]) -> User:
         """Looks up a user."""
         return self._transport.run(_lookups.user(user, options))
@@ -101,6 +127,11 @@ class Service:
     def close(self) -> None:
         """Closes the connections to the cluster."""
         self._transport.http.close()
+
+    def _read(self, reader: _messages.Reader) -> Messages:
+        while (found := self._transport.run(reader.next_page())) is None:
+            pass
+        return found
 
     def __enter__(self) -> Self:
         return self
