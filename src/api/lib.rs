@@ -30,7 +30,6 @@ mod metric_table;
 mod middleware;
 pub mod nodes;
 mod openapi;
-pub mod pattern;
 mod policy;
 mod process_metrics;
 pub mod pusher;
@@ -50,6 +49,8 @@ mod testing;
 #[cfg(test)]
 mod tests;
 pub mod token_bucket;
+
+pub use switchboard_directory::pattern;
 
 pub use backend::{
     Backend, Backup, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError, StateHashRequest,

@@ -34,6 +34,7 @@ mod ownership;
 mod packed;
 mod page;
 mod pages;
+pub mod pattern;
 mod read;
 mod register;
 mod remote;

@@ -122,14 +122,13 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 25] = [
 ];
 
 /// Parts of `src/api/` that each part may import.
-const API_ARROWS: [(&str, &[&str]); 34] = [
+const API_ARROWS: [(&str, &[&str]); 33] = [
     ("answer", &[]),
     ("metric_table", &[]),
     ("gauge_sets", &["metric_table"]),
     ("app_metrics", &["gauge_sets", "metric_table"]),
     ("courier", &[]),
     ("nodes", &[]),
-    ("pattern", &[]),
     ("policy", &[]),
     ("process_metrics", &[]),
     ("rule", &[]),
@@ -147,7 +146,7 @@ const API_ARROWS: [(&str, &[&str]); 34] = [
     ("marks", &["error"]),
     ("pusher", &["app_metrics", "backend", "courier", "telemetry"]),
     ("testing", &["backend"]),
-    ("extract", &["answer", "backend", "context", "error", "limits", "pattern", "rule", "shares", "spelling"]),
+    ("extract", &["answer", "backend", "context", "error", "limits", "rule", "shares", "spelling"]),
     ("audit", &["backend", "context", "error", "extract", "policy", "rule", "telemetry"]),
     ("route", &["context", "extract", "limits", "rule"]),
     (

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use axum::extract::FromRequestParts;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
+use switchboard_directory::pattern::Pattern;
 use switchboard_directory::{ApiKey, ConnectionId, Role, scope};
 use switchboard_wire::http::ErrorCode;
 
 use super::tenant::Tenant;
 use crate::Error;
-use crate::pattern::Pattern;
 
 /// Caller of a request. Without a key, it has all rights. Patterns apply to names without their
 /// app.

@@ -1,4 +1,4 @@
-//! Patterns with `*` in settings and tokens: `https://*.example.com`, `room:*`.
+//! Patterns with `*` in settings, tokens and rules: `https://*.example.com`, `room:*`.
 
 use std::fmt;
 

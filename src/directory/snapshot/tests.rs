@@ -1,0 +1,84 @@
+//! Tests of the records that a format and the limits allow.
+
+use super::*;
+use crate::Role;
+use crate::command::GatewayAddresses;
+
+#[test]
+fn keys_and_audit_records_survive_in_their_format_and_are_damage_in_an_older_one() {
+    let hash = KeyHash::of("a key");
+    let put_key = |state: &mut Directory| {
+        state.keys.put(Arc::new(ApiKey {
+            name: "shop".into(),
+            hash,
+            roles: vec![Role::Push],
+            users: Vec::new(),
+            topics: vec!["room:*".into()],
+            rate_per_s: 5,
+            until_ms: Some(9),
+            created_ms: 1,
+        }));
+    };
+    let record_audit = |state: &mut Directory| {
+        let (key, from, process, action) = (None, "127.0.0.1".into(), "node 1".into(), "key.create".into());
+        let (target, request_id) = ("shop".into(), "r-1".into());
+        let record = AuditRecord { at_ms: 5, key, from, process, action, target, status: 201, request_id };
+        state.audit.insert((1, 0), Arc::new(record));
+    };
+    let put_first = |state: &mut Directory| state.first_keys = Arc::from([hash]);
+    let fills: [&dyn Fn(&mut Directory); 3] = [&put_key, &record_audit, &put_first];
+    let read = |form: u8, fills: &[&dyn Fn(&mut Directory)]| {
+        let mut state = Directory { newest_form: form, ..Directory::new() };
+        state.advance(1);
+        fills.iter().for_each(|fill| fill(&mut state));
+        let mut bytes = Vec::new();
+        state.write_to(&mut bytes).unwrap();
+        let read = Directory::read_from(&mut bytes.as_slice()).ok()?;
+        assert_eq!((read.digest(), read.check_invariants()), (state.digest(), Ok(())));
+        Some((read.key(&hash).is_some(), read.audit_before(None).count(), read.was_first_key(&hash)))
+    };
+    assert_eq!(read(FORM_5, &fills), Some((true, 1, true)));
+    for fill in fills {
+        assert!(read(FORM_4, &[fill]).is_none() && read(FORM_5, &[fill]).is_some());
+    }
+}
+
+#[test]
+fn texts_beyond_their_limits_are_damage() {
+    let read = |user: usize, device: usize, remote: usize, meta: usize| {
+        let text = |bytes: usize| Arc::<str>::from("t".repeat(bytes));
+        let session = Session {
+            gateway: "gw-1".into(),
+            nonce: "n".into(),
+            attempt: 1,
+            lease_ms: 3000,
+            addresses: GatewayAddresses::default(),
+        };
+        let connection = Connection {
+            user: text(user),
+            device: text(device),
+            granted: 1,
+            connected_at_ms: 5,
+            remote: Some(text(remote)),
+            meta: Some(text(meta)),
+            meta_version: 1,
+            claim: None,
+        };
+        let mut state = Directory::new();
+        state.advance(1);
+        state.ended.insert(
+            1,
+            UnreclaimedSession { session: Arc::new(session), reason: Reason::Died, held: 1, claims: false },
+        );
+        state.add(ConnectionId { epoch: 1, serial: 1 }, &connection, hash_of(&connection.user));
+        let mut bytes = Vec::new();
+        state.write_to(&mut bytes).unwrap();
+        Directory::read_from(&mut bytes.as_slice()).map(|read| read.digest() == state.digest()).ok()
+    };
+    let (name, text) = (NAME_BYTES_MAX, TEXT_BYTES_MAX);
+    assert_eq!(read(name, name, text, text), Some(true));
+    assert_eq!(read(name + 1, name, text, text), None);
+    assert_eq!(read(name, name + 1, text, text), None);
+    assert_eq!(read(name, name, text + 1, text), None);
+    assert_eq!(read(name, name, text, text + 1), None);
+}
