@@ -293,6 +293,11 @@ impl Raft {
         self.inner.server.discovery.obstacle()
     }
 
+    /// Whether the autopilot is to promote this learner. Only the leader knows.
+    pub fn awaits_vote(&self, id: NodeId) -> bool {
+        self.inner.server.discovery.awaits_vote(id)
+    }
+
     /// Voters that do not answer this member, or founders if the cluster is not founded yet. For
     /// operators who look for a missing majority: the call may take
     /// [`Limits::answer_within`](crate::Limits).

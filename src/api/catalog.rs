@@ -10,8 +10,8 @@ use crate::compat::{goim, pusher};
 use crate::route::Group;
 use crate::route::{Route, Success};
 use crate::routes::{
-    apps, audit, bans, connections, control, drain, gateways, keys, logout, members, process, push, push_stats, rights,
-    sessions, state, sync, topics, user_topics, users, watch, webhooks,
+    apps, audit, bans, connections, control, drain, gateways, keys, logout, members, message_rules, process, push,
+    push_stats, rights, sessions, state, sync, topics, user_topics, users, watch, webhooks,
 };
 use crate::rule::{Access, Rule};
 use crate::{Api, openapi};
@@ -33,6 +33,11 @@ pub(crate) const GROUPS: &[Group] = &[
     },
     Group { name: "Connections", description: "Single connections", routes: &[connections::ROUTES, control::ROUTES] },
     Group { name: "Topics", description: "Topics and their subscribers", routes: &[topics::ROUTES] },
+    Group {
+        name: "Message rules",
+        description: "Rules and store of stored messages",
+        routes: &[message_rules::ROUTES],
+    },
     Group { name: "Gateways", description: "Gateways and totals", routes: &[gateways::ROUTES, drain::ROUTES] },
     Group { name: "Events", description: "Watches and webhooks", routes: &[watch::ROUTES, webhooks::ROUTES] },
     Group { name: "Sessions", description: "Sessions of custom gateways", routes: &[sync::ROUTES, sessions::ROUTES] },

@@ -28,6 +28,7 @@ mod kick;
 mod logout;
 mod man;
 mod members;
+mod messages;
 mod options;
 mod output;
 mod paths;
@@ -70,6 +71,7 @@ pub use kick::KickArgs;
 pub use logout::LogoutArgs;
 pub use man::{ManArgs, run as print_manual};
 pub use members::{MembersArgs, MembersVerb};
+pub use messages::MessagesArgs;
 pub use options::{ApiOptions, KeyText};
 pub use output::{Output, OutputOptions};
 pub use print::{line as print_line, note};
@@ -105,6 +107,8 @@ pub enum ClientVerb {
     Topics(TopicsArgs),
     /// Push a message to a user, a connection, a topic or all clients
     Push(PushArgs),
+    /// Manage stored messages, their rules and their store
+    Messages(Box<MessagesArgs>),
     /// Close the connections of a user, or one connection
     Kick(KickArgs),
     /// Revoke the current tokens of a user, and close the connections that they opened
@@ -154,6 +158,7 @@ impl ClientVerb {
             Self::Gateways(args) => gateways::run(&args).await,
             Self::Topics(args) => topics::run(&args).await,
             Self::Push(args) => push::run(&args).await,
+            Self::Messages(args) => messages::run(&args).await,
             Self::Kick(args) => kick::run(&args).await,
             Self::Logout(args) => logout::run(&args).await,
             Self::Bans(args) => bans::run(&args).await,

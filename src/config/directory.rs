@@ -284,6 +284,8 @@ impl DirectoryArgs {
             tls: security.peers,
             first_key,
             apps: super::apps::read(self.apps_file.as_deref())?,
+            preset_rule: None,
+            has_external_store: false,
             audit_keep: self.audit_keep,
         })
     }

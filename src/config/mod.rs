@@ -32,7 +32,7 @@ mod resume;
 mod security;
 mod standalone;
 mod tokens;
-mod units;
+pub(crate) mod units;
 mod upstream;
 
 pub use arguments::clean_arguments;

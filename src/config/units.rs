@@ -11,7 +11,7 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
 
 /// Parses a size with its unit: `64MiB`, `1 GB`, or `64Mi` as in Kubernetes. The result is in
 /// bytes.
-pub(super) fn size(text: &str) -> Result<u64, String> {
+pub(crate) fn size(text: &str) -> Result<u64, String> {
     let hint = "a size needs a unit, such as 64MiB or 0B";
     let text = text.trim();
     if !text.ends_with(|last: char| last.is_ascii_alphabetic()) {
@@ -26,7 +26,7 @@ pub(super) fn bytes(text: &str) -> Result<usize, String> {
 }
 
 /// Text of a size that [`size`] can parse.
-pub(super) fn size_text(bytes: u64) -> String {
+pub(crate) fn size_text(bytes: u64) -> String {
     let units = [(30, "GiB"), (20, "MiB"), (10, "KiB")];
     let whole = units.iter().find(|(shift, _)| bytes > 0 && bytes.trailing_zeros() >= *shift);
     whole.map_or_else(|| format!("{bytes}B"), |(shift, unit)| format!("{}{unit}", bytes >> shift))

@@ -10,6 +10,7 @@ use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::ApiKey;
 use super::limits;
 use super::revocations::Revocation;
+use super::rules::RuleCommand;
 use super::webhooks::{DeadLetter, Secret, Webhook, WebhookReport};
 
 /// Format of entries and states of the first releases. All later ones read it, too.
@@ -33,6 +34,9 @@ pub const FORM_7: u8 = 7;
 /// Format with encrypted credentials in URLs, and with a share of each bounded list for every app.
 /// Used like [`FORM_4`].
 pub const FORM_8: u8 = 8;
+
+/// Format with message rules and the choice of a message store. Used like [`FORM_4`].
+pub const FORM_9: u8 = 9;
 
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
@@ -187,6 +191,8 @@ pub enum Command {
         /// New URL.
         url: Arc<str>,
     },
+    /// Changes a message rule or the store. Marks the state as one of format 9.
+    Rule(RuleCommand),
 }
 
 /// Owner of a URL that may have credentials.
@@ -228,6 +234,7 @@ impl Command {
             Self::AdoptForm8 | Self::SealUrl { .. } | Self::App(AppCommand::ReportReceiver(_)) => FORM_8,
             Self::App(_) => FORM_6,
             Self::ForgetGateways { .. } => FORM_7,
+            Self::Rule(_) => FORM_9,
             _ => FORM_3,
         }
     }
@@ -265,6 +272,7 @@ impl Command {
             | Self::SealWebhook { .. }
             | Self::AdoptForm8
             | Self::SealUrl { .. }
+            | Self::Rule(_)
             | Self::App(_) => 1,
         }
     }

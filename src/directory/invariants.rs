@@ -31,6 +31,7 @@ impl Directory {
         self.check_webhooks()?;
         self.check_keys()?;
         self.check_apps()?;
+        self.check_rules()?;
         self.audit.check(self.revision(), self.of_all_apps(AUDIT_RECORDS_MAX))?;
         self.topics.check()
     }

@@ -123,15 +123,17 @@ impl ApiKey {
     }
 
     fn is_within_limits(&self) -> bool {
-        let are_patterns = |patterns: &[Arc<str>]| {
-            patterns.len() <= KEY_PATTERNS_MAX && patterns.iter().all(|pattern| is_user(pattern))
-        };
         scope::is_valid(&self.name, is_name)
             && !self.roles.is_empty()
             && self.roles.is_sorted_by(|one, next| one < next)
             && are_patterns(&self.users)
             && are_patterns(&self.topics)
     }
+}
+
+/// Whether a list of patterns is within its limits.
+pub(super) fn are_patterns(patterns: &[Arc<str>]) -> bool {
+    patterns.len() <= KEY_PATTERNS_MAX && patterns.iter().all(|pattern| is_user(pattern))
 }
 
 /// Reason why a key was not stored.

@@ -40,6 +40,7 @@ mod register;
 mod remote;
 mod restore;
 mod revocations;
+mod rules;
 pub mod scope;
 mod sessions;
 mod shares;
@@ -59,7 +60,7 @@ pub use apps::outbox::{AppOutbox, AppOutboxes, ReceiverProgress, ReceiverReport,
 pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
 pub use audit::AuditRecord;
 pub use command::{
-    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8,
+    Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8, FORM_9,
     GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
 };
 pub use connection_map::ConnectionMap;
@@ -72,6 +73,8 @@ pub use outcome::{
 pub use read::{Asked, BannedUser, EndedSession, Gateway, LiveConnection, LiveSession, Stats, Topic};
 pub use restore::{NoRevisionsLeft, RESTORE_DISTANCE, REVISION_MAX};
 pub use revocations::{Revocation, RevocationRefused, RevokedUsers};
+pub use rules::index::{AppRules, MessageRules, RuleChange};
+pub use rules::{MessageRule, RuleCommand, RuleRefused};
 pub use snapshot::SnapshotError;
 pub use state::Directory;
 pub use streams::{Retention, StoreChoice, Stream, StreamKind};

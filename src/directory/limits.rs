@@ -1,6 +1,8 @@
 //! Limits that the state machine enforces. They are constants and not settings, because every node
 //! must reach the same decision.
 
+use std::ops::RangeInclusive;
+
 /// Maximum length of the name of a device, topic or gateway, in bytes. It fits any id in use, and
 /// keeps a million entries small.
 pub const NAME_BYTES_MAX: usize = 128;
@@ -74,7 +76,7 @@ pub const KEYS_MAX: usize = 1000;
 /// at the same time.
 pub const FIRST_KEYS_MAX: usize = 64;
 
-/// Maximum patterns of users in a key, and maximum patterns of topics.
+/// Maximum patterns of users in a key or a message rule, and maximum patterns of topics.
 pub const KEY_PATTERNS_MAX: usize = 32;
 
 /// Retained audit records of an app, the newest ones. Log lines serve longer histories.
@@ -104,6 +106,21 @@ pub const CHANNEL_BYTES_MAX: usize = 200;
 
 /// Maximum time for which a member of a presence channel outlives its gateway, in ms.
 pub const PRESENCE_GRACE_MS_MAX: u32 = 300_000;
+
+/// Maximum message rules of an app. A push to a topic is compared with all their patterns.
+pub const RULES_MAX: usize = 100;
+
+/// Maximum message rules of all apps: two for each app. Every process keeps them in memory.
+pub const RULES_OF_ALL_APPS_MAX: usize = 2 * APPS_MAX;
+
+/// Numbers of messages that a rule can retain in one stream.
+pub const RETAINED_COUNT: RangeInclusive<u32> = 1..=100_000;
+
+/// Times for which a rule can retain a message, in seconds: up to a leap year.
+pub const RETAINED_AGE_S: RangeInclusive<u32> = 1..=366 * 24 * 3600;
+
+/// Sizes that a rule can retain in one stream, in bytes.
+pub const RETAINED_BYTES: RangeInclusive<u32> = 1..=1 << 30;
 
 /// Close code of a superseded connection. Callers choose the codes for other reasons.
 pub const CODE_SUPERSEDED: u16 = 4004;

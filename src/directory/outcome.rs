@@ -9,6 +9,7 @@ use super::command::{Ban, DrainPlan, GatewayAddresses, Per, Reason, Release};
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::keys::KeyRefused;
 use super::revocations::{Revocation, RevocationRefused};
+use super::rules::RuleRefused;
 use super::state::Directory;
 use super::webhooks::WebhookRefused;
 
@@ -99,6 +100,8 @@ pub enum Outcome {
     Form8Adopted,
     /// Of a `SealUrl`: whether the owner exists and has the new URL.
     UrlSealed(bool),
+    /// Of a `Rule`: whether the command changed anything.
+    Rule(Result<bool, RuleRefused>),
 }
 
 /// Outcomes of a batch that was applied, now or on the arrival of its first copy.

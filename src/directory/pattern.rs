@@ -1,5 +1,6 @@
 //! Patterns with `*` in settings, tokens and rules: `https://*.example.com`, `room:*`.
 
+use std::cmp::Reverse;
 use std::fmt;
 
 /// Wildcard inside a [`Pattern`]: a control character, which no name and no origin contains.
@@ -47,6 +48,12 @@ impl Pattern {
     /// Whether the pattern matches every text that begins with `prefix`.
     pub fn fits_all_after(&self, prefix: &str) -> bool {
         self.0.ends_with(WILDCARD) && self.fits(prefix)
+    }
+
+    /// Sort key that puts specific patterns first: more literal characters, then fewer wildcards.
+    pub(super) fn generality(&self) -> (Reverse<usize>, usize) {
+        let wildcards = self.0.matches(WILDCARD).count();
+        (Reverse(self.0.chars().count() - wildcards), wildcards)
     }
 }
 

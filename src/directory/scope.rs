@@ -14,6 +14,9 @@ const SEPARATOR: char = '\u{1f}';
 /// First character of the topic that stands for a [`Membership`].
 const MEMBERSHIP: char = '\u{1e}';
 
+/// Topic that every goim client subscribes to, so that they can be counted.
+pub const GOIM_CLIENTS_TOPIC: &str = "goim-clients";
+
 /// Stored form of a name of an app. With an empty name, this is the prefix of all its names.
 pub fn scoped(app: &str, name: &str) -> Arc<str> {
     format!("{SEPARATOR}{app}{SEPARATOR}{name}").into()
@@ -66,6 +69,12 @@ pub fn topic_bytes_max(app: Option<&str>) -> usize {
 /// Whether a name from outside is a valid topic in an app.
 pub fn is_topic(app: Option<&str>, name: &str) -> bool {
     name.len() <= topic_bytes_max(app) && is_user(name)
+}
+
+/// Whether a stored topic serves the cluster itself: all clients of an app, all of its goim
+/// clients, or a membership.
+pub(super) fn is_internal_topic(stored: &str) -> bool {
+    stored.starts_with(MEMBERSHIP) || matches!(bare(stored), "" | GOIM_CLIENTS_TOPIC)
 }
 
 /// Whether a stored name has a valid app, if any, and a name that `is_valid` accepts.

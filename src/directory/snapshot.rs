@@ -12,7 +12,9 @@
 //! 5. live sessions by epoch, each followed by the outcomes of its latest batches
 //! 6. ended sessions by epoch, connections by id
 //! 7. contests by user, then the connections in them by id
-//! 8. topics, memberships, and an end with the number of records
+//! 8. topics, memberships, outboxes by app
+//! 9. the store of messages, rules by app, and the mark of a state without apps
+//! 10. an end with the number of records
 //!
 //! No record spans two blocks. The CRC-32 of a block covers the whole stream up to the end of the
 //! block, which also reveals missing, repeated and displaced blocks. The index of users and the
@@ -29,7 +31,7 @@ use super::apps::app::{App, AppChange};
 use super::apps::outbox::{AppOutbox, ReceiverProgress};
 use super::audit::AuditRecord;
 use super::bans::BanEntry;
-use super::command::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_8, Reason};
+use super::command::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_8, FORM_9, Reason};
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
 use super::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
@@ -38,9 +40,11 @@ use super::ownership::{Contest, ContestEntry};
 use super::packed::PackedConnection;
 use super::pages::Location;
 use super::revocations::RevocationEntry;
+use super::rules::index::{AppRules, RuleChange};
 use super::scope::Membership;
 use super::sessions::{BatchWindow, Incumbent, SessionState, UnreclaimedSession};
 use super::state::Directory;
+use super::streams::StoreChoice;
 use super::users::hash_of;
 use super::webhooks::{FeedPlace, Registered};
 
@@ -48,7 +52,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORM_8 as u32;
+pub(super) const FORMAT: u32 = FORM_9 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORM_3 as u32;
@@ -110,6 +114,10 @@ enum Record<C> {
     Outbox { app: Arc<str>, dropped: u64 },
     Receiver { key: u64, progress: Arc<ReceiverProgress> },
     Waiting { place: FeedPlace, at_ms: u64, change: ChannelChange },
+    // Since format 9.
+    Store(StoreChoice),
+    Rules(Arc<AppRules>),
+    BeforeApps,
 }
 
 impl<C> Record<C> {
@@ -135,7 +143,10 @@ impl<C> Record<C> {
             Self::Topic { .. } => 16,
             Self::Membership { .. } => 17,
             Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => 18,
-            Self::End { .. } => 19,
+            Self::Store(_) => 19,
+            Self::Rules(_) => 20,
+            Self::BeforeApps => 21,
+            Self::End { .. } => 22,
         }
     }
 
@@ -146,6 +157,7 @@ impl<C> Record<C> {
             Self::FirstKeys(_) | Self::Key(_) | Self::Audit { .. } => FORM_5,
             Self::App { .. } | Self::Membership { .. } => FORM_6,
             Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => FORM_8,
+            Self::Store(_) | Self::Rules(_) | Self::BeforeApps => FORM_9,
             _ => FORM_3,
         }
     }
@@ -205,7 +217,14 @@ impl Directory {
             blocks.put(&Record::Membership { topic: Arc::clone(topic), epoch: *epoch })?;
         }
         self.write_outboxes(&mut blocks)?;
+        self.write_rules(&mut blocks)?;
         blocks.end()
+    }
+
+    fn write_rules(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
+        let records = self.rules.store().map(Record::Store).into_iter();
+        let records = records.chain(self.rules.apps().cloned().map(Record::Rules));
+        records.chain(self.is_before_apps.then_some(Record::BeforeApps)).try_for_each(|record| blocks.put(&record))
     }
 
     fn write_outboxes(&self, blocks: &mut BlockWriter<'_>) -> io::Result<()> {
@@ -359,6 +378,7 @@ impl SnapshotLoader {
             of_outbox @ (Record::Outbox { .. } | Record::Receiver { .. } | Record::Waiting { .. }) => {
                 self.take_outbox(of_outbox)?;
             }
+            of_rules @ (Record::Store(_) | Record::Rules(_) | Record::BeforeApps) => self.take_rules(of_rules)?,
             Record::End { records } => return self.take_end(records).map(|()| true),
         }
         self.records += 1;
@@ -404,6 +424,20 @@ impl SnapshotLoader {
                 outbox.changes.insert(place, (at_ms, change));
             }
             _ => return Err("records are out of order"),
+        }
+        Ok(())
+    }
+
+    fn take_rules(&mut self, record: Record<Arc<Connection>>) -> Result<(), &'static str> {
+        let rules = Arc::make_mut(&mut self.state.rules);
+        match record {
+            Record::Store(choice) if rules.store().is_none() => rules.change(RuleChange::Store(choice)),
+            Record::Rules(of_app) => {
+                ascends(rules.apps().next_back().map(|last| &last.app), &of_app.app)?;
+                rules.change(RuleChange::Put(of_app));
+            }
+            Record::BeforeApps if !self.state.is_before_apps => self.state.is_before_apps = true,
+            _ => return Err("a record comes twice"),
         }
         Ok(())
     }

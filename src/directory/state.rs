@@ -13,7 +13,7 @@ use super::apps::outbox::AppOutboxes;
 use super::apps::{ChannelChange, Movement};
 use super::audit::AuditRecords;
 use super::bans::BanEntry;
-use super::command::{Command, Entry, FORM_3, FORM_4, FORM_6, GatewayAddresses, OpenSession, Reason};
+use super::command::{Command, Entry, FORM_3, FORM_4, FORM_6, FORM_9, GatewayAddresses, OpenSession, Reason};
 use super::expiring::ExpiringEntries;
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::keys::{ApiKeys, KeyHash};
@@ -22,6 +22,7 @@ use super::outcome::{Applied, Connection, DrainMark, Event, Invalid, OpenRefused
 use super::ownership::{Contest, ContestEntry, ids_of};
 use super::pages::Pages;
 use super::revocations::RevocationEntry;
+use super::rules::index::MessageRules;
 use super::scope;
 use super::sessions::{Incumbent, SessionDelta, SessionDeltas, SessionState, UnreclaimedSession};
 use super::topics::Topics;
@@ -30,7 +31,7 @@ use super::users::{UserIndex, hash_of};
 use super::webhooks::Registered;
 
 /// Replicated state: sessions, users with their connections, topics, bans, drains, webhooks, keys,
-/// audit records and apps.
+/// audit records, apps and message rules.
 ///
 /// Cloning takes microseconds at any size: clones share everything, and each then pays for the
 /// parts that it changes. So a clone is a frozen copy that another thread can serialize or read.
@@ -65,6 +66,9 @@ pub struct Directory {
     pub(super) outboxes: AppOutboxes,
     pub(super) app_counts: AppCounts,
     pub(super) members: Members,
+    /// Whether the state went to format 9 before its first app, and has had no app since.
+    pub(super) is_before_apps: bool,
+    pub(super) rules: Arc<MessageRules>,
     /// Changes by the entry that is being applied; empty between entries.
     pub(super) channel_changes: Vec<ChannelChange>,
     /// Newest format of all applied entries, or 0. Earlier releases have the same state if it is
@@ -88,7 +92,7 @@ impl Directory {
     pub fn apply(&mut self, revision: Revision, entry: &Entry) -> Applied {
         assert!(revision > self.revision, "entry {revision} was applied at {}", self.revision);
         self.revision = revision;
-        self.newest_form = self.newest_form.max(entry.state_form());
+        self.raise_form(entry.state_form());
         let mut applied = Applied::default();
         let mut opens = 0;
         for command in &entry.commands {
@@ -137,12 +141,18 @@ impl Directory {
                 Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
                 Command::AdoptForm8 => Outcome::Form8Adopted,
                 Command::SealUrl { of, url } => Outcome::UrlSealed(self.seal_url(*of, url)),
+                Command::Rule(command) => Outcome::Rule(self.change_rules(command)),
             };
             applied.outcomes.push(outcome);
         }
         applied.channel_changes = std::mem::take(&mut self.channel_changes);
         self.store_changes(entry.at_ms, &applied.channel_changes);
         applied
+    }
+
+    fn raise_form(&mut self, form: u8) {
+        self.is_before_apps |= self.newest_form < FORM_6 && form >= FORM_9;
+        self.newest_form = self.newest_form.max(form);
     }
 
     /// Moves to a revision whose entry has no command for the directory.

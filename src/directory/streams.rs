@@ -24,6 +24,11 @@ pub struct Retention {
     pub bytes: u32,
 }
 
+impl Retention {
+    /// Limits of a rule that names none.
+    pub const DEFAULT: Self = Self { count: 1000, age_s: 24 * 3600, bytes: 1 << 20 };
+}
+
 /// Stream that a rule covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stream {
@@ -41,4 +46,23 @@ pub struct StoreChoice {
     pub node: u64,
     /// Whether the cluster uses Redis instead.
     pub is_external: bool,
+    /// Number of times that the messages have changed their place. Stores put it into their keys,
+    /// so that a store that is chosen again does not look continuous. The state machine counts it.
+    pub generation: u32,
+}
+
+impl StoreChoice {
+    /// Store of a cluster that had none.
+    pub const fn new(node: u64, is_external: bool) -> Self {
+        Self { node, is_external, generation: 0 }
+    }
+
+    /// The same store with the generation that it has after the `current` one.
+    pub fn after(self, current: Option<Self>) -> Self {
+        let generation = current.map_or(0, |current| {
+            let is_move = current.is_external != self.is_external || (!self.is_external && current.node != self.node);
+            current.generation.wrapping_add(is_move.into())
+        });
+        Self { generation, ..self }
+    }
 }

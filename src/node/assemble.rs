@@ -46,6 +46,7 @@ use crate::log::view::NodeView;
 use crate::readiness::Readiness;
 use crate::requests::{Requests, members};
 use crate::settings::{Settings, StartError};
+use crate::store_choice::{StoreChooser, StoreUpkeep};
 use crate::streams::connector::Connector;
 use crate::streams::relay::Relay;
 use crate::streams::watch::Watches;
@@ -206,6 +207,7 @@ impl Components {
         tasks.spawn(sealing);
         tasks.spawn(backups);
         tasks.spawn(self.app_upkeep().run());
+        tasks.spawn(self.store_upkeep().run());
         tasks.spawn(view.keep_confirming());
         tasks.spawn(self.readiness.clone().keep_asking());
         tasks.spawn(settle(Arc::clone(&self.hub)));
@@ -269,6 +271,20 @@ impl Components {
         }
     }
 
+    fn store_chooser(&self) -> StoreChooser {
+        StoreChooser { raft: self.raft.clone(), is_external: self.settings.has_external_store }
+    }
+
+    fn store_upkeep(&self) -> StoreUpkeep {
+        StoreUpkeep {
+            chooser: self.store_chooser(),
+            state: Arc::clone(&self.state),
+            leases: self.leases.clone(),
+            proposals: self.proposals.clone(),
+            preset_rule: self.settings.preset_rule.clone(),
+        }
+    }
+
     /// Client for URLs that callers name.
     fn to_callers(&self) -> http::Client {
         http::Client::to_callers(Arc::clone(&self.settings.api.destinations)).decrypting(self.settings.secrets.clone())
@@ -302,6 +318,7 @@ impl Components {
     fn requests(&self) -> Requests {
         let (cluster, from) = (self.identity.cluster.clone(), self.identity.name.clone());
         Requests {
+            stores: self.store_chooser(),
             refusal_turn: Arc::default(),
             adoption: self.adoption(),
             raft: self.raft.clone(),

@@ -1,4 +1,4 @@
-//! Guard against gateways of earlier releases, which would ignore logouts, keys or apps.
+//! Guard against gateways of earlier releases, which would ignore logouts, keys, apps or rules.
 //!
 //! The leader refuses the first use of such a feature while a gateway without it has a session, and
 //! refuses such a gateway a session while the feature is in use. It learns the protocol version of
@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Command, Directory, Epoch, FORM_6, OpenSession};
+use switchboard_directory::{Command, Directory, Epoch, OpenSession, RuleCommand};
 use switchboard_raft::Raft;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::peer::Failure;
-use switchboard_wire::versions::{APPS, KEYS, REVOKES};
+use switchboard_wire::versions::{APPS, KEYS, REVOKES, STORED_MESSAGES};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::log::proposals::{ProposalResult, Proposals};
@@ -40,13 +40,22 @@ struct Feature {
 }
 
 /// All features, the newest first.
-const FEATURES: [Feature; 3] = [
+const FEATURES: [Feature; 4] = [
+    Feature {
+        name: "message rules",
+        since: STORED_MESSAGES,
+        is_used_by: |command| matches!(command, Command::Rule(RuleCommand::Put { rule, .. }) if !rule.is_preset),
+        // Nobody has asked for the rule of `dev`, so it locks out no gateway.
+        is_in_use: |directory| {
+            directory.message_rules().apps().flat_map(|of_app| &of_app.rules).any(|rule| !rule.is_preset)
+        },
+    },
     Feature {
         name: "apps",
         since: APPS,
         is_used_by: |command| matches!(command, Command::App(_)),
         // Names of a removed app outlast it.
-        is_in_use: |directory| directory.form() >= FORM_6,
+        is_in_use: Directory::has_had_apps,
     },
     Feature {
         name: "keys",

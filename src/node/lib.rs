@@ -13,6 +13,7 @@
 //! `assemble` builds the components and starts their tasks. `upkeep` ends bans, `readiness` tells
 //! whether the node should get traffic, and `offline` works on the files of stopped nodes.
 //! `destinations` says where webhooks may lead, and `webhook_secrets` encrypts their secrets.
+//! `store_choice` picks the node that stores messages.
 //!
 //! Invariants:
 //! - A write is acknowledged only after it is committed and applied.
@@ -44,6 +45,7 @@ pub mod probe;
 mod readiness;
 mod requests;
 mod settings;
+mod store_choice;
 mod streams;
 #[cfg(any(test, feature = "testing"))]
 #[allow(missing_docs, reason = "tests of this project use it")]

@@ -77,6 +77,11 @@ impl Readiness {
         self.view.state.read().was_first_key(key)
     }
 
+    /// Whether the default app has or had a message rule in the state of this node.
+    pub fn knows_first_rule(&self) -> bool {
+        self.view.state.rules().of_app(None).is_some()
+    }
+
     /// Whether this node is shut out, or has found too few voters for a majority.
     pub(super) fn can_not_catch_up(&self) -> bool {
         let status = self.raft.status();

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_api::ApiLimits;
-use switchboard_directory::ApiKey;
+use switchboard_directory::{ApiKey, MessageRule};
 use switchboard_raft as raft;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::tls::PeerTls;
@@ -74,6 +74,10 @@ pub struct Settings {
     pub first_key: Option<ApiKey>,
     /// Apps that this node stores while it leads.
     pub apps: ConfiguredApps,
+    /// Rule that this node stores while it leads, unless the app of the rule has had one.
+    pub preset_rule: Option<Arc<MessageRule>>,
+    /// Whether messages are stored in Redis. The directory records the setting of the leader.
+    pub has_external_store: bool,
     /// Time for which audit records are retained.
     pub audit_keep: Duration,
     /// Scheduled backups, if any.
@@ -125,6 +129,8 @@ impl Default for Settings {
             webhook_dead_after: webhooks::WEBHOOK_DEAD_AFTER,
             first_key: None,
             apps: ConfiguredApps::None,
+            preset_rule: None,
+            has_external_store: false,
             audit_keep: AUDIT_KEEP,
             backups: None,
             log_engine: log.engine,

@@ -14,6 +14,7 @@ use super::clusters::{FollowedCluster, ReplacedCluster};
 use super::elected::LeaderTracker;
 use super::keys::KeyRing;
 use super::revoked::RevokedTokens;
+use super::rules::RuleReplica;
 use super::trouble::{Cause, Trouble};
 use super::watch::WatchStream;
 use crate::streams::{BrokenStream, PersistentStream, Reply, RequestStream, Routes};
@@ -72,6 +73,7 @@ pub struct Directory {
     revoked: Arc<RevokedTokens>,
     keys: Arc<KeyRing>,
     apps: Arc<AppReplica>,
+    rules: Arc<RuleReplica>,
 }
 
 /// Open control stream, reused for the next request.
@@ -117,6 +119,7 @@ impl Directory {
             revoked: Arc::default(),
             keys: Arc::default(),
             apps: Arc::default(),
+            rules: Arc::default(),
         }
     }
 
@@ -128,6 +131,11 @@ impl Directory {
     /// Apps, as received by watches.
     pub fn apps(&self) -> &AppReplica {
         &self.apps
+    }
+
+    /// Message rules and their store, as received by watches.
+    pub fn rules(&self) -> &RuleReplica {
+        &self.rules
     }
 
     /// Keys of services, as received by watches.

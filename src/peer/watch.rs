@@ -30,7 +30,7 @@ pub struct WatchStream {
     requests: Stamper,
     node: String,
     cluster: Option<ClusterMark>,
-    /// Gets the leaders, revocations, keys and apps that the watch reports.
+    /// Gets the leaders, revocations, keys, apps and rules that the watch reports.
     directory: Directory,
     /// Whether the list of all revocations has begun and not ended.
     lists_revocations: bool,
@@ -180,8 +180,8 @@ impl WatchStream {
         }
     }
 
-    /// Returns a frame for the watcher. Reports of leaders, revocations, keys and apps go to the
-    /// client instead.
+    /// Returns a frame for the watcher. Reports of leaders, revocations, keys, apps and rules go to
+    /// the client instead.
     fn take(&mut self, message: WatchMessage) -> Option<WatchItem> {
         if let WatchMessage::Revocations(revocations) = &message {
             self.lists_revocations |= revocations.anew;
@@ -195,6 +195,7 @@ impl WatchStream {
             WatchMessage::Revocations(revocations) => self.directory.revoked().learn(revocations),
             WatchMessage::Keys(changes) => self.directory.keys().learn(changes),
             WatchMessage::Apps(changes) => self.directory.apps().learn(changes),
+            WatchMessage::Rules(changes) => self.directory.rules().learn(changes),
         }
         None
     }

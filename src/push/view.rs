@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use switchboard_directory::{
-    Connection, ConnectionId, DrainMark, Epoch, Revision, Session, StoreChoice, Stream, StreamKind,
+    Connection, ConnectionId, DrainMark, Epoch, MessageRules, Revision, Session, StoreChoice, Stream, StreamKind,
 };
 
 pub use former_connections::{FormerConnections, RESUME_WINDOW_MAX};
@@ -134,6 +134,11 @@ pub trait View: Send + Sync + 'static {
     /// Live sessions with subscribers of a topic, ordered by epoch. Every process holds these in
     /// memory.
     fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>>;
+
+    /// Message rules of all apps, at least as new as the connections.
+    fn message_rules(&self) -> Arc<MessageRules> {
+        Arc::default()
+    }
 
     /// Stream of the user or topic with this stored name, if a rule covers it.
     fn stream(&self, _kind: StreamKind, _name: &str) -> Option<Stream> {

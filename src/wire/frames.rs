@@ -20,8 +20,8 @@ use super::peer::{
 };
 use super::trace::Trace;
 use super::watch::{
-    ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, Revocations, WatchAnswer,
-    WatchRequest,
+    ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, RULES_FRAME, Revocations,
+    RuleChanges, WatchAnswer, WatchRequest,
 };
 
 /// Implements [`Frame`] for types whose frames are their plain postcard form.
@@ -122,6 +122,8 @@ pub enum WatchMessage {
     Apps(AppChanges),
     /// Answer to a request of the watcher. Since version 11.
     Answer(WatchAnswer),
+    /// Message rules and their store. Since version 13.
+    Rules(RuleChanges),
 }
 
 impl From<WatchFrame> for WatchMessage {
@@ -141,6 +143,7 @@ impl Frame for WatchMessage {
             Self::Keys(changes) => to_extend(&(KEYS_FRAME, changes), bytes),
             Self::Apps(changes) => to_extend(&(APPS_FRAME, changes), bytes),
             Self::Answer(answer) => to_extend(&(ANSWER_FRAME, answer), bytes),
+            Self::Rules(changes) => to_extend(&(RULES_FRAME, changes), bytes),
         }
     }
 
@@ -151,6 +154,7 @@ impl Frame for WatchMessage {
             [KEYS_FRAME, changes @ ..] => take_as(Self::Keys, changes),
             [APPS_FRAME, changes @ ..] => take_as(Self::Apps, changes),
             [ANSWER_FRAME, answer @ ..] => take_as(Self::Answer, answer),
+            [RULES_FRAME, changes @ ..] => take_as(Self::Rules, changes),
             frame => take_as(Self::Directory, frame),
         }
     }

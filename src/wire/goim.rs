@@ -6,7 +6,7 @@
 use switchboard_directory::limits::is_user;
 
 /// Topic that every goim client subscribes to, so that they can be counted.
-pub const CLIENTS_TOPIC: &str = "goim-clients";
+pub const CLIENTS_TOPIC: &str = switchboard_directory::scope::GOIM_CLIENTS_TOPIC;
 
 /// Operation of a message whose event is not a number.
 pub const DEFAULT_OPERATION: i32 = 1000;

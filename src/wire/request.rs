@@ -5,12 +5,13 @@ use std::sync::Arc;
 use postcard::{Error, Result, take_from_bytes, to_extend};
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{
-    ApiKey, App, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, OpenSession, Reason, Revision, Revocation, Webhook,
+    ApiKey, App, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, MessageRule, OpenSession, Reason, Revision,
+    Revocation, Webhook,
 };
 use switchboard_runtime::net::framed::Frame;
 
 use super::peer::{GroupChange, Who};
-use super::versions::{APPS, KEYS, REVOKES};
+use super::versions::{APPS, KEYS, REVOKES, STORED_MESSAGES};
 
 /// Variants whose numbers stand on the wire as they are. The others follow [`LATER_REQUEST`], and
 /// count from 0 again.
@@ -121,6 +122,20 @@ pub enum DirectoryRequest {
     /// Removes the app with this id. Answered with `Changed`; an unknown id is refused as
     /// `NoMember`. Since version 7.
     RemoveApp(Arc<str>),
+    /// Changes a message rule or the store. Answered with `Changed`; an unknown rule, app or node
+    /// is refused as `NoMember`. Since version 13.
+    Rule(RuleRequest),
+}
+
+/// Requested change of a message rule or of the store.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RuleRequest {
+    /// Stores a rule in place of the one with its name.
+    Put(Arc<MessageRule>),
+    /// Removes the rule with this stored name.
+    Remove(Arc<str>),
+    /// Makes the directory node with this id the one with the embedded store.
+    MoveStore(u64),
 }
 
 impl DirectoryRequest {
@@ -130,6 +145,7 @@ impl DirectoryRequest {
             Self::RevokeTokens { .. } | Self::PutDelayedWebhook { .. } => REVOKES,
             Self::PutKey(_) | Self::RemoveKey { .. } | Self::RecordAudit(_) => KEYS,
             Self::PutApp(_) | Self::RemoveApp(_) => APPS,
+            Self::Rule(_) => STORED_MESSAGES,
             _ => 0,
         }
     }

@@ -1,10 +1,11 @@
-//! Frames of a watch about revoked tokens, keys and apps, and the requests of a watcher. Each frame
-//! of a node begins with a number that no variant of a [`WatchFrame`](super::peer::WatchFrame) has.
+//! Frames of a watch about revoked tokens, keys, apps and rules, and the requests of a watcher.
+//! Each frame of a node begins with a number that no variant of a
+//! [`WatchFrame`](super::peer::WatchFrame) has.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use switchboard_directory::{ApiKey, AppChange, Connection, ConnectionId, Revision, Revocation};
+use switchboard_directory::{ApiKey, AppChange, Connection, ConnectionId, Revision, Revocation, RuleChange};
 
 use super::peer::{FoundUsers, Who};
 
@@ -19,6 +20,9 @@ pub const APPS_FRAME: u8 = 124;
 
 /// First byte of a frame with a [`WatchAnswer`].
 pub const ANSWER_FRAME: u8 = 123;
+
+/// First byte of a frame with [`RuleChanges`] in a watch.
+pub const RULES_FRAME: u8 = 122;
 
 /// Users with revoked tokens. A watch starts with all of them, in one or several frames, and
 /// continues with changes. A revocation that is over has the times 0.
@@ -65,6 +69,18 @@ pub struct AppChanges {
     pub revision: Revision,
     /// Changes, with plain secrets.
     pub changes: Vec<AppChange>,
+}
+
+/// Changes of message rules and of their store. A watch starts with all of them and continues with
+/// changes, each time in one or several frames.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RuleChanges {
+    /// Whether this is the first frame of a watch.
+    pub anew: bool,
+    /// Whether another frame with the same revision follows.
+    pub more: bool,
+    /// Changes, in any order.
+    pub changes: Vec<RuleChange>,
 }
 
 /// Frame from a watcher to its node. Before version 11 a watcher sends only a

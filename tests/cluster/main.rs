@@ -64,6 +64,7 @@ mod soak;
 mod stale_copies;
 mod state;
 mod stop;
+mod stored;
 mod tenancy;
 mod tokens;
 mod topics;

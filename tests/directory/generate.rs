@@ -73,6 +73,7 @@ impl Generator {
             92..98 => self.webhook(model),
             91 => self.newer(model),
             88..91 => self.access(model),
+            85..87 => Command::Rule(super::rules::command(&mut self.rng)),
             87 => Command::ForgetGateways { names: (0..2).map(|_| self.pick(&GATEWAYS).into()).collect() },
             22..24 => Command::Reclaim { epoch: self.ended(model), limit: self.rng.u32(..6) },
             24..34 if !self.batches.is_empty() => Command::Batch(self.late_batch()),

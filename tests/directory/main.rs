@@ -9,4 +9,5 @@ mod model;
 mod places;
 mod random;
 mod replica;
+mod rules;
 mod stories;

@@ -13,6 +13,7 @@ use switchboard::directory::{
 };
 
 use super::places::{Item, State};
+use super::rules::ModelRules;
 
 #[derive(Default)]
 pub(crate) struct Model {
@@ -38,6 +39,7 @@ pub(crate) struct Model {
     first_keys: Vec<KeyHash>,
     /// Audit records with the revisions at which they were stored.
     pub(crate) audit: Vec<(Revision, AuditRecord)>,
+    pub(crate) rules: ModelRules,
     /// Whether longer user names are allowed.
     pub(crate) form_4: bool,
 }
@@ -116,6 +118,7 @@ impl Model {
                 }
                 Command::App(_) | Command::SealUrl { .. } => unreachable!("these are not generated"),
                 Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
+                Command::Rule(command) => Outcome::Rule(self.rules.apply(command)),
                 Command::AdoptForm8 => Outcome::Form8Adopted,
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),

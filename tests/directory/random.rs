@@ -313,10 +313,11 @@ impl Run {
         }
     }
 
-    /// Compares keys and audit records.
+    /// Compares keys, rules and audit records.
     fn compare_access(&self) {
         let (directory, model) = (&self.directory, &self.model);
         assert!(directory.keys().map(|key| &**key).eq(model.keys.values()));
+        model.rules.compare(directory.message_rules());
         for key in model.keys.values() {
             assert_eq!(directory.key(&key.hash).map(|key| &**key), Some(key));
         }

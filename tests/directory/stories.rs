@@ -392,6 +392,7 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
             Outcome::AuditRecorded(valid) => writeln!(text, "recorded: {valid}"),
             Outcome::AuditForgotten(count) | Outcome::GatewaysForgotten(count) => writeln!(text, "forgotten: {count}"),
             Outcome::App(changed) => writeln!(text, "app: {changed:?}"),
+            Outcome::Rule(changed) => writeln!(text, "rule: {changed:?}"),
             Outcome::Form8Adopted => writeln!(text, "form 8"),
             Outcome::WebhookSealed(sealed) | Outcome::UrlSealed(sealed) => writeln!(text, "sealed: {sealed}"),
             Outcome::Reclaimed { left } => writeln!(text, "{left} left"),

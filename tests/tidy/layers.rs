@@ -9,9 +9,9 @@ use crate::words::Where;
 const ARROWS: [(&str, &[&str]); 9] = [
     ("installation", &[]),
     ("shutdown", &[]),
-    // Verbs that work on the files of a node that does not run.
-    ("cli", &["installation", "shutdown"]),
     ("config", &["installation"]),
+    // Verbs that work on the files of a node that does not run, and units of flags.
+    ("cli", &["config", "installation", "shutdown"]),
     ("roles", &["cli", "config", "installation", "shutdown"]),
     ("command_line", &["cli", "config", "roles"]),
     // For jepsen/fuzz and for tests.
@@ -219,7 +219,7 @@ const API_ARROWS: [(&str, &[&str]); 33] = [
 ];
 
 /// Parts of `src/node/` that each part may import.
-const NODE_ARROWS: [(&str, &[&str]); 24] = [
+const NODE_ARROWS: [(&str, &[&str]); 25] = [
     ("changes", &[]),
     ("metrics", &[]),
     ("log", &["changes", "metrics"]),
@@ -229,7 +229,8 @@ const NODE_ARROWS: [(&str, &[&str]); 24] = [
     ("app_secrets", &["log"]),
     ("gateway_versions", &["log"]),
     ("app_upkeep", &["app_secrets", "gateway_versions", "leases", "log"]),
-    ("requests", &["app_secrets", "changes", "gateway_versions", "leases", "log", "webhook_secrets"]),
+    ("store_choice", &["leases", "log"]),
+    ("requests", &["app_secrets", "changes", "gateway_versions", "leases", "log", "store_choice", "webhook_secrets"]),
     ("readiness", &["log", "requests"]),
     ("streams", &["app_secrets", "changes", "leases", "log", "metrics", "requests"]),
     ("webhooks", &["feed", "leases", "log", "webhook_secrets"]),
@@ -262,6 +263,7 @@ const NODE_ARROWS: [(&str, &[&str]); 24] = [
             "readiness",
             "requests",
             "settings",
+            "store_choice",
             "streams",
             "upkeep",
             "webhook_secrets",

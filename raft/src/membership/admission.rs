@@ -152,6 +152,12 @@ impl Admissions {
         candidates.iter().filter(|(_, candidate)| candidate.since.elapsed() >= STEADY_FOR).map(|(id, _)| *id).collect()
     }
 
+    /// Whether a learner has lately applied for a vote.
+    pub(super) fn is_candidate(&self, id: NodeId) -> bool {
+        let candidates = self.candidates.lock().expect("nothing panics while it holds the candidates");
+        candidates.get(&id).is_some_and(|candidate| candidate.asked.elapsed() < CANDIDATE_FOR)
+    }
+
     /// Records the announced addresses of a member, if they are new.
     async fn update_addresses(&self, id: NodeId, record: &MemberRecord, node: &Announcement) -> Result<(), Admission> {
         if record.addresses == node.addresses {

@@ -79,6 +79,11 @@ impl Discovery {
         self.progress().obstacle.clone()
     }
 
+    /// See [`Raft::awaits_vote`](crate::Raft::awaits_vote).
+    pub(crate) fn awaits_vote(&self, id: NodeId) -> bool {
+        self.admissions.is_candidate(id)
+    }
+
     /// Notes that a member of a cluster expects another node at this address.
     pub(crate) fn note_sought(&self, by: NodeId) {
         self.progress().sought = Some((by, Instant::now()));

@@ -3,11 +3,12 @@
 use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
-use switchboard_directory::Role;
 use switchboard_directory::limits::{
     APP_ID_BYTES_MAX, APP_SECRET_BYTES_MAX, APP_WEBHOOKS_MAX, BATCH_OPS_MAX, DRAIN_TARGETS_MAX, KEY_PATTERNS_MAX,
-    NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
+    NAME_BYTES_MAX, OFFLINE_AFTER_MS_MAX, OP_TOPICS_MAX, RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT,
+    TEXT_BYTES_MAX, USER_BYTES_MAX, WEBHOOK_SECRET_BYTES_MAX,
 };
+use switchboard_directory::{Retention, Role};
 use switchboard_peer::lease;
 
 use crate::ApiLimits;
@@ -123,6 +124,23 @@ fn limits_of_apps(schema: &str) -> Vec<(&'static str, Value)> {
     }
 }
 
+/// Limits of the fields in a body that changes a message rule or the store.
+fn limits_of_rules(schema: &str) -> Vec<(&'static str, Value)> {
+    let within = |range: RangeInclusive<u32>, default: u32| json!({"minimum": range.start(), "maximum": range.end(), "default": default});
+    let patterns = || json!({"items": text(1, USER_BYTES_MAX), "maxItems": KEY_PATTERNS_MAX});
+    match schema {
+        "MessageRuleBody" => vec![
+            ("topics", patterns()),
+            ("users", patterns()),
+            ("count", within(RETAINED_COUNT, Retention::DEFAULT.count)),
+            ("age_s", within(RETAINED_AGE_S, Retention::DEFAULT.age_s)),
+            ("bytes", within(RETAINED_BYTES, Retention::DEFAULT.bytes)),
+        ],
+        "MessageStoreBody" => vec![("node", json!({"minimum": 1}))],
+        _ => Vec::new(),
+    }
+}
+
 /// Possible values of the fields in an answer.
 fn values_of_answers(schema: &str) -> Vec<(&'static str, Value)> {
     let object = json!({"type": "object", "additionalProperties": true});
@@ -152,9 +170,14 @@ fn role() -> Value {
 /// Adds the limits to all schemas.
 pub(super) fn apply(schemas: &mut Map<String, Value>, limits: &ApiLimits) {
     for (name, schema) in schemas {
-        let of_fields =
-            [limits_of_requests(name, limits), limits_of_sessions(name), limits_of_apps(name), values_of_answers(name)]
-                .concat();
+        let of_fields = [
+            limits_of_requests(name, limits),
+            limits_of_sessions(name),
+            limits_of_apps(name),
+            limits_of_rules(name),
+            values_of_answers(name),
+        ]
+        .concat();
         for (field, limit) in of_fields {
             let property = &mut schema["properties"][field];
             assert!(!property.is_null(), "{name} has no field {field}");

@@ -80,6 +80,7 @@ pub(crate) const MEMBER: &[Parameter] =
     &[path("id", "ID of the directory node.", |_| json!({"type": "integer", "minimum": 1}))];
 pub(crate) const APP_ID: &[Parameter] = &[path("id", "ID of the app.", |_| name())];
 pub(crate) const KEY: &[Parameter] = &[path("name", "Name of the key.", |_| name())];
+pub(crate) const RULE: &[Parameter] = &[path("name", "Name of the rule.", |_| name())];
 
 const CONSISTENCY: &str = "`linearizable`, or `cached` to answer from memory.";
 const MAX_STALE: Parameter =

@@ -133,7 +133,7 @@ fn all_roles() -> String {
     Role::ALL.map(|role| role.to_string()).join(", ")
 }
 
-fn patterns(list: &str, texts: &[String]) -> Result<Vec<Arc<str>>, Error> {
+pub(super) fn patterns(list: &str, texts: &[String]) -> Result<Vec<Arc<str>>, Error> {
     if texts.len() > KEY_PATTERNS_MAX {
         return Err(Error::bad_request(format!("{list}: {} patterns; at most {KEY_PATTERNS_MAX}", texts.len())));
     }

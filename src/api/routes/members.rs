@@ -129,7 +129,7 @@ pub(crate) fn refused(refused: ChangeRefused) -> Error {
     Error::new(code, refused.why).temporary(passes).applied(Applied::No)
 }
 
-fn check_id(field: &str, id: u64) -> Result<(), Error> {
+pub(super) fn check_id(field: &str, id: u64) -> Result<(), Error> {
     if id > 0 { Ok(()) } else { Err(Error::bad_request(format!("{field}: 0 is no node id; they begin with 1"))) }
 }
 

@@ -26,7 +26,8 @@ use members::Members;
 pub enum AppCommand {
     /// Stores an app in place of the version that it names.
     Put(Arc<App>),
-    /// Removes the app with this id, and its keys and webhooks. Gateways close its clients.
+    /// Removes the app with this id, and its keys, webhooks and message rules. Gateways close its
+    /// clients.
     Remove(Arc<str>),
     /// Removes up to 256 memberships of an ended session, whose clients had their time to return.
     DropMembers {
@@ -108,6 +109,11 @@ impl Directory {
         &self.apps
     }
 
+    /// Whether the cluster has or had an app. Up to format 8, only the format records this.
+    pub fn has_had_apps(&self) -> bool {
+        self.form() >= FORM_6 && !self.is_before_apps
+    }
+
     /// Whether the app of a stored name exists.
     pub(super) fn has_app_of(&self, stored: &str) -> bool {
         scope::app_of(stored).is_none_or(|id| self.apps.get(id).is_some())
@@ -159,17 +165,19 @@ impl Directory {
         if self.apps.with_key(&app.key).is_some_and(|other| other.id != app.id) {
             return Err(AppRefused::KeyTaken);
         }
+        self.is_before_apps = false;
         self.posted.entry(Arc::clone(&app.id)).or_insert(self.revision - 1);
         self.apps.change(AppChange::Put(Arc::new(App { version: self.revision, ..app.clone() })));
         Ok(true)
     }
 
-    /// Removes an app. Its keys and webhooks must not reach a later app with the same id.
+    /// Removes an app. Its keys, webhooks and rules must not reach a later app with the same id.
     fn remove_app(&mut self, id: &Arc<str>) -> bool {
         if self.posted.remove(id).is_none() {
             return false;
         }
         self.outboxes.remove(id);
+        self.remove_rules_of(id);
         self.apps.change(AppChange::Removed(Arc::clone(id)));
         let is_of_app = |name: &Arc<str>| scope::split(name).0 == Some(&**id);
         for key in self.keys.clone().iter().filter(|key| is_of_app(&key.name)) {
@@ -230,7 +238,7 @@ impl Directory {
     /// Checks that all apps could have been stored, and that their counts are right.
     pub(super) fn check_apps(&self) -> Result<(), String> {
         let is_wrong = |app: &&Arc<App>| {
-            !app.is_within_limits() || self.apps.with_key(&app.key) != Some(*app) || self.form() < FORM_6
+            !app.is_within_limits() || self.apps.with_key(&app.key) != Some(*app) || !self.has_had_apps()
         };
         if let Some(app) = self.apps.iter().find(is_wrong) {
             return Err(format!("the app {} is invalid: {app:?}", app.id));

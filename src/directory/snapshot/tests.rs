@@ -66,10 +66,9 @@ fn texts_beyond_their_limits_are_damage() {
         };
         let mut state = Directory::new();
         state.advance(1);
-        state.ended.insert(
-            1,
-            UnreclaimedSession { session: Arc::new(session), reason: Reason::Died, held: 1, claims: false },
-        );
+        state
+            .ended
+            .insert(1, UnreclaimedSession { session: Arc::new(session), reason: Reason::Died, held: 1, claims: false });
         state.add(ConnectionId { epoch: 1, serial: 1 }, &connection, hash_of(&connection.user));
         let mut bytes = Vec::new();
         state.write_to(&mut bytes).unwrap();

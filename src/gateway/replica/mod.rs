@@ -48,7 +48,9 @@ pub use testing::LoneReplica;
 
 use crate::metrics::GatewayMetrics;
 use crate::settings::ReplicaMode;
-use switchboard_directory::{ConnectionId, Epoch, Members, Revision, Session};
+use switchboard_directory::{
+    ConnectionId, Epoch, Members, MessageRules, Revision, Session, StoreChoice, Stream, StreamKind,
+};
 use switchboard_peer::Directory;
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage,
@@ -321,6 +323,18 @@ impl View for Replica {
 
     fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {
         self.store.load().subscribed(topic)
+    }
+
+    fn message_rules(&self) -> Arc<MessageRules> {
+        Arc::clone(&self.directory.rules().current())
+    }
+
+    fn stream(&self, kind: StreamKind, name: &str) -> Option<Stream> {
+        self.directory.rules().current().stream(kind, name)
+    }
+
+    fn store_choice(&self) -> Option<StoreChoice> {
+        self.directory.rules().current().store()
     }
 
     fn counts(&self) -> AtRevision<ConnectionCounts> {

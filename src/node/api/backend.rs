@@ -137,7 +137,7 @@ impl Backend for NodeBackend {
     }
 
     fn has_had_apps(&self) -> bool {
-        self.requests.state.read().form() >= switchboard_directory::FORM_6
+        self.requests.state.read().has_had_apps()
     }
 
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>> {

@@ -6,8 +6,9 @@ use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
     ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, AuditRecord, Batch, Command, ConnectionId,
-    DeadLetter, Directory, Entry, Failing, FeedPlace, KeyHash, Op, Reason, ReceiverProgress, ReceiverReport,
-    Revocation, Role, Secret, UrlOwner, WebhookReport,
+    DeadLetter, Directory, Entry, Failing, FeedPlace, KeyHash, MessageRule, MessageRules, Op, Reason, ReceiverProgress,
+    ReceiverReport, Retention, Revocation, Role, RuleChange, RuleCommand, Secret, StoreChoice, StreamKind, UrlOwner,
+    WebhookReport,
 };
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats};
 use switchboard_wire::later::{
@@ -18,6 +19,8 @@ use switchboard_wire::peer::{
     Ack, CachedEvent, ClientState, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Missed, Payload, Request,
     RequestBody, TargetStatus, TopicDecision, TopicDecisions,
 };
+use switchboard_wire::request::{DirectoryRequest, RuleRequest};
+use switchboard_wire::watch::{RULES_FRAME, RuleChanges};
 
 use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
 
@@ -173,6 +176,42 @@ fn form_8_keeps_its_form_and_is_written_only_where_it_is_needed() {
     ]);
     let read = check_form(8, &entries, &[3, 3, 8, 8], &directory);
     assert_eq!(read.urls().filter(|(_, url)| url.contains("swsealed1")).count(), 2);
+}
+
+fn rule(name: &str) -> Arc<MessageRule> {
+    let (topics, users, retention) = (vec!["room:*".into()], vec!["*".into()], Retention::DEFAULT);
+    Arc::new(MessageRule { name: name.into(), topics, users, retention, is_preset: name == "inboxes" })
+}
+
+/// Entries with everything that format 9 added, and the state after them.
+fn applied_of_form_9() -> (Vec<Entry>, Directory) {
+    let store = StoreChoice::new(2, false);
+    let put = |name| Command::Rule(RuleCommand::Put { rule: rule(name), generation: 0x0123_4567_89ab_cdef, store });
+    let moved = StoreChoice::new(3, true);
+    applied(vec![
+        vec![Command::OpenSession(open("gw-1"))],
+        vec![put("inboxes"), put("rooms"), put("other")],
+        vec![Command::Rule(RuleCommand::Remove("other".into()))],
+        vec![Command::Rule(RuleCommand::ChooseStore { store: moved, former: Some(store) })],
+    ])
+}
+
+#[test]
+fn form_9_keeps_its_form_and_is_written_only_where_it_is_needed() {
+    let (entries, directory) = applied_of_form_9();
+    let read = check_form(9, &entries, &[3, 9, 9, 9], &directory);
+    let key = |kind| read.message_rules().stream(kind, "room:7").unwrap().key;
+    assert_eq!(&*key(StreamKind::Inbox), "0123456789abcdef:u:room:7");
+    assert_eq!(&*key(StreamKind::Topic), "0123456789abcdef:t:room:7");
+}
+
+#[test]
+fn the_rules_of_version_13_keep_their_form() {
+    let requests = [RuleRequest::Put(rule("rooms")), RuleRequest::Remove("rooms".into()), RuleRequest::MoveStore(2)];
+    check("rule-requests-13.hex", &requests.map(DirectoryRequest::Rule));
+    let mut changes = applied_of_form_9().1.message_rules().changes_since(&MessageRules::default());
+    changes.push(RuleChange::Removed("chat".into()));
+    check("rules-13.hex", &[(RULES_FRAME, RuleChanges { anew: true, more: false, changes })]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use futures_util::stream::FuturesUnordered;
 use metrics::Histogram;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::{
-    AppCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision, WebhookReport,
+    AppCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision, RuleCommand, WebhookReport,
 };
 use switchboard_raft::{ProposalReply, ProposeError, Raft, Space};
 use switchboard_runtime::clock;
@@ -188,6 +188,7 @@ Command::App(AppCommand::Put(app)) => (false, app.bytes()),
             Command::App(AppCommand::ReportReceiver(of)) => (false, report_bytes(&of.progress.report, &of.progress.letters)),
             Command::PutKey(key) | Command::FirstKey(key) => (false, key.bytes()),
             Command::RecordAudit(records) => (false, records.iter().map(AuditRecord::bytes).sum()),
+            Command::Rule(RuleCommand::Put { rule, .. }) => (false, rule.bytes()),
             Command::SealUrl { url, .. } => (false, url.len()),
             Command::ForgetGateways { names } => (false, names.iter().map(|name| name.len()).sum()),
             Command::Reclaim { .. }
@@ -205,6 +206,7 @@ Command::App(AppCommand::Put(app)) => (false, app.bytes()),
             | Command::RemoveKey { .. }
             | Command::ForgetAudit { .. }
             | Command::SealWebhook { .. }
+            | Command::Rule(_)
             | Command::App(_) => (false, 0),
         };
         let more_ops = next.command.size();
@@ -238,6 +240,7 @@ fn is_essential(command: &Command) -> bool {
         | Command::ForgetRevocation { .. }
         | Command::RemoveKey { .. }
         | Command::App(AppCommand::Remove(_) | AppCommand::DropMembers { .. })
+        | Command::Rule(RuleCommand::Remove(_) | RuleCommand::ChooseStore { .. })
         | Command::ForgetGateways { .. }
         | Command::ForgetAudit { .. } => true,
         Command::Batch(batch) => batch.ops.iter().all(|op| matches!(op, Op::Unregister { .. } | Op::Leave { .. })),
@@ -250,6 +253,7 @@ fn is_essential(command: &Command) -> bool {
         | Command::AdoptForm5
         | Command::AdoptForm8
         | Command::SealUrl { .. }
+        | Command::Rule(RuleCommand::Put { .. })
         | Command::PutKey(_)
         | Command::FirstKey(_)
         | Command::RecordAudit(_)

@@ -6,9 +6,11 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
+use arc_swap::{ArcSwap, Guard};
 use parking_lot::{RwLock, RwLockReadGuard};
 use switchboard_directory::{
-    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, Outcome, Revision, add_changes,
+    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, FORM_9, MessageRules, Outcome, Revision,
+    add_changes,
 };
 use switchboard_push::view::{FormerConnections, Reachability};
 use switchboard_raft::{Formats, FrozenState, StateMachine};
@@ -25,7 +27,7 @@ use crate::metrics::OpMetrics;
 /// format is written only after all members have reported that they read it, so that nodes can be
 /// replaced one by one. Only entries that need it use it, so that an earlier release can take over
 /// a state without them.
-pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_8, writes: FORM_3 };
+pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_9, writes: FORM_3 };
 
 /// The directory behind the log. Readers share a lock with the only writer, which holds the lock
 /// for one entry at a time. The lock is fair, so readers get their turn between consecutive
@@ -33,6 +35,8 @@ pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_8, wr
 #[derive(Debug)]
 pub(crate) struct ReplicatedDirectory {
     directory: RwLock<Directory>,
+    /// Rules of `directory`. Every push to a topic reads them, and must not wait for the lock.
+    rules: ArcSwap<MessageRules>,
     awaited: RevisionWaiters,
     hub: Arc<WatchHub>,
     meters: OpMetrics,
@@ -71,6 +75,7 @@ impl ReplicatedDirectory {
         let (unstored, session_ended) = (Lock::default(), watch::Sender::default());
         Self {
             directory,
+            rules: ArcSwap::default(),
             awaited,
             hub,
             meters,
@@ -80,6 +85,18 @@ impl ReplicatedDirectory {
             unstored,
             session_ended,
             urls,
+        }
+    }
+
+    /// Current message rules.
+    pub(crate) fn rules(&self) -> Guard<Arc<MessageRules>> {
+        self.rules.load()
+    }
+
+    /// Shows the rules of a changed state. The caller still holds the lock of the state.
+    fn show_rules(&self, directory: &Directory) {
+        if !Arc::ptr_eq(&self.rules.load(), directory.message_rules()) {
+            self.rules.store(Arc::clone(directory.message_rules()));
         }
     }
 
@@ -216,6 +233,7 @@ impl StateMachine for ReplicatedDirectory {
         let mut applied = {
             let mut directory = self.directory.write();
             let applied = directory.apply(index, &entry);
+            self.show_rules(&directory);
             self.departed.note(&applied.events);
             self.reachability.note(&applied.events);
             self.awaited.reached(&directory);
@@ -249,7 +267,7 @@ impl StateMachine for ReplicatedDirectory {
         }
         self.hub.publish(index, entry.at_ms, applied.events, applied.ends);
         if entry.commands.iter().any(|command| !matches!(command, Command::Batch(_))) {
-            // Keys, logouts and apps change without events.
+            // Keys, logouts, apps and rules change without events.
             self.hub.interests.wake_all();
         }
         self.pace.applied(entry.commands.iter().map(Command::size).sum(), began.elapsed());
@@ -278,6 +296,7 @@ impl StateMachine for ReplicatedDirectory {
         let former = {
             let mut directory = self.directory.write();
             let former = std::mem::replace(&mut *directory, restored);
+            self.show_rules(&directory);
             self.awaited.reached(&directory);
             former
         };

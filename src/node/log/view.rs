@@ -6,7 +6,9 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Epoch, LiveConnection, Revision, Session};
+use switchboard_directory::{
+    ConnectionId, Epoch, LiveConnection, MessageRules, Revision, Session, StoreChoice, Stream, StreamKind,
+};
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage,
     Reachability, View,
@@ -137,6 +139,18 @@ impl View for NodeView {
         let session = |epoch| directory.session(epoch).map(|live| (epoch, Arc::clone(live.session)));
         let value = directory.sessions_of(topic).into_iter().filter_map(session).collect();
         AtRevision { value, revision: directory.revision() }
+    }
+
+    fn message_rules(&self) -> Arc<MessageRules> {
+        Arc::clone(&self.state.rules())
+    }
+
+    fn stream(&self, kind: StreamKind, name: &str) -> Option<Stream> {
+        self.state.rules().stream(kind, name)
+    }
+
+    fn store_choice(&self) -> Option<StoreChoice> {
+        self.state.rules().store()
     }
 
     fn counts(&self) -> AtRevision<ConnectionCounts> {

@@ -4,6 +4,7 @@ pub(super) mod find;
 pub(super) mod members;
 mod new_names;
 mod refusal_quota;
+mod rules;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +33,7 @@ use crate::log::adoption::Adoption;
 use crate::log::proposals::{PendingProposal, Proposals};
 use crate::log::replicated::ReplicatedDirectory;
 use crate::log::view::NodeView;
+use crate::store_choice::StoreChooser;
 use crate::webhook_secrets::WebhookSecrets;
 use new_names::NewNames;
 
@@ -71,6 +73,7 @@ pub(super) struct Requests {
     pub(super) webhook_secrets: WebhookSecrets,
     pub(super) app_secrets: Arc<AppSecrets>,
     pub(super) gateway_versions: Arc<GatewayVersions>,
+    pub(super) stores: StoreChooser,
     /// Held while a refused request is counted and recorded, so that a flood can't pass the count.
     pub(super) refusal_turn: Arc<tokio::sync::Mutex<()>>,
 }
@@ -201,6 +204,7 @@ impl Requests {
             DirectoryRequest::Change(change) => self.change(change).await,
             DirectoryRequest::Find(whom) => self.find(&whom).await,
             DirectoryRequest::LastSeen { users, revision } => self.last_seen(&users, revision).await,
+            DirectoryRequest::Rule(request) => self.change_rules(request).await,
             DirectoryRequest::Batch(_) => unreachable!("a batch is begun as one"),
             other => self.in_newer_format(other).await,
         }

@@ -2,7 +2,7 @@
 //!
 //! *No copy goes back in time.* A watch sends nothing before a linearizable read that began after
 //! the watcher connected. So all that it sends is at least as new as all that the watcher has from
-//! other nodes: connections, keys, revocations, apps, members and the leader.
+//! other nodes: connections, keys, revocations, apps, rules, members and the leader.
 
 mod access;
 pub(crate) mod lookups;
@@ -297,7 +297,7 @@ impl Watcher<'_> {
         self.writer.send(WatchMessage::Answer(answer)).await
     }
 
-    /// Sends the changes of revocations, keys and apps.
+    /// Sends the changes of revocations, keys, apps and rules.
     async fn send_access(&mut self) -> io::Result<()> {
         self.access.update(&self.of.state, &self.of.app_secrets, &mut self.writer).await
     }

@@ -1,8 +1,12 @@
 //! Directory node of a development cluster, in a child process.
 
 use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use switchboard_deadline::Deadline;
+use switchboard_directory::{MessageRule, Retention};
 use switchboard_node::{ConfiguredApps, Node, STOP_WITHIN, Settings, StartError};
 use switchboard_runtime::net;
 use switchboard_runtime::net::tls::PeerName;
@@ -16,6 +20,10 @@ use crate::config::DevArgs;
 use crate::roles::dev_credentials::DevCredentials;
 use crate::roles::{failed, housekeeping};
 use crate::shutdown::Shutdown;
+
+/// Longest wait of a node for the rule, after its apps. The rule needs all members, and a cluster
+/// from an earlier release may have an absent one.
+const RULE_WITHIN: Duration = Duration::from_secs(10);
 
 /// Settings that only a node has.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -45,15 +53,26 @@ pub(super) async fn serve(
         StartError::Raft(error) => failed(error),
     })?;
     let (readiness, has_apps) = (node.readiness(), node.has_apps.clone());
+    let rule_deadline = OnceLock::new();
     tasks.spawn(child::report(move || {
         readiness.check()?;
-        if *has_apps.borrow() { Ok(()) } else { Err(String::from("its apps are not stored yet")) }
+        if !*has_apps.borrow() {
+            return Err(String::from("its apps are not stored yet"));
+        }
+        let is_late = rule_deadline.get_or_init(|| Deadline::after(RULE_WITHIN)).has_passed();
+        if readiness.knows_first_rule() || is_late { Ok(()) } else { Err(String::from("its rule is not stored yet")) }
     }));
     tokio::select! {
         ended = node.wait() => ended.map_err(failed),
         () = shutdown.kill.cancelled() => Ok(()),
         () = async { shutdown.stop.cancelled().await; sleep(STOP_WITHIN).await } => Ok(()),
     }
+}
+
+/// Rule that gives every user of the default app an inbox.
+fn inboxes() -> Arc<MessageRule> {
+    let (topics, users) = (Vec::new(), vec!["*".into()]);
+    Arc::new(MessageRule { name: "inboxes".into(), topics, users, retention: Retention::DEFAULT, is_preset: true })
 }
 
 fn settings(args: &DevArgs, order: Order, own: NodeOrder) -> Result<Settings, CommandError> {
@@ -71,6 +90,7 @@ fn settings(args: &DevArgs, order: Order, own: NodeOrder) -> Result<Settings, Co
         listen_peer: order.addresses.peer,
         peers: (1..).zip(order.directory).collect(),
         apps,
+        preset_rule: Some(inboxes()),
         api: args.api()?,
         ..Settings::default()
     };

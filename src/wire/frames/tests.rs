@@ -34,6 +34,7 @@ fn watch_message(values: &mut RandomValues) -> WatchMessage {
         3 => WatchMessage::Keys(values.value()),
         4 => WatchMessage::Apps(values.value()),
         5 => WatchMessage::Answer(values.value()),
+        6 => WatchMessage::Rules(values.value()),
         _ => WatchMessage::Directory(values.value()),
     }
 }

@@ -12,6 +12,7 @@ mod events;
 mod keys;
 mod logout;
 mod lookup;
+mod message_rules;
 mod push;
 mod push_stats;
 mod sessions;
@@ -44,6 +45,9 @@ pub use events::EventLine;
 pub use keys::{KeyBody, KeyCreated, KeyDetails, KeyList};
 pub use logout::{LogoutAnswer, LogoutBody};
 pub use lookup::{ConnectionBody, ConnectionList, HistoryBody, Stats, UserBody, UsersBody, UsersQuery};
+pub use message_rules::{
+    MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody, MessageStoreDetails, StoreEngine,
+};
 pub use push::{
     PushAnswer, PushBatch, PushBatchAnswer, PushBody, PushItem, PushOutcome, PushResult, PushTarget, UserPushed,
     UsersPushAnswer, UsersPushBody,

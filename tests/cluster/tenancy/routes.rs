@@ -9,7 +9,8 @@ use super::{STORED, STORED_IN_URL, Tenant, call, catch_up, column, connect, expe
 use crate::harness::{Cluster, eventually, in_time};
 
 /// Beginnings of the routes that keys of apps can't use.
-const OF_CLUSTER: [&str; 6] = ["/v1/cluster", "/v1/sessions", "/v1/keys", "/v1/audit", "/v1/apps", "/v1/gateways/"];
+const OF_CLUSTER: [&str; 7] =
+    ["/v1/cluster", "/v1/message-store", "/v1/sessions", "/v1/keys", "/v1/audit", "/v1/apps", "/v1/gateways/"];
 
 /// Beginnings of the routes that need no key. Those of Pusher have signatures.
 const OPEN: [&str; 10] = [
@@ -40,6 +41,7 @@ impl Visit<'_> {
     async fn send(&mut self, route: &str, body: Value, status: u16) -> Value {
         self.tried.insert(route.split('?').next().unwrap().to_owned());
         let request = route.replace("{user}", "alice").replace("{topic}", "live:%2F%2F1").replace("{id}", &self.id);
+        let request = request.replace("{name}", "own");
         println!("{} at {}: {request}", self.tenant.app, self.api);
         expect(status, call(&self.tenant.http, self.api, &request, body).await)
     }
@@ -179,6 +181,13 @@ impl Visit<'_> {
         }
     }
 
+    async fn rules(&mut self) {
+        self.send("PUT /v1/message-rules/{name}", json!({ "topics": ["stored:*"] }), 200).await;
+        assert_eq!(column(&self.get("/v1/message-rules").await["rules"], "name"), json!(["own"]));
+        self.hidden("DELETE /v1/message-rules/own", Value::Null).await;
+        self.send("DELETE /v1/message-rules/{name}", Value::Null, 204).await;
+    }
+
     async fn closes(&mut self, cluster: &Cluster) {
         self.id.clone_from(&self.tenant.alice.id);
         assert_eq!(self.send("POST /v1/users/{user}/logout", Value::Null, 200).await["user"], "alice");
@@ -252,6 +261,7 @@ async fn every_route_serves_one_app_or_refuses_its_keys() {
             visit.pushes().await;
             visit.pushes_of_goim(&cluster).await;
             visit.changes().await;
+            visit.rules().await;
             visit.closes(&cluster).await;
             visit.the_rest(&description).await;
         }

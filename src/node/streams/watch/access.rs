@@ -1,13 +1,14 @@
-//! Revocations, keys and apps on a watch. The node remembers the copy that the watcher has, and
-//! sends the difference to its own state. The copies share their memory with that state.
+//! Revocations, keys, apps and message rules on a watch. The node remembers the copy that the
+//! watcher has, and sends the difference to its own state. The copies share their memory with that
+//! state.
 
 use std::io;
 use std::sync::Arc;
 
-use switchboard_directory::{ApiKey, ApiKeys, Apps, FORM_6, Revision, Revocation, RevokedUsers, scope};
+use switchboard_directory::{ApiKey, ApiKeys, Apps, MessageRules, Revision, Revocation, RevokedUsers, scope};
 use switchboard_wire::frames::WatchMessage;
-use switchboard_wire::versions::{APPS, KEYS, REVOKES};
-use switchboard_wire::watch::{AppChanges, KeyChange, KeyChanges, Revocations};
+use switchboard_wire::versions::{APPS, KEYS, REVOKES, STORED_MESSAGES};
+use switchboard_wire::watch::{AppChanges, KeyChange, KeyChanges, Revocations, RuleChanges};
 
 use super::writer::WatchWriter;
 use crate::app_secrets::AppSecrets;
@@ -19,10 +20,13 @@ const REVOCATIONS_CHUNK: usize = 1024;
 const KEYS_CHUNK: usize = 64;
 const APPS_CHUNK: usize = 32;
 
+/// Maximum changes of rules in one frame. One has all rules of an app, which take up to 1.7 MB.
+const RULES_CHUNK: usize = 1;
+
 /// Revocation that is over.
 const NO_REVOCATION: Revocation = Revocation { issued_before_ms: 0, until_ms: 0 };
 
-/// Revocations, keys and apps that a watcher has.
+/// Revocations, keys, apps and rules that a watcher has.
 #[derive(Default)]
 pub(super) struct SentAccess {
     /// Protocol version of the watcher.
@@ -32,6 +36,7 @@ pub(super) struct SentAccess {
     keys: ApiKeys,
     /// `None` while the cluster never had an app.
     apps: Option<Apps>,
+    rules: Arc<MessageRules>,
 }
 
 impl SentAccess {
@@ -46,19 +51,22 @@ impl SentAccess {
         secrets: &AppSecrets,
         to: &mut WatchWriter,
     ) -> io::Result<()> {
-        // Keys are read after apps and sent before them, so that an app that was made again never
-        // meets the keys of its predecessor.
-        let has_apps = state.read().form() >= FORM_6;
+        // Keys and rules are read after apps and sent before them, so that an app that was made
+        // again never meets those of its predecessor.
+        let has_apps = state.read().has_had_apps();
         let apps = has_apps.then(|| secrets.plain_apps());
-        let (revoked, keys) = {
+        let (revoked, keys, rules) = {
             let directory = state.read();
-            (directory.revoked_users(), directory.api_keys())
+            (directory.revoked_users(), directory.api_keys(), Arc::clone(directory.message_rules()))
         };
         if self.version >= REVOKES {
             self.send_revocations(revoked, to).await?;
         }
         if self.version >= KEYS {
             self.send_keys(keys, to).await?;
+        }
+        if self.version >= STORED_MESSAGES {
+            self.send_rules(rules, to).await?;
         }
         if self.version >= APPS {
             self.send_apps(apps, to).await?;
@@ -86,6 +94,13 @@ impl SentAccess {
         let message = |anew, more, changes| WatchMessage::Keys(KeyChanges { anew, more, changes });
         send_chunks(changes, KEYS_CHUNK, !self.has_begun, message, to).await?;
         self.keys = keys;
+        Ok(())
+    }
+
+    async fn send_rules(&mut self, rules: Arc<MessageRules>, to: &mut WatchWriter) -> io::Result<()> {
+        let message = |anew, more, changes| WatchMessage::Rules(RuleChanges { anew, more, changes });
+        send_chunks(rules.changes_since(&self.rules), RULES_CHUNK, !self.has_begun, message, to).await?;
+        self.rules = rules;
         Ok(())
     }
 

@@ -1,0 +1,164 @@
+//! Routes for the message rules of an app, and for the message store of the cluster.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::on;
+use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT};
+use switchboard_directory::{MessageRule, MessageRules, Retention, Revision, Role, StoreChoice, scope};
+use switchboard_push::view::{AtRevision, VIEW_AGE_MAX, View};
+use switchboard_wire::http::{
+    Applied, MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody, MessageStoreDetails, StoreEngine,
+};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::{DirectoryRequest, RuleRequest};
+
+use super::{keys, members};
+use crate::answer::RevisionHeaders;
+use crate::audit::AuditTarget;
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
+use crate::{Api, Error};
+
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Admin, Reach::All),
+        parameters: &[parameter::OF_READS],
+        answers: &[Success::json::<MessageRuleList>(200, "Rules of the app, ordered by name.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/message-rules", |method| on(method, list))
+            .named("listMessageRules", "List message rules")
+    },
+    Route {
+        rule: Rule::of_app(Role::Admin, Reach::All).audited("rule.set"),
+        parameters: &[parameter::RULE],
+        description: "Replaces the whole rule with this name. The most specific pattern of all rules decides the limits \
+                      of a stream.",
+        body: Some(Content::of::<MessageRuleBody>(r#"{"topics":["room:*"],"count":100,"age_s":3600}"#)),
+        answers: &[Success::json::<MessageRuleDetails>(200, "The rule.")],
+        failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("PUT", "/v1/message-rules/{name}", |method| on(method, put))
+            .named("setMessageRule", "Create or replace a message rule")
+    },
+    Route {
+        rule: Rule::of_app(Role::Admin, Reach::All).audited("rule.remove"),
+        parameters: &[parameter::RULE],
+        description: "Stored messages stay until they expire, and a later rule makes them readable again.",
+        answers: &[Success::empty(204, "The rule is removed.")],
+        failures: &[failure::NOT_FOUND, failure::TIMEOUT],
+        ..Route::new("DELETE", "/v1/message-rules/{name}", |method| on(method, remove))
+            .named("removeMessageRule", "Remove a message rule")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin),
+        parameters: &[parameter::OF_READS],
+        answers: &[Success::json::<MessageStoreDetails>(200, "The store.")],
+        failures: &[failure::TIMEOUT],
+        ..Route::new("GET", "/v1/message-store", |method| on(method, get_store))
+            .named("getMessageStore", "Show the message store")
+    },
+    Route {
+        rule: Rule::of_cluster(Role::Admin).audited("store.move"),
+        description: "The messages do not move, so clients see a gap.",
+        body: Some(Content::of::<MessageStoreBody>(r#"{"node":2}"#)),
+        answers: &[Success::json::<MessageStoreDetails>(200, "The store.")],
+        failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
+        ..Route::new("PUT", "/v1/message-store", |method| on(method, move_store))
+            .named("moveMessageStore", "Move the embedded message store to another directory node")
+    },
+];
+
+/// `GET /v1/message-rules`: every process has all rules.
+async fn list(State(api): State<Api>, tenant: Tenant, query: Query) -> Result<Response, Error> {
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let (all, revision, shows) = fresh.read(api.backend.view(), rules_of).await?;
+    let rules = all.of_app(tenant.app()).iter().flat_map(|of_app| &of_app.rules).map(|rule| details(rule)).collect();
+    Ok(shows.json(StatusCode::OK, &MessageRuleList { rules, revision }))
+}
+
+fn rules_of(view: &dyn View) -> AtRevision<Arc<MessageRules>> {
+    let revision = view.revision();
+    AtRevision { value: view.message_rules(), revision }
+}
+
+/// `PUT /v1/message-rules/{name}`
+async fn put(State(api): State<Api>, tenant: Tenant, name: Segment, request: Request) -> Result<Response, Error> {
+    let name = tenant.stored(&request::name("name", name.text())?);
+    let rule = rule(name, &request::json(request, api.limits.body_bytes_max, &api.limits).await?)?;
+    let answer = details(&rule);
+    let revision = change(&api, RuleRequest::Put(Arc::new(rule))).await?;
+    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
+}
+
+/// `DELETE /v1/message-rules/{name}`
+async fn remove(State(api): State<Api>, tenant: Tenant, name: Segment) -> Result<Response, Error> {
+    let name = tenant.stored(&request::name("name", name.text())?);
+    let revision = change(&api, RuleRequest::Remove(name)).await?;
+    Ok(RevisionHeaders::revision(revision).onto(StatusCode::NO_CONTENT.into_response()))
+}
+
+/// `GET /v1/message-store`
+async fn get_store(State(api): State<Api>, query: Query) -> Result<Response, Error> {
+    let fresh = Freshness::from_query(&query, &api.limits)?;
+    let (all, _, shows) = fresh.read(api.backend.view(), rules_of).await?;
+    Ok(shows.json(StatusCode::OK, &store_details(all.store())))
+}
+
+/// `PUT /v1/message-store`
+async fn move_store(State(api): State<Api>, target: AuditTarget, request: Request) -> Result<Response, Error> {
+    let MessageStoreBody { node } = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    target.set(node.to_string());
+    members::check_id("node", node)?;
+    let revision = change(&api, RuleRequest::MoveStore(node)).await?;
+    let answer = store_details(Some(StoreChoice::new(node, false)));
+    Ok(RevisionHeaders::revision(revision).json(StatusCode::OK, &answer))
+}
+
+/// Requests a change from the leader, and waits until this process shows it. A push uses a view of
+/// at most [`VIEW_AGE_MAX`], so every push after the answer obeys the change.
+async fn change(api: &Api, request: RuleRequest) -> Result<Revision, Error> {
+    let revision = match api.ask(DirectoryRequest::Rule(request)).await? {
+        Answer::Changed(changed) => changed.map_err(members::refused)?,
+        other => return Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    };
+    tokio::join!(keys::show(api, revision), tokio::time::sleep(VIEW_AGE_MAX));
+    Ok(revision)
+}
+
+fn rule(name: Arc<str>, body: &MessageRuleBody) -> Result<MessageRule, Error> {
+    let (topics, users) = (keys::patterns("topics", &body.topics)?, keys::patterns("users", &body.users)?);
+    if topics.is_empty() && users.is_empty() {
+        return Err(Error::bad_request("topics, users: name at least one pattern, such as room:* or *"));
+    }
+    let retention = Retention {
+        count: limit("count", body.count, &RETAINED_COUNT)?.unwrap_or(Retention::DEFAULT.count),
+        age_s: limit("age_s", body.age_s, &RETAINED_AGE_S)?.unwrap_or(Retention::DEFAULT.age_s),
+        bytes: limit("bytes", body.bytes, &RETAINED_BYTES)?.unwrap_or(Retention::DEFAULT.bytes),
+    };
+    Ok(MessageRule { name, topics, users, retention, is_preset: false })
+}
+
+fn limit(field: &str, value: Option<u64>, range: &RangeInclusive<u32>) -> Result<Option<u32>, Error> {
+    let Some(value) = value else { return Ok(None) };
+    let refused = || Error::bad_request(format!("{field}: {} to {}, not {value}", range.start(), range.end()));
+    u32::try_from(value).ok().filter(|value| range.contains(value)).map(Some).ok_or_else(refused)
+}
+
+fn details(rule: &MessageRule) -> MessageRuleDetails {
+    let texts = |texts: &[Arc<str>]| texts.iter().map(ToString::to_string).collect();
+    let (name, Retention { count, age_s, bytes }) = (scope::bare(&rule.name).to_owned(), rule.retention);
+    MessageRuleDetails { name, topics: texts(&rule.topics), users: texts(&rule.users), count, age_s, bytes }
+}
+
+fn store_details(store: Option<StoreChoice>) -> MessageStoreDetails {
+    MessageStoreDetails {
+        engine: store.map(|store| if store.is_external { StoreEngine::Redis } else { StoreEngine::Embedded }),
+        node: store.filter(|store| !store.is_external).map(|store| store.node),
+    }
+}

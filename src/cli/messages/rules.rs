@@ -1,0 +1,165 @@
+//! `switchboard messages rules`: users and topics with stored messages.
+
+use std::time::Duration;
+
+use axum::http::Method;
+use bytes::Bytes;
+use clap::{ArgGroup, Args, Subcommand};
+use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES};
+use switchboard_wire::http::{MessageRuleBody, MessageRuleDetails, MessageRuleList};
+
+use crate::cli::http::{ApiClient, WITHIN, encoded};
+use crate::cli::print::{self, or_none};
+use crate::cli::{ApiOptions, CommandError, times};
+use crate::config::units::{size, size_text};
+
+/// Examples in the long help.
+const EXAMPLES: &str = r#"Examples:
+  switchboard messages rules
+  switchboard messages rules set inboxes --users '*' --age 7d
+  switchboard messages rules remove inboxes"#;
+
+/// Arguments of `messages rules`.
+#[derive(Debug, Clone, Args)]
+#[command(after_long_help = EXAMPLES)]
+#[command(args_conflicts_with_subcommands = true)]
+pub(super) struct RulesArgs {
+    #[command(subcommand)]
+    verb: Option<RulesVerb>,
+    #[command(flatten)]
+    list: ApiOptions,
+}
+
+/// Subcommands of `messages rules`. The default is `list`.
+#[derive(Debug, Clone, Subcommand)]
+enum RulesVerb {
+    /// List the rules of an app
+    List {
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+    /// Create a rule, or replace the whole rule with this name
+    Set(Box<SetRuleArgs>),
+    /// Remove a rule. Its messages stay until they expire
+    Remove {
+        /// Name of the rule
+        name: String,
+        #[command(flatten)]
+        api: ApiOptions,
+    },
+}
+
+/// Settings of a rule.
+#[derive(Debug, Clone, Args)]
+#[command(group = ArgGroup::new("patterns").args(["topics", "users"]).multiple(true).required(true))]
+struct SetRuleArgs {
+    /// Name of the rule
+    name: String,
+    /// Topics whose messages are stored: * matches any characters. Repeatable
+    #[arg(long, alias = "topic", value_name = "PATTERN")]
+    topics: Vec<String>,
+    /// Users who have an inbox: * matches any characters. Repeatable
+    #[arg(long, alias = "user", value_name = "PATTERN")]
+    users: Vec<String>,
+    /// Maximum number of messages for each user or topic. By default, 1000
+    #[arg(long, value_name = "N")]
+    count: Option<u64>,
+    /// Maximum age of a message, such as 10m or 7d. By default, 1d
+    #[arg(long, value_name = "TIME", value_parser = age_s)]
+    age: Option<u64>,
+    /// Maximum size of the messages for each user or topic. By default, 1MiB
+    #[arg(long, value_name = "SIZE", value_parser = retained_bytes)]
+    bytes: Option<u64>,
+    #[command(flatten)]
+    api: ApiOptions,
+}
+
+/// Parses an age into seconds.
+fn age_s(text: &str) -> Result<u64, String> {
+    let (age, most) = (times::duration(text)?, *RETAINED_AGE_S.end());
+    let is_valid =
+        age.subsec_nanos() == 0 && (Duration::from_secs(1)..=Duration::from_secs(most.into())).contains(&age);
+    if is_valid { Ok(age.as_secs()) } else { Err(format!("an age is 1s to {}, in whole seconds", age_text(most))) }
+}
+
+/// Age in the largest unit that divides it.
+fn age_text(seconds: u32) -> String {
+    let whole = [(86_400, 'd'), (3600, 'h'), (60, 'm')].into_iter().find(|(unit, _)| seconds.is_multiple_of(*unit));
+    whole.map_or_else(|| format!("{seconds}s"), |(unit, letter)| format!("{}{letter}", seconds / unit))
+}
+
+fn retained_bytes(text: &str) -> Result<u64, String> {
+    let (bytes, most) = (size(text)?, u64::from(*RETAINED_BYTES.end()));
+    if (1..=most).contains(&bytes) { Ok(bytes) } else { Err(format!("a size is 1B to {}", size_text(most))) }
+}
+
+/// Lists or changes rules.
+pub(super) async fn run(args: &RulesArgs) -> Result<(), CommandError> {
+    match &args.verb {
+        None => list(&args.list).await,
+        Some(RulesVerb::List { api }) => list(api).await,
+        Some(RulesVerb::Set(args)) => set(args).await,
+        Some(RulesVerb::Remove { name, api }) => remove(name, api).await,
+    }
+}
+
+async fn list(api: &ApiOptions) -> Result<(), CommandError> {
+    let answer = ApiClient::new(api)?.get("/v1/message-rules").await?;
+    api.output.body(&answer.body)?;
+    let list: MessageRuleList = print::body("messages rules list", &answer)?;
+    show(list.rules, api)
+}
+
+fn show(rules: Vec<MessageRuleDetails>, api: &ApiOptions) -> Result<(), CommandError> {
+    if !api.output.is_text() {
+        return Ok(());
+    }
+    let mut table = api.output.table(&["name", "topics", "users", "count", "age", "bytes"], &[]);
+    let joined = |patterns: &[String]| or_none((!patterns.is_empty()).then(|| patterns.join(" ")));
+    for MessageRuleDetails { name, topics, users, count, age_s, bytes } in rules {
+        table.row(
+            [name, joined(&topics), joined(&users), count.to_string(), age_text(age_s), size_text(bytes.into())],
+            [],
+        );
+    }
+    table.show()
+}
+
+fn path_of(name: &str) -> String {
+    format!("/v1/message-rules/{}", encoded(name))
+}
+
+async fn set(SetRuleArgs { name, topics, users, count, age, bytes, api }: &SetRuleArgs) -> Result<(), CommandError> {
+    let body =
+        MessageRuleBody { topics: topics.clone(), users: users.clone(), count: *count, age_s: *age, bytes: *bytes };
+    let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
+    let answer = ApiClient::new(api)?.send(Method::PUT, &path_of(name), body.into(), None, WITHIN).await?;
+    api.output.body(&answer.body)?;
+    show(vec![print::body("messages rules set", &answer)?], api)
+}
+
+async fn remove(name: &str, api: &ApiOptions) -> Result<(), CommandError> {
+    let answer = ApiClient::new(api)?.send(Method::DELETE, &path_of(name), Bytes::new(), None, WITHIN).await?;
+    if !answer.status.is_success() {
+        api.output.body(&answer.body)?;
+        return Err(CommandError::of_answer("messages rules remove", &answer));
+    }
+    // The answer of this route has no body.
+    if api.output.is_text() { print::sentence(&format!("the rule {name} is removed")) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ages_and_sizes_have_units_and_limits() {
+        assert_eq!(
+            ["1s", "90m", "36h", "366d"].map(|text| age_text(age_s(text).unwrap().try_into().unwrap())),
+            ["1s", "90m", "36h", "366d"]
+        );
+        assert!(age_s("1y").is_ok() && ["0s", "1500ms", "367d", "60"].iter().all(|text| age_s(text).is_err()));
+        assert_eq!(retained_bytes("1GiB"), Ok(1 << 30));
+        assert!(["0B", "2GiB", "100"].iter().all(|text| retained_bytes(text).is_err()));
+    }
+}

@@ -1,0 +1,137 @@
+//! Rules of all apps, indexed to find the stream of a user or topic. Nodes and gateways hold the
+//! same structure.
+
+use std::sync::Arc;
+
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::MessageRule;
+use crate::changes::changes;
+use crate::pattern::Pattern;
+use crate::scope;
+use crate::streams::{Retention, StoreChoice, Stream, StreamKind};
+
+/// Rules of an app that has or had one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppRules {
+    /// Id of the app; empty for the default app.
+    pub app: Arc<str>,
+    /// Random number in the keys of all streams of the app. It lasts as long as the app, so neither
+    /// a later app with this id nor another cluster finds the messages.
+    pub generation: u64,
+    /// Rules, ordered by name.
+    pub rules: Vec<Arc<MessageRule>>,
+}
+
+impl AppRules {
+    /// Position of the rule with this stored name, or the position for a new one.
+    pub(super) fn place_of(&self, name: &str) -> Result<usize, usize> {
+        self.rules.binary_search_by(|rule| (*rule.name).cmp(name))
+    }
+
+    /// Patterns of one kind, the most specific first. Equal ones keep the order of their rules.
+    fn patterns(&self, of_rule: fn(&MessageRule) -> &[Arc<str>]) -> Vec<(Pattern, Retention)> {
+        let mut patterns = Vec::new();
+        for rule in &self.rules {
+            patterns.extend(of_rule(rule).iter().map(|text| (Pattern::new(text), rule.retention)));
+        }
+        patterns.sort_by_cached_key(|(pattern, _)| pattern.generality());
+        patterns
+    }
+}
+
+/// Change of [`MessageRules`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RuleChange {
+    /// An app has these rules.
+    Put(Arc<AppRules>),
+    /// The app with this id was removed.
+    Removed(Arc<str>),
+    /// The cluster has this store.
+    Store(StoreChoice),
+}
+
+/// Rules of an app with their parsed patterns.
+#[derive(Debug, PartialEq, Eq)]
+struct ParsedRules {
+    source: Arc<AppRules>,
+    users: Vec<(Pattern, Retention)>,
+    topics: Vec<(Pattern, Retention)>,
+}
+
+/// Rules of all apps, and the store of their messages. Cheap to clone.
+#[derive(Debug, Clone, Default)]
+pub struct MessageRules {
+    by_app: OrdMap<Arc<str>, Arc<ParsedRules>>,
+    count: usize,
+    store: Option<StoreChoice>,
+}
+
+impl MessageRules {
+    /// Stream of the user or topic with this stored name, if a rule covers it. The most specific
+    /// pattern decides the limits.
+    pub fn stream(&self, kind: StreamKind, stored: &str) -> Option<Stream> {
+        if self.count == 0 {
+            return None;
+        }
+        let (app, name) = scope::split(stored);
+        let parsed = self.by_app.get(app.unwrap_or_default())?;
+        let (patterns, letter) = match kind {
+            StreamKind::Inbox => (&parsed.users, 'u'),
+            StreamKind::Topic if scope::is_internal_topic(stored) => return None,
+            StreamKind::Topic => (&parsed.topics, 't'),
+        };
+        let (_, retention) = patterns.iter().find(|(pattern, _)| pattern.fits(name))?;
+        // Stores have these keys on their disks, so the form never changes.
+        let key = format!("{:016x}:{letter}:{name}", parsed.source.generation).into();
+        Some(Stream { key, retention: *retention })
+    }
+
+    /// Store of the cluster, if it has chosen one.
+    pub fn store(&self) -> Option<StoreChoice> {
+        self.store
+    }
+
+    /// Rules of an app, or with `None` of the default app. `None` if the app never had a rule.
+    pub fn of_app(&self, app: Option<&str>) -> Option<&AppRules> {
+        self.by_app.get(app.unwrap_or_default()).map(|parsed| &*parsed.source)
+    }
+
+    /// Rules of all apps that have or had one, ordered by id.
+    pub fn apps(&self) -> impl DoubleEndedIterator<Item = &Arc<AppRules>> {
+        self.by_app.values().map(|parsed| &parsed.source)
+    }
+
+    /// Number of rules in all apps.
+    pub(super) fn count(&self) -> usize {
+        self.count
+    }
+
+    /// Applies a change.
+    pub fn change(&mut self, change: RuleChange) {
+        let former = match change {
+            RuleChange::Put(source) => {
+                self.count += source.rules.len();
+                let (users, topics) = (source.patterns(|rule| &rule.users), source.patterns(|rule| &rule.topics));
+                self.by_app.insert(Arc::clone(&source.app), Arc::new(ParsedRules { source, users, topics }))
+            }
+            RuleChange::Removed(app) => self.by_app.remove(&app),
+            RuleChange::Store(store) => {
+                self.store = Some(store);
+                None
+            }
+        };
+        self.count -= former.map_or(0, |former| former.source.rules.len());
+    }
+
+    /// Changes that lead from `former` to these rules.
+    pub fn changes_since(&self, former: &Self) -> Vec<RuleChange> {
+        let of_apps = changes(&former.by_app, &self.by_app).map(|(app, parsed)| match parsed {
+            Some(parsed) => RuleChange::Put(Arc::clone(&parsed.source)),
+            None => RuleChange::Removed(Arc::clone(app)),
+        });
+        let store = self.store.filter(|_| self.store != former.store);
+        store.map(RuleChange::Store).into_iter().chain(of_apps).collect()
+    }
+}

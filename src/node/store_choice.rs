@@ -1,0 +1,150 @@
+//! Choice of the message store by the leader: with the first rule, and again after the node of the
+//! store was removed or the engine was changed.
+//!
+//! The store stays with a node that is only down, because its messages return with it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use switchboard_directory::{Command, FORM_9, MessageRule, Outcome, RuleCommand, StoreChoice, scope};
+use switchboard_raft::{Member, MemberRole, MemberState, Raft, Status};
+use switchboard_runtime::chance;
+
+use crate::leases::Leases;
+use crate::log::proposals::Proposals;
+use crate::log::replicated::ReplicatedDirectory;
+
+/// Interval of the comparison of the store with the members and the settings.
+const TICK: Duration = Duration::from_millis(200);
+
+/// Entries by which a member may lag and still count as healthy. A new learner lags more.
+const LAG_MAX: u64 = 1000;
+
+/// Fitness of a member for the store, the best first. The store competes with the log for the disk,
+/// and no commit waits for a learner.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fitness {
+    LastingLearner,
+    Follower,
+    Leader,
+    Unfit,
+}
+
+fn fitness(member: &Member, committed: u64, awaits_vote: bool) -> Fitness {
+    let keeps_up = member.matched.is_some_and(|matched| matched + LAG_MAX >= committed);
+    match (member.state, member.role) {
+        (MemberState::Leader, _) => Fitness::Leader,
+        _ if !keeps_up || member.short.is_some() => Fitness::Unfit,
+        (MemberState::Following, MemberRole::Voter) => Fitness::Follower,
+        (MemberState::Following, MemberRole::Learner) if !awaits_vote => Fitness::LastingLearner,
+        _ => Fitness::Unfit,
+    }
+}
+
+/// Means of the leader to choose a store.
+#[derive(Debug, Clone)]
+pub(crate) struct StoreChooser {
+    pub(crate) raft: Raft,
+    /// Whether this node is set to use Redis.
+    pub(crate) is_external: bool,
+}
+
+impl StoreChooser {
+    /// Command that stores a rule, with all that a first rule needs.
+    pub(crate) fn put(&self, rule: Arc<MessageRule>) -> RuleCommand {
+        let generation = u64::from_le_bytes(*chance::secret().first_chunk().expect("a secret has 32 bytes"));
+        RuleCommand::Put { rule, generation, store: self.choose(None) }
+    }
+
+    /// Store at the node of the `current` one while that is a member, or else at the fittest node.
+    fn choose(&self, current: Option<StoreChoice>) -> StoreChoice {
+        let Status { id, members, committed, .. } = self.raft.status();
+        let stays = members.iter().find(|member| current.is_some_and(|current| current.node == member.id));
+        let rank = |member: &&Member| fitness(member, committed.unwrap_or(0), self.raft.awaits_vote(member.id));
+        let node = stays.or_else(|| members.iter().min_by_key(rank)).map_or(id, |member| member.id);
+        StoreChoice::new(node, self.is_external).after(current)
+    }
+}
+
+/// Upkeep of the store and of the preset rule while this node leads.
+pub(crate) struct StoreUpkeep {
+    pub(crate) chooser: StoreChooser,
+    pub(crate) state: Arc<ReplicatedDirectory>,
+    pub(crate) leases: Leases,
+    pub(crate) proposals: Proposals,
+    pub(crate) preset_rule: Option<Arc<MessageRule>>,
+}
+
+impl StoreUpkeep {
+    /// Does what is due, until the task is dropped.
+    pub(crate) async fn run(self) {
+        let mut ticks = self.leases.ticks(TICK);
+        loop {
+            ticks.next().await;
+            if self.leases.table().leadership.is_some() {
+                self.store_preset().await;
+                self.correct_store().await;
+            }
+        }
+    }
+
+    /// Stores the preset rule as soon as all members can read it.
+    async fn store_preset(&self) {
+        let Some(rule) = &self.preset_rule else { return };
+        let has_had_rules = self.state.rules().of_app(scope::app_of(&rule.name)).is_some();
+        if !has_had_rules && self.chooser.raft.cannot_read(FORM_9).is_empty() {
+            self.propose(self.chooser.put(Arc::clone(rule))).await;
+        }
+    }
+
+    async fn correct_store(&self) {
+        let Some(former) = self.state.rules().store() else { return };
+        let store = self.chooser.choose(Some(former));
+        if store == former || !self.propose(RuleCommand::ChooseStore { store, former: Some(former) }).await {
+            return;
+        }
+        if store.is_external != former.is_external {
+            let engine = if store.is_external { "redis" } else { "embedded" };
+            tracing::warn!(engine, "the message store follows --message-store of this leader; messages do not move");
+        } else if !store.is_external {
+            let (former, node) = (former.node, store.node);
+            tracing::warn!(
+                former,
+                node,
+                "another node has the message store, because the former is no member; its messages are lost"
+            );
+        }
+    }
+
+    /// Proposes a command, and returns whether it changed anything. The next turn repeats a failure.
+    async fn propose(&self, command: RuleCommand) -> bool {
+        let decided = self.proposals.propose(Command::Rule(command)).await;
+        matches!(decided, Ok((_, Outcome::Rule(Ok(true)))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use switchboard_raft::Addresses;
+
+    use super::*;
+
+    #[test]
+    fn only_members_that_answer_and_keep_up_are_fitter_than_the_leader() {
+        use {MemberRole::*, MemberState::*};
+        for (role, state, matched, awaits_vote, expected) in [
+            (Learner, Following, Some(4000), false, Fitness::LastingLearner),
+            (Learner, Following, Some(5000), true, Fitness::Unfit),
+            (Learner, Following, Some(3999), false, Fitness::Unfit),
+            (Learner, Silent, Some(5000), false, Fitness::Unfit),
+            (Voter, Following, Some(5000), true, Fitness::Follower),
+            (Voter, Following, None, false, Fitness::Unfit),
+            (Voter, Silent, Some(5000), false, Fitness::Unfit),
+            (Voter, Leader, None, false, Fitness::Leader),
+        ] {
+            let addresses = Addresses { peer: String::new(), api: String::new() };
+            let member = Member { id: 1, addresses, role, state, short: None, matched };
+            assert_eq!(fitness(&member, 5000, awaits_vote), expected, "{member:?}");
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Bodies of requests about message rules and the message store.
+
+use serde::{Deserialize, Serialize};
+
+/// Body of `PUT /v1/message-rules/{name}`, with at least one pattern.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct MessageRuleBody {
+    /// Patterns of the topics whose messages are stored.
+    pub topics: Vec<String>,
+    /// Patterns of the users who have an inbox.
+    pub users: Vec<String>,
+    /// Maximum number of messages in each stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub count: Option<u64>,
+    /// Maximum age of a message, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub age_s: Option<u64>,
+    /// Maximum size of the messages in each stream, in bytes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}
+
+/// Message rule.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MessageRuleDetails {
+    /// Name of the rule.
+    pub name: String,
+    /// Patterns of the topics whose messages are stored.
+    pub topics: Vec<String>,
+    /// Patterns of the users who have an inbox.
+    pub users: Vec<String>,
+    /// Maximum number of messages in each stream.
+    pub count: u32,
+    /// Maximum age of a message, in seconds.
+    pub age_s: u32,
+    /// Maximum size of the messages in each stream, in bytes.
+    pub bytes: u32,
+}
+
+/// Message rules of an app.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MessageRuleList {
+    /// Rules, ordered by name.
+    pub rules: Vec<MessageRuleDetails>,
+    /// Revision that this list shows.
+    pub revision: u64,
+}
+
+/// Body of `PUT /v1/message-store`.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MessageStoreBody {
+    /// ID of the directory node that gets the embedded store.
+    pub node: u64,
+}
+
+/// Engine of a message store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum StoreEngine {
+    /// Database on the disk of one directory node.
+    Embedded,
+    /// Redis or Valkey.
+    Redis,
+}
+
+/// Message store of the cluster.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MessageStoreDetails {
+    /// Engine of the store; null until the first rule or move chooses a store.
+    pub engine: Option<StoreEngine>,
+    /// ID of the directory node with the embedded store; null without such a store.
+    pub node: Option<u64>,
+}

@@ -1,0 +1,3 @@
+//! Stored messages.
+
+mod rules;
