@@ -1,5 +1,6 @@
 //! Engines of [`MessageStore`](switchboard_push::store::MessageStore).
 
+pub mod redis;
 mod selected;
 
 pub use selected::SelectedStore;

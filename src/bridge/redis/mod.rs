@@ -5,7 +5,6 @@
 //! - `subscription`, `backlog`, `glob`, `channel`: the same for a channel
 //! - `change_stream`: changes of the directory
 
-mod address;
 mod backlog;
 mod change_stream;
 mod channel;

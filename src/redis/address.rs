@@ -7,44 +7,61 @@ use percent_encoding::percent_decode_str;
 use redis::{ConnectionAddr, ConnectionInfo, IntoConnectionInfo, ProtocolVersion, RedisConnectionInfo};
 use switchboard_runtime::net::http::without_secrets;
 
-const FORMS: &str = "expected redis://USER:PASSWORD@HOST:PORT/DATABASE, unix:///PATH or \
-                     redis+sentinel://USER:PASSWORD@HOST:PORT,HOST:PORT/MASTER/DATABASE";
+const FORMS: &str = "expected redis://USER:PASSWORD@HOST:PORT/DATABASE, unix:///PATH, \
+                     redis+sentinel://USER:PASSWORD@HOST:PORT,HOST:PORT/MASTER/DATABASE or \
+                     redis+cluster://USER:PASSWORD@HOST:PORT,HOST:PORT";
+
+/// Usual port of a server.
+const SERVER_PORT: u16 = 6379;
 
 /// Usual port of Sentinel.
 const SENTINEL_PORT: u16 = 26379;
 
-/// Server with its credentials.
-pub(super) struct Address {
-    pub(super) location: Location,
-    pub(super) is_encrypted: bool,
-    pub(super) settings: RedisConnectionInfo,
+/// Servers with their credentials.
+pub struct Address {
+    /// Place of the servers.
+    pub location: Location,
+    /// Whether all connections use TLS.
+    pub is_encrypted: bool,
+    /// Credentials and database.
+    pub settings: RedisConnectionInfo,
     /// URL without secrets.
-    pub(super) shown: String,
+    pub shown: String,
 }
 
-pub(super) enum Location {
+/// Place of one or more servers.
+pub enum Location {
+    /// Single server.
     Tcp(Host),
+    /// Single server on this machine.
     Unix(PathBuf),
+    /// Master that can change.
     Sentinels(Box<Sentinels>),
+    /// Some nodes of a Cluster; at least one.
+    Cluster(Vec<Host>),
 }
 
-pub(super) struct Host {
-    pub(super) name: String,
-    pub(super) port: u16,
+/// TCP address.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Host {
+    /// Name or IP address, without brackets.
+    pub name: String,
+    /// TCP port.
+    pub port: u16,
 }
 
 /// Sentinels that know a master.
-pub(super) struct Sentinels {
+pub struct Sentinels {
     /// At least one.
-    pub(super) hosts: Vec<Host>,
-    pub(super) master: String,
+    pub(crate) hosts: Vec<Host>,
+    pub(crate) master: String,
     /// Credentials for the Sentinels themselves.
-    pub(super) settings: RedisConnectionInfo,
+    pub(crate) settings: RedisConnectionInfo,
 }
 
 impl Host {
     /// `host:port`.
-    pub(super) fn address(&self) -> String {
+    pub fn address(&self) -> String {
         let Self { name, port } = self;
         if name.contains(':') { format!("[{name}]:{port}") } else { format!("{name}:{port}") }
     }
@@ -59,7 +76,7 @@ impl FromStr for Address {
             text.split_once("://").unwrap_or((if text.starts_with('/') { "unix" } else { "redis" }, text));
         let shown = without_secrets(&format!("{scheme}://{rest}"));
         let scheme = scheme.to_ascii_lowercase().replace("valkey", "redis").replace('-', "+");
-        let is_encrypted = matches!(&*scheme, "rediss" | "rediss+sentinel");
+        let is_encrypted = scheme.starts_with("rediss");
         // The parser refuses encrypted URLs, because this process encrypts the connection.
         let parsed = match &*scheme {
             _ if rest.contains('#') => Err(String::from(
@@ -68,6 +85,7 @@ impl FromStr for Address {
             "redis" | "rediss" => single(&format!("redis://{rest}")),
             "unix" | "redis+unix" => single(&format!("unix://{rest}")),
             "redis+sentinel" | "rediss+sentinel" => behind_sentinels(rest),
+            "redis+cluster" | "rediss+cluster" => cluster(rest),
             _ => Err(String::from("the scheme is redis, or rediss for an encrypted connection")),
         };
         let (location, settings) = parsed.map_err(|why| match rest.rsplit_once('@') {
@@ -83,6 +101,9 @@ impl FromStr for Address {
 }
 
 fn single(url: &str) -> Result<(Location, RedisConnectionInfo), String> {
+    if HostListUrl::of(url.split_once("://").map_or(url, |(_, rest)| rest)).hosts.len() > 1 {
+        return Err(String::from("several hosts need redis+sentinel:// or redis+cluster://"));
+    }
     let info: ConnectionInfo = url.into_connection_info().map_err(|error| error.to_string())?;
     let location = match info.addr() {
         ConnectionAddr::Tcp(name, port) => Location::Tcp(Host { name: name.clone(), port: *port }),
@@ -92,34 +113,83 @@ fn single(url: &str) -> Result<(Location, RedisConnectionInfo), String> {
     Ok((location, info.redis_settings().clone()))
 }
 
-fn behind_sentinels(rest: &str) -> Result<(Location, RedisConnectionInfo), String> {
-    let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let (credentials, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
-    let (master, database) = path.split_once('/').unwrap_or((path, ""));
-    let host = |host: &str| {
-        let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
-        match single(&format!("redis://{}", host.trim()))?.0 {
-            Location::Tcp(host) if has_port => Ok(host),
-            Location::Tcp(host) => Ok(Host { port: SENTINEL_PORT, ..host }),
-            _ => Err(String::from("it names no host")),
+/// Parts of a URL that may name several hosts.
+struct HostListUrl<'a> {
+    /// Empty, or with the final `@`.
+    credentials: &'a str,
+    /// Hosts before the path, and those of the parameter `addr`.
+    hosts: Vec<String>,
+    path: &'a str,
+    /// All other parameters, decoded.
+    parameters: Vec<(&'a str, String)>,
+}
+
+impl<'a> HostListUrl<'a> {
+    /// Splits the part after the scheme.
+    fn of(rest: &'a str) -> Self {
+        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (credentials, hosts) = authority.split_at(authority.rfind('@').map_or(0, |at| at + 1));
+        let (mut hosts, mut parameters): (Vec<_>, _) = (hosts.split(',').map(str::to_owned).collect(), Vec::new());
+        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
+            match pair.split_once('=').unwrap_or((pair, "")) {
+                ("addr", host) => hosts.push(decoded(host)),
+                (name, value) => parameters.push((name, decoded(value))),
+            }
         }
-    };
-    let hosts = hosts.split(',').map(host).collect::<Result<_, String>>()?;
+        Self { credentials, hosts, path, parameters }
+    }
+
+    fn hosts(&self, usual_port: u16) -> Result<Vec<Host>, String> {
+        let host = |host: &String| {
+            let has_port = host.rsplit_once(':').is_some_and(|(_, port)| !port.ends_with(']'));
+            match single(&format!("redis://{}", host.trim()))?.0 {
+                Location::Tcp(host) if has_port => Ok(host),
+                Location::Tcp(host) => Ok(Host { port: usual_port, ..host }),
+                _ => Err(String::from("it names no host")),
+            }
+        };
+        self.hosts.iter().map(host).collect()
+    }
+
+    fn settings(&self, database: &str) -> Result<RedisConnectionInfo, String> {
+        Ok(single(&format!("redis://{}master/{database}", self.credentials))?.1)
+    }
+}
+
+fn decoded(text: &str) -> String {
+    percent_decode_str(text).decode_utf8_lossy().into_owned()
+}
+
+fn behind_sentinels(rest: &str) -> Result<(Location, RedisConnectionInfo), String> {
+    let url = HostListUrl::of(rest);
+    let (hosts, mut master, mut settings) = (url.hosts(SENTINEL_PORT)?, None, RedisConnectionInfo::default());
+    for (name, value) in &url.parameters {
+        match *name {
+            "sentinel_username" | "sentinel_user" => settings = settings.set_username(value),
+            "sentinel_password" => settings = settings.set_password(value),
+            "sentinel_master_name" | "master_name" => master = Some(value.clone()),
+            _ => {
+                return Err(String::from(
+                    "its parameters are addr, sentinel_master_name, sentinel_username and sentinel_password",
+                ));
+            }
+        }
+    }
+    let (first, second) = url.path.split_once('/').unwrap_or((url.path, ""));
+    let (master, database) = master.map_or_else(|| (decoded(first), second), |master| (master, url.path));
     if master.is_empty() {
         return Err(String::from("it names no master"));
     }
-    let mut settings = RedisConnectionInfo::default();
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        settings = match pair.split_once('=') {
-            Some(("sentinel_username", name)) => settings.set_username(decoded(name)),
-            Some(("sentinel_password", password)) => settings.set_password(decoded(password)),
-            _ => return Err(String::from("its parameters are sentinel_username and sentinel_password")),
-        };
+    Ok((Location::Sentinels(Box::new(Sentinels { hosts, master, settings })), url.settings(database)?))
+}
+
+fn cluster(rest: &str) -> Result<(Location, RedisConnectionInfo), String> {
+    let url = HostListUrl::of(rest);
+    if !url.parameters.is_empty() {
+        return Err(String::from("its only parameter is addr"));
     }
-    let (_, of_master) = single(&format!("redis://{credentials}master/{database}"))?;
-    Ok((Location::Sentinels(Box::new(Sentinels { hosts, master: decoded(master), settings })), of_master))
+    Ok((Location::Cluster(url.hosts(SERVER_PORT)?), url.settings(url.path)?))
 }
 
 #[cfg(test)]
@@ -130,6 +200,7 @@ mod tests {
         match &address.location {
             Location::Tcp(host) => host.address(),
             Location::Unix(path) => path.display().to_string(),
+            Location::Cluster(hosts) => hosts.iter().map(Host::address).collect::<Vec<_>>().join(" "),
             Location::Sentinels(all) => {
                 format!("{} at {}", all.master, all.hosts.iter().map(Host::address).collect::<Vec<_>>().join(" "))
             }
@@ -147,6 +218,9 @@ mod tests {
             ("redis+unix:///run/redis.sock?db=2&pass=hush", "/run/redis.sock", false),
             ("redis+sentinel://:hush@a,b:7000,[::1]/main", "main at a:26379 b:7000 [::1]:26379", false),
             ("rediss-sentinel://a/main/2?sentinel_password=hush", "main at a:26379", true),
+            ("redis+sentinel://a?sentinel_master_name=main&addr=b%3A7000", "main at a:26379 b:7000", false),
+            ("valkeys+cluster://:hush,hush@a,[::1]:7000/", "a:6379 [::1]:7000", true),
+            ("redis-cluster://a:7000?addr=b:7001&addr=c", "a:7000 b:7001 c:6379", false),
         ] {
             let address: Address = url.parse().unwrap();
             assert_eq!((place(&address).as_str(), address.is_encrypted), (expected, is_encrypted), "{url}");
@@ -155,6 +229,8 @@ mod tests {
         for url in [
             "redis://ann:h%40sh@host/3",
             "redis+sentinel://ann:h%40sh@a,b/main/3",
+            "redis+sentinel://ann:h%40sh@a/3?master_name=main&sentinel_user=bob",
+            "redis+cluster://ann:h%40sh@a,b/3",
             "unix:///s?user=ann&pass=h%40sh&db=3",
         ] {
             let settings = url.parse::<Address>().unwrap().settings;
@@ -169,6 +245,8 @@ mod tests {
             ("redis://:hush/hush@host", "%2F"),
             ("redis://:hush#hush@host", "%23"),
             ("redis+sentinel://:hush@host", "no master"),
+            ("redis://:hush@a:7000,b:7000", "several hosts"),
+            ("redis+cluster://a?password=hush", "only parameter"),
         ] {
             let refused = url.parse::<Address>().map(drop).unwrap_err();
             assert!(refused.contains(why) && !refused.contains("hush"), "{refused}");

@@ -1,0 +1,123 @@
+//! Delivery of a script call to the master of its stream.
+//!
+//! A call that writes is sent again only after an answer which proves that it did not run.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use redis::{Cmd, RedisError, RedisResult, Value, pipe};
+use switchboard_deadline::Deadline;
+use switchboard_redis::{Connection, Dialer, Location};
+use switchboard_wire::stored::StoreError;
+
+use super::cluster::Cluster;
+use super::errors::{self, NO_ANSWER, about, explained};
+use super::master::{Master, Session};
+use super::script::{Call, Operation, Target};
+
+/// Tries of a call without a pause between them: enough for two redirections and a missing script.
+const PROMPT_TRIES: u32 = 4;
+
+/// Pause before each further try.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Time that must be left for another try. A later one might end without a known outcome.
+const RETRY_TIME_MIN: Duration = Duration::from_secs(1);
+
+/// Connections to all masters of an address.
+pub(super) enum Client {
+    Single(Arc<Master>),
+    Cluster(Cluster),
+}
+
+/// Way of the next try.
+struct Route {
+    master: Arc<Master>,
+    /// Whether the master is still importing the slot.
+    is_asking: bool,
+    lacks_script: bool,
+}
+
+impl Client {
+    /// Begins to connect.
+    pub(super) fn start(dialer: &Dialer) -> Self {
+        match &dialer.address().location {
+            Location::Cluster(seeds) => Self::Cluster(Cluster::start(dialer, seeds.clone())),
+            _ => Self::Single(Master::start(dialer, None)),
+        }
+    }
+
+    pub(super) async fn run(&self, call: &Call<'_>, deadline: Deadline) -> Result<Value, StoreError> {
+        let master = match self {
+            Self::Single(master) => Arc::clone(master),
+            Self::Cluster(cluster) => cluster.master(call.keys.slot(), deadline).await.map_err(|why| self.down(why))?,
+        };
+        let (mut route, mut tries) = (Route { master, is_asking: false, lacks_script: false }, 0);
+        loop {
+            let session = route.master.session(deadline).await.map_err(|why| self.down(why))?;
+            let error = match deadline.limit(self.send(call, &route, &session)).await {
+                Ok(Ok(answer)) => return Ok(answer),
+                Ok(Err(error)) => error,
+                Err(_) => return Err(StoreError::Unknown(about(&route.master.shown, NO_ANSWER))),
+            };
+            let is_read = matches!(call.operation, Operation::Read(_));
+            let is_lost_read = is_read && error.code().is_none() && tries == 0;
+            let has_time = deadline.left() >= RETRY_TIME_MIN;
+            if !(self.reroute(&mut route, &session, &error) || (is_lost_read && has_time)) {
+                return Err(errors::of_call(&route.master.shown, &error));
+            }
+            if !has_time {
+                return Err(StoreError::Unavailable(about(&route.master.shown, &explained(&error))));
+            }
+            tries += 1;
+            if tries >= PROMPT_TRIES {
+                Deadline::after(RETRY_PAUSE).passed().await;
+            }
+        }
+    }
+
+    /// Error for a master that is not reached. A Cluster may have replaced it.
+    fn down(&self, why: String) -> StoreError {
+        if let Self::Cluster(cluster) = self {
+            cluster.doubt();
+        }
+        StoreError::Unavailable(why)
+    }
+
+    async fn send(&self, call: &Call<'_>, route: &Route, session: &Session) -> RedisResult<Value> {
+        if matches!(call.operation, Operation::Append(_)) {
+            session.has_appended.store(true, Ordering::SeqCst);
+        }
+        let is_cluster = matches!(self, Self::Cluster(_));
+        let command = call.command(Target { run_id: &session.run_id, is_cluster, lacks_script: route.lacks_script });
+        match route.is_asking {
+            true => Box::pin(send_asking(&session.connection, command)).await,
+            false => session.connection.send(&command).await,
+        }
+    }
+
+    /// Prepares another try, if the error proves that the call did not run and that one may help.
+    fn reroute(&self, route: &mut Route, session: &Session, error: &RedisError) -> bool {
+        match (error.code(), self) {
+            (Some("NOSCRIPT"), _) => route.lacks_script = true,
+            // The Sentinels, or the name of the host, may lead to the new master.
+            (Some("READONLY"), Self::Single(_)) => session.connection.close(),
+            (Some("TRYAGAIN"), Self::Cluster(_)) => {}
+            (Some(code @ ("MOVED" | "ASK")), Self::Cluster(cluster)) => {
+                let target = error.redirect_node().and_then(|(address, _)| cluster.redirected(&route.master, address));
+                let Some(master) = target else { return false };
+                (route.master, route.is_asking) = (master, code == "ASK");
+                cluster.doubt();
+            }
+            _ => return false,
+        }
+        true
+    }
+}
+
+async fn send_asking(connection: &Connection, command: Cmd) -> RedisResult<Value> {
+    let mut commands = pipe();
+    commands.cmd("ASKING").add_command(command);
+    connection.send_together(&commands).await?.pop().unwrap_or(Value::Nil).extract_error()
+}

@@ -1,0 +1,65 @@
+//! Errors of Redis as errors of a store.
+
+use redis::{ErrorKind, RedisError};
+use switchboard_wire::stored::StoreError;
+
+pub(super) const REPLICA: &str = "this is a replica; name the master, or its Sentinels with redis+sentinel://";
+pub(super) const CLUSTER_NODE: &str = "this is a node of a Cluster; name it with redis+cluster://";
+pub(super) const LOADING: &str = "the server is loading its data";
+pub(super) const NO_ANSWER: &str = "no answer in time";
+
+const CREDENTIALS: &str = "check the user and the password in the URL";
+const RIGHTS: &str = "the user lacks a right; the manual lists the commands and keys of the message store";
+
+/// Codes with which a server refuses a script before its first write, and their usual causes.
+const REFUSALS: [(&str, &str); 12] = [
+    ("BUSY", "another script blocks the server"),
+    ("CLUSTERDOWN", "the Cluster lacks a master, or this node is cut off from the others"),
+    ("LOADING", LOADING),
+    ("MASTERDOWN", REPLICA),
+    ("MISCONF", "the server can't write to its disk"),
+    ("NOAUTH", CREDENTIALS),
+    ("NOPERM", RIGHTS),
+    ("NOREPLICAS", "the master has fewer replicas than min-replicas-to-write"),
+    ("READONLY", REPLICA),
+    ("TRYAGAIN", "the slot of the stream is being moved"),
+    ("WRONGPASS", CREDENTIALS),
+    ("WRONGTYPE", "another program uses the keys of the message store"),
+];
+
+fn refusal(error: &RedisError) -> Option<&'static str> {
+    REFUSALS.iter().find(|(code, _)| error.code() == Some(code)).map(|(_, cause)| *cause)
+}
+
+/// Text of an error, with its usual cause.
+pub(super) fn explained(error: &RedisError) -> String {
+    let text = match (error.code(), error.detail()) {
+        // The rest names a line of the script.
+        (Some(code), Some(detail)) => format!("{code} {}", detail.split(" script: ").next().unwrap_or(detail)),
+        _ => error.to_string(),
+    };
+    match refusal(error) {
+        Some(cause) => format!("{text} ({cause})"),
+        None if error.kind() == ErrorKind::AuthenticationFailed => format!("{text} ({CREDENTIALS})"),
+        None if text.contains("user executing the script") || text.contains("ACL failure") => {
+            format!("{text} ({RIGHTS})")
+        }
+        None => text,
+    }
+}
+
+/// Sentence about a server, which is shown without secrets.
+pub(super) fn about(server: &str, cause: &str) -> String {
+    format!("the message store at {server}: {cause}")
+}
+
+/// Outcome of a call that was sent.
+pub(super) fn of_call(server: &str, error: &RedisError) -> StoreError {
+    if error.code() == Some("OOM") {
+        return StoreError::Full(about(server, "the server has reached its maxmemory"));
+    }
+    let text = about(server, &explained(error));
+    // A script that checks rights by itself may fail after its first write.
+    let is_in_script = error.code() == Some("NOPERM") && error.detail().is_some_and(|text| text.contains("script:"));
+    if refusal(error).is_some() && !is_in_script { StoreError::Unavailable(text) } else { StoreError::Unknown(text) }
+}

@@ -1,0 +1,123 @@
+//! Engine for Redis and Valkey: a single server, a master behind Sentinels, or a Cluster.
+//!
+//! - `stream.lua`, `script`, `keys`: the records of a stream, and all operations on them
+//! - `client`, `errors`: redirections, retries and outcomes of a call
+//! - `master`, `cluster`: connections, and the search for the masters
+
+mod client;
+mod cluster;
+mod errors;
+mod keys;
+mod master;
+mod script;
+
+use std::fmt;
+use std::str::FromStr;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join_all};
+use redis::Value;
+use switchboard_deadline::Deadline;
+use switchboard_directory::Stream;
+use switchboard_push::store::{MessageStore, STORE_TIMEOUT};
+use switchboard_redis::Dialer;
+use switchboard_wire::stored::{Append, Link, Page, Read, StoreError};
+
+use self::client::Client;
+use self::script::{Call, Operation};
+
+/// Longest time of a call. The rest of [`STORE_TIMEOUT`] is for a late timer.
+const CALL_TIMEOUT: Duration = STORE_TIMEOUT.saturating_sub(Duration::from_millis(100));
+
+/// URL of a single server, of Sentinels or of a Cluster. It is shown without secrets.
+#[derive(Debug, Clone)]
+pub struct RedisAddress(Dialer);
+
+impl FromStr for RedisAddress {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(Self(Dialer::new(text.parse()?)))
+    }
+}
+
+impl fmt::Display for RedisAddress {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(&self.0, f)
+    }
+}
+
+/// Store in Redis or Valkey. Dropping it closes its connections.
+pub struct RedisStore {
+    address: RedisAddress,
+    client: OnceLock<Client>,
+}
+
+impl fmt::Debug for RedisStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "RedisStore({})", self.address)
+    }
+}
+
+impl RedisStore {
+    /// Creates a store that connects at its first call, and stays connected from then on.
+    pub fn new(address: RedisAddress) -> Self {
+        Self { address, client: OnceLock::new() }
+    }
+
+    async fn run(&self, stream: &Stream, operation: Operation<'_>, deadline: Deadline) -> Result<Value, StoreError> {
+        self.client.get_or_init(|| Client::start(&self.address.0)).run(&Call::new(stream, operation), deadline).await
+    }
+
+    fn unreadable(&self) -> StoreError {
+        StoreError::Unknown(errors::about(&self.address.to_string(), "its answer has an unknown form"))
+    }
+
+    /// Appends one or more messages of one stream.
+    async fn append_together(&self, appends: &[Append], deadline: Deadline) -> Vec<Result<Link, StoreError>> {
+        let answer = self.run(&appends[0].stream, Operation::Append(appends), deadline).await;
+        let links = answer.and_then(|answer| {
+            script::links(&answer).filter(|links| links.len() == appends.len()).ok_or_else(|| self.unreadable())
+        });
+        links.unwrap_or_else(|error| vec![Err(error); appends.len()])
+    }
+
+    /// Appends messages of any streams, with one call for each stream.
+    async fn append_by_stream(&self, appends: Vec<Append>, deadline: Deadline) -> Vec<Result<Link, StoreError>> {
+        let mut numbered: Vec<_> = appends.into_iter().enumerate().collect();
+        numbered.sort_by(|(_, one), (_, other)| one.stream.key.cmp(&other.stream.key));
+        let (places, appends): (Vec<_>, Vec<_>) = numbered.into_iter().unzip();
+        let streams = appends.chunk_by(|one, other| one.stream.key == other.stream.key);
+        let calls: Vec<_> = streams.map(|appends| self.append_together(appends, deadline)).collect();
+        let mut results = vec![Err(StoreError::KeyReused); places.len()];
+        for (place, result) in places.into_iter().zip(join_all(calls).await.into_iter().flatten()) {
+            results[place] = result;
+        }
+        results
+    }
+}
+
+impl MessageStore for RedisStore {
+    fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
+        let deadline = Deadline::after(CALL_TIMEOUT);
+        match appends.len() {
+            1 => Box::pin(async move { self.append_together(&appends, deadline).await }),
+            _ => Box::pin(self.append_by_stream(appends, deadline)),
+        }
+    }
+
+    fn read(&self, read: Read) -> BoxFuture<'_, Result<Page, StoreError>> {
+        Box::pin(async move {
+            let answer = self.run(&read.stream, Operation::Read(&read), Deadline::after(CALL_TIMEOUT)).await?;
+            script::page(answer).ok_or_else(|| self.unreadable())
+        })
+    }
+
+    fn delete(&self, stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move {
+            let answer = self.run(&stream, Operation::Delete, Deadline::after(CALL_TIMEOUT)).await?;
+            script::number(&answer).ok_or_else(|| self.unreadable())
+        })
+    }
+}

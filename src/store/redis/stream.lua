@@ -1,0 +1,210 @@
+-- All operations on one stream. docs/internals/storage.md describes the records.
+--
+-- KEYS: head; list; era mark, or the head again in a Cluster; then idempotency keys.
+-- ARGV: operation; run id of the server; spare tag; limits of count, age in s and bytes; then the
+-- arguments of the operation.
+--
+-- Offsets stay in packed records and integer replies, because Lua prints only 14 digits.
+local HEAD = '>dI4dBc24' -- offset, tag, offset up to which messages may be lost, has list, era
+local HEADER = '>dI4I4ddI4' -- offset, tag, previous tag, time in ms, bytes before it, size
+local KEY = '>dI4I4dc16' -- offset, tag, previous tag, time in ms, digest
+local DAY_MS = 86400000
+
+local call, head_key, list_key = redis.call, KEYS[1], KEYS[2]
+local count_max, age_ms, bytes_max = tonumber(ARGV[4]), ARGV[5] * 1000, tonumber(ARGV[6])
+
+-- The era changes with each start (run id), with each promotion of the same process (former
+-- replication id), and when a sender finds that it wrote to a deposed master (mark).
+local replication = call('INFO', 'replication')
+if not string.find(replication, 'role:master', 1, true) then
+  return redis.error_reply('READONLY this server is a replica')
+end
+local _, id_at = string.find(replication, 'master_replid2:', 1, true)
+local era = ARGV[2] .. (id_at and string.sub(replication, id_at + 1, id_at + 8) or '00000000')
+  .. (KEYS[3] ~= head_key and call('GET', KEYS[3]) or '00000000')
+
+local time = call('TIME')
+local now_us = time[1] * 1000000 + time[2]
+local now_ms = math.floor(now_us / 1000)
+
+local function integer(number)
+  return string.format('%d', number)
+end
+
+-- A message is two elements of the list, so that a search copies no bodies.
+local function header(index)
+  local offset, tag, previous_tag, at, before, size = struct.unpack(HEADER, call('LINDEX', list_key, 2 * index))
+  return { offset = offset, tag = tag, previous_tag = previous_tag, at = at, before = before, size = size }
+end
+
+local length = call('LLEN', list_key) / 2
+local last = length > 0 and header(-1)
+
+-- First index from `low` on whose header passes a test that all later ones pass too, and that
+-- header. The steps double, because the result is mostly near `low`.
+local function search(low, passes)
+  local high, step, found = length, 1, nil
+  while low < high do
+    local index = math.min(low + step - 1, math.floor((low + high) / 2))
+    local candidate = header(index)
+    if passes(candidate) then
+      high, found = index, candidate
+    else
+      low, step = index + 1, step * 2
+    end
+  end
+  return low, found
+end
+
+-- Index and header of the oldest message within the limits.
+local function oldest()
+  return search(math.max(0, length - count_max), function(message)
+    return now_ms - message.at <= age_ms and last.before + last.size - message.before <= bytes_max
+  end)
+end
+
+local offset, tag, lost, has_list, head_era = 0, 0, 0, 0, nil
+local stored_head = call('GET', head_key)
+if stored_head then
+  offset, tag, lost, has_list, head_era = struct.unpack(HEAD, stored_head)
+end
+local has_jumped = head_era ~= era or (last and last.offset > offset)
+if has_list == 1 and not last then
+  lost = offset
+end
+if has_jumped then
+  offset, tag = math.max(offset + 1, now_us, last and last.offset + 1 or 0), tonumber(ARGV[3])
+  lost = stored_head and lost or offset
+end
+
+-- The extra day lets reads renew the head once a day only.
+local head_life_ms = math.max(age_ms, 7 * DAY_MS)
+local function write_head()
+  local head = struct.pack(HEAD, offset, tag, lost, length > 0 and 1 or 0, era)
+  call('SET', head_key, head, 'PX', integer(head_life_ms + DAY_MS))
+end
+
+-- A full server refuses only the first write of a script, and never a deletion.
+local function write_head_even_if_full()
+  call('DEL', head_key)
+  write_head()
+end
+
+local function keep_head()
+  if has_jumped or call('PTTL', head_key) < head_life_ms then
+    write_head_even_if_full()
+  end
+end
+
+-- Link and digest of the first message with a key, unless that message was lost.
+local function remembered(key)
+  local record = call('GET', key)
+  if not record then
+    return
+  end
+  local own, own_tag, previous_tag, at, digest = struct.unpack(KEY, record)
+  if own > lost or now_ms - at > age_ms or (last and own >= header(0).offset) then
+    return { own, own_tag, previous_tag }, digest
+  end
+end
+
+local function push(body, new_tag)
+  local at, before = math.max(now_ms, last and last.at or 0), last and last.before + last.size or 0
+  call('RPUSH', list_key, struct.pack(HEADER, offset + 1, new_tag, tag, at, before, #body), body)
+  local link = { offset + 1, new_tag, tag }
+  offset, tag, length, last = offset + 1, new_tag, length + 1, { at = at, before = before, size = #body }
+  return link
+end
+
+-- Arguments for each message: body; tag; digest, or nothing without a key; memory of the key in s.
+-- Returns a link for each message, or an empty array if its key had another digest.
+local function append()
+  local links, key_index, length_before = {}, 3, length
+  for at = 7, #ARGV, 4 do
+    local digest, key, link, first_digest = ARGV[at + 2], nil, nil, nil
+    if digest ~= '' then
+      key_index = key_index + 1
+      key = KEYS[key_index]
+      link, first_digest = remembered(key)
+    end
+    if not link then
+      link = push(ARGV[at], tonumber(ARGV[at + 1]))
+      if key then
+        call('SET', key, struct.pack(KEY, offset, tag, link[3], last.at, digest), 'EX', ARGV[at + 3])
+      end
+    elseif first_digest ~= digest then
+      link = {}
+    end
+    links[#links + 1] = link
+  end
+  if length == length_before then
+    keep_head()
+    return links
+  end
+  local excess = oldest()
+  if excess > 0 then
+    call('LTRIM', list_key, 2 * excess, -1)
+    length = length - excess
+  end
+  call('PEXPIRE', list_key, integer(age_ms + 1))
+  write_head()
+  return links
+end
+
+-- Headers and bodies from an index on. Sizes are checked first, so that no body is copied in vain.
+local function page(from, count, bytes)
+  local to = math.min(length, from + count)
+  if from >= to then
+    return {}
+  end
+  local start = header(from).before
+  if last.before + last.size - start > bytes then
+    to = math.min(to, (search(from + 1, function(message)
+      return message.before + message.size - start > bytes
+    end)))
+  end
+  return call('LRANGE', list_key, 2 * from, 2 * to - 1)
+end
+
+-- Arguments: 'after' or 'last'; offset or number; maximum count; maximum bytes.
+-- Returns offset and tag of the oldest position and of the head, and the page.
+local function read()
+  keep_head()
+  local from, first = oldest()
+  if not first then
+    return { offset, tag, offset, tag, {} }
+  end
+  -- The rule may have got a higher age since the last append.
+  local left_ms = last.at + age_ms - now_ms
+  if call('PTTL', list_key) < left_ms - 1000 then
+    call('PEXPIRE', list_key, integer(left_ms + 1))
+  end
+  local start, count = tonumber(ARGV[8]), tonumber(ARGV[9])
+  if count == 0 or (ARGV[7] == 'after' and start >= last.offset) then
+    from = length
+  elseif ARGV[7] == 'last' then
+    from = math.max(from, length - start)
+  else
+    -- Offsets grow by at least 1, so the wanted message is not before this index.
+    from = search(math.max(from, length - (last.offset - start)), function(message)
+      return message.offset > start
+    end)
+  end
+  return { first.offset - 1, first.previous_tag, offset, tag, page(from, count, tonumber(ARGV[10])) }
+end
+
+-- Returns the number of messages that were within the limits.
+local function delete()
+  local count = length - oldest()
+  call('UNLINK', list_key)
+  length = 0
+  write_head()
+  return count
+end
+
+if ARGV[1] == 'append' then
+  return append()
+elseif ARGV[1] == 'read' then
+  return read()
+end
+return delete()
