@@ -4,10 +4,11 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use serde_json::{Map, Value};
 use switchboard_directory::{OpRefused, Owner, Revision};
-use switchboard_push::PushRefused;
 use switchboard_push::view::FreshnessError;
+use switchboard_push::{NotStored, PushRefused};
 use switchboard_wire::http::{Applied, ErrorBody, ErrorCode, ErrorDetail, OwnerBody};
 use switchboard_wire::peer::Failure;
+use switchboard_wire::stored::StoreError;
 
 use crate::answer::{JSON, X_REVISION};
 
@@ -120,6 +121,12 @@ impl Error {
         error
     }
 
+    /// Error for a failure of the message store.
+    pub(super) fn of_store(failure: &StoreError) -> Self {
+        let applied = if matches!(failure, StoreError::Unknown(_)) { Applied::Unknown } else { Applied::No };
+        Self::new(ErrorCode::Unavailable, failure.to_string()).applied(applied)
+    }
+
     /// Error for a refused operation of a batch.
     pub(super) fn of_op(refused: &OpRefused) -> ErrorDetail {
         let code = match refused {
@@ -197,6 +204,12 @@ impl From<PushRefused> for Error {
             PushRefused::Unreached { .. } => Self::new(ErrorCode::Unavailable, message).applied(Applied::No),
             PushRefused::Busy { .. } => Self::new(ErrorCode::RateLimited, message).applied(Applied::No),
             PushRefused::Timeout => Self::new(ErrorCode::Timeout, message).applied(Applied::Unknown),
+            PushRefused::NotStored(NotStored::Store(failure)) => Self::of_store(&failure),
+            PushRefused::NotStored(NotStored::NoRule) => Self::new(ErrorCode::Conflict, message).applied(Applied::No),
+            PushRefused::NotStored(NotStored::LimitedRate) => Self::bad_request(message),
+            PushRefused::NotStored(NotStored::LargeMessage { .. } | NotStored::LargeRequest { .. }) => {
+                Self::too_large(message)
+            }
             PushRefused::KeyReused { partly } => {
                 let applied = if partly { Applied::Unknown } else { Applied::No };
                 Self::new(ErrorCode::Conflict, message).status(StatusCode::UNPROCESSABLE_ENTITY).applied(applied)

@@ -71,6 +71,8 @@ pub struct ApiLimits {
     pub push_timeout: Duration,
     /// Default wait of a push for detached clients.
     pub push_ttl: DefaultTtls,
+    /// Time for which the store remembers the `Idempotency-Key` of a stored push.
+    pub key_memory: Duration,
     /// Time limit for a gateway to answer about its own connections, which it holds in memory.
     pub gateway_timeout: Duration,
     /// Default wait for the end of connections. Their gateways need milliseconds. A gateway that
@@ -124,6 +126,7 @@ impl Default for ApiLimits {
             timeout_max: Duration::from_secs(60),
             push_timeout: Duration::from_secs(2),
             push_ttl: DefaultTtls::default(),
+            key_memory: Duration::from_secs(300),
             gateway_timeout: Duration::from_secs(1),
             disconnect_timeout: Duration::from_secs(2),
             access: AccessPolicy::default(),

@@ -228,6 +228,11 @@ pub(crate) const METRICS: &[Metric] = &[
     gauge("switchboard_gateway_send_queue_bytes", "Bytes that wait for client sockets."),
     counter(GATEWAY, "switchboard_gateway_slow_consumers_total", "Clients closed because they read too slowly."),
     counter(GATEWAY, "switchboard_gateway_dropped_messages_total", "Messages dropped because clients close the connection on receiving them."),
+    counter(GATEWAY, "switchboard_gateway_stream_reads_total", "Reads of the message store for clients: the bounds of a stream, or a page of its messages.")
+        .by(&["kind=bounds|page"]),
+    counter(GATEWAY, "switchboard_gateway_recovered_messages_total", "Messages that clients got from the store."),
+    counter(GATEWAY, "switchboard_gateway_stream_gaps_total", "Gaps in streams of stored messages that clients were told of.")
+        .by(&["reason=lost|no_position|invalid_position|not_stored"]),
 
     // Lease, replica and upstream of a gateway
     gauge("switchboard_gateway_lease_remaining_seconds", "Time left of this gateway's lease, by its own clock."),

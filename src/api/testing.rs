@@ -174,7 +174,7 @@ impl TestBackend {
             .target
             .is_many()
             .then(|| BroadcastTotals { delivered: results.len() as u64, ..BroadcastTotals::default() });
-        Ok(PushReport { revision, results, spread, ack: order.message.ack, is_stale: false })
+        Ok(PushReport { revision, results, spread, ack: order.message.ack, is_stale: false, ..PushReport::default() })
     }
 }
 

@@ -15,6 +15,7 @@
 //! - `session`: the lease of the gateway, and the registrar, which registers connections in batches
 //! - `replica`: a copy of the directory that follows a watch
 //! - `delivery`: pushes and broadcasts on their way into the outboxes
+//! - `streams`: reads of stored messages for clients that lack some
 //! - `peers`: requests of other processes, among them the resumption of clients at another gateway
 //! - `presence`: subscribers of topics and online users, as clients see them
 //! - `upstream`: the operator's services, which admit clients and hear of their connections and
@@ -66,6 +67,7 @@ mod removed_apps;
 mod replica;
 mod session;
 mod settings;
+mod streams;
 mod table;
 #[cfg(test)]
 mod testing;

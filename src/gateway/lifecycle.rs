@@ -316,6 +316,7 @@ impl Parts {
         let (table, lease) = (Arc::<ConnectionTable>::default(), Arc::<Lease>::default());
         let replica = Arc::new(Replica::new(meters.clone(), settings.replica, directory.clone()));
         let (destinations, nodes) = (&settings.api.destinations, &settings.directory);
+        settings.api.key_memory = settings.peers.remembered_for;
         settings.api.destinations =
             destinations::outside_cluster(destinations, listeners.addresses(), nodes, &directory, &replica);
         let settings = Arc::new(settings);

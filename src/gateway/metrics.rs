@@ -49,6 +49,9 @@ struct Handles {
     queued: Counter,
     refused: Counter,
     dropped: Counter,
+    bounds_reads: Counter,
+    page_reads: Counter,
+    recovered: Counter,
 }
 
 impl fmt::Debug for GatewayMetrics {
@@ -69,6 +72,7 @@ impl GatewayMetrics {
         let p = || Arc::clone(&process);
         let target = |s: &'static str| counter!("switchboard_push_targets_total", "process" => p(), "status" => s);
         let lookups = |r: &'static str| counter!("switchboard_cache_lookups_total", "process" => p(), "result" => r);
+        let reads = |k: &'static str| counter!("switchboard_gateway_stream_reads_total", "process" => p(), "kind" => k);
         Self(Arc::new(Handles {
             process: p(),
             connections: gauge!("switchboard_gateway_connections", "process" => p()),
@@ -104,6 +108,9 @@ impl GatewayMetrics {
             queued: target("queued"),
             refused: target("refused"),
             dropped: counter!("switchboard_gateway_dropped_messages_total", "process" => p()),
+            bounds_reads: reads("bounds"),
+            page_reads: reads("page"),
+            recovered: counter!("switchboard_gateway_recovered_messages_total", "process" => p()),
         }))
     }
 
@@ -207,6 +214,22 @@ impl GatewayMetrics {
     /// Counts a message that was dropped because its client closes the connection over it.
     pub(super) fn message_dropped(&self) {
         self.0.dropped.increment(1);
+    }
+
+    /// Counts a read of the message store: a page of a stream, or its bounds.
+    pub(super) fn stream_read(&self, is_page: bool) {
+        if is_page { &self.0.page_reads } else { &self.0.bounds_reads }.increment(1);
+    }
+
+    /// Counts messages that a client gets from the store.
+    pub(super) fn recovered(&self, messages: usize) {
+        self.0.recovered.increment(messages as u64);
+    }
+
+    /// Counts a gap that a client is told of.
+    pub(super) fn stream_gap(&self, reason: &'static str) {
+        let labels = [("process", Arc::clone(&self.0.process)), ("reason", reason.into())];
+        counter!("switchboard_gateway_stream_gaps_total", &labels).increment(1);
     }
 
     /// Sets the number of requests that wait for the upstream.

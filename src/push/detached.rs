@@ -12,6 +12,7 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use switchboard_directory::{ConnectionId, Revision, Session};
 use switchboard_wire::peer::{Ack, Deliver, Delivery, Message, Payload, TargetStatus, Targets, Whereabouts};
+use switchboard_wire::stored::Link;
 
 use crate::attempt::Outcome;
 use crate::hops::HopLog;
@@ -104,7 +105,10 @@ impl<V: View, L: Local> Router<V, L> {
         passed.into_iter().for_each(|id| self.view.departed().set_notified(id, self.view.revision()));
         match is_offline && pushed.results.is_empty() {
             true => Err(PushRefused::Offline { as_of: pushed.revision, queued: 0 }),
-            false => Ok(pushed),
+            false => {
+                let is_waiting = |result: &TargetResult| result.status == TargetStatus::Queued;
+                Ok(PushReport { is_offline: is_offline && pushed.results.iter().all(is_waiting), ..pushed })
+            }
         }
     }
 
@@ -166,7 +170,8 @@ impl<V: View, L: Local> Router<V, L> {
             return Ok(unknown);
         };
         let targets = Targets::Away(order.devices.clone(), ids.to_vec());
-        let message = if order.may_wait { Arc::clone(&order.message) } else { Arc::new(notice_of_miss()) };
+        let link = Link::of_message_id(&order.message.id);
+        let message = if order.may_wait { Arc::clone(&order.message) } else { Arc::new(notice_of_miss(link)) };
         let delivery = Deliver { id: 0, message, targets, resolved: 0 };
         let kept = match self.local.epoch() == Some(epoch) {
             true => Some(self.kept_here(delivery, order).await),
@@ -174,7 +179,8 @@ impl<V: View, L: Local> Router<V, L> {
         };
         match kept {
             Some(Delivery::Away(whereabouts)) if whereabouts.len() == ids.len() => {
-                if !order.may_wait && order.devices.is_empty() {
+                // A client that recovers a stored message has still missed nothing.
+                if !order.may_wait && order.devices.is_empty() && link.is_none() {
                     let stayed = ids.iter().zip(&whereabouts).filter(|(_, of)| !matches!(of, Whereabouts::Moved(_)));
                     stayed.for_each(|(id, _)| self.view.departed().set_notified(*id, 0));
                 }
@@ -225,7 +231,8 @@ impl<V: View, L: Local> Router<V, L> {
 
 /// Message that stands for one that may not wait. Gateways of earlier releases store it and never
 /// send it.
-fn notice_of_miss() -> Message {
-    let (id, data) = ("m-missed".into(), Payload::Json("null".into()));
+fn notice_of_miss(link: Option<Link>) -> Message {
+    const ID: &str = "m-missed";
+    let (id, data) = (link.map_or_else(|| ID.into(), |link| link.message_id(ID).into()), Payload::Json("null".into()));
     Message { id, topic: None, event: None, data, ack: Ack::None, timeout_ms: NOTICE_TIMEOUT_MS, keep_ms: 0 }
 }

@@ -9,7 +9,7 @@
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
 //! - `deliver_url` reaches custom gateways by HTTP, and tells them what they missed
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
-//! - [`store`] numbers and keeps messages, in the form of [`stored`]
+//! - [`store`] numbers and keeps messages, in the form of [`stored`]; `storing` appends pushes
 //! - [`PushTally`] counts the results of recent pushes
 //! - [`trace`] puts a trace context into headers and log lines; [`HopLog`] logs the hops of a push
 //! - [`view`] is the read access to the directory, from memory
@@ -27,6 +27,7 @@ mod parcel;
 mod router;
 pub mod store;
 pub mod stored;
+mod storing;
 mod tally;
 #[cfg(test)]
 mod tests;
@@ -35,6 +36,8 @@ pub mod view;
 
 pub use hops::HopLog;
 pub use links::{Links, QueryLinks};
-pub use order::{BroadcastTotals, Order, PushRefused, PushReport, Replies, Target, TargetResult};
+pub use order::{
+    BroadcastTotals, NotStored, Order, PushRefused, PushReport, Replies, Storage, StoredPush, Target, TargetResult,
+};
 pub use router::{Local, Router};
 pub use tally::PushTally;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use switchboard_directory::{ConnectionId, Epoch, Revision};
 use switchboard_wire::peer::{Ack, Message, TargetStatus};
+use switchboard_wire::stored::{Position, StoreError};
 use switchboard_wire::trace::Trace;
 
 use crate::view::LocatedConnection;
@@ -32,6 +33,17 @@ pub struct Order {
     pub is_cached: bool,
     /// Trace context, if the caller has sent one.
     pub trace: Option<Arc<Trace>>,
+    /// Use of the store.
+    pub storage: Storage,
+}
+
+/// Use of the store by a push.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Storage {
+    /// Whether the message is stored. Without a wish it is if it goes to a topic with a rule.
+    pub wish: Option<bool>,
+    /// Time for which the store remembers an idempotency key, in seconds.
+    pub key_memory_s: u32,
 }
 
 impl Order {
@@ -96,6 +108,53 @@ pub struct PushReport {
     pub ack: Ack,
     /// Whether the view was too old to show every confirmed client, for lack of a majority.
     pub is_stale: bool,
+    /// Whether a linearizable read has shown no connection. The message waits, or is stored.
+    pub is_offline: bool,
+    /// Place of the message in its stream, if it is stored.
+    pub stored: Option<Box<StoredPush>>,
+}
+
+/// Place of a push in its stream.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct StoredPush {
+    /// Id of the message, with its link.
+    pub id: Arc<str>,
+    /// Position after the message.
+    pub position: Position,
+    /// Whether the report shows the receivers. Otherwise connected clients get the message from the
+    /// store, within a heartbeat.
+    pub is_routed: bool,
+}
+
+/// Reason why a message that had to be stored was not. Nobody gets the message, unless the answer
+/// of the store is unknown.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum NotStored {
+    /// The push asks for the store, and no rule covers its receiver.
+    #[error("store: no message rule covers this receiver; add one with `switchboard messages rules set`")]
+    NoRule,
+    /// A rule covers the topic, and the push has a rate.
+    #[error("rate_per_s: a stored message can't have a rate; send it with \"store\":false")]
+    LimitedRate,
+    /// The message alone exceeds the limit of its stream.
+    #[error("store: the message takes {bytes} bytes, and its rule allows {bytes_max} for the whole stream")]
+    LargeMessage {
+        /// Size in the store.
+        bytes: usize,
+        /// Limit of the rule.
+        bytes_max: u32,
+    },
+    /// The messages of the request are too large together.
+    #[error("store: the request would store {bytes} bytes; at most {bytes_max}, so split it")]
+    LargeRequest {
+        /// Size in the store.
+        bytes: usize,
+        /// Limit of a request.
+        bytes_max: usize,
+    },
+    /// The store has failed.
+    #[error(transparent)]
+    Store(StoreError),
 }
 
 /// Totals of a broadcast.
@@ -187,6 +246,9 @@ pub enum PushRefused {
         /// Whether other gateways, which did not know the key, may have written the message.
         partly: bool,
     },
+    /// The message had to be stored, and was not.
+    #[error(transparent)]
+    NotStored(#[from] NotStored),
 }
 
 impl PushRefused {
@@ -198,7 +260,9 @@ impl PushRefused {
             Self::Unavailable(_) | Self::Unreached { .. } => "unavailable",
             Self::Busy { .. } => "rate_limited",
             Self::KeyReused { .. } => "key_reused",
-            Self::Timeout => "timeout",
+            Self::Timeout | Self::NotStored(NotStored::Store(StoreError::Unknown(_))) => "timeout",
+            Self::NotStored(NotStored::Store(_)) => "unavailable",
+            Self::NotStored(_) => "failed",
         }
     }
 }

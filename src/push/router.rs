@@ -106,26 +106,40 @@ impl<V: View, L: Local> Router<V, L> {
     /// # Errors
     /// If nothing was pushed, see [`PushRefused`].
     pub async fn push(&self, order: Order) -> Result<PushReport, PushRefused> {
-        let (ack, is_stale) = (order.message.ack, !self.freshen(std::slice::from_ref(&order)).await);
-        let pushed = match order.target.is_many() {
-            true => only(Box::pin(self.spread(std::slice::from_ref(&order))).await),
-            false => self.push_alone(&order).await,
-        };
-        pushed.map(|pushed| PushReport { ack, is_stale, ..pushed })
+        let is_stale = !self.freshen(std::slice::from_ref(&order)).await;
+        match self.needs_store(&order) {
+            true => only(Box::pin(self.store_and_route(vec![order])).await),
+            false => self.route(&order, is_stale).await,
+        }
     }
 
     /// Pushes messages in order, with one result for each order. Messages for the same connection
     /// arrive there in this order.
     pub async fn push_many(&self, orders: Vec<Order>) -> Vec<Result<PushReport, PushRefused>> {
-        let acks: Vec<_> = orders.iter().map(|order| order.message.ack).collect();
         let is_stale = !self.freshen(&orders).await;
+        match orders.iter().any(|order| self.needs_store(order)) {
+            true => Box::pin(self.store_and_route(orders)).await,
+            false => self.route_many(orders, is_stale).await,
+        }
+    }
+
+    pub(super) async fn route(&self, order: &Order, is_stale: bool) -> Result<PushReport, PushRefused> {
+        let pushed = match order.target.is_many() {
+            true => only(Box::pin(self.spread(std::slice::from_ref(order))).await),
+            false => self.push_alone(order).await,
+        };
+        pushed.map(|pushed| PushReport { ack: order.message.ack, is_stale, ..pushed })
+    }
+
+    pub(super) async fn route_many(&self, orders: Vec<Order>, is_stale: bool) -> Vec<Result<PushReport, PushRefused>> {
+        let acks: Vec<_> = orders.iter().map(|order| order.message.ack).collect();
         let pushed = self.push_in_order(orders).await.into_iter().zip(acks);
         pushed.map(|(pushed, ack)| pushed.map(|pushed| PushReport { ack, is_stale, ..pushed })).collect()
     }
 
     /// Waits until the view shows every client that is confirmed by now. Returns `false` if no
     /// majority answers.
-    async fn freshen(&self, orders: &[Order]) -> bool {
+    pub(super) async fn freshen(&self, orders: &[Order]) -> bool {
         if orders.iter().all(|order| order.is_cached) {
             return true;
         }

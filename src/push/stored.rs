@@ -1,12 +1,14 @@
-//! Form of a message in a store.
+//! Form of a message in a store, and the stream of a name.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use switchboard_directory::ConnectionId;
+use switchboard_directory::{ConnectionId, Stream, StreamKind};
 use switchboard_wire::peer::Payload;
 use switchboard_wire::stored::Entry;
+
+use crate::view::{FreshnessError, LINEARIZE_MAX, View};
 
 /// First byte of a body. Postcard follows.
 const FORMAT: u8 = 1;
@@ -38,6 +40,17 @@ impl StoredMessage {
         let mut body = Vec::with_capacity(self.data.bytes() + 64);
         body.push(FORMAT);
         postcard::to_extend(self, body).expect("a vector takes every message").into()
+    }
+}
+
+/// Stream of the user or topic with this stored name; `None` if no rule covers it, which is exact.
+///
+/// # Errors
+/// If the view has no rule, and can't be confirmed.
+pub async fn stream_of(view: &dyn View, kind: StreamKind, name: &str) -> Result<Option<Stream>, FreshnessError> {
+    match view.stream(kind, name) {
+        None => view.refresh(LINEARIZE_MAX).await.map(|()| view.stream(kind, name)),
+        stream => Ok(stream),
     }
 }
 

@@ -14,7 +14,7 @@ use switchboard_wire::http::{PushCounts, PushStats};
 use switchboard_wire::peer::{Ack, TargetStatus};
 
 use crate::hops::TracedOrders;
-use crate::order::{Order, PushRefused, PushReport, Target};
+use crate::order::{NotStored, Order, PushRefused, PushReport, Target};
 use crate::router::{Local, Router};
 use crate::view::View;
 use failures::Failures;
@@ -96,13 +96,15 @@ impl PushTally {
                 self.failures.add(faults, view.revision(), now_ms);
                 &self.failed
             }
+            Ok(PushReport { stored: Some(stored), .. }) if !stored.is_routed => &self.unavailable,
+            Ok(report) if report.is_offline && report.results.is_empty() => &self.offline,
             Ok(report) if is_missed(report, ack) => &self.missed,
             Ok(_) => &self.delivered,
             Err(PushRefused::Offline { .. } | PushRefused::Fenced { .. }) => &self.offline,
-            Err(PushRefused::Unavailable(_)) => &self.unavailable,
+            Err(PushRefused::Unavailable(_) | PushRefused::NotStored(NotStored::Store(_))) => &self.unavailable,
             Err(PushRefused::Timeout | PushRefused::Unreached { .. }) => &self.failed,
             // These refusals concern the request, and say nothing about its receivers.
-            Err(PushRefused::Busy { .. } | PushRefused::KeyReused { .. }) => return,
+            Err(PushRefused::Busy { .. } | PushRefused::KeyReused { .. } | PushRefused::NotStored(_)) => return,
         };
         series.add(now_ms);
     }

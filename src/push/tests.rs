@@ -2,9 +2,9 @@
 //! messages.
 
 mod lists;
+mod no_store;
 mod reachability;
 mod spread;
-mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -271,7 +271,7 @@ impl Bench {
             Arc::clone(&sockets),
             links,
             Client::new(),
-            Arc::new(stored::NoStore),
+            Arc::new(no_store::NoStore),
             "test".into(),
         );
         Self { view, sockets, router, here }
@@ -312,6 +312,7 @@ fn order(target: Target, id: &str) -> Order {
         if_match: None,
         is_cached: false,
         trace: None,
+        storage: Storage::default(),
     }
 }
 

@@ -68,7 +68,9 @@ impl Link {
 
     /// Link in the id of a message; `None` if the message is not stored.
     pub fn of_message_id(id: &str) -> Option<Self> {
-        let (position, previous_tag) = id.split_once(ID_SEPARATOR)?.1.split_once(ID_SEPARATOR)?;
+        // The id of a Pusher client's event ends with `@` and its user, which can be any text.
+        let (_, link) = id.split_once(ID_SEPARATOR).filter(|(plain_id, _)| !plain_id.contains('@'))?;
+        let (position, previous_tag) = link.split_once(ID_SEPARATOR)?;
         Some(Self { position: position.parse().ok()?, previous_tag: tag_of(previous_tag)? })
     }
 }
@@ -165,6 +167,7 @@ mod tests {
         let link = Link { position: Position { offset: 1_798_000_000_000_000, tag: 7 }, previous_tag: u32::MAX };
         assert_eq!(Link::of_message_id(&link.message_id("m-k-00ff")), Some(link));
         assert_eq!(Link::of_message_id("m-k-00ff"), None);
+        assert_eq!(Link::of_message_id(&link.message_id("m-1@user")), None);
         assert_eq!(format!(" {}\r\n", link.position).to_uppercase().parse(), Ok(link.position));
     }
 

@@ -37,7 +37,7 @@ const RUNTIME_ARROWS: [(&str, &[&str]); 12] = [
 ];
 
 /// Parts of `src/gateway/` that each part may import.
-const GATEWAY_ARROWS: [(&str, &[&str]); 25] = [
+const GATEWAY_ARROWS: [(&str, &[&str]); 26] = [
     ("delivery_results", &[]),
     ("feed", &[]),
     ("lease", &[]),
@@ -51,10 +51,25 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 25] = [
     ("table", &["connection"]),
     ("upstream", &["connection", "metrics", "replica", "settings", "tokens"]),
     ("delivery", &["connection", "delivery_results", "lease", "metrics", "replica", "settings", "table"]),
+    ("streams", &["connection", "delivery", "metrics", "replica", "table"]),
     ("presence", &["connection", "lease", "replica", "table"]),
     ("probe", &["lease", "replica", "table"]),
     ("session", &["connection", "lease", "metrics", "settings", "table"]),
-    ("peers", &["connection", "delivery", "lease", "metrics", "presence", "replica", "session", "settings", "table"]),
+    (
+        "peers",
+        &[
+            "connection",
+            "delivery",
+            "lease",
+            "metrics",
+            "presence",
+            "replica",
+            "session",
+            "settings",
+            "streams",
+            "table",
+        ],
+    ),
     ("readiness", &["lease", "replica", "session", "settings", "table"]),
     (
         "admission",
@@ -91,6 +106,7 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 25] = [
             "replica",
             "session",
             "settings",
+            "streams",
             "tokens",
             "transport",
             "upstream",
@@ -273,10 +289,12 @@ const NODE_ARROWS: [(&str, &[&str]); 25] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 14] = [
+const PUSH_ARROWS: [(&str, &[&str]); 17] = [
     ("view", &[]),
     ("listeners", &["view"]),
     ("key", &[]),
+    ("store", &[]),
+    ("stored", &["view"]),
     ("trace", &[]),
     ("links", &["trace"]),
     ("order", &["view"]),
@@ -284,9 +302,10 @@ const PUSH_ARROWS: [(&str, &[&str]); 14] = [
     ("attempt", &["view"]),
     ("parcel", &["order", "view"]),
     ("deliver_url", &["attempt", "order", "trace", "view"]),
-    ("router", &["attempt", "deliver_url", "hops", "key", "links", "order", "parcel", "view"]),
+    ("router", &["attempt", "deliver_url", "hops", "key", "links", "order", "parcel", "store", "view"]),
     ("broadcast", &["deliver_url", "hops", "key", "order", "router", "view"]),
     ("detached", &["attempt", "hops", "key", "order", "router", "view"]),
+    ("storing", &["key", "order", "router", "stored", "view"]),
     ("tally", &["hops", "order", "router", "view"]),
 ];
 

@@ -5,8 +5,7 @@ use std::sync::Arc;
 
 use serde::de::IgnoredAny;
 use switchboard_directory::{ConnectionId, scope};
-use switchboard_push::view::FreshnessError;
-use switchboard_push::{Order, PushRefused, Replies, Target};
+use switchboard_push::{Order, PushRefused, Replies, Storage, Target};
 use switchboard_runtime::chance;
 use switchboard_wire::peer::{Ack, Message, Payload};
 
@@ -67,6 +66,7 @@ impl ChannelEvent<'_> {
             if_match: None,
             is_cached: false,
             trace: None,
+            storage: Storage::default(),
         }
     }
 }
@@ -93,11 +93,15 @@ pub fn text_of(json: &str) -> Cow<'_, str> {
 /// Sends events in order. Returns when the gateways that answer have queued them.
 ///
 /// # Errors
-/// If no event reached anybody, and the directory can't say whether there are subscribers.
-pub async fn publish(backend: &dyn Backend, orders: Vec<Order>) -> Result<(), FreshnessError> {
+/// If an event was not stored although a rule covers it, or if no event reached anybody and the
+/// directory can't say whether there are subscribers.
+pub async fn publish(backend: &dyn Backend, orders: Vec<Order>) -> Result<(), PushRefused> {
     let results = backend.push_many(orders).await;
+    if let Some(Err(refused)) = results.iter().find(|result| matches!(result, Err(PushRefused::NotStored(_)))) {
+        return Err(refused.clone());
+    }
     let is_unknown = |result: &Result<_, PushRefused>| matches!(result, Err(PushRefused::Unavailable(_)));
-    if results.iter().all(is_unknown) { Err(backend.view().obstacle()) } else { Ok(()) }
+    if results.iter().all(is_unknown) { Err(PushRefused::Unavailable(backend.view().obstacle())) } else { Ok(()) }
 }
 
 #[cfg(test)]

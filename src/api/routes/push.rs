@@ -1,5 +1,6 @@
 //! Routes for pushes.
 
+pub(crate) mod answers;
 pub(crate) mod users;
 
 use std::fmt::Write;
@@ -14,20 +15,17 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use futures_util::TryFutureExt;
-use serde::Serialize;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_directory::scope;
 use switchboard_push::view::View;
-use switchboard_push::{Order, PushRefused, PushReport, Replies, Target};
+use switchboard_push::{Order, PushRefused, PushReport, Replies, Storage, Target};
 use switchboard_runtime::{chance, clock};
-use switchboard_wire::client::RawValueEq;
-use switchboard_wire::http::{
-    PushAnswer, PushBatch, PushBatchAnswer, PushBody, PushItem, PushOutcome, PushResult, PushTarget,
-};
-use switchboard_wire::peer::{Ack, KEYED_PREFIX, Message, Payload, TargetStatus};
+use switchboard_wire::http::storing::{PushBatch, PushBody, PushItem};
+use switchboard_wire::http::{PushAnswer, PushBatchAnswer, PushOutcome};
+use switchboard_wire::peer::{Ack, KEYED_PREFIX, Message, Payload};
 use tokio::time::Instant;
 
 use crate::answer::{self, RevisionHeaders};
@@ -40,6 +38,8 @@ use crate::pusher::cache;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
 use crate::{Api, ApiLimits, Error};
+pub(crate) use answers::Outcome;
+use answers::{BatchResult, BatchResults, WithAge, answer, is_accepted, is_stale, outcome_label};
 
 /// Maximum length of an `Idempotency-Key`, in bytes.
 pub(crate) const KEY_BYTES_MAX: usize = 128;
@@ -52,10 +52,11 @@ const MESSAGE: Content = Content::of::<PushBody>(r#"{"event":"hello","data":"fro
 
 const ANSWERS: &[Success] = &[
     Success::json::<PushAnswer>(200, "Result for each connection."),
-    Success::json::<PushAnswer>(202, "The message waits for the sockets, or for disconnected clients."),
+    Success::json::<PushAnswer>(202, "The message is stored, or waits for the sockets or for disconnected clients."),
 ];
 
-pub(super) const FAILURES: &[failure::Failure] = &[failure::OFFLINE, failure::KEY_REUSED, failure::TIMEOUT];
+pub(super) const FAILURES: &[failure::Failure] =
+    &[failure::OFFLINE, failure::CONFLICT, failure::KEY_REUSED, failure::TIMEOUT];
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
@@ -211,11 +212,11 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
         .into_iter()
         .map(result)
         .map(|result| match result {
-            Ok(answer) => PushResult::Done(answer),
-            Err(error) => PushResult::Failed(error.into_body()),
+            Ok(answer) => BatchResult::Done(answer),
+            Err(error) => BatchResult::Failed(error.into_body()),
         })
         .collect();
-    Ok(answer::json(StatusCode::OK, &WithAge { answer: PushBatchAnswer { results }, stale }))
+    Ok(answer::json(StatusCode::OK, &WithAge { answer: BatchResults { results }, stale }))
 }
 
 pub(crate) async fn within_or_timeout(
@@ -246,95 +247,8 @@ async fn push(api: &Api, mut order: Order, fresh: &Freshness) -> Result<Response
     let pushed = Deadline::after(within).limit(api.backend.push(order)).await.unwrap_or(Err(PushRefused::Timeout));
     api.meters.pushes(route, began.elapsed(), [outcome_label(&pushed)]);
     let (stale, answer) = (is_stale(std::slice::from_ref(&pushed)), answer(&id, pushed?, accepted));
-    let status = if answer.outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK };
-    Ok(RevisionHeaders::revision(answer.revision).json(status, &WithAge { answer, stale }))
-}
-
-/// Answer that says whether its pushes were resolved in an old view.
-#[derive(Serialize)]
-struct WithAge<T> {
-    #[serde(flatten)]
-    answer: T,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    stale: bool,
-}
-
-fn is_stale(pushed: &[Result<PushReport, PushRefused>]) -> bool {
-    pushed.iter().flatten().any(|pushed| pushed.is_stale)
-}
-
-/// Whether the answer is `accepted`: a push to many connections without acknowledgements.
-fn is_accepted(order: &Order) -> bool {
-    order.target.is_many() && order.message.ack == Ack::None
-}
-
-/// Result of a push: counts of targets, and the overall outcome.
-pub(crate) struct Outcome {
-    pub(crate) delivered: u64,
-    pub(crate) failed: u64,
-    pub(crate) queued: u64,
-    word: PushOutcome,
-}
-
-impl Outcome {
-    pub(crate) fn of(pushed: &PushReport) -> Self {
-        let count = |statuses: &[TargetStatus]| {
-            pushed.results.iter().filter(|result| statuses.contains(&result.status)).count() as u64
-        };
-        let (delivered, failed, queued) = match &pushed.spread {
-            Some(spread) => (spread.delivered, spread.failed, spread.queued),
-            None => {
-                let written = if pushed.ack == Ack::Client { 0 } else { count(&[TargetStatus::Written]) };
-                let delivered = written + count(&[TargetStatus::Acked]);
-                let queued = count(&[TargetStatus::Queued]);
-                (delivered, pushed.results.len() as u64 - delivered - queued, queued)
-            }
-        };
-        let word = match (delivered, failed, queued) {
-            (0, 0, 1..) => PushOutcome::Accepted,
-            // If the caller excluded every target, there was nothing to do, so nothing failed.
-            (_, 0, _) => PushOutcome::Delivered,
-            (0, _, 0) => PushOutcome::Failed,
-            _ => PushOutcome::Partial,
-        };
-        Self { delivered, failed, queued, word }
-    }
-}
-
-fn outcome_label(pushed: &Result<PushReport, PushRefused>) -> &'static str {
-    match pushed {
-        Ok(pushed) => match Outcome::of(pushed).word {
-            PushOutcome::Delivered => "delivered",
-            PushOutcome::Partial => "partial",
-            PushOutcome::Failed => "failed",
-            PushOutcome::Accepted => "accepted",
-        },
-        Err(refused) => refused.word(),
-    }
-}
-
-/// Creates the answer. `accepted` replaces the outcome, unless no target accepted the message.
-fn answer(id: &str, pushed: PushReport, accepted: bool) -> PushAnswer {
-    let Outcome { delivered, failed, queued, word } = Outcome::of(&pushed);
-    let outcome = if accepted && word != PushOutcome::Failed { PushOutcome::Accepted } else { word };
-    let unanswered = pushed.spread.map(|spread| spread.unanswered).unwrap_or_default();
-    let target = |result: switchboard_push::TargetResult| PushTarget {
-        connection: result.id.to_string(),
-        gateway: result.gateway.to_string(),
-        epoch: result.id.epoch,
-        status: result.status,
-        reply: result.reply.and_then(|reply| RawValue::from_string(reply.to_string()).ok()).map(RawValueEq),
-    };
-    PushAnswer {
-        id: id.to_owned(),
-        outcome,
-        delivered,
-        failed,
-        queued,
-        revision: pushed.revision,
-        results: pushed.results.into_iter().map(target).collect(),
-        unanswered: unanswered.iter().map(ToString::to_string).collect(),
-    }
+    let status = if answer.answer.outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK };
+    Ok(RevisionHeaders::revision(answer.answer.revision).json(status, &WithAge { answer, stale }))
 }
 
 /// Checks that the caller reaches the target of an item.
@@ -369,6 +283,7 @@ fn item_order(item: PushItem, id: Arc<str>, tenant: &Tenant, api: &Api) -> Resul
         except: item.except,
         ttl_ms: item.ttl_ms,
         rate_per_s: item.rate_per_s,
+        store: item.store,
     };
     order(target, body, id, tenant, &api.limits)
 }
@@ -414,6 +329,9 @@ pub(crate) fn order(
         Target::User(_) | Target::Connection(_) | Target::All => None,
     };
     let target = if topic.as_deref().map(scope::bare) == Some("") { Target::All } else { target };
+    if body.store == Some(true) && matches!(target, Target::Connection(_) | Target::All) {
+        return Err(Error::bad_request("store: only a push to a user or to a topic can be stored"));
+    }
     let message = Message {
         id,
         topic,
@@ -434,6 +352,7 @@ pub(crate) fn order(
         if_match: None,
         is_cached: false,
         trace: None,
+        storage: Storage { wish: body.store, key_memory_s: limits.key_memory.as_secs().try_into().unwrap_or(u32::MAX) },
     })
 }
 

@@ -1,8 +1,33 @@
-//! Cursors of one client in its streams of stored messages.
+//! Cursors of one client in its streams of stored messages. Pure state.
+//!
+//! Senders race after the append, and any of them can die before it has routed its message. So a
+//! stored message is written only if it names the cursor as its predecessor. Others wait here or are
+//! dropped, and a [`Check`] asks the store what follows the cursor. The cursor moves without a
+//! message only with a notice to the client.
+//!
+//! Only the task of the socket moves a cursor, and it writes all that it has passed before it goes
+//! on. So no notice overtakes a message.
 
 use std::sync::Arc;
 
-use switchboard_wire::stored::Position;
+use switchboard_wire::client::PushTail;
+use switchboard_wire::peer::TargetStatus;
+use switchboard_wire::stored::{Link, Position};
+
+use super::outbox::{Origin, Push, settle};
+
+/// Early messages that wait for their predecessors, for each stream. Further ones are read from the
+/// store.
+const EARLY_MAX: usize = 64;
+
+/// Size of these messages in all streams of a client, in bytes.
+const EARLY_BYTES_MAX: usize = 256 << 10;
+
+/// Rejected messages that a connection remembers.
+const REJECTED_MAX: usize = 16;
+
+/// Name of the inbox among those of topics.
+pub(crate) const INBOX: &str = "";
 
 /// Place at which a client wants a stream to begin.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,11 +40,454 @@ pub(crate) enum Start {
     Invalid,
 }
 
+/// Reason why a client may lack messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum GapReason {
+    Lost,
+    NoPosition,
+    InvalidPosition,
+    NotStored,
+}
+
+impl GapReason {
+    /// Name in frames and metrics.
+    pub(crate) fn word(self) -> &'static str {
+        match self {
+            Self::Lost => "lost",
+            Self::NoPosition => "no_position",
+            Self::InvalidPosition => "invalid_position",
+            Self::NotStored => "not_stored",
+        }
+    }
+}
+
 /// News about a stream. It keeps its order with the pushes of that stream.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct StreamNotice {
-    /// Stored name of the topic; `None` for the inbox.
+    /// Topic as the client names it; `None` for the inbox.
     pub(crate) topic: Option<Arc<str>>,
     /// Position of the client from now on; `None` if the stream is not stored.
     pub(crate) position: Option<Position>,
+    pub(crate) kind: NoticeKind,
 }
+
+/// Meaning of a [`StreamNotice`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum NoticeKind {
+    /// The client has all that was stored when the stream began for it.
+    Synced {
+        recovered: bool,
+    },
+    Gap(GapReason),
+    /// The cursor has passed messages for others.
+    Moved,
+}
+
+/// Place of a cursor.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Place {
+    At(Position),
+    /// The stream begins with a gap, before `last` of the newest messages.
+    Unknown {
+        reason: GapReason,
+        last: u32,
+    },
+}
+
+/// Stream that begins for a client.
+#[derive(Debug, Clone)]
+pub(crate) struct Opening {
+    /// Topic as the client names it, or [`INBOX`].
+    pub(crate) name: Arc<str>,
+    pub(crate) start: Start,
+    pub(crate) place: Place,
+}
+
+/// Request that has begun streams.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Request(u64);
+
+impl Request {
+    /// Opening of the connection, which its `welcome` confirms.
+    pub(crate) const CONNECT: Self = Self(0);
+}
+
+/// Need to ask the store, by urgency.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Need {
+    /// A recent answer for another client will do.
+    Routine,
+    /// An early message waits, and its predecessor is probably on its way.
+    AfterGrace,
+    /// Only a new answer will do.
+    Fresh,
+    /// The last answer has shown more messages.
+    NextPage,
+    /// The result is known without the store.
+    Local,
+}
+
+/// Question about one stream. A stream has one at a time.
+#[derive(Debug, Clone)]
+pub(crate) struct Check {
+    pub(crate) name: Arc<str>,
+    pub(crate) place: Place,
+    pub(crate) need: Need,
+    /// Request of the cursor, which a later one can replace meanwhile.
+    request: Request,
+}
+
+/// Answer to a [`Check`].
+#[derive(Debug)]
+pub(crate) enum Finding {
+    /// Nothing follows the place.
+    Current,
+    /// Messages that follow the place without a gap, each with whether it is for this client, and
+    /// the offset of the head.
+    Messages(Vec<(Arc<PushTail>, bool)>, u64),
+    /// The stream goes on after a gap, at this position.
+    Gap(Position),
+    /// The check has asked nobody.
+    Skipped,
+    /// The store has not answered.
+    Failed,
+    /// No rule covers the stream.
+    NotStored,
+    /// The client does not have the topic.
+    Left,
+}
+
+/// Progress of a stream that has begun for a client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// The client wants no earlier messages, so `synced` is due at once.
+    Starting,
+    /// `synced` follows the earlier messages.
+    CatchingUp {
+        recovered: bool,
+    },
+    Live,
+}
+
+#[derive(Debug)]
+struct Cursor {
+    name: Arc<str>,
+    request: Request,
+    place: Place,
+    phase: Phase,
+    /// Whether every later push finds this client. An earlier look at the head proves nothing.
+    is_joined: bool,
+    is_checking: bool,
+    /// Whether the client knows the place.
+    is_told: bool,
+    need: Option<Need>,
+    /// Offset of the head in the last answer, until the cursor is there.
+    goal: Option<u64>,
+    /// Offset up to which the client has not asked for messages.
+    floor: u64,
+    early: Vec<(Link, Push)>,
+}
+
+/// Cursors of one client, ordered by name.
+#[derive(Debug, Default)]
+pub(super) struct Cursors {
+    cursors: Vec<Cursor>,
+    /// Number of the latest request.
+    requests: u64,
+    confirmed: Vec<Request>,
+    /// Whether a cursor may need a check.
+    is_due: bool,
+    /// Messages of the store that wait in the outbox.
+    fed: usize,
+    early_bytes: usize,
+    /// Messages that a notice has replaced, because the client can't process them.
+    rejected: Vec<Position>,
+}
+
+/// Result of a message that is next in the outbox.
+#[derive(Debug, Default)]
+pub(super) struct Passage {
+    /// The message, if it is to be written.
+    pub(super) due: Option<Push>,
+    /// Early message that follows it.
+    pub(super) successor: Option<Push>,
+}
+
+impl Cursors {
+    /// Begins streams, or begins them again. They rest until the returned request is confirmed, so
+    /// the answer to the client separates an old start from the new one.
+    pub(super) fn open_all(&mut self, openings: Vec<Opening>) -> Request {
+        self.requests += 1;
+        openings.into_iter().for_each(|opening| self.open(opening, Request(self.requests)));
+        Request(self.requests)
+    }
+
+    /// Begins a stream as part of a request.
+    pub(super) fn open(&mut self, Opening { name, start, place }: Opening, request: Request) {
+        self.close(&name);
+        let (phase, floor) = match (start, place) {
+            (Start::Now, Place::At(position)) => (Phase::Starting, position.offset),
+            (Start::Last(_), Place::At(position)) => (Phase::CatchingUp { recovered: true }, position.offset),
+            _ => (Phase::CatchingUp { recovered: true }, 0),
+        };
+        let at = self.find(&name).unwrap_or_else(|at| at);
+        let (is_joined, is_checking, is_told, need, goal, early) = (false, false, true, None, None, Vec::new());
+        // Most clients have one stream.
+        self.cursors.reserve_exact(usize::from(self.cursors.is_empty()));
+        self.cursors.insert(
+            at,
+            Cursor { name, request, place, phase, is_joined, is_checking, is_told, need, goal, floor, early },
+        );
+    }
+
+    /// Ends a stream.
+    pub(super) fn close(&mut self, name: &str) {
+        if let Ok(at) = self.find(name) {
+            self.early_bytes -= self.cursors.remove(at).drop_early(u64::MAX);
+        }
+    }
+
+    pub(super) fn has(&self, name: &str) -> bool {
+        self.find(name).is_ok()
+    }
+
+    fn find(&self, name: &str) -> Result<usize, usize> {
+        self.cursors.binary_search_by(|cursor| (*cursor.name).cmp(name))
+    }
+
+    /// Records that the answer to a request is queued for the client.
+    pub(super) fn confirm(&mut self, request: Request) {
+        self.confirmed.push(request);
+    }
+
+    /// Lets the streams of the confirmed requests go on: their answers are being written.
+    pub(super) fn join_confirmed(&mut self) {
+        for request in std::mem::take(&mut self.confirmed) {
+            for cursor in self.cursors.iter_mut().filter(|cursor| cursor.request == request) {
+                (cursor.is_joined, cursor.need, self.is_due) = (true, Some(Need::Fresh), true);
+            }
+        }
+    }
+
+    /// Asks for the heads of all streams. Nothing else reveals a lost last message.
+    pub(super) fn check_all(&mut self, need: Need) {
+        (0..self.cursors.len()).for_each(|at| self.want(at, need));
+    }
+
+    fn want(&mut self, at: usize, need: Need) {
+        self.cursors[at].need = self.cursors[at].need.max(Some(need));
+        self.is_due = true;
+    }
+
+    /// Decides about the next message of the outbox. With `follows_all`, a message of an unknown
+    /// stream begins that stream: its rule is newer than the subscription.
+    pub(super) fn pass(&mut self, push: Push, follows_all: bool) -> Passage {
+        self.fed -= usize::from(push.origin != Origin::Live);
+        let Some((topic, link)) = push.tail.stored() else {
+            if let Some(link) = Link::of_message_id(push.tail.id()).filter(|_| self.rejected.len() < REJECTED_MAX) {
+                self.rejected.push(link.position);
+            }
+            return Passage { due: Some(push), successor: None };
+        };
+        let name = topic.unwrap_or(INBOX);
+        if follows_all && push.origin == Origin::Live && !self.has(name) {
+            let place = Place::Unknown { reason: GapReason::NoPosition, last: 0 };
+            self.open_all(vec![Opening { name: name.into(), start: Start::Now, place }]);
+            let at = self.find(name).expect("it was just opened");
+            (self.cursors[at].is_joined, self.cursors[at].need) = (true, Some(Need::Fresh));
+        }
+        let Ok(at) = self.find(name) else {
+            return Passage { due: (push.origin == Origin::Live).then_some(push), successor: None };
+        };
+        if !self.cursors[at].is_joined || self.cursors[at].place != Place::At(link.previous()) {
+            self.hold(at, link, push);
+            return Passage::default();
+        }
+        let is_meant = push.origin != Origin::ForOthers && !self.rejected.contains(&link.position);
+        let cursor = &mut self.cursors[at];
+        (cursor.place, cursor.is_told) = (Place::At(link.position), is_meant);
+        Passage { due: is_meant.then_some(push), successor: self.successor(at) }
+    }
+
+    /// Keeps or drops a message that does not follow the cursor.
+    fn hold(&mut self, at: usize, link: Link, push: Push) {
+        let cursor = &mut self.cursors[at];
+        if push.origin != Origin::Live {
+            return;
+        }
+        if matches!(cursor.place, Place::At(position) if link.position.offset <= position.offset) {
+            let is_unwanted = link.position.offset <= cursor.floor;
+            settle(push.ticket, if is_unwanted { TargetStatus::Gone } else { TargetStatus::Written });
+            // The message may also be from a history that has replaced the client's.
+            return self.want(at, Need::Routine);
+        }
+        if cursor.early.len() >= EARLY_MAX || self.early_bytes + push.tail.bytes() > EARLY_BYTES_MAX {
+            settle(push.ticket, TargetStatus::Queued);
+            return self.want(at, Need::Fresh);
+        }
+        self.early_bytes += push.tail.bytes();
+        cursor.early.push((link, push));
+        self.want(at, Need::AfterGrace);
+    }
+
+    /// Takes the early message that follows the cursor, and drops those that it has passed.
+    fn successor(&mut self, at: usize) -> Option<Push> {
+        let cursor = &mut self.cursors[at];
+        let Place::At(position) = cursor.place else { return None };
+        if cursor.early.is_empty() {
+            return None;
+        }
+        let next = cursor.early.iter().position(|(link, _)| link.previous() == position);
+        let next = next.map(|next| cursor.early.swap_remove(next).1);
+        self.early_bytes -= cursor.drop_early(position.offset) + next.as_ref().map_or(0, |push| push.tail.bytes());
+        if cursor.early.is_empty() && cursor.need == Some(Need::AfterGrace) {
+            cursor.need = None;
+        }
+        next
+    }
+
+    /// Whether messages of the store wait in the outbox. Checks pause meanwhile, so a client
+    /// catches up as fast as its socket drains.
+    pub(super) fn is_feeding(&self) -> bool {
+        self.fed > 0
+    }
+
+    /// Takes the next question that is due.
+    pub(super) fn next_check(&mut self) -> Option<Check> {
+        if !self.is_due || self.is_feeding() {
+            return None;
+        }
+        let check = self.cursors.iter_mut().find_map(Cursor::check);
+        self.is_due = check.is_some();
+        check
+    }
+
+    /// Applies an answer. Returns the notices for the client, and the messages that follow them.
+    pub(super) fn apply(&mut self, check: &Check, finding: Finding) -> (Vec<StreamNotice>, Vec<Push>) {
+        let (mut notices, mut pushes) = (Vec::new(), Vec::new());
+        let Some(at) = self.find(&check.name).ok().filter(|at| self.cursors[*at].request == check.request) else {
+            return (notices, pushes);
+        };
+        let cursor = &mut self.cursors[at];
+        (cursor.is_checking, self.is_due) = (false, true);
+        match finding {
+            Finding::Skipped if check.need == Need::Local => cursor.advance(&mut notices),
+            Finding::Skipped if cursor.early.is_empty() => {}
+            Finding::Skipped => cursor.need = Some(Need::Fresh),
+            Finding::Current => cursor.finish(&mut notices),
+            Finding::Messages(messages, head) => {
+                cursor.goal = Some(head);
+                self.fed += messages.len();
+                pushes.extend(messages.into_iter().map(|(tail, is_meant)| Push::stored(tail, is_meant)));
+            }
+            Finding::Gap(position) => {
+                if cursor.place == check.place {
+                    cursor.skip_to(position, &mut notices);
+                }
+                (cursor.goal, cursor.need) = (None, Some(Need::Fresh));
+            }
+            Finding::Failed => {
+                self.early_bytes -= cursor.drop_early(u64::MAX);
+                cursor.need = cursor.need.max(Some(check.need.min(Need::Fresh)));
+            }
+            Finding::NotStored | Finding::Left => {
+                if matches!(finding, Finding::NotStored) {
+                    cursor.end(&mut notices);
+                }
+                self.close(&check.name);
+                return (notices, pushes);
+            }
+        }
+        pushes.splice(..0, self.successor(at));
+        (notices, pushes)
+    }
+
+    /// Drops all messages, because the connection ends. The client gets them from the store.
+    pub(super) fn drop_messages(&mut self) {
+        self.cursors.iter_mut().for_each(|cursor| self.early_bytes -= cursor.drop_early(u64::MAX));
+        self.fed = 0;
+    }
+}
+
+impl Cursor {
+    fn check(&mut self) -> Option<Check> {
+        if self.is_checking || !self.is_joined {
+            return None;
+        }
+        let need = match (self.place, self.goal) {
+            _ if self.phase == Phase::Starting => Need::Local,
+            (Place::Unknown { last: 0, .. }, _) if !self.early.is_empty() => Need::Local,
+            (Place::At(position), Some(goal)) if position.offset >= goal => Need::Local,
+            (_, Some(_)) => Need::NextPage,
+            (_, None) => self.need.take()?,
+        };
+        self.is_checking = true;
+        Some(Check { name: Arc::clone(&self.name), place: self.place, need, request: self.request })
+    }
+
+    /// Takes the step that needs no store.
+    fn advance(&mut self, notices: &mut Vec<StreamNotice>) {
+        let first = self.early.iter().map(|(link, _)| link.previous()).min_by_key(|position| position.offset);
+        match (self.place, first) {
+            (Place::Unknown { .. }, Some(first)) => self.skip_to(first, notices),
+            (Place::Unknown { .. }, None) => {}
+            (Place::At(_), _) => self.finish(notices),
+        }
+    }
+
+    /// Tells the client that it has reached the head.
+    fn finish(&mut self, notices: &mut Vec<StreamNotice>) {
+        match std::mem::replace(&mut self.phase, Phase::Live) {
+            Phase::Starting => self.tell(NoticeKind::Synced { recovered: false }, notices),
+            Phase::CatchingUp { recovered } => self.tell(NoticeKind::Synced { recovered }, notices),
+            Phase::Live if self.is_told => {}
+            Phase::Live => self.tell(NoticeKind::Moved, notices),
+        }
+        self.goal = None;
+        if !self.early.is_empty() {
+            self.need = self.need.max(Some(Need::AfterGrace));
+        }
+    }
+
+    fn skip_to(&mut self, position: Position, notices: &mut Vec<StreamNotice>) {
+        let reason = match std::mem::replace(&mut self.place, Place::At(position)) {
+            Place::At(_) => GapReason::Lost,
+            Place::Unknown { reason, .. } => reason,
+        };
+        if self.phase != Phase::Live {
+            self.phase = Phase::CatchingUp { recovered: false };
+        }
+        self.need = Some(Need::Fresh);
+        self.tell(NoticeKind::Gap(reason), notices);
+    }
+
+    /// Tells the client that its stream is not stored.
+    fn end(&mut self, notices: &mut Vec<StreamNotice>) {
+        let synced = (self.phase != Phase::Live).then_some(NoticeKind::Synced { recovered: false });
+        self.place = Place::Unknown { reason: GapReason::NotStored, last: 0 };
+        [NoticeKind::Gap(GapReason::NotStored)].into_iter().chain(synced).for_each(|kind| self.tell(kind, notices));
+    }
+
+    fn tell(&mut self, kind: NoticeKind, notices: &mut Vec<StreamNotice>) {
+        let position = if let Place::At(position) = self.place { Some(position) } else { None };
+        let topic = Some(Arc::clone(&self.name)).filter(|name| **name != *INBOX);
+        self.is_told = true;
+        notices.push(StreamNotice { topic, position, kind });
+    }
+
+    /// Drops the early messages up to an offset, and returns their size.
+    fn drop_early(&mut self, offset: u64) -> usize {
+        let mut bytes = 0;
+        for (_, push) in self.early.extract_if(.., |(link, _)| link.position.offset <= offset) {
+            bytes += push.tail.bytes();
+            settle(push.ticket, TargetStatus::Queued);
+        }
+        if self.early.is_empty() {
+            self.early = Vec::new();
+        }
+        bytes
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -253,6 +253,7 @@ impl Handle {
     pub(crate) fn for_retry(&self, now_ms: u64) -> Self {
         let fresh = Self::new(self.client.clone(), Arc::clone(&self.context), now_ms);
         let fresh = fresh.with_heartbeat(Some(self.heartbeat_ms()));
+        fresh.inherit_streams(self);
         Self {
             permissions: self.permissions.clone(),
             policy: self.policy,
@@ -558,6 +559,7 @@ impl Handle {
 
 mod detached;
 mod queue;
+mod streams;
 mod timeouts;
 mod topics;
 use queue::OutboxWriter;

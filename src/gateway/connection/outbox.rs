@@ -32,6 +32,7 @@ use switchboard_wire::peer::{Ack, TargetStatus};
 use tokio::sync::oneshot;
 
 use super::close_reason::CloseReason;
+use super::cursors::{Cursors, Need};
 use super::decisions::Decisions;
 use super::heartbeat::Pings;
 use super::publication::Publication;
@@ -50,17 +51,33 @@ const IDLE_CAPACITY: usize = 16;
 
 /// Message that waits for one client.
 #[derive(Debug)]
-struct Push {
-    tail: Arc<PushTail>,
-    publication: Option<Arc<Publication>>,
-    epoch: Epoch,
-    ticket: Option<(Ticket, Ack)>,
+pub(super) struct Push {
+    pub(super) tail: Arc<PushTail>,
+    pub(super) publication: Option<Arc<Publication>>,
+    pub(super) epoch: Epoch,
+    pub(super) ticket: Option<(Ticket, Ack)>,
+    pub(super) origin: Origin,
+}
+
+/// Way by which a message has come to an outbox.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Origin {
+    /// From its sender, or from a replay buffer.
+    Live,
+    Store,
+    /// From the store, and only to move the cursor: the message is for other devices.
+    ForOthers,
 }
 
 impl Push {
     /// Message whose sender does not wait for a result, for any session.
     fn without_ticket(tail: Arc<PushTail>) -> Self {
-        Self { tail, publication: None, epoch: 0, ticket: None }
+        Self { tail, publication: None, epoch: 0, ticket: None, origin: Origin::Live }
+    }
+
+    /// Message from the store.
+    pub(super) fn stored(tail: Arc<PushTail>, is_meant: bool) -> Self {
+        Self { origin: if is_meant { Origin::Store } else { Origin::ForOthers }, ..Self::without_ticket(tail) }
     }
 
     fn bytes(&self) -> usize {
@@ -143,6 +160,10 @@ pub(super) struct Outbox {
     resumption: Resumption,
     replay: Replay,
     pub(super) decisions: Decisions,
+    /// Cursors in the streams of stored messages that the client follows.
+    pub(super) cursors: Option<Box<Cursors>>,
+    /// Whether the client follows every stream that it has or gets.
+    pub(super) follows_all: bool,
     /// Senders that knew this revision sent every broadcast for the client here or to its old
     /// gateway.
     since: Revision,
@@ -293,7 +314,8 @@ impl Outbox {
             settle(ticket, TargetStatus::Queued);
             return EnqueueOutcome::Elsewhere;
         }
-        let push = Push { tail: Arc::clone(tail), publication: publication.cloned(), epoch, ticket };
+        let push =
+            Push { tail: Arc::clone(tail), publication: publication.cloned(), epoch, ticket, origin: Origin::Live };
         let (mut queued, backlog) = (self.queued.plus(&push), self.resumption.backlog());
         queued.subtract(backlog.messages, backlog.bytes);
         // A single message fits whatever its size: the size of its body was checked on entry.
@@ -313,6 +335,11 @@ impl Outbox {
     fn append(&mut self, push: Push) {
         self.queued = self.queued.plus(&push);
         self.pushes.push_back(push);
+    }
+
+    fn prepend(&mut self, push: Push) {
+        self.queued = self.queued.plus(&push);
+        self.pushes.push_front(push);
     }
 
     pub(super) fn reply(&mut self, reply: Reply) {
@@ -339,6 +366,7 @@ impl Outbox {
         if pings.frame {
             // Copies that were on their way during the resume have arrived by now.
             self.resumption.take_replayed();
+            self.cursors.iter_mut().for_each(|cursors| cursors.check_all(Need::Routine));
         }
     }
 
@@ -382,6 +410,7 @@ impl Outbox {
         let mut burst = Burst { grant_notice: self.registration.take_notice(), ..Burst::new(framing) };
         if burst.grant_notice.is_some_and(|notice| !notice.is_welcome()) {
             self.rebound_seq = self.last_seq + 1;
+            self.cursors.iter_mut().for_each(|cursors| cursors.check_all(Need::Fresh));
         }
         let Some(grant) = self.grant().filter(|_| !self.resumption.is_in_progress()) else {
             burst.pings = std::mem::take(&mut self.pings);
@@ -389,6 +418,9 @@ impl Outbox {
         };
         burst.goodbye = self.drain.as_mut().and_then(|drain| drain.take_goodbye());
         burst.replies = std::mem::take(&mut self.replies);
+        // The task of the socket writes the replies only when every push finds their topics, and
+        // asks the store after that.
+        self.cursors.iter_mut().for_each(|cursors| cursors.join_confirmed());
         for reply in &burst.replies {
             self.note_size(0, reply.bytes());
         }
@@ -416,6 +448,7 @@ impl Outbox {
         }
         while burst.sent.bytes < bytes_max && self.has_due_push() {
             let Some(push) = self.pushes.pop_front() else { break };
+            let Some(push) = self.in_order(push) else { continue };
             self.last_seq += 1;
             self.note_size(self.last_seq, push.tail.bytes());
             let (tail, publication) = (&*push.tail, push.publication.as_deref());
@@ -486,9 +519,7 @@ impl Outbox {
         let is_awaited = |seq: u64| awaited.contains(&seq);
         let others: Vec<_> = (first..).zip(tails).filter(|(seq, tail)| tail.is_shared() || !is_awaited(*seq)).collect();
         for (_, tail) in others.into_iter().rev() {
-            let push = Push::without_ticket(tail);
-            self.queued = self.queued.plus(&push);
-            self.pushes.push_front(push);
+            self.prepend(Push::without_ticket(tail));
         }
     }
 
@@ -530,6 +561,7 @@ impl Outbox {
     /// of broadcasts do not.
     fn drop_unsent(&mut self) {
         self.replies = Vec::new();
+        self.drop_stored();
         let queued = &mut self.queued;
         self.pushes.retain_mut(|push| {
             let stays = !push.ticket.take().is_some_and(|(ticket, _)| ticket.withdraw()) || push.tail.is_shared();
@@ -554,6 +586,7 @@ mod burst;
 mod phase;
 mod registration;
 mod resumption;
+mod streams;
 #[cfg(test)]
 mod tests;
 mod undeliverable;

@@ -161,7 +161,7 @@ impl Audience {
     fn miss(&self, sockets: &Sockets, handle: &Handle, entries: &[OutgoingMessage], queued: &mut [u64]) {
         for (at, OutgoingMessage { message, tail, .. }) in entries.iter().enumerate() {
             if message.keep_ms == 0 {
-                handle.record_miss();
+                handle.record_miss_of(tail);
                 continue;
             }
             // A message with a key may have reached the client before it left.

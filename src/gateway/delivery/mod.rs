@@ -216,7 +216,7 @@ impl Sockets {
             };
             let is_repeated = || message.id.starts_with(KEYED_PREFIX) && !self.remember(&message.id, &handle);
             if message.keep_ms == 0 {
-                if is_meant(&handle) && handle.record_miss() {
+                if is_meant(&handle) && handle.record_miss_of(&tail) {
                     return Whereabouts::Away;
                 }
                 return self.next_connection(*target);
@@ -269,7 +269,7 @@ impl Sockets {
         if !message.id.starts_with(KEYED_PREFIX) {
             return false;
         }
-        let digest = idempotency::digest(message);
+        let digest = push::key::digest(message);
         let handle = match targets {
             Targets::Each(ids) | Targets::Away(_, ids) => {
                 ids.iter().find_map(|id| self.table.get(id.serial).or_else(|| self.table.detached().get(id.serial)))
@@ -383,7 +383,8 @@ fn cost(message: &Message) -> usize {
     message.data.bytes() + MESSAGE_OVERHEAD
 }
 
-fn tail_of(message: &Message) -> PushTail {
+/// Encodes the part of a push that all of its receivers share.
+pub(super) fn tail_of(message: &Message) -> PushTail {
     let quoted;
     let data = match &message.data {
         // The strict check is several times faster than the lossy one.

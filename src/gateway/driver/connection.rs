@@ -113,7 +113,7 @@ impl<T: Transport> Connection<'_, T> {
         tokio::select! {
             event = super::writing::served(&self.handle, receiving), if listens => Turn::Received(event),
             () = self.handle.woken() => Turn::Woken,
-            work = poll_fn(|context| protocol.poll_work(context)) => Turn::Completed(work),
+            work = poll_fn(|context| protocol.poll_work(&self.handle, context)) => Turn::Completed(work),
         }
     }
 

@@ -70,7 +70,7 @@ pub(crate) trait Protocol<T: Transport>: Send + Sized {
     ) -> impl Future<Output = Step> + Send;
 
     /// Advances the work beside the socket. Ready with a result for [`Self::complete`].
-    fn poll_work(&mut self, _: &mut Context<'_>) -> Poll<Self::Work> {
+    fn poll_work(&mut self, _: &Arc<Handle>, _: &mut Context<'_>) -> Poll<Self::Work> {
         Poll::Pending
     }
 

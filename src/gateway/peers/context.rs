@@ -17,6 +17,7 @@ use crate::presence::topics::Presence;
 use crate::replica::Replica;
 use crate::session::registrar::RegistrarCommand;
 use crate::settings::Settings;
+use crate::streams::Streams;
 use crate::table::ConnectionTable;
 
 /// Parts of a gateway that answer the requests of clients and the queries of other processes.
@@ -38,6 +39,8 @@ pub(crate) struct PeerContext {
     pub(crate) links: QueryLinks,
     pub(crate) commands: mpsc::Sender<RegistrarCommand>,
     pub(crate) store: Arc<dyn MessageStore>,
+    /// Stored messages for clients.
+    pub(crate) streams: Arc<Streams>,
 }
 
 impl PeerContext {
@@ -53,6 +56,12 @@ impl PeerContext {
             Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), links.clone()));
         let (event_cache, resume_key) = (Lock::default(), ResumeTokenKey::default());
         let store = Arc::new(SelectedStore::default());
+        let streams = Arc::new(Streams::new(
+            Arc::clone(&replica),
+            Arc::clone(&table),
+            Arc::<SelectedStore>::clone(&store),
+            common.meters.clone(),
+        ));
         let pushes = PushTally::default();
         Self {
             settings,
@@ -67,6 +76,7 @@ impl PeerContext {
             links,
             commands,
             store,
+            streams,
         }
     }
 }

@@ -4,11 +4,12 @@
 use std::sync::Arc;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Revision};
+use switchboard_directory::{ConnectionId, Revision, scope};
 use switchboard_push::view::View;
 use switchboard_wire::peer::{Subscribed, TopicDecision, TopicDecisions};
 
 use super::context::PeerContext;
+use crate::connection::cursors::{Request, Start};
 use crate::connection::handle::Handle;
 use crate::connection::reply::{Notice, SubscriptionError, TopicChanges};
 use crate::session::requests::{confirmed, submit};
@@ -45,6 +46,7 @@ pub(super) async fn change(
     };
     if !begins {
         context.table.subscriptions().unsubscribe(id.serial, topics);
+        handle.close_streams(topics);
     } else if !topics.iter().all(is_subscribed) {
         // Pushes to these topics do not wait for the detached client.
         handle.record_miss();
@@ -65,7 +67,11 @@ async fn subscribe(
     topics: &[Arc<str>],
     deadline: Deadline,
 ) -> Result<Revision, SubscriptionError> {
-    let (subscription, commit) = UnconfirmedSubscription::asked(&context.table, Arc::clone(handle), topics.to_vec())?;
+    let streams = open_streams(context, handle, topics).await;
+    let (mut subscription, commit) =
+        UnconfirmedSubscription::asked(&context.table, Arc::clone(handle), topics.to_vec())
+            .inspect_err(|_| handle.confirm_streams(streams))?;
+    subscription.streams = streams;
     // A client that moves during the wait takes its new topics along.
     let added = subscription.added.clone();
     handle.decide(&added, Some(TopicDecision::Subscribed));
@@ -79,7 +85,24 @@ async fn subscribe(
     let refuse = |_: &SubscriptionError| {
         handle.decide(&added, None);
     };
+    if streams.is_some() {
+        // The streams go on since the commit, and only now every push finds them.
+        handle.check_streams();
+    }
     result.map_err(|_| SubscriptionError::no_leader())?.inspect_err(refuse)
+}
+
+/// Begins the streams of topics that are new to a client, if it follows all.
+async fn open_streams(context: &PeerContext, handle: &Handle, topics: &[Arc<str>]) -> Option<Request> {
+    if !handle.follows_all_streams() || topics.len() > handle.subscriptions_max() {
+        return None;
+    }
+    let is_new = |name: &str| !context.streams.is_subscribed(handle, name);
+    let names = topics.iter().map(|topic| scope::bare(topic)).filter(|name| is_new(name));
+    let mut openings = context.streams.openings(handle, names.map(|name| (name.into(), Start::Now)).collect()).await;
+    // The client may have subscribed itself meanwhile.
+    openings.retain(|opening| is_new(&opening.name));
+    handle.open_streams(openings)
 }
 
 /// Applies the decisions that the old gateway of a client has taken since the `known` ones. Returns

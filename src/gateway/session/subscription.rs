@@ -7,6 +7,7 @@ use serde_json::value::RawValue;
 use switchboard_directory::Revision;
 use tokio::sync::oneshot;
 
+use crate::connection::cursors::Request;
 use crate::connection::handle::Handle;
 use crate::connection::reply::{Reply, SubscriptionError};
 use crate::table::ConnectionTable;
@@ -17,6 +18,8 @@ use crate::table::subscriptions::TooManySubscriptions;
 pub(crate) enum Requester {
     /// The client, which sent a request with this id. Without an id it receives only errors.
     Client(Option<Box<RawValue>>),
+    /// A new client with its first topics, which its `welcome` confirms.
+    First,
     /// A service, through the HTTP API.
     Service(oneshot::Sender<Result<Revision, SubscriptionError>>),
 }
@@ -29,6 +32,8 @@ pub(crate) struct UnconfirmedSubscription {
     pub(crate) topics: Vec<Arc<str>>,
     /// Requested topics to which the connection was not subscribed before.
     pub(crate) added: Vec<Arc<str>>,
+    /// Request that has begun the streams of stored topics.
+    pub(crate) streams: Option<Request>,
     asker: Requester,
     on_success: Option<OnSuccess>,
 }
@@ -54,7 +59,7 @@ impl UnconfirmedSubscription {
     ) -> Result<Self, SubscriptionError> {
         let max = handle.subscriptions_max();
         match table.subscriptions().subscribe(handle.serial(), &topics, max) {
-            Ok(added) => Ok(Self { handle, topics, added, asker, on_success: None }),
+            Ok(added) => Ok(Self { handle, topics, added, streams: None, asker, on_success: None }),
             Err(TooManySubscriptions) => Err(SubscriptionError::too_many(&handle)),
         }
     }
@@ -67,7 +72,7 @@ impl UnconfirmedSubscription {
     /// Subscribes a new client to its first topics. If that fails, the client receives the error
     /// and stays connected without topics.
     pub(crate) fn first(table: &ConnectionTable, handle: &Arc<Handle>, topics: Vec<Arc<str>>) -> Option<Self> {
-        Self::enter(table, Arc::clone(handle), topics, Requester::Client(None))
+        Self::enter(table, Arc::clone(handle), topics, Requester::First)
             .map_err(|why| handle.reply(Reply::Refusal(None, why)))
             .ok()
     }
@@ -87,13 +92,15 @@ impl UnconfirmedSubscription {
         let on_success = self.on_success.filter(|_| result.is_ok());
         match (self.asker, result) {
             (Requester::Client(re), Err(why)) => self.handle.reply(Reply::Refusal(re, why)),
-            (Requester::Client(None), Ok(_)) => {}
+            (Requester::First, Err(why)) => self.handle.reply(Reply::Refusal(None, why)),
+            (Requester::First, Ok(_)) => {}
             (Requester::Client(re), Ok(revision)) => {
                 self.handle.reply(Reply::Subscribed(re, revision, self.topics.as_slice().into()));
             }
             // The service may have stopped waiting.
             (Requester::Service(tell), result) => drop(tell.send(result)),
         }
+        self.handle.confirm_streams(self.streams);
         if let Some(OnSuccess(call)) = on_success {
             call(&self.handle, &self.topics);
         }

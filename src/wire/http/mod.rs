@@ -14,6 +14,7 @@ mod logout;
 mod lookup;
 mod message_rules;
 mod push;
+mod push_bodies;
 mod push_stats;
 mod sessions;
 mod state;
@@ -48,10 +49,8 @@ pub use lookup::{ConnectionBody, ConnectionList, HistoryBody, Stats, UserBody, U
 pub use message_rules::{
     MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody, MessageStoreDetails, StoreEngine,
 };
-pub use push::{
-    PushAnswer, PushBatch, PushBatchAnswer, PushBody, PushItem, PushOutcome, PushResult, PushTarget, UserPushed,
-    UsersPushAnswer, UsersPushBody,
-};
+pub use push::{PushAnswer, PushBatchAnswer, PushOutcome, PushResult, PushTarget, UserPushed, UsersPushAnswer};
+pub use push_bodies::{PushBatch, PushBody, PushItem, UsersPushBody, storing};
 pub use push_stats::{FailingGateway, PushCounts, PushStats};
 pub use sessions::{
     BatchAnswer, DeliverAnswer, DeliverBody, DeliverManyAnswer, DeliverResult, EndSessionBody, OpAnswer,

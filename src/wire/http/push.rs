@@ -1,131 +1,13 @@
-//! Bodies of pushes.
+//! Answers to pushes.
 
 use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
 
 use super::ErrorBody;
 use crate::raw_value::RawValueEq;
-use crate::receipt::{Ack, TargetStatus};
-
-/// Body of a push.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct PushBody {
-    /// Payload: any JSON. Either this field or `data_b64` is set.
-    #[serde(default, deserialize_with = "super::present", skip_serializing_if = "Option::is_none")]
-    pub data: Option<Box<RawValue>>,
-    /// Payload: binary data in base64.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub data_b64: Option<String>,
-    /// Name of the message for the receiving program.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub event: Option<String>,
-    /// Condition for the answer.
-    #[serde(default)]
-    pub ack: Ack,
-    /// Maximum wait for `ack`, in ms.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout_ms: Option<u64>,
-    /// Only these devices of the user; empty: all.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub devices: Vec<String>,
-    /// Excluded connections.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub except: Vec<String>,
-    /// Maximum wait for detached clients, in ms. 0 means none. So does a missing value, if the push
-    /// goes to a user or a connection and the operator has set no default.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ttl_ms: Option<u64>,
-    /// Connections per second of a broadcast with `ack` `none`; 0: as fast as possible.
-    #[serde(default)]
-    pub rate_per_s: u64,
-}
-
-/// Body of `POST /v1/push:batch`.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct PushBatch {
-    /// Pushes, in order.
-    pub items: Vec<PushItem>,
-}
-
-/// Push of a batch, with exactly one receiver. The other fields are those of [`PushBody`]. They are
-/// repeated here, because a flattened field can't contain a raw value.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct PushItem {
-    /// User to push to.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user: Option<String>,
-    /// Connection to push to.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub connection: Option<String>,
-    /// Topic to push to.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub topic: Option<String>,
-    /// As in [`PushBody`].
-    #[serde(deserialize_with = "super::present", skip_serializing_if = "Option::is_none")]
-    pub data: Option<Box<RawValue>>,
-    /// As in [`PushBody`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub data_b64: Option<String>,
-    /// As in [`PushBody`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub event: Option<String>,
-    /// As in [`PushBody`].
-    pub ack: Ack,
-    /// As in [`PushBody`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub timeout_ms: Option<u64>,
-    /// As in [`PushBody`].
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub devices: Vec<String>,
-    /// As in [`PushBody`].
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub except: Vec<String>,
-    /// As in [`PushBody`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub ttl_ms: Option<u64>,
-    /// As in [`PushBody`].
-    pub rate_per_s: u64,
-}
-
-/// Body of `POST /v1/users:push`: one message for many users. The other fields are as in
-/// [`PushBody`].
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct UsersPushBody {
-    /// Users to push to.
-    pub users: Vec<String>,
-    /// As in [`PushBody`].
-    #[serde(default, deserialize_with = "super::present", skip_serializing_if = "Option::is_none")]
-    pub data: Option<Box<RawValue>>,
-    /// As in [`PushBody`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub data_b64: Option<String>,
-    /// As in [`PushBody`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub event: Option<String>,
-    /// As in [`PushBody`].
-    #[serde(default)]
-    pub ack: Ack,
-    /// As in [`PushBody`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub timeout_ms: Option<u64>,
-    /// As in [`PushBody`].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub devices: Vec<String>,
-    /// As in [`PushBody`].
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub except: Vec<String>,
-    /// As in [`PushBody`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ttl_ms: Option<u64>,
-}
+use crate::receipt::TargetStatus;
 
 /// Answer to `POST /v1/users:push`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -143,7 +25,7 @@ pub struct UsersPushAnswer {
 
 /// Result of a push for one of many users.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stored))]
 pub struct UserPushed {
     /// The user.
     pub user: String,
@@ -185,7 +67,7 @@ pub enum PushResult {
 
 /// Answer to a push.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stale))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stale, transform = describe_stored))]
 pub struct PushAnswer {
     /// Id of the message.
     pub id: String,
@@ -224,6 +106,17 @@ fn describe_stale(schema: &mut schemars::Schema) {
     let description = "`true` if no majority has confirmed the view: the push may have missed new clients.";
     if let Some(properties) = schema.get_mut("properties") {
         properties["stale"] = serde_json::json!({ "type": "boolean", "description": description });
+    }
+}
+
+/// Adds the fields of a stored push, likewise.
+#[cfg(feature = "schema")]
+fn describe_stored(schema: &mut schemars::Schema) {
+    let offline = "With `position`: whether nobody is connected, which is exact. Absent if that is unknown.";
+    if let Some(properties) = schema.get_mut("properties") {
+        properties["position"] =
+            serde_json::json!({ "type": "string", "description": "Position of a stored message." });
+        properties["offline"] = serde_json::json!({ "type": "boolean", "description": offline });
     }
 }
 

@@ -19,7 +19,7 @@ use switchboard_directory::Role;
 use switchboard_push::trace::{Trace, log_traced};
 use switchboard_push::{Order, PushRefused, PushReport, Target};
 use switchboard_wire::goim;
-use switchboard_wire::http::PushBody;
+use switchboard_wire::http::storing::PushBody;
 use switchboard_wire::peer::Ack;
 
 use super::arguments::{integer, integers, require, text};

@@ -170,5 +170,5 @@ async fn send(api: &Api, request: &SignedRequest, mut orders: Vec<Order>) -> Res
     }
     app_metrics::events(&api.process, &app.id, "service", orders.len());
     cache::remember(&*api.backend, &orders).await;
-    Ok(publish(&*api.backend, orders).await?)
+    Ok(publish(&*api.backend, orders).await.map_err(crate::Error::from)?)
 }

@@ -9,12 +9,16 @@ use axum::extract::{Request, State};
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::routing::on;
+use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_directory::scope;
-use switchboard_push::{Order, PushRefused, PushReport, Target};
-use switchboard_wire::http::{PushBody, UserPushed, UsersPushAnswer, UsersPushBody};
+use switchboard_push::{NotStored, Order, PushRefused, PushReport, Target};
+use switchboard_wire::http::storing::{PushBody, UsersPushBody};
+use switchboard_wire::http::{UserPushed, UsersPushAnswer};
+use switchboard_wire::stored::StoreError;
 
-use super::{Outcome, RESOLVE, WithAge, check_data, is_stale, message_id, order, outcome_label, within_or_timeout};
+use super::answers::{Outcome, WithAge, WithPosition, is_stale, outcome_label};
+use super::{RESOLVE, check_data, message_id, order, within_or_timeout};
 use crate::answer::RevisionHeaders;
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
@@ -35,10 +39,19 @@ pub(crate) const ROUTES: &[Route] = &[Route {
         r#"{"users":["alice","bob"],"event":"news","data":{"title":"Doors open at 8"}}"#,
     )),
     answers: &[Success::json::<UsersPushAnswer>(200, "Result for each user.")],
-    failures: &[failure::KEY_REUSED, failure::TIMEOUT],
+    failures: &[failure::CONFLICT, failure::KEY_REUSED, failure::TIMEOUT],
     ..Route::new("POST", "/v1/users:push", |method| on(method, to_users))
         .named("pushToUsers", "Push to a list of users")
 }];
+
+/// A [`UsersPushAnswer`] with the positions of stored messages.
+#[derive(Default, Serialize)]
+struct UserResults {
+    id: String,
+    outcomes: BTreeMap<String, u64>,
+    results: Vec<WithPosition<UserPushed>>,
+    revision: u64,
+}
 
 /// `POST /v1/users:push`
 async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
@@ -60,7 +73,7 @@ async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request:
     };
     let stale = is_stale(&pushed);
     let answer = if users.is_empty() {
-        UsersPushAnswer { revision: api.backend.view().revision(), ..UsersPushAnswer::default() }
+        UserResults { revision: api.backend.view().revision(), ..UserResults::default() }
     } else {
         answer(id.to_string(), &users, &caller, pushed)?
     };
@@ -74,7 +87,7 @@ fn orders(
     id: Arc<str>,
     limits: &ApiLimits,
 ) -> Result<(Vec<Arc<str>>, Vec<Order>), Error> {
-    let UsersPushBody { users, data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms } = body;
+    let UsersPushBody { users, data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store } = body;
     if users.len() > limits.push_users_max {
         let why = format!("users: {}; at most {} a push", users.len(), limits.push_users_max);
         return Err(Error::too_large(why).beyond("push_users_max"));
@@ -83,7 +96,7 @@ fn orders(
     let mut users = tenant.users(&users)?;
     let mut named = HashSet::new();
     users.retain(|user| named.insert(Arc::clone(user)));
-    let body = PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s: 0 };
+    let body = PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s: 0, store };
     let first = order(Target::User(Arc::default()), body, id, tenant, limits)?;
     let orders = users.iter().map(|user| Order { target: Target::User(Arc::clone(user)), ..first.clone() });
     let orders = orders.collect();
@@ -96,7 +109,14 @@ fn answer(
     users: &[Arc<str>],
     caller: &Caller,
     pushed: Vec<Result<PushReport, PushRefused>>,
-) -> Result<UsersPushAnswer, Error> {
+) -> Result<UserResults, Error> {
+    // A result for one user has no place for the reason.
+    if let Some(Err(refused @ PushRefused::NotStored(why))) = pushed.first()
+        && !matches!(why, NotStored::Store(StoreError::Unknown(_)))
+        && pushed.iter().all(|other| other.as_ref().err() == Some(refused))
+    {
+        return Err(refused.clone().into());
+    }
     // An idempotency key belongs to one message, for all of its users.
     let is_reused = |pushed: &Result<PushReport, PushRefused>| matches!(pushed, Err(PushRefused::KeyReused { .. }));
     if pushed.iter().any(is_reused) {
@@ -116,16 +136,17 @@ fn answer(
         let word = pushed.as_ref().map_or(FORBIDDEN, outcome_label);
         *outcomes.entry(word.to_owned()).or_default() += 1;
         let told = UserPushed { user: scope::bare(user).to_owned(), outcome: word.to_owned(), ..UserPushed::default() };
-        let Some(pushed) = pushed else { return told };
-        match pushed {
-            Ok(pushed) => {
-                let Outcome { delivered, failed, queued, .. } = Outcome::of(&pushed);
-                UserPushed { delivered, failed, queued, ..told }
+        let told = match &pushed {
+            Some(Ok(pushed)) => {
+                let Outcome { delivered, failed, queued, .. } = Outcome::of(pushed);
+                let as_of_revision = (pushed.is_offline && pushed.stored.is_some()).then_some(pushed.revision);
+                UserPushed { delivered, failed, queued, as_of_revision, ..told }
             }
-            Err(PushRefused::Offline { as_of, .. }) => UserPushed { as_of_revision: Some(as_of), ..told },
-            Err(_) => told,
-        }
+            Some(Err(PushRefused::Offline { as_of, .. })) => UserPushed { as_of_revision: Some(*as_of), ..told },
+            Some(Err(_)) | None => told,
+        };
+        WithPosition::new(told, pushed.and_then(Result::ok).as_ref())
     };
     let results = users.iter().map(result).collect();
-    Ok(UsersPushAnswer { id, outcomes, results, revision })
+    Ok(UserResults { id, outcomes, results, revision })
 }

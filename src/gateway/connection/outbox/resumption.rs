@@ -173,6 +173,9 @@ impl Outbox {
         if !self.may_resume() || limits.messages == 0 {
             return false;
         }
+        if self.recovers(tail) {
+            return true;
+        }
         if self.is_stopped() {
             return self.replay.buffer_or_new().is_some_and(|buffer| buffer.store(Arc::clone(tail), until_ms, limits));
         }
@@ -303,7 +306,7 @@ impl Outbox {
                 }
                 false => ticket,
             };
-            let push = Push { publication: None, tail, epoch: grant.epoch, ticket };
+            let push = Push { epoch: grant.epoch, ticket, ..Push::without_ticket(tail) };
             backlog = backlog.plus(&push);
             self.append(push);
         }
@@ -325,6 +328,10 @@ impl Outbox {
     pub(super) fn is_due(&mut self, tail: &PushTail) -> bool {
         let known_at = self.resumption.known_at();
         let Some(resolved) = tail.resolved().filter(|resolved| *resolved < known_at) else { return true };
+        // The cursor drops a second copy, and fetches a lost one.
+        if self.recovers(tail) {
+            return true;
+        }
         if resolved < self.since {
             self.record_gap();
             self.close(CloseReason::broadcast_lost());

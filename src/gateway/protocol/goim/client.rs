@@ -162,7 +162,7 @@ impl<T: Transport> Protocol<T> for GoimClient<'_> {
         Box::pin(async move { self.answer(connection, &frame_in(message)?).await })
     }
 
-    fn poll_work(&mut self, context: &mut Context<'_>) -> Poll<Step<Frame>> {
+    fn poll_work(&mut self, _: &Arc<Handle>, context: &mut Context<'_>) -> Poll<Step<Frame>> {
         let Some((_, committed)) = self.room_changes.front_mut() else { return Poll::Pending };
         let result = ready!(committed.poll_unpin(context));
         let (request, _) = self.room_changes.pop_front().expect("the first one was polled");

@@ -2,6 +2,7 @@
 
 use std::future::ready;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 
 use futures_util::future::Either;
 use switchboard_directory::ConnectionId;
@@ -10,8 +11,10 @@ use switchboard_wire::close::CloseCode;
 
 use super::hello::{identify, introduce};
 use super::json_frames::{self, ClientRequest, ConnectRequest, Continuity};
+use super::recovery::{self, Answered, Checks};
 use super::{Native, credentials, follow, subscribe};
 use crate::connection::close_reason::CloseReason;
+use crate::connection::cursors::StreamNotice;
 use crate::connection::handle::Handle;
 use crate::connection::outbox::{Burst, ConnectionGrant, GrantNotice, OutgoingPush};
 use crate::connection::reply::{Notice, Reply, UserChanges, answer_frame};
@@ -41,6 +44,9 @@ struct NativeClient<'a> {
     /// Whether the client came with a resume token.
     is_returning: bool,
     wants_topic_events: bool,
+    /// Whether the client has asked for stored messages. Others never pay for a look at cursors.
+    has_streams: bool,
+    checks: Checks,
 }
 
 /// Serves one client until its socket is closed.
@@ -51,15 +57,21 @@ pub(super) fn serve(
     arrival: Box<Arrival<OpeningRequest>>,
 ) -> impl Future<Output = ()> + Send {
     async move {
-        let mut client =
-            NativeClient { native: &native, resumed: None, is_returning: false, wants_topic_events: false };
+        let mut client = NativeClient {
+            native: &native,
+            resumed: None,
+            is_returning: false,
+            wants_topic_events: false,
+            has_streams: false,
+            checks: Checks::default(),
+        };
         driver::serve(&native.driver, &mut socket, &mut client, arrival).await;
     }
 }
 
 impl<T: Transport> Protocol<T> for NativeClient<'_> {
     type Request = OpeningRequest;
-    type Work = ();
+    type Work = Answered;
 
     async fn admit(
         &mut self,
@@ -92,6 +104,11 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             }
             None if connect.resume.is_some() => driver.meters().came_back(false),
             None => {}
+        }
+        if connect.options.recovery.is_on() {
+            self.has_streams = true;
+            let (request, earlier) = (&connect.options.recovery, self.resumed.as_deref());
+            recovery::begin(&driver.peers.streams, &handle, request, &topics, earlier).await;
         }
         Ok((handle, topics))
     }
@@ -141,9 +158,30 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             Ok(ClientRequest::Pong) => handle.ponged(),
             Ok(ClientRequest::Ack(seq, reply)) => handle.acked(seq, reply.as_ref()),
             // The other frames are rarer.
-            request => return Either::Left(Box::pin(async move { answer(native, connection, request?).await })),
+            request => {
+                self.has_streams |= matches!(&request, Ok(ClientRequest::Topics(of)) if of.recovery.names_a_start());
+                return Either::Left(Box::pin(async move { answer(native, connection, request?).await }));
+            }
         }
         Either::Right(ready(Ok(())))
+    }
+
+    fn poll_work(&mut self, handle: &Arc<Handle>, context: &mut Context<'_>) -> Poll<Answered> {
+        if self.has_streams {
+            self.checks.poll(&self.native.driver.peers.streams, handle, context)
+        } else {
+            Poll::Pending
+        }
+    }
+
+    async fn complete(&mut self, connection: &mut Connection<'_, T>, answered: Answered) -> Step {
+        let notices = recovery::apply(&self.native.driver.peers, &connection.handle, *answered);
+        if notices.is_empty() {
+            return Ok(());
+        }
+        let mut frames = T::frames();
+        notices.iter().for_each(|notice| self.add_stream_notice(notice, &mut frames));
+        connection.write(frames).await
     }
 
     fn farewell(&self, end: &DisconnectCause) -> Option<Frames> {
@@ -169,6 +207,12 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             }
         }
         Some(frames)
+    }
+}
+
+impl NativeClient<'_> {
+    fn add_stream_notice(&mut self, notice: &StreamNotice, frames: &mut Frames) {
+        frames.text(&recovery::frame(notice));
     }
 }
 

@@ -150,6 +150,7 @@ pub(super) fn read(text: &str) -> ClientRequest {
             topics: frame.topics.unwrap_or_default(),
             presence: frame.presence,
             token: frame.token,
+            recovery: Box::new(RecoveryRequest::of_frame(text)),
         }),
         (kind @ ("follow" | "unfollow"), _) => ClientRequest::Follow(FollowRequest {
             id: frame.id.map(|id| RawValueEq(id.to_owned())),

@@ -2,6 +2,7 @@
 //!
 //! - `upgrade`: the way in; `hello` and `credentials`: identification
 //! - `client`: requests and answers of one client; `subscribe`, `follow`: two kinds of them
+//! - `recovery`: stored messages that a client lacks; `recovery_request`: its wishes about them
 //! - `json_frames`: frames in both directions
 
 mod client;
@@ -11,7 +12,7 @@ mod follow;
 pub mod fuzz;
 mod hello;
 pub(crate) mod json_frames;
-#[allow(dead_code, reason = "the cursors follow")]
+mod recovery;
 pub(crate) mod recovery_request;
 mod subscribe;
 #[cfg(test)]

@@ -82,6 +82,11 @@ impl RecoveryRequest {
         self.recover.unwrap_or(has_position || self.last.or(self.inbox_last).is_some())
     }
 
+    /// Whether a topic is to begin with earlier messages.
+    pub(crate) fn names_a_start(&self) -> bool {
+        !self.since.is_empty() || self.last.is_some()
+    }
+
     pub(crate) fn start_of_inbox(&self) -> Start {
         start(self.inbox_since, self.inbox_last)
     }

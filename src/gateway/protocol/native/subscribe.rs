@@ -14,7 +14,8 @@ use switchboard_push::view::View;
 use switchboard_wire::client::{RawValueEq, ServerFrame};
 use switchboard_wire::peer::TopicDecision;
 
-use super::{Native, credentials, json_frames};
+use super::recovery_request::RecoveryRequest;
+use super::{Native, credentials, json_frames, recovery};
 use crate::admission::authenticator::Authenticator;
 use crate::connection::handle::Handle;
 use crate::connection::reply::{Reply, SubscriptionError, TopicChanges, answer_frame};
@@ -36,11 +37,13 @@ pub(crate) struct SubscriptionRequest {
     pub(crate) presence: bool,
     /// Token for topics that the one of the connection does not allow.
     pub(crate) token: Option<String>,
+    /// Places at which the stored messages of the topics begin.
+    pub(crate) recovery: Box<RecoveryRequest>,
 }
 
 /// Handles a request of a client. Returns `None` if the answer follows later.
 pub(crate) async fn take(native: &Native, handle: &Arc<Handle>, request: SubscriptionRequest) -> Option<ServerFrame> {
-    let SubscriptionRequest { id, begins, topics, presence, token } = request;
+    let SubscriptionRequest { id, begins, topics, presence, token, recovery } = request;
     let (context, id) = (&native.driver.peers, id.map(|id| id.0));
     let topics = match names(handle, topics) {
         Ok(topics) => topics,
@@ -49,6 +52,7 @@ pub(crate) async fn take(native: &Native, handle: &Arc<Handle>, request: Subscri
     if !begins {
         context.table.subscriptions().unsubscribe(handle.serial(), &topics);
         handle.decide(&topics, None);
+        handle.close_streams(&topics);
         return answer_frame(id, Ok(context.replica.revision()));
     }
     let beyond: Vec<_> = topics.iter().filter(|topic| !handle.may_subscribe(topic)).cloned().collect();
@@ -59,13 +63,16 @@ pub(crate) async fn take(native: &Native, handle: &Arc<Handle>, request: Subscri
         let why = "this gateway has reached its limit of topics with presence; subscribe without presence";
         return answer_frame(id, Err(SubscriptionError::for_now("limit", why)));
     }
-    let subscribe =
+    let openings = recovery::openings(&context.streams, handle, &recovery, &topics).await;
+    let mut subscribe =
         match UnconfirmedSubscription::enter(&context.table, Arc::clone(handle), topics, Requester::Client(id.clone()))
         {
             Ok(subscribe) if presence => subscribe.then(show(&context.presence)),
             Ok(subscribe) => subscribe,
             Err(why) => return answer_frame(id, Err(why)),
         };
+    // This task also writes the pushes, so none passes before its cursor exists.
+    subscribe.streams = handle.open_streams(openings);
     handle.decide(&decided(handle, &subscribe.added, TopicDecision::Unsubscribed), None);
     handle.decide(&beyond, Some(TopicDecision::Authorized));
     submit(&context.table, &context.commands, subscribe);

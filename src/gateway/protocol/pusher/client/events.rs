@@ -25,7 +25,9 @@ impl Client<'_> {
         self.check(event).map_err(|why| (Some(EVENT_REFUSED), why))?;
         let sender = membership.as_deref().and_then(Membership::of).map(|member| member.user);
         let except = Some(connection_id(handle));
-        let order = ChannelEvent { channel, name, data: &payload(data), except, sender }.order(&self.app.id);
+        let mut order = ChannelEvent { channel, name, data: &payload(data), except, sender }.order(&self.app.id);
+        // Only services write to the store.
+        order.storage.wish = Some(false);
         let sending = async move {
             // The protocol has no answer to a client event.
             let _ = publish(&*pusher.backend, vec![order]).await;

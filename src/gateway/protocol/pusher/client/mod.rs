@@ -170,7 +170,7 @@ impl Protocol<Socket> for Client<'_> {
         })
     }
 
-    fn poll_work(&mut self, context: &mut Context<'_>) -> Poll<Step<Confirmation>> {
+    fn poll_work(&mut self, _: &Arc<Handle>, context: &mut Context<'_>) -> Poll<Step<Confirmation>> {
         self.work.poll(context)
     }
 

@@ -1,12 +1,11 @@
-//! Tests of stored pushes.
+//! Store of a cluster without rules.
 
 use crate::store::MessageStore;
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::Stream;
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError};
 
-/// Store of the cluster, as one process reaches it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct NoStore;
 
 fn no_store() -> StoreError {

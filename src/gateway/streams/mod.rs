@@ -1,0 +1,169 @@
+//! Stored messages for the clients of this gateway: the places at which their streams begin, and
+//! the answers to the checks of their cursors.
+//!
+//! - `reads`: requests to the store, which the clients of a topic share
+//! - `segment`: a part of a stream, encoded for clients
+
+mod reads;
+mod segment;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use switchboard_deadline::Deadline;
+use switchboard_directory::{Stream, StreamKind, scope};
+use switchboard_push::store::MessageStore;
+use switchboard_push::stored::stream_of;
+use switchboard_push::view::View;
+use switchboard_runtime::chance;
+use switchboard_wire::stored::Position;
+use tokio::time::sleep;
+
+use crate::connection::cursors::{Check, Finding, GapReason, INBOX, Need, Opening, Place, Start};
+use crate::connection::handle::Handle;
+use crate::metrics::GatewayMetrics;
+use crate::replica::Replica;
+use crate::table::ConnectionTable;
+use reads::{NoAnswer, Reads};
+use segment::Recovered;
+
+/// Longest delay of a `welcome` or a subscription for the start of a stream. After it, the stream
+/// begins with a gap.
+const OPEN_WITHIN: Duration = Duration::from_secs(1);
+
+/// Wait of an early message for its predecessor, which another sender is routing.
+const EARLY_GRACE: Duration = Duration::from_millis(20);
+
+/// Pause of a cursor after the store has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+/// Access of clients to the store.
+#[derive(Debug)]
+pub(crate) struct Streams {
+    replica: Arc<Replica>,
+    table: Arc<ConnectionTable>,
+    reads: Reads,
+}
+
+impl Streams {
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        table: Arc<ConnectionTable>,
+        store: Arc<dyn MessageStore>,
+        meters: GatewayMetrics,
+    ) -> Self {
+        Self { replica, table, reads: Reads::new(store, meters) }
+    }
+
+    /// Finds the places at which streams begin: the inbox, or topics as the client names them. Call
+    /// this before the client is confirmed, so that no later push lies before its place.
+    pub(crate) async fn openings(&self, handle: &Handle, starts: Vec<(Arc<str>, Start)>) -> Vec<Opening> {
+        let (deadline, follows_all) = (Deadline::after(OPEN_WITHIN), handle.follows_all_streams());
+        let open = |(name, start): (Arc<str>, Start)| {
+            let (kind, stored) = stored_name(handle, &name);
+            let stream = self.replica.stream(kind, &stored);
+            let is_wanted = start != Start::Now || (follows_all && stream.is_some());
+            is_wanted
+                .then_some(async move { Opening { place: self.place(stream, start, deadline).await, name, start } })
+        };
+        join_all(starts.into_iter().filter_map(open).collect::<Vec<_>>()).await
+    }
+
+    /// Opening of a stream whose client has lost its position, unless no rule covers the stream.
+    pub(crate) fn opening_with_gap(&self, handle: &Handle, name: Arc<str>) -> Option<Opening> {
+        let (kind, stored) = stored_name(handle, &name);
+        let place = Place::Unknown { reason: GapReason::NoPosition, last: 0 };
+        self.replica.stream(kind, &stored).map(|_| Opening { name, start: Start::Now, place })
+    }
+
+    async fn place(&self, stream: Option<Stream>, start: Start, deadline: Deadline) -> Place {
+        let last = match start {
+            Start::Since(position) => return Place::At(position),
+            Start::Invalid => return Place::Unknown { reason: GapReason::InvalidPosition, last: 0 },
+            Start::Last(last) => last,
+            Start::Now => 0,
+        };
+        let unknown = Place::Unknown { reason: GapReason::NoPosition, last };
+        let Some(stream) = stream else { return unknown };
+        match deadline.limit(self.reads.bounds(&stream, last)).await {
+            Ok(Ok(bounds)) => Place::At(bounds.start),
+            Ok(Err(NoAnswer)) | Err(_) => unknown,
+        }
+    }
+
+    /// Whether a client has the stream with this name. Its rights were checked when it subscribed.
+    pub(crate) fn is_subscribed(&self, handle: &Handle, name: &str) -> bool {
+        name == INBOX || self.table.subscriptions().has(handle.serial(), &stored_name(handle, name).1)
+    }
+
+    /// Answers the question of a cursor.
+    pub(crate) async fn answer(&self, handle: &Handle, check: &Check) -> Finding {
+        match check.need {
+            _ if !self.is_subscribed(handle, &check.name) => Finding::Left,
+            Need::Local => Finding::Skipped,
+            Need::AfterGrace => {
+                sleep(EARLY_GRACE).await;
+                Finding::Skipped
+            }
+            Need::Routine | Need::Fresh | Need::NextPage => match self.ask_store(handle, check).await {
+                Ok(finding) => finding,
+                Err(NoAnswer) => {
+                    sleep(chance::jittered(RETRY_AFTER, 0.5)).await;
+                    Finding::Failed
+                }
+            },
+        }
+    }
+
+    async fn ask_store(&self, handle: &Handle, check: &Check) -> Result<Finding, NoAnswer> {
+        let (kind, name) = stored_name(handle, &check.name);
+        let Some(stream) = stream_of(&*self.replica, kind, &name).await.map_err(|_| NoAnswer)? else {
+            return Ok(Finding::NotStored);
+        };
+        let position = match check.place {
+            Place::At(position) => position,
+            Place::Unknown { last, .. } => return Ok(Finding::Gap(self.reads.bounds(&stream, last).await?.start)),
+        };
+        let segment = match kind {
+            StreamKind::Inbox => self.reads.own_segment(stream, position.offset).await?,
+            StreamKind::Topic => {
+                if let Some(finding) = self.by_bounds(&stream, position, check.need).await? {
+                    return Ok(finding);
+                }
+                self.reads.shared_segment(&stream, &name, position.offset).await?
+            }
+        };
+        Ok(segment.after(position, |message| self.is_meant(handle, message)))
+    }
+
+    /// Answer that needs no messages. Fresh bounds also keep deleted ones from being served out of
+    /// memory.
+    async fn by_bounds(&self, stream: &Stream, position: Position, need: Need) -> Result<Option<Finding>, NoAnswer> {
+        match need {
+            Need::NextPage => return Ok(None),
+            Need::Routine if self.reads.recent_head(stream) == Some(position) => return Ok(Some(Finding::Current)),
+            _ => {}
+        }
+        let bounds = self.reads.bounds(stream, 0).await?;
+        Ok(match position.offset {
+            _ if position == bounds.head => Some(Finding::Current),
+            offset if offset >= bounds.head.offset => Some(Finding::Gap(bounds.head)),
+            offset if offset < bounds.oldest.offset => Some(Finding::Gap(bounds.oldest)),
+            _ => None,
+        })
+    }
+
+    fn is_meant(&self, handle: &Handle, Recovered { devices, except, .. }: &Recovered) -> bool {
+        (devices.is_empty() || devices.contains(&handle.client.device))
+            && !except.iter().any(|id| self.table.names(*id, handle.serial()))
+    }
+}
+
+/// Kind and stored name of a client's stream.
+fn stored_name(handle: &Handle, name: &str) -> (StreamKind, Arc<str>) {
+    match name {
+        INBOX => (StreamKind::Inbox, Arc::clone(&handle.client.user)),
+        topic => (StreamKind::Topic, scope::stored(scope::app_of(&handle.client.user), topic)),
+    }
+}

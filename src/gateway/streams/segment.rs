@@ -1,0 +1,73 @@
+//! Part of a stream, encoded once for all of its clients.
+
+use std::sync::Arc;
+
+use switchboard_directory::{ConnectionId, Revision};
+use switchboard_push::stored::StoredMessage;
+use switchboard_wire::client::PushTail;
+use switchboard_wire::peer::{Ack, Message};
+use switchboard_wire::stored::{Entry, Link, Page, Position};
+
+use crate::connection::cursors::Finding;
+use crate::delivery::tail_of;
+
+/// Message from the store.
+#[derive(Debug)]
+pub(super) struct Recovered {
+    pub(super) tail: Arc<PushTail>,
+    pub(super) devices: Vec<Arc<str>>,
+    pub(super) except: Vec<ConnectionId>,
+}
+
+/// Retained messages after an offset, up to the size of a page.
+#[derive(Debug)]
+pub(super) struct Segment {
+    after: u64,
+    head: Position,
+    /// Messages in order; `None` for one that can't be decoded.
+    messages: Vec<(Link, Option<Recovered>)>,
+}
+
+impl Segment {
+    /// Encodes the page after an offset, of the topic with this stored name or of an inbox.
+    pub(super) fn new(after: u64, page: &Page, topic: Option<&Arc<str>>) -> Self {
+        let encode = |entry: &Entry| {
+            let StoredMessage { id, event, data, devices, except } = StoredMessage::of(entry)?;
+            let tail =
+                tail_of(&Message { id, topic: topic.cloned(), event, data, ack: Ack::None, timeout_ms: 0, keep_ms: 0 });
+            // No sender has resolved this copy, so it is due at every connection.
+            let tail = if topic.is_some() { tail.shared(Revision::MAX) } else { tail };
+            Some(Recovered { tail: Arc::new(tail), devices, except })
+        };
+        let messages = page.entries.iter().map(|entry| (entry.link, encode(entry))).collect();
+        Self { after, head: page.head, messages }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.messages.iter().filter_map(|(_, message)| Some(message.as_ref()?.tail.bytes())).sum()
+    }
+
+    /// Whether the segment shows what follows this offset, however old the segment is.
+    pub(super) fn covers(&self, offset: u64) -> bool {
+        let end = self.messages.last().map_or(self.head.offset, |(link, _)| link.position.offset);
+        (self.after..end).contains(&offset)
+    }
+
+    /// Finds what follows a position. The segment covers the position, or is newer than the cursor.
+    pub(super) fn after(&self, position: Position, is_meant: impl Fn(&Recovered) -> bool) -> Finding {
+        let rest = &self.messages[self.messages.partition_point(|(link, _)| link.position.offset <= position.offset)..];
+        match rest.first() {
+            None if self.head == position => return Finding::Current,
+            None => return Finding::Gap(self.head),
+            Some((link, _)) if link.previous() != position => return Finding::Gap(link.previous()),
+            Some((link, None)) => return Finding::Gap(link.position),
+            Some(_) => {}
+        }
+        let mut cursor = position;
+        let chain = rest.iter().map_while(|(link, message)| {
+            let follows = link.previous() == std::mem::replace(&mut cursor, link.position);
+            message.as_ref().filter(|_| follows).map(|message| (Arc::clone(&message.tail), is_meant(message)))
+        });
+        Finding::Messages(chain.collect(), self.head.offset)
+    }
+}

@@ -1,0 +1,149 @@
+//! Stored pushes: the store numbers a message, and then the router sends it like any other.
+//!
+//! The append comes first, and the view is young afterwards. So a client that joins a stream and
+//! then reads its head gets each message in at least one of the two ways.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use switchboard_directory::{Stream, StreamKind};
+use switchboard_wire::peer::{KEYED_PREFIX, Message};
+use switchboard_wire::stored::{Append, AppendKey, Link, StoreError};
+
+use crate::key;
+use crate::order::{BroadcastTotals, NotStored, Order, PushRefused, PushReport, StoredPush, Target};
+use crate::router::{Local, Router};
+use crate::stored::StoredMessage;
+use crate::view::{LINEARIZE_MAX, View};
+
+/// Bytes that one request may append. A list of users stores its message once for each of them.
+const REQUEST_BYTES_MAX: usize = 64 << 20;
+
+type Pushed = Result<PushReport, PushRefused>;
+
+impl<V: View, L: Local> Router<V, L> {
+    /// Whether an order asks for the store, or a rule stores it.
+    pub(super) fn needs_store(&self, order: &Order) -> bool {
+        order.storage.wish == Some(true) || self.stream_of(order).is_some()
+    }
+
+    fn stream_of(&self, order: &Order) -> Option<Stream> {
+        match (&order.target, order.storage.wish) {
+            (Target::Topic(topic), None | Some(true)) => self.view.stream(StreamKind::Topic, topic),
+            (Target::User(user), Some(true)) => self.view.stream(StreamKind::Inbox, user),
+            _ => None,
+        }
+    }
+
+    /// Stores the orders that need it, and routes all but those that the store has refused.
+    pub(super) async fn store_and_route(&self, orders: Vec<Order>) -> Vec<Pushed> {
+        let links = self.append(&orders).await;
+        let (mut routed, mut stored) = (Vec::with_capacity(orders.len()), Vec::with_capacity(orders.len()));
+        for (order, link) in orders.into_iter().zip(links) {
+            stored.push(link.map(|link| {
+                let order = link.into_iter().fold(order, linked);
+                let id = Arc::clone(&order.message.id);
+                routed.push(order);
+                link.map(|link| StoredPush { id, position: link.position, is_routed: true })
+            }));
+        }
+        let is_stale = !self.freshen(&routed).await;
+        let pushed = match routed.len() {
+            0 => Vec::new(),
+            1 => vec![self.route(&routed[0], is_stale).await],
+            _ => self.route_many(routed, is_stale).await,
+        };
+        let mut pushed = pushed.into_iter();
+        let conclude = |stored: Result<Option<StoredPush>, PushRefused>| {
+            let (stored, pushed) = (stored?, pushed.next().expect("there is one answer per order"));
+            match stored {
+                Some(stored) => Ok(report(stored, pushed, self.view.revision())),
+                None => pushed,
+            }
+        };
+        stored.into_iter().map(conclude).collect()
+    }
+
+    /// Appends messages in order. The result of an order that is not to be stored is `None`.
+    async fn append(&self, orders: &[Order]) -> Vec<Result<Option<Link>, PushRefused>> {
+        // The rule may be newer than the view.
+        let lacks_rule = |order: &Order| order.storage.wish == Some(true) && self.stream_of(order).is_none();
+        let confirmed = if orders.iter().any(lacks_rule) { self.view.refresh(LINEARIZE_MAX).await } else { Ok(()) };
+        let (mut appends, mut encoder) = (Vec::new(), Encoder::default());
+        let mut plan = |order| match self.stream_of(order) {
+            Some(stream) => {
+                appends.push(encoder.append(order, stream)?);
+                Ok(true)
+            }
+            None if order.storage.wish != Some(true) => Ok(false),
+            None => Err(confirmed.map_or_else(PushRefused::Unavailable, |()| NotStored::NoRule.into())),
+        };
+        let planned: Vec<Result<bool, PushRefused>> = orders.iter().map(&mut plan).collect();
+        let bytes: usize = appends.iter().map(|append| append.body.len()).sum();
+        let links: Vec<Result<Link, PushRefused>> = match bytes {
+            0 => Vec::new(),
+            1..=REQUEST_BYTES_MAX => self.store.append(appends).await.into_iter().map(refusal).collect(),
+            _ => vec![Err(NotStored::LargeRequest { bytes, bytes_max: REQUEST_BYTES_MAX }.into()); appends.len()],
+        };
+        let mut links = links.into_iter();
+        let mut next = || links.next().expect("a store answers each append");
+        planned.into_iter().map(|planned| planned?.then(&mut next).transpose()).collect()
+    }
+}
+
+/// Encoder of appends. The orders of a list share their message, and so its body.
+#[derive(Debug, Default)]
+struct Encoder<'o>(Option<(&'o Message, Bytes, Option<AppendKey>)>);
+
+impl<'o> Encoder<'o> {
+    fn append(&mut self, order: &'o Order, stream: Stream) -> Result<Append, NotStored> {
+        if order.rate_per_s > 0 {
+            return Err(NotStored::LimitedRate);
+        }
+        let message = &*order.message;
+        self.0.take_if(|(encoded, ..)| !std::ptr::eq(*encoded, message));
+        let (_, body, key) = self.0.get_or_insert_with(|| (message, body_of(order), key_of(order)));
+        if body.len() > stream.retention.bytes as usize {
+            return Err(NotStored::LargeMessage { bytes: body.len(), bytes_max: stream.retention.bytes });
+        }
+        Ok(Append { stream, body: body.clone(), key: key.clone() })
+    }
+}
+
+fn body_of(Order { message, devices, except, .. }: &Order) -> Bytes {
+    let (id, event, data) = (Arc::clone(&message.id), message.event.clone(), message.data.clone());
+    StoredMessage { id, event, data, devices: devices.clone(), except: except.clone() }.body()
+}
+
+fn key_of(Order { message, storage, .. }: &Order) -> Option<AppendKey> {
+    let memory_s = storage.key_memory_s;
+    let key = || AppendKey { id: Arc::clone(&message.id), digest: key::digest(message), memory_s };
+    message.id.starts_with(KEYED_PREFIX).then(key)
+}
+
+fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
+    appended.map_err(|error| match error {
+        StoreError::KeyReused => PushRefused::KeyReused { partly: false },
+        error => NotStored::Store(error).into(),
+    })
+}
+
+/// Order for the message under its id in the store.
+fn linked(order: Order, link: Link) -> Order {
+    let message = Message { id: link.message_id(&order.message.id).into(), ..Message::clone(&order.message) };
+    // A broadcast waits for detached clients in any case. They must not count as online.
+    Order { may_wait: order.may_wait && !order.target.is_many(), message: Arc::new(message), ..order }
+}
+
+/// Result of a stored push. No failure of the routing undoes the append, so none is an error.
+fn report(stored: StoredPush, pushed: Pushed, revision: u64) -> PushReport {
+    let (report, is_routed) = match pushed {
+        Ok(report) => (report, true),
+        Err(PushRefused::Offline { as_of, queued }) => {
+            let spread = (queued > 0).then(|| BroadcastTotals { queued, ..BroadcastTotals::default() });
+            (PushReport { revision: as_of, spread, is_offline: true, ..PushReport::default() }, true)
+        }
+        Err(_) => (PushReport { revision, ..PushReport::default() }, false),
+    };
+    PushReport { stored: Some(Box::new(StoredPush { is_routed, ..stored })), ..report }
+}
