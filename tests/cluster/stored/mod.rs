@@ -1,3 +1,5 @@
 //! Stored messages.
 
+mod clients;
+mod pushes;
 mod rules;
