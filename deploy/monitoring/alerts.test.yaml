@@ -475,6 +475,42 @@ tests:
               summary: 50% of the requests of g1 to your services fail.
               runbook: docs/operate/runbook.md#switchboardupstreamfailing
 
+  - name: SwitchboardStoreFailing fires for lasting failures, but not for a restart or reused keys
+    interval: 1m
+    input_series:
+      - series: 'switchboard_store_requests_total{job="sb", instance="g1", operation="append", result="full"}'
+        values: 0+5x20
+      - series: 'switchboard_store_requests_total{job="sb", instance="g2", operation="read", result="unavailable"}'
+        values: 0x4 90x15
+      - series: 'switchboard_store_requests_total{job="sb", instance="g2", operation="append", result="key_reused"}'
+        values: 0+5x20
+    alert_rule_test:
+      - {alertname: SwitchboardStoreFailing, eval_time: 4m, exp_alerts: []}
+      - alertname: SwitchboardStoreFailing
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: sb, instance: g1}
+            exp_annotations:
+              summary: Requests of g1 to the message store fail.
+              runbook: docs/operate/runbook.md#switchboardstorefailing
+
+  - name: SwitchboardStoreNearlyFull fires above 85 % of the limit
+    interval: 1m
+    input_series:
+      - series: 'switchboard_store_size_bytes{job="sb", instance="n1"}'
+        values: 80x9 90x10
+      - series: 'switchboard_store_size_max_bytes{job="sb", instance="n1"}'
+        values: 100x20
+    alert_rule_test:
+      - {alertname: SwitchboardStoreNearlyFull, eval_time: 9m, exp_alerts: []}
+      - alertname: SwitchboardStoreNearlyFull
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: sb, instance: n1}
+            exp_annotations:
+              summary: The message store of n1 is nearly full.
+              runbook: docs/operate/runbook.md#switchboardstorenearlyfull
+
   - name: SwitchboardWebhookFailing fires once for the nodes of a cluster
     interval: 1m
     input_series:

@@ -240,6 +240,25 @@ groups:
             {{ $value | humanizePercentage }} of the pushes at {{ $labels.instance }} fail.
           runbook: docs/operate/runbook.md#switchboardpushesfailing
 
+      - alert: SwitchboardStoreFailing
+        expr: |
+          sum without (operation, result) (
+            increase(switchboard_store_requests_total{result=~"unavailable|unknown|full"}[2m])
+          ) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Requests of {{ $labels.instance }} to the message store fail.
+          runbook: docs/operate/runbook.md#switchboardstorefailing
+
+      - alert: SwitchboardStoreNearlyFull
+        expr: switchboard_store_size_bytes / switchboard_store_size_max_bytes > 0.85
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The message store of {{ $labels.instance }} is nearly full.
+          runbook: docs/operate/runbook.md#switchboardstorenearlyfull
+
       - alert: SwitchboardUpstreamFailing
         expr: |
           sum without (type, result) (

@@ -264,6 +264,14 @@ pub(crate) const METRICS: &[Metric] = &[
     counter(SERVERS, "switchboard_push_stale_total", "Pushes from an old view, for lack of a majority."),
     counter(SERVERS, "switchboard_custom_gateway_misses_total", "Attempts to push that custom gateways did not answer."),
 
+    // Message store
+    counter(SERVERS, "switchboard_store_requests_total", "Appended messages, reads and deletes of this process, by result.")
+        .by(&["operation=append|read|delete result=ok|key_reused|unavailable|unknown|full"]),
+    histogram("switchboard_store_request_duration_seconds", "Time for an answer of the message store, by operation."),
+    gauge("switchboard_store_size_bytes", "Size of the records in the embedded message store of this node."),
+    gauge("switchboard_store_size_max_bytes", "Limit of that size: --message-store-max-size."),
+    counter(NODE, "switchboard_store_eras_total", "Times that the embedded message store was found rolled back or damaged."),
+
     // Bridges
     counter(BRIDGE, "switchboard_bridge_messages_total", "Messages of the broker by outcome.")
         .by(&["outcome=delivered|partial|accepted|offline|dead|dropped|trimmed"])

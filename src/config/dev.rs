@@ -10,6 +10,7 @@ use switchboard_node as node;
 
 use super::ConfigError;
 use super::limits::{ClientLimitArgs, ServiceLimitArgs};
+use super::message_store::{MessageStoreArgs, StoreSizeArgs};
 use super::origins::CorsArgs;
 use super::pings::PingArgs;
 use super::policy::PolicyArgs;
@@ -74,6 +75,14 @@ pub struct DevArgs {
     /// Heartbeat of clients.
     #[command(flatten)]
     pub pings: PingArgs,
+
+    /// Engine of the message store.
+    #[command(flatten)]
+    pub store: MessageStoreArgs,
+
+    /// Size of the embedded message store.
+    #[command(flatten)]
+    pub store_size: StoreSizeArgs,
 
     /// Web pages that may call the API.
     #[command(flatten)]
@@ -142,6 +151,7 @@ impl DevArgs {
             origins,
             goim: self.goim.then(GoimSettings::default),
             upstream,
+            message_store: self.store.engine()?,
             ..Settings::default()
         })
     }
@@ -167,6 +177,7 @@ impl DevArgs {
                  so leave out --ports auto",
             );
         }
+        self.store_size.size_max()?;
         let (_, election_max) = node::Settings::default().election;
         lease::check(self.lease, election_max).map_err(|why| ConfigError(format!("--lease: {why}")))
     }

@@ -18,6 +18,7 @@ use switchboard_runtime::secrets::SECRET_CHARS_MIN;
 use super::backups::BackupArgs;
 use super::goim_nodes::GoimNodesArgs;
 use super::limits::{HEADING, ServiceLimitArgs, number, within};
+use super::message_store::{MessageStoreArgs, StoreSizeArgs};
 use super::origins::CorsArgs;
 use super::security::SecurityArgs;
 use super::units::{duration, member, range, range_text, size, size_text, time_text};
@@ -133,6 +134,14 @@ pub struct DirectoryArgs {
     /// Scheduled backups.
     #[command(flatten)]
     pub backups: BackupArgs,
+
+    /// Engine of the message store.
+    #[command(flatten)]
+    pub store: MessageStoreArgs,
+
+    /// Size of the embedded message store.
+    #[command(flatten)]
+    pub store_size: StoreSizeArgs,
 
     /// Web pages that may call the API.
     #[command(flatten)]
@@ -285,8 +294,9 @@ impl DirectoryArgs {
             first_key,
             apps: super::apps::read(self.apps_file.as_deref())?,
             preset_rule: None,
-            has_external_store: false,
             audit_keep: self.audit_keep,
+            message_store: self.store.engine()?,
+            message_store_max_size: self.store_size.size_max()?,
         })
     }
 }

@@ -9,6 +9,7 @@ use switchboard_runtime::net::tls::PeerName;
 
 use super::goim::GoimArgs;
 use super::limits::{ClientLimitArgs, ServiceLimitArgs};
+use super::message_store::MessageStoreArgs;
 use super::origins::CorsArgs;
 use super::pings::PingArgs;
 use super::policy::PolicyArgs;
@@ -121,6 +122,10 @@ pub struct GatewayArgs {
     #[arg(long, env = "SWITCHBOARD_PROXY_PROTOCOL")]
     pub proxy_protocol: bool,
 
+    /// Engine of the message store.
+    #[command(flatten)]
+    pub store: MessageStoreArgs,
+
     /// Web pages that may call the API.
     #[command(flatten)]
     pub cors: CorsArgs,
@@ -220,6 +225,7 @@ impl GatewayArgs {
             api,
             peers,
             tls: security.peers,
+            message_store: self.store.engine()?,
             clients: ClientLimits { reconnect_jitter: self.drain_jitter, drain_grace: self.drain_grace, ..clients },
             ..Settings::default()
         };

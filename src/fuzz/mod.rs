@@ -29,6 +29,7 @@ use switchboard_wire::later::{KeyChanges, LaterRequest};
 use switchboard_wire::peer::{
     Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, Request, Response, Stamp, WatchFrame,
 };
+use switchboard_wire::store_stream::{StoreRequest, StoreResponse};
 
 use crate::command_line::CommandLine;
 use crate::config;
@@ -80,7 +81,7 @@ pub fn client_tokens(data: &[u8]) {
 /// Messages between processes of the cluster. The first byte selects their type.
 pub fn peer_messages(data: &[u8]) {
     let Some((kind, messages)) = data.split_first() else { return };
-    match kind % 12 {
+    match kind % 14 {
         0 => read_back::<Hello>(messages),
         1 => read_back::<HelloAnswer>(messages),
         2 => read_back::<Request>(messages),
@@ -92,7 +93,9 @@ pub fn peer_messages(data: &[u8]) {
         8 => read_back::<GatewayRequest>(messages),
         9 => read_back::<GatewayResponse>(messages),
         10 => read_back::<(u64, u8, LaterRequest)>(messages),
-        _ => read_back::<(u8, KeyChanges)>(messages),
+        11 => read_back::<(u8, KeyChanges)>(messages),
+        12 => read_back::<StoreRequest>(messages),
+        _ => read_back::<StoreResponse>(messages),
     }
 }
 

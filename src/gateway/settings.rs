@@ -17,6 +17,7 @@ use switchboard_peer::lease::LEASES;
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::net::http::Proxies;
 use switchboard_runtime::net::tls::PeerTls;
+use switchboard_store::StoreEngine;
 use switchboard_wire::peer::DEFAULT_CLUSTER;
 
 use crate::tokens;
@@ -99,6 +100,8 @@ pub struct Settings {
     pub api: ApiLimits,
     /// Credentials for streams to and from other processes, `--cluster-secret-file`.
     pub tls: Option<Arc<PeerTls>>,
+    /// Engine of the message store, `--message-store`.
+    pub message_store: StoreEngine,
     /// Longest wait for the answer of the directory to an API request.
     pub ask: Duration,
     /// Deadline of the drain when the process is told to stop; the remaining clients are closed
@@ -294,6 +297,7 @@ impl Default for Settings {
             proxies: Proxies::default(),
             api: ApiLimits::default(),
             tls: None,
+            message_store: StoreEngine::default(),
             ask: Duration::from_secs(5),
             drain: Duration::from_secs(10),
             drain_rate: 0,

@@ -15,7 +15,8 @@ use switchboard_push::{Links, PushTally, QueryLinks, Router};
 use switchboard_raft::Raft;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::{Listener, http};
-use switchboard_store::SelectedStore;
+use switchboard_store::embedded::{DiskSpace, Engine, EngineSettings};
+use switchboard_store::{SelectedStore, StoreUser};
 use switchboard_wire::http::Info;
 use switchboard_wire::peer::{Hello, Purpose};
 use tokio::runtime::Handle;
@@ -74,6 +75,7 @@ pub(super) struct Components {
     leases: Leases,
     identity: Arc<Identity>,
     others: client::Directory,
+    embedded_store: Arc<Engine>,
     process: Arc<str>,
     started: Instant,
     pub(super) readiness: Readiness,
@@ -118,6 +120,7 @@ impl Components {
             destinations::outside_cluster(&settings.api.destinations, [api, peer], &raft, &view);
         let readiness = Readiness::new(raft.clone(), view, told.peer);
         let parts = Self {
+            embedded_store: Arc::new(embedded_store(&settings, raft.clone(), &process)),
             app_secrets: Arc::new(AppSecrets::new(settings.secrets.clone(), Arc::clone(&state))),
             gateway_versions: Arc::new(GatewayVersions::new(raft.clone(), Arc::clone(&state), proposals.clone())),
             raft,
@@ -181,6 +184,7 @@ impl Components {
             requests: requests.clone(),
             watches: self.watches(&view),
             suspects,
+            store: Arc::clone(&self.embedded_store),
             refusals: Arc::default(),
             relay: Relay::new(raft(), state(), others.routes().clone(), Arc::clone(&self.identity)),
             api: ProcessApi::new(router.clone(), limits.clone()),
@@ -272,7 +276,7 @@ impl Components {
     }
 
     fn store_chooser(&self) -> StoreChooser {
-        StoreChooser { raft: self.raft.clone(), is_external: self.settings.has_external_store }
+        StoreChooser { raft: self.raft.clone(), is_external: self.settings.message_store.is_external() }
     }
 
     fn store_upkeep(&self) -> StoreUpkeep {
@@ -368,7 +372,7 @@ impl Components {
         let links = Links::new(cluster, name, self.others.routes().clone());
         let asks = QueryLinks::for_questions(cluster, name, self.others.routes().clone());
         let process = Arc::clone(&self.process);
-        let store = Arc::new(SelectedStore::default());
+        let store = Arc::new(self.store(&view));
         NodeBackend {
             feeds,
             router: Router::new(Arc::clone(&view), Arc::new(NoSockets), links, self.to_callers(), store, process),
@@ -395,9 +399,33 @@ impl Components {
         }
     }
 
+    fn store(&self, view: &Arc<NodeView>) -> SelectedStore {
+        let user = StoreUser {
+            process: Arc::clone(&self.process),
+            view: Arc::clone(view) as _,
+            directory: self.others.clone(),
+            node: Some((self.settings.id, Arc::clone(&self.embedded_store))),
+        };
+        SelectedStore::new(&self.settings.message_store, user)
+    }
+
     fn confirm_within(&self) -> Duration {
         self.settings.election.1 * 2 + CONFIRM_MARGIN
     }
+}
+
+/// Embedded message store, which stays closed unless the directory chooses this node.
+fn embedded_store(settings: &Settings, raft: Raft, process: &Arc<str>) -> Engine {
+    let disk = move || {
+        let space = raft.space();
+        DiskSpace { free: space.free, reserve: space.reserve }
+    };
+    Engine::new(EngineSettings {
+        dir: settings.data_dir.join("messages"),
+        size_max: settings.message_store_max_size,
+        disk: Box::new(disk),
+        process: Arc::clone(process),
+    })
 }
 
 /// Runs the slow work of the hub away from the apply path.

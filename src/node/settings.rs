@@ -13,6 +13,8 @@ use switchboard_raft as raft;
 use switchboard_runtime::chance;
 use switchboard_runtime::net::tls::PeerTls;
 use switchboard_runtime::secrets::ClusterSecrets;
+use switchboard_store::StoreEngine;
+use switchboard_store::embedded::SIZE_MAX_DEFAULT;
 use switchboard_wire::peer::DEFAULT_CLUSTER;
 
 use crate::app_upkeep::ConfiguredApps;
@@ -76,12 +78,14 @@ pub struct Settings {
     pub apps: ConfiguredApps,
     /// Rule that this node stores while it leads, unless the app of the rule has had one.
     pub preset_rule: Option<Arc<MessageRule>>,
-    /// Whether messages are stored in Redis. The directory records the setting of the leader.
-    pub has_external_store: bool,
     /// Time for which audit records are retained.
     pub audit_keep: Duration,
     /// Scheduled backups, if any.
     pub backups: Option<BackupSchedule>,
+    /// Engine of the message store. The leader records whether it is external.
+    pub message_store: StoreEngine,
+    /// Maximum size of the embedded message store, in bytes.
+    pub message_store_max_size: u64,
     /// Engine that stores the log.
     pub log_engine: raft::LogEngine,
     /// Shared secrets of the cluster, which encrypt the secrets of webhooks.
@@ -130,9 +134,10 @@ impl Default for Settings {
             first_key: None,
             apps: ConfiguredApps::None,
             preset_rule: None,
-            has_external_store: false,
             audit_keep: AUDIT_KEEP,
             backups: None,
+            message_store: StoreEngine::default(),
+            message_store_max_size: SIZE_MAX_DEFAULT,
             log_engine: log.engine,
             secrets: None,
             tls: None,

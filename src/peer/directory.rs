@@ -332,7 +332,8 @@ impl Directory {
         self.known().clusters.followed()
     }
 
-    fn hello(&self, purpose: Purpose) -> Hello {
+    /// Hello of this process.
+    pub fn hello(&self, purpose: Purpose) -> Hello {
         Hello::new(&self.settings.cluster, &self.settings.name, purpose)
     }
 

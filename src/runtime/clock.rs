@@ -35,6 +35,11 @@ pub fn wall_ms() -> u64 {
     millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }
 
+/// Creation time of a file in ns since 1970, if its file system records one.
+pub fn created_ns(file: &std::fs::Metadata) -> Option<u64> {
+    u64::try_from(file.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_nanos()).ok()
+}
+
 /// Whole milliseconds of a duration.
 pub fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)

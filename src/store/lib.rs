@@ -1,6 +1,14 @@
 //! Engines of [`MessageStore`](switchboard_push::store::MessageStore).
+//!
+//! - [`SelectedStore`]: the engine that settings and directory select, with metrics
+//! - [`embedded`]: a file on one directory node
+//! - [`redis`]: Redis or Valkey
 
+pub mod embedded;
+mod meters;
 pub mod redis;
 mod selected;
+#[cfg(test)]
+mod suite;
 
-pub use selected::SelectedStore;
+pub use selected::{SelectedStore, StoreEngine, StoreUser};

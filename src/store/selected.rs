@@ -1,28 +1,195 @@
 //! Store that the settings of a process and the directory select.
 
-use futures_util::future::{BoxFuture, ready};
-use switchboard_directory::Stream;
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use switchboard_directory::{StoreChoice, Stream};
+use switchboard_peer::Directory;
 use switchboard_push::store::MessageStore;
+use switchboard_push::view::View;
+use switchboard_wire::peer::{Answer, Purpose};
+use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError};
+use tokio::time::Instant;
+
+use crate::embedded::{EmbeddedClient, Engine, Placement};
+use crate::meters::OperationMeters;
+use crate::redis::{RedisAddress, RedisStore};
+
+/// Longest wait for the addresses of the directory nodes.
+const MEMBERS_WITHIN: Duration = Duration::from_millis(2500);
+
+/// Value of `--message-store`.
+#[derive(Debug, Clone, Default)]
+pub enum StoreEngine {
+    /// File on one directory node.
+    #[default]
+    Embedded,
+    /// Redis or Valkey.
+    Redis(Arc<RedisAddress>),
+}
+
+impl StoreEngine {
+    /// Whether the store is outside the cluster.
+    pub fn is_external(&self) -> bool {
+        matches!(self, Self::Redis(_))
+    }
+}
+
+/// Process that uses the store.
+pub struct StoreUser {
+    /// Label of its metrics.
+    pub process: Arc<str>,
+    /// Its view of the directory.
+    pub view: Arc<dyn View>,
+    /// Its client of the directory.
+    pub directory: Directory,
+    /// Its id and its embedded engine, if it is a directory node.
+    pub node: Option<(u64, Arc<Engine>)>,
+}
+
+/// Source of the cluster's choice.
+struct ClusterChoice {
+    view: Arc<dyn View>,
+    directory: Directory,
+}
+
+impl fmt::Debug for ClusterChoice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.view.store_choice().fmt(f)
+    }
+}
+
+impl Placement for ClusterChoice {
+    fn node(&self) -> Option<u64> {
+        self.view.store_choice().filter(|choice| !choice.is_external).map(|choice| choice.node)
+    }
+
+    fn address(&self, node: u64) -> BoxFuture<'_, Result<String, String>> {
+        Box::pin(async move {
+            let Ok(Answer::Cluster(cluster)) = self.directory.ask(DirectoryRequest::Cluster, MEMBERS_WITHIN).await
+            else {
+                return Err(String::from("no directory node tells its address"));
+            };
+            let member = cluster.members.into_iter().find(|member| member.id == node);
+            member.map(|member| member.peer).ok_or_else(|| String::from("it is no member of the cluster"))
+        })
+    }
+}
 
 /// Store of the cluster, as one process reaches it.
-#[derive(Debug, Default)]
-pub struct SelectedStore {}
+#[derive(Debug)]
+pub struct SelectedStore {
+    engine: Box<dyn MessageStore>,
+    is_external: bool,
+    choice: Arc<ClusterChoice>,
+    appends: OperationMeters,
+    reads: OperationMeters,
+    deletes: OperationMeters,
+}
 
-fn no_store() -> StoreError {
-    StoreError::Unavailable(String::from("the cluster has no message store yet"))
+impl SelectedStore {
+    /// Creates the store, within a runtime. It connects when the cluster has chosen a store.
+    pub fn new(selected: &StoreEngine, user: StoreUser) -> Self {
+        let StoreUser { process, view, directory, node } = user;
+        let (routes, hello) = (directory.routes().clone(), directory.hello(Purpose::Ask));
+        let choice = Arc::new(ClusterChoice { view, directory });
+        let engine: Box<dyn MessageStore> = match selected {
+            StoreEngine::Embedded => Box::new(EmbeddedClient::new(Arc::clone(&choice) as _, routes, hello, node)),
+            StoreEngine::Redis(address) => Box::new(RedisStore::new(RedisAddress::clone(address))),
+        };
+        let [appends, reads, deletes] = ["append", "read", "delete"].map(|name| OperationMeters::new(&process, name));
+        Self { engine, is_external: selected.is_external(), choice, appends, reads, deletes }
+    }
+
+    fn generation(&self) -> Result<u32, StoreError> {
+        generation(self.choice.view.store_choice(), self.is_external)
+    }
+}
+
+/// Generation of the cluster's choice, if the setting of this process agrees with the choice.
+fn generation(choice: Option<StoreChoice>, is_external: bool) -> Result<u32, StoreError> {
+    let why = match choice {
+        Some(choice) if choice.is_external == is_external => return Ok(choice.generation),
+        Some(_) if is_external => {
+            "the cluster uses the embedded message store, and this process Redis; start it with --message-store \
+             embedded, or give all directory nodes the same URL"
+        }
+        Some(_) => {
+            "the cluster keeps its messages in Redis, and this process uses the embedded store; start it with the \
+             --message-store URL of the directory nodes"
+        }
+        None => "the cluster has no message store yet; the first message rule sets it up",
+    };
+    Err(StoreError::Unavailable(why.to_owned()))
+}
+
+/// Gives a stream its name in a generation. A store that is chosen again has missed messages, so its
+/// earlier streams must not go on.
+fn rename(stream: &mut Stream, generation: u32) {
+    if generation > 0 {
+        stream.key = format!("g{generation}/{}", stream.key).into();
+    }
 }
 
 impl MessageStore for SelectedStore {
-    fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
-        Box::pin(ready(vec![Err(no_store()); appends.len()]))
+    fn append(&self, mut appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let results = match self.generation() {
+                Ok(generation) => {
+                    appends.iter_mut().for_each(|append| rename(&mut append.stream, generation));
+                    self.engine.append(appends).await
+                }
+                Err(error) => vec![Err(error); appends.len()],
+            };
+            self.appends.record(began, &results);
+            results
+        })
     }
 
-    fn read(&self, _: Read) -> BoxFuture<'_, Result<Page, StoreError>> {
-        Box::pin(ready(Err(no_store())))
+    fn read(&self, mut read: Read) -> BoxFuture<'_, Result<Page, StoreError>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let result = match self.generation().map(|generation| rename(&mut read.stream, generation)) {
+                Ok(()) => self.engine.read(read).await,
+                Err(error) => Err(error),
+            };
+            self.reads.record(began, std::slice::from_ref(&result));
+            result
+        })
     }
 
-    fn delete(&self, _: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
-        Box::pin(ready(Err(no_store())))
+    fn delete(&self, mut stream: Stream) -> BoxFuture<'_, Result<u64, StoreError>> {
+        Box::pin(async move {
+            let began = Instant::now();
+            let result = match self.generation().map(|generation| rename(&mut stream, generation)) {
+                Ok(()) => self.engine.delete(stream).await,
+                Err(error) => Err(error),
+            };
+            self.deletes.record(began, std::slice::from_ref(&result));
+            result
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_that_disagrees_with_the_cluster_is_told_what_to_set() {
+        let choice = |is_external| Some(StoreChoice { node: 1, is_external, generation: 4 });
+        assert_eq!((generation(choice(true), true), generation(choice(false), false)), (Ok(4), Ok(4)));
+        for (choice, is_external, advice) in [
+            (choice(false), true, "--message-store embedded"),
+            (choice(true), false, "--message-store URL"),
+            (None, false, "first message rule"),
+        ] {
+            let refused = generation(choice, is_external);
+            assert!(matches!(&refused, Err(StoreError::Unavailable(why)) if why.contains(advice)), "{refused:?}");
+        }
     }
 }

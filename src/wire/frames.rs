@@ -7,6 +7,7 @@
 //! | watch | [`WatchRequest`], before version 11 [`Stamp`] | [`WatchMessage`] |
 //! | link | [`DeliverFrame`] | [`Delivered`] |
 //! | queries | [`GatewayRequest`] | [`GatewayResponse`] |
+//! | store | [`StoreRequest`] | [`StoreResponse`] |
 
 use std::sync::Arc;
 
@@ -18,6 +19,7 @@ use super::peer::{
     Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader, Response, Stamp,
     Term, WatchFrame,
 };
+use super::store_stream::{StoreRequest, StoreResponse};
 use super::trace::Trace;
 use super::watch::{
     ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, RULES_FRAME, Revocations,
@@ -46,6 +48,7 @@ plain_frames! {
     "watch": Stamp, WatchRequest;
     "link": Deliver, Delivered;
     "queries": GatewayRequest, GatewayResponse;
+    "store": StoreRequest, StoreResponse;
 }
 
 /// Reads the contents of an enum's variant.

@@ -67,7 +67,8 @@ pub enum Purpose {
     /// Like `Control`, for opening, renewing and ending sessions. A node answers these requests
     /// independent of its other load.
     Leases,
-    /// `GatewayRequest`s to a gateway, each answered with a `GatewayResponse`.
+    /// `GatewayRequest`s to a gateway, each answered with a `GatewayResponse`. Since version 13
+    /// also `StoreRequest`s to a directory node, each answered with a `StoreResponse`.
     Ask,
     /// Stream to another process of the cluster that the caller can't reach directly. A second
     /// [`HelloAnswer`] confirms that the process was reached. From then on all bytes are passed on

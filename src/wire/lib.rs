@@ -10,6 +10,7 @@
 //! - `request`, `watch`, `versions`: its requests, further frames of watches, and its versions
 //! - `frames`: the one type that both ends of each of its streams use
 //! - `stored`: positions of stored messages, and the requests of their store
+//! - `store_stream`: frames between a process and the embedded store
 //! - `trace`: trace context of pushes and of requests to the upstream
 //! - `client`: JSON frames of client WebSockets
 //! - `goim`: names of goim's clients and services
@@ -40,6 +41,9 @@ mod released;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod request;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod store_stream;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod stored;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use switchboard_api::telemetry;
 use switchboard_push::store::MessageStore;
 use switchboard_push::{PushTally, QueryLinks};
 use switchboard_runtime::lock::Lock;
-use switchboard_store::SelectedStore;
+use switchboard_store::{SelectedStore, StoreUser};
 use tokio::sync::mpsc;
 
 use super::event_cache::EventCache;
@@ -55,7 +56,9 @@ impl PeerContext {
         let presence =
             Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), links.clone()));
         let (event_cache, resume_key) = (Lock::default(), ResumeTokenKey::default());
-        let store = Arc::new(SelectedStore::default());
+        let (process, directory) = (telemetry::process_name("gateway", &settings.id), replica.directory().clone());
+        let user = StoreUser { process, view: Arc::clone(&replica) as _, directory, node: None };
+        let store = Arc::new(SelectedStore::new(&settings.message_store, user));
         let streams = Arc::new(Streams::new(
             Arc::clone(&replica),
             Arc::clone(&table),

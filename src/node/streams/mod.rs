@@ -1,4 +1,5 @@
-//! Peer listener of a node: control streams, watches, relayed streams, and the streams of `raft/`.
+//! Peer listener of a node: control streams, watches, relayed streams, requests to the embedded
+//! message store, and the streams of `raft/`.
 
 pub(super) mod connector;
 pub(super) mod relay;
@@ -18,8 +19,10 @@ use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::http::{Proxies, ServeLimits, serve_stream};
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::net::{self, Listener, ReadHalf, WriteHalf};
+use switchboard_store::embedded;
 use switchboard_wire::peer::{ClusterMark, Failure, Hello, Purpose, Response, Term};
 use switchboard_wire::request::{DirectoryRequest, RequestFrame};
+use switchboard_wire::versions::STORED_MESSAGES;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -32,7 +35,7 @@ use crate::requests::Requests;
 use relay::Relay;
 use watch::Watches;
 
-/// Maximum concurrent streams. Each gateway holds three, each node a handful.
+/// Maximum concurrent streams. Each gateway holds up to four, each node a handful.
 const STREAMS_MAX: usize = 8192;
 
 /// Maximum requests in flight on one stream. The node reads on when some are answered.
@@ -66,6 +69,7 @@ pub(super) struct Streams {
     pub(super) watches: Watches,
     pub(super) suspects: Suspects,
     pub(super) relay: Relay,
+    pub(super) store: Arc<embedded::Engine>,
     pub(super) refusals: Arc<Refusals>,
     /// HTTP API for gateways, whose requests come over their authenticated streams.
     pub(super) api: ProcessApi,
@@ -180,6 +184,7 @@ impl Streams {
                 .await
             }
             Purpose::Identify => Ok(()),
+            Purpose::Ask if version >= STORED_MESSAGES => embedded::serve(&self.store, reader, writer).await,
             Purpose::Link | Purpose::Ask => {
                 Err(io::Error::new(io::ErrorKind::Unsupported, "a directory node has no clients to push to"))
             }

@@ -18,6 +18,7 @@ use super::{OutgoingStream, Routes};
 use switchboard_wire::frames::{DeliverFrame, Reply};
 use switchboard_wire::peer::{ClusterMark, Delivered, GatewayRequest, GatewayResponse, Hello};
 use switchboard_wire::request::RequestFrame;
+use switchboard_wire::store_stream::{StoreRequest, StoreResponse};
 
 /// Requests that wait to be written: enough to fill a write, few enough to notice a stalled stream.
 const QUEUE: usize = 256;
@@ -58,6 +59,14 @@ impl TaggedAnswer for GatewayResponse {
     }
 }
 
+impl TaggedAnswer for StoreResponse {
+    type Request = StoreRequest;
+
+    fn id(&self) -> u64 {
+        self.id
+    }
+}
+
 /// The stream broke, or no answer came in time. The other side may have carried out requests that
 /// were sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +78,7 @@ pub struct RequestStream<A: TaggedAnswer> {
     shared: Arc<StreamState<A>>,
     queue: mpsc::Sender<Encoded<A::Request>>,
     address: String,
+    name: String,
     cluster: Option<ClusterMark>,
     version: u8,
     relayed: bool,
@@ -113,7 +123,7 @@ impl<A: TaggedAnswer> RequestStream<A> {
         tasks.spawn(write(dialed.writer, writes, Arc::clone(&shared)));
         tasks.spawn(read(dialed.reader, Arc::clone(&shared)));
         let (cluster, version, relayed) = (dialed.cluster, dialed.version, dialed.relayed);
-        Self { shared, queue, address: address.to_owned(), cluster, version, relayed, _tasks: tasks }
+        Self { shared, queue, address: address.to_owned(), name: dialed.name, cluster, version, relayed, _tasks: tasks }
     }
 
     /// Cluster id and revision of a directory node at the start of the stream. `None` for other
@@ -145,6 +155,11 @@ impl<A: TaggedAnswer> RequestStream<A> {
     /// Address of the other side.
     pub fn address(&self) -> &str {
         &self.address
+    }
+
+    /// Role and name of the other side. On an encrypted stream, its certificate has that name.
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     /// Sends the request that `body` makes from its id. Requests leave in the order of these calls.

@@ -92,6 +92,8 @@ fn settings(args: &DevArgs, order: Order, own: NodeOrder) -> Result<Settings, Co
         apps,
         preset_rule: Some(inboxes()),
         api: args.api()?,
+        message_store: args.store.engine()?,
+        message_store_max_size: args.store_size.size_max()?,
         ..Settings::default()
     };
     if let Some(credentials) = credentials {

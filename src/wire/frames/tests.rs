@@ -77,3 +77,9 @@ fn deliveries_and_queries_read_back() {
     round_trips(RandomValues::value::<GatewayRequest>);
     round_trips(RandomValues::value::<GatewayResponse>);
 }
+
+#[test]
+fn requests_to_the_store_read_back() {
+    round_trips(RandomValues::value::<StoreRequest>);
+    round_trips(RandomValues::value::<StoreResponse>);
+}

@@ -1,0 +1,159 @@
+//! Database file of the embedded store, with its incarnations and eras.
+//!
+//! A restart loses nothing, so it begins no era. A rollback shows in one of two ways: a caller has
+//! seen a [`CommitMark`] that the file does not contain, or the file is a copy.
+
+use std::fs::{self, DirBuilder, File};
+use std::io;
+use std::os::unix::fs::DirBuilderExt;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::Path;
+
+use redb::{Database, Error, ReadOnlyTable, ReadableDatabase};
+use switchboard_runtime::{chance, clock};
+use switchboard_wire::store_stream::CommitMark;
+
+use super::records::{FORMAT, FORMAT_KEY, FileState, Raw, Records, STATE_KEY, TABLE, encode, get};
+
+/// Name of the file in its folder.
+pub(super) const NAME: &str = "store.redb";
+
+/// Name of the latest file that was damaged.
+pub(super) const DAMAGED: &str = "store.damaged";
+
+/// Memory for pages of the file. The cache of the operating system holds more.
+const CACHE_BYTES: usize = 32 << 20;
+
+/// Incarnations that the file remembers. A caller that missed more causes a needless era.
+const MARKS_MAX: usize = 64;
+
+/// Reason why the file can't be opened.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum OpenError {
+    #[error("it has format {0}, and this release reads format {FORMAT}; run the later release, or remove the file")]
+    LaterFormat(u32),
+    #[error(transparent)]
+    Database(#[from] Error),
+}
+
+/// Open database.
+pub(super) struct StoreFile {
+    database: Database,
+    /// State as of the next commit.
+    pub(super) state: FileState,
+    /// Whether no head from before this incarnation can look continuous.
+    is_fresh: bool,
+    /// Eras that began since the caller last took this number.
+    pub(super) new_eras: u64,
+}
+
+/// Runs work on the database, which may panic on a damaged file.
+pub(super) fn guarded<T, E: From<Error>>(work: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
+    catch_unwind(AssertUnwindSafe(work))
+        .unwrap_or_else(|_| Err(Error::Corrupted(String::from("the database has panicked")).into()))
+}
+
+fn is_damage(error: &Error) -> bool {
+    match error {
+        Error::Io(error) => matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof),
+        error => matches!(error, Error::Corrupted(_)),
+    }
+}
+
+impl StoreFile {
+    /// Opens or creates the file, and verifies all its checksums. Sets a damaged file aside.
+    pub(super) fn open(dir: &Path) -> Result<Self, OpenError> {
+        match guarded(|| Self::open_as_it_is(dir)) {
+            Err(OpenError::Database(error)) if is_damage(&error) => {
+                let aside = dir.join(DAMAGED);
+                fs::rename(dir.join(NAME), &aside).map_err(Error::Io)?;
+                tracing::error!(
+                    %error, to = %aside.display(),
+                    "the file of the message store is damaged and was set aside; clients see its messages as gaps"
+                );
+                guarded(|| Self::open_as_it_is(dir)).map(|file| Self { new_eras: 1, ..file })
+            }
+            opened => opened,
+        }
+    }
+
+    fn open_as_it_is(dir: &Path) -> Result<Self, OpenError> {
+        let (database, created_ns) = open_database(dir)?;
+        let stored = stored_state(&database)?;
+        let is_fresh = stored.is_none();
+        let mut file = Self { database, state: stored.unwrap_or_default(), is_fresh, new_eras: 0 };
+        let known_ns = std::mem::replace(&mut file.state.created_ns, created_ns);
+        if known_ns.is_some() && known_ns != created_ns {
+            file.begin_era("the file is a copy");
+        }
+        file.state.marks.insert(0, CommitMark { incarnation: chance::number(), commit: 0 });
+        file.write(|mut records| Ok(records.table.insert(FORMAT_KEY, &*encode(&FORMAT)).map(drop)?))?;
+        Ok(file)
+    }
+
+    /// Mark of the latest commit.
+    pub(super) fn mark(&self) -> CommitMark {
+        self.state.marks[0]
+    }
+
+    /// Begins an era unless the file contains the mark. Returns whether a commit has to follow.
+    pub(super) fn compare(&mut self, seen: CommitMark) -> bool {
+        let known = self.state.marks.iter().position(|mark| mark.incarnation == seen.incarnation);
+        if known.is_some_and(|at| at == 0 || seen.commit <= self.state.marks[at].commit) {
+            return false;
+        }
+        self.begin_era("another process has seen a later state");
+        // The era covers all that this incarnation has lost, whoever reports it after a restart.
+        self.state.marks.retain(|mark| mark.incarnation != seen.incarnation);
+        self.state.marks.insert(1, CommitMark { commit: u64::MAX, ..seen });
+        true
+    }
+
+    /// All losses precede the incarnation, so one era in it is enough.
+    fn begin_era(&mut self, reason: &str) {
+        if !std::mem::replace(&mut self.is_fresh, true) {
+            tracing::warn!(reason, "the message store may have been rolled back; clients see a gap in each stream");
+            self.state.era += 1;
+            self.new_eras += 1;
+        }
+    }
+
+    /// Records as of the latest commit.
+    pub(super) fn snapshot(&self) -> Result<ReadOnlyTable<Raw, Raw>, Error> {
+        Ok(self.database.begin_read()?.open_table(TABLE)?)
+    }
+
+    /// Runs one transaction and syncs it. After an error the file has to be opened again.
+    pub(super) fn write(&mut self, work: impl FnOnce(Records<'_>) -> Result<(), Error>) -> Result<(), Error> {
+        let (transaction, state) = (self.database.begin_write()?, &mut self.state);
+        work(Records { table: transaction.open_table(TABLE)?, state })?;
+        state.bytes_peak = state.bytes_peak.max(state.bytes);
+        state.marks.truncate(MARKS_MAX);
+        state.marks[0].commit += 1;
+        transaction.open_table(TABLE)?.insert(STATE_KEY, &*encode(state))?;
+        Ok(transaction.commit()?)
+    }
+}
+
+/// Database, and the creation time of its file.
+fn open_database(dir: &Path) -> Result<(Database, Option<u64>), Error> {
+    DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
+    let path = dir.join(NAME);
+    let database = Database::builder().set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true).create(&path)?;
+    // The names have to survive a power cut, too.
+    for folder in [dir, &dir.join("..")] {
+        File::open(folder)?.sync_all()?;
+    }
+    Ok((database, clock::created_ns(&fs::metadata(path)?)))
+}
+
+fn stored_state(database: &Database) -> Result<Option<FileState>, OpenError> {
+    let table = match database.begin_read().map_err(Error::from)?.open_table(TABLE) {
+        Err(redb::TableError::TableDoesNotExist(_)) => return Ok(None),
+        table => table.map_err(Error::from)?,
+    };
+    match get(&table, FORMAT_KEY)? {
+        Some(format) if format > FORMAT => Err(OpenError::LaterFormat(format)),
+        _ => Ok(get(&table, STATE_KEY)?),
+    }
+}

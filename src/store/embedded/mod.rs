@@ -1,0 +1,25 @@
+//! Embedded engine: a redb file on one directory node.
+//!
+//! - `client`: the store as any process uses it; `connection`: its stream to another node
+//! - `server`: the other end of that stream
+//! - `engine`: bounded queue, and the thread that works on it
+//! - `worker`: work of that thread: opens the file, and commits requests in groups
+//! - `file`: the database, its state and its eras; `room`: limits of its growth
+//! - `streams`: appends, reads, deletes and sweeps; `records`: their stored form
+
+mod client;
+mod connection;
+mod engine;
+mod file;
+mod records;
+mod room;
+mod server;
+mod streams;
+#[cfg(test)]
+mod tests;
+mod worker;
+
+pub(crate) use client::{EmbeddedClient, Placement};
+pub use engine::{Engine, EngineSettings};
+pub use room::{DiskSpace, SIZE_MAX_DEFAULT};
+pub use server::serve;

@@ -1,0 +1,134 @@
+//! Stored form of the embedded store: one table of bytes, whose keys begin with their kind.
+//!
+//! Values are postcard. Numbers in keys are big-endian, so that keys sort by them.
+
+use redb::{ReadableTable, Table, TableDefinition};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use switchboard_wire::store_stream::CommitMark;
+use switchboard_wire::stored::{Link, Position};
+
+/// Version of the records. A file of a later version is left alone.
+pub(super) const FORMAT: u32 = 1;
+
+/// Type of keys and values. One type keeps the generic code of redb small.
+pub(super) type Raw = &'static [u8];
+
+pub(super) const TABLE: TableDefinition<'_, Raw, Raw> = TableDefinition::new("records");
+
+/// Key of [`FORMAT`].
+pub(super) const FORMAT_KEY: &[u8] = b"F";
+
+/// Key of the [`FileState`].
+pub(super) const STATE_KEY: &[u8] = b"S";
+
+/// First byte of the key of a [`Head`].
+pub(super) const HEAD: u8 = b'H';
+
+/// Length of the part of a [`due_key`] before the key of its record.
+pub(super) const DUE_PREFIX: usize = 9;
+
+/// Bytes that a record takes beside its key and value.
+const RECORD_OVERHEAD: u64 = 16;
+
+/// State of the whole file.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct FileState {
+    pub(super) era: u64,
+    /// Size of all records of streams.
+    pub(super) bytes: u64,
+    /// Largest value of `bytes` so far. The file has room for about that much.
+    pub(super) bytes_peak: u64,
+    /// Number of heads that were ever created.
+    pub(super) streams: u64,
+    /// Creation time of the file in the file system, in ns. A copy has another one.
+    pub(super) created_ns: Option<u64>,
+    /// Last commit of each recent incarnation, with the current one first.
+    pub(super) marks: Vec<CommitMark>,
+}
+
+/// End of a stream, with a summary of its messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Head {
+    /// Short name of the stream in the keys of its other records.
+    pub(super) number: u64,
+    pub(super) position: Position,
+    /// Era of the latest access.
+    pub(super) era: u64,
+    /// Position before the oldest message, and the time of that message.
+    pub(super) oldest: Option<(Position, u64)>,
+    pub(super) count: u64,
+    /// Size of all bodies.
+    pub(super) bytes: u64,
+    /// Age limit of the latest access, for sweeps.
+    pub(super) age_s: u32,
+    pub(super) expires_ms: u64,
+    /// Time in the [`due_key`] of this head.
+    pub(super) due_ms: u64,
+}
+
+/// Idempotency key of a stored message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KeyRecord {
+    pub(super) digest: u64,
+    pub(super) link: Link,
+    pub(super) expires_ms: u64,
+}
+
+pub(super) fn head_key(stream: &str) -> Vec<u8> {
+    [&[HEAD], stream.as_bytes()].concat()
+}
+
+/// Key of an `Entry`.
+pub(super) fn message_key(stream: u64, offset: u64) -> Vec<u8> {
+    [&b"M"[..], &stream.to_be_bytes(), &offset.to_be_bytes()].concat()
+}
+
+/// Key of a [`KeyRecord`].
+pub(super) fn idempotency_key(stream: u64, id: &str) -> Vec<u8> {
+    [&b"K"[..], &stream.to_be_bytes(), id.as_bytes()].concat()
+}
+
+/// Key without a value that tells sweeps when to look at a head or an idempotency key.
+pub(super) fn due_key(due_ms: u64, record: &[u8]) -> Vec<u8> {
+    [&b"D"[..], &due_ms.to_be_bytes(), record].concat()
+}
+
+pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
+    postcard::to_allocvec(value).expect("every record has a postcard form")
+}
+
+pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, redb::Error> {
+    postcard::from_bytes(bytes).map_err(|error| redb::Error::Corrupted(format!("a record is unreadable: {error}")))
+}
+
+pub(super) fn get<T: DeserializeOwned>(
+    table: &impl ReadableTable<Raw, Raw>,
+    key: &[u8],
+) -> Result<Option<T>, redb::Error> {
+    table.get(key)?.map(|value| decode(value.value())).transpose()
+}
+
+/// Table of a write transaction, which keeps [`FileState::bytes`] up to date.
+pub(super) struct Records<'a> {
+    pub(super) table: Table<'a, Raw, Raw>,
+    pub(super) state: &'a mut FileState,
+}
+
+impl Records<'_> {
+    pub(super) fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), redb::Error> {
+        let freed = self.table.insert(key, value)?.map_or(0, |former| size(key, former.value()));
+        self.state.bytes = (self.state.bytes + size(key, value)).saturating_sub(freed);
+        Ok(())
+    }
+
+    pub(super) fn remove(&mut self, key: &[u8]) -> Result<(), redb::Error> {
+        let freed = self.table.remove(key)?.map_or(0, |former| size(key, former.value()));
+        self.state.bytes = self.state.bytes.saturating_sub(freed);
+        Ok(())
+    }
+}
+
+fn size(key: &[u8], value: &[u8]) -> u64 {
+    (key.len() + value.len()) as u64 + RECORD_OVERHEAD
+}

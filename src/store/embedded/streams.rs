@@ -1,0 +1,284 @@
+//! Appends, reads, deletes and sweeps within one transaction. The caller gives the time.
+
+use redb::{Error, ReadableTable};
+use switchboard_directory::{Retention, Stream};
+use switchboard_runtime::chance;
+use switchboard_wire::stored::{Append, Entry, Link, Page, Position, Read, ReadFrom, StoreError};
+
+use super::records::{
+    DUE_PREFIX, HEAD, Head, KeyRecord, Raw, Records, decode, due_key, encode, get, head_key, idempotency_key,
+    message_key,
+};
+use super::room::Room;
+
+const DAY_MS: u64 = 24 * 3600 * 1000;
+
+/// Shortest time for which a head outlives the last access.
+const HEAD_LIFE_MIN_MS: u64 = 7 * DAY_MS;
+
+/// Maximum size of a page with more than one message, well below the limit of a frame.
+pub(super) const PAGE_BYTES_MAX: usize = 3 << 20;
+
+/// Upper bound of the encoded size of an entry without its body.
+pub(super) const ENTRY_OVERHEAD: usize = 40;
+
+/// Limits that no message meets.
+const NOTHING: Retention = Retention { count: 0, age_s: 0, bytes: 0 };
+
+impl Head {
+    /// Whether the oldest message has to go.
+    fn exceeds(&self, limits: Retention, now_ms: u64) -> bool {
+        self.oldest.is_some_and(|(_, at_ms)| {
+            self.count > limits.count.into() || self.bytes > limits.bytes.into() || at_ms + ms(limits.age_s) <= now_ms
+        })
+    }
+
+    /// Whether an access now leaves this head as it is.
+    fn is_current(&self, limits: Retention, era: u64, now_ms: u64) -> bool {
+        self.era == era
+            && self.age_s == limits.age_s
+            && self.expires_ms >= now_ms + life_ms(limits)
+            && !self.exceeds(limits, now_ms)
+    }
+
+    /// Time at which a sweep has something to remove.
+    fn next_expiry_ms(&self) -> u64 {
+        self.oldest.map_or(self.expires_ms, |(_, at_ms)| at_ms + ms(self.age_s))
+    }
+}
+
+fn ms(seconds: u32) -> u64 {
+    u64::from(seconds) * 1000
+}
+
+fn life_ms(limits: Retention) -> u64 {
+    ms(limits.age_s).max(HEAD_LIFE_MIN_MS)
+}
+
+/// Position with a new tag.
+fn position_at(offset: u64) -> Position {
+    Position { offset, tag: chance::number() as u32 }
+}
+
+/// Answers a read if that needs no write.
+pub(super) fn read_only(
+    table: &impl ReadableTable<Raw, Raw>,
+    read: &Read,
+    era: u64,
+    now_ms: u64,
+) -> Result<Option<Page>, Error> {
+    let head = get::<Head>(table, &head_key(&read.stream.key))?;
+    let current = head.filter(|head| head.is_current(read.stream.retention, era, now_ms));
+    current.map(|head| page(table, &head, read)).transpose()
+}
+
+/// Whether a sweep has work.
+pub(super) fn is_sweep_due(table: &impl ReadableTable<Raw, Raw>, now_ms: u64) -> Result<bool, Error> {
+    Ok(first_due(table, now_ms)?.is_some())
+}
+
+fn first_due(table: &impl ReadableTable<Raw, Raw>, now_ms: u64) -> Result<Option<Vec<u8>>, Error> {
+    let first = between(table, &due_key(0, &[]), &due_key(now_ms + 1, &[]))?.next().transpose()?;
+    Ok(first.map(|(key, _)| key.value().to_vec()))
+}
+
+fn between<'t>(
+    table: &'t impl ReadableTable<Raw, Raw>,
+    first: &[u8],
+    last: &[u8],
+) -> Result<redb::Range<'t, Raw, Raw>, Error> {
+    Ok(table.range(first..=last)?)
+}
+
+/// Messages of a stream from an offset on.
+fn messages<'t>(
+    table: &'t impl ReadableTable<Raw, Raw>,
+    head: &Head,
+    from: u64,
+) -> Result<redb::Range<'t, Raw, Raw>, Error> {
+    between(table, &message_key(head.number, from), &message_key(head.number, u64::MAX))
+}
+
+fn page(table: &impl ReadableTable<Raw, Raw>, head: &Head, read: &Read) -> Result<Page, Error> {
+    let oldest = head.oldest.map_or(head.position, |(position, _)| position);
+    let mut page = Page { oldest, head: head.position, entries: Vec::new() };
+    if read.count_max == 0 || head.count == 0 {
+        return Ok(page);
+    }
+    let from = match read.from {
+        ReadFrom::After(offset) => offset.saturating_add(1),
+        ReadFrom::Last(0) => return Ok(page),
+        ReadFrom::Last(count) if u64::from(count) >= head.count => 0,
+        // Offsets have holes where an era began.
+        ReadFrom::Last(count) => match messages(table, head, 0)?.nth_back(count as usize - 1).transpose()? {
+            Some((_, value)) => decode::<Entry>(value.value())?.link.position.offset,
+            None => 0,
+        },
+    };
+    let mut bytes = 0;
+    for found in messages(table, head, from)?.take(read.count_max as usize) {
+        let entry: Entry = decode(found?.1.value())?;
+        bytes += entry.body.len();
+        let fits = bytes <= read.bytes_max as usize && bytes + page.entries.len() * ENTRY_OVERHEAD <= PAGE_BYTES_MAX;
+        if !fits && !page.entries.is_empty() {
+            break;
+        }
+        page.entries.push(entry);
+    }
+    Ok(page)
+}
+
+/// Streams within a write transaction. Outer errors are those of the file.
+pub(super) struct StreamWriter<'a> {
+    pub(super) records: Records<'a>,
+    pub(super) room: Room,
+    pub(super) now_ms: u64,
+}
+
+impl StreamWriter<'_> {
+    pub(super) fn append(&mut self, append: &Append) -> Result<Result<Link, StoreError>, Error> {
+        let Append { stream, body, key } = append;
+        let name = head_key(&stream.key);
+        let stored = get::<Head>(&self.records.table, &name)?;
+        if let (Some(head), Some(key)) = (&stored, key)
+            && let Some(first) = get::<KeyRecord>(&self.records.table, &idempotency_key(head.number, &key.id))?
+            && first.expires_ms > self.now_ms
+        {
+            return Ok(if first.digest == key.digest { Ok(first.link) } else { Err(StoreError::KeyReused) });
+        }
+        if let Err(full) = self.room.for_message(self.records.state, (body.len() + ENTRY_OVERHEAD) as u64) {
+            return Ok(Err(full));
+        }
+        let mut head = self.accessed(stored, stream.retention);
+        let link = Link { position: position_at(head.position.offset + 1), previous_tag: head.position.tag };
+        let entry = Entry { link, at_ms: self.now_ms, body: body.clone() };
+        self.records.put(&message_key(head.number, link.position.offset), &encode(&entry))?;
+        head.oldest.get_or_insert((head.position, self.now_ms));
+        (head.position, head.count, head.bytes) = (link.position, head.count + 1, head.bytes + body.len() as u64);
+        if let Some(key) = key {
+            let (record, expires_ms) = (idempotency_key(head.number, &key.id), self.now_ms + ms(key.memory_s));
+            self.records.put(&record, &encode(&KeyRecord { digest: key.digest, link, expires_ms }))?;
+            self.records.put(&due_key(expires_ms, &record), &[])?;
+        }
+        self.trim(&mut head, stream.retention, u64::MAX)?;
+        self.save(&name, &mut head)?;
+        Ok(Ok(link))
+    }
+
+    pub(super) fn read(&mut self, read: &Read) -> Result<Result<Page, StoreError>, Error> {
+        let name = head_key(&read.stream.key);
+        let stored = get::<Head>(&self.records.table, &name)?;
+        if stored.is_none()
+            && let Err(full) = self.room.for_head(self.records.state)
+        {
+            return Ok(Err(full));
+        }
+        let mut head = self.accessed(stored, read.stream.retention);
+        self.trim(&mut head, read.stream.retention, u64::MAX)?;
+        self.save(&name, &mut head)?;
+        page(&self.records.table, &head, read).map(Ok)
+    }
+
+    /// Returns the number of messages that a read would have shown.
+    pub(super) fn delete(&mut self, stream: &Stream) -> Result<u64, Error> {
+        let name = head_key(&stream.key);
+        let Some(stored) = get::<Head>(&self.records.table, &name)? else { return Ok(0) };
+        let mut head = self.accessed(Some(stored), stream.retention);
+        self.trim(&mut head, stream.retention, u64::MAX)?;
+        let deleted = self.trim(&mut head, NOTHING, u64::MAX)?;
+        self.save(&name, &mut head)?;
+        Ok(deleted)
+    }
+
+    /// Removes about `budget` expired records. Returns whether more are due.
+    pub(super) fn sweep(&mut self, mut budget: u64) -> Result<bool, Error> {
+        while let Some(due) = first_due(&self.records.table, self.now_ms)? {
+            if budget == 0 {
+                return Ok(true);
+            }
+            self.records.remove(&due)?;
+            let record = &due[DUE_PREFIX..];
+            if record.starts_with(&[HEAD]) {
+                budget -= self.sweep_stream(record, budget)?;
+            } else if get::<KeyRecord>(&self.records.table, record)?.is_some_and(|key| key.expires_ms <= self.now_ms) {
+                self.records.remove(record)?;
+            }
+            budget = budget.saturating_sub(1);
+        }
+        Ok(false)
+    }
+
+    fn sweep_stream(&mut self, name: &[u8], budget: u64) -> Result<u64, Error> {
+        let Some(mut head) = get::<Head>(&self.records.table, name)? else { return Ok(0) };
+        let by_age = Retention { count: u32::MAX, age_s: head.age_s, bytes: u32::MAX };
+        let removed = self.trim(&mut head, by_age, budget)?;
+        head.due_ms = u64::MAX;
+        if head.oldest.is_none() && head.expires_ms <= self.now_ms {
+            self.records.remove(name)?;
+        } else {
+            self.save(name, &mut head)?;
+        }
+        Ok(removed)
+    }
+
+    /// Head after an access: it exists, belongs to this era, and lives long enough.
+    fn accessed(&mut self, stored: Option<Head>, limits: Retention) -> Head {
+        let (state, clock) = (&mut *self.records.state, self.now_ms * 1000);
+        let mut head = stored.unwrap_or_else(|| {
+            state.streams += 1;
+            Head {
+                number: state.streams,
+                position: position_at(clock),
+                era: state.era,
+                oldest: None,
+                count: 0,
+                bytes: 0,
+                age_s: limits.age_s,
+                expires_ms: 0,
+                due_ms: u64::MAX,
+            }
+        });
+        if head.era != state.era {
+            (head.era, head.position) = (state.era, position_at(clock.max(head.position.offset + 1)));
+        }
+        let needed_ms = self.now_ms + life_ms(limits);
+        if head.expires_ms < needed_ms {
+            // With this margin, reads write a head at most once a day, and not all heads at once.
+            head.expires_ms = needed_ms + DAY_MS + chance::below(DAY_MS);
+        }
+        head.age_s = limits.age_s;
+        head
+    }
+
+    /// Removes up to `count_max` messages that exceed the limits, and returns their number.
+    fn trim(&mut self, head: &mut Head, limits: Retention, count_max: u64) -> Result<u64, Error> {
+        if !head.exceeds(limits, self.now_ms) {
+            return Ok(0);
+        }
+        let (mut removed, mut first) = (0, self.first_message(head)?);
+        while let Some(entry) = first.filter(|_| removed < count_max && head.exceeds(limits, self.now_ms)) {
+            self.records.remove(&message_key(head.number, entry.link.position.offset))?;
+            (head.count, head.bytes) = (head.count - 1, head.bytes - entry.body.len() as u64);
+            first = self.first_message(head)?;
+            head.oldest = first.as_ref().map(|next| (next.link.previous(), next.at_ms));
+            removed += 1;
+        }
+        Ok(removed)
+    }
+
+    fn first_message(&self, head: &Head) -> Result<Option<Entry>, Error> {
+        let first = messages(&self.records.table, head, 0)?.next().transpose()?;
+        first.map(|(_, value)| decode(value.value())).transpose()
+    }
+
+    /// Writes a head. Its sweep only moves forward here, so most appends leave the due key alone.
+    fn save(&mut self, name: &[u8], head: &mut Head) -> Result<(), Error> {
+        let due_ms = head.next_expiry_ms();
+        if due_ms < head.due_ms {
+            self.records.remove(&due_key(head.due_ms, name))?;
+            self.records.put(&due_key(due_ms, name), &[])?;
+            head.due_ms = due_ms;
+        }
+        self.records.put(name, &encode(head))
+    }
+}

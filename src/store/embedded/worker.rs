@@ -1,0 +1,197 @@
+//! Work of the store's thread: opens the file, answers reads, and commits writes in groups.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use metrics::{counter, gauge};
+use redb::Error;
+use switchboard_runtime::clock;
+use switchboard_runtime::net::LogThrottle;
+use switchboard_wire::store_stream::{CommitMark, StoreOperation, StoreOutcome};
+use switchboard_wire::stored::StoreError;
+use tokio::sync::{OwnedSemaphorePermit, oneshot};
+use tokio::time::Instant;
+
+use super::engine::EngineSettings;
+use super::file::{NAME, StoreFile, guarded};
+use super::room::Room;
+use super::streams::{self, StreamWriter};
+
+/// Interval between two looks for expired records.
+pub(super) const SWEEP_EVERY: Duration = Duration::from_secs(1);
+
+/// Records that one commit sweeps: a few milliseconds of work.
+const SWEEP_RECORDS: u64 = 1000;
+
+/// Pause after a failure of the file, before the next attempt to open it.
+const REOPEN_PAUSE: Duration = Duration::from_secs(1);
+
+/// Outcome of a request, with a mark that includes it.
+pub(super) type Answer = Result<(StoreOutcome, CommitMark), StoreError>;
+
+/// Request in the queue.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) seen: Option<CommitMark>,
+    pub(super) operation: StoreOperation,
+    pub(super) answer: oneshot::Sender<Answer>,
+    /// Share of the queue's bytes.
+    pub(super) _weight: OwnedSemaphorePermit,
+}
+
+impl Job {
+    fn finish(self, answer: Answer) {
+        // The caller may have stopped waiting.
+        let _ = self.answer.send(answer);
+    }
+}
+
+/// Owner of the file. All its methods block.
+pub(super) struct Worker {
+    file: Option<StoreFile>,
+    settings: Arc<EngineSettings>,
+    /// Time and description of the latest failure of the file.
+    failure: Option<(Instant, String)>,
+    failures: LogThrottle,
+    next_sweep: Instant,
+    /// Size of the records at the last two ticks, and the time of the later one.
+    sizes: ([u64; 2], Instant),
+}
+
+impl Worker {
+    pub(super) fn new(settings: Arc<EngineSettings>) -> Self {
+        let (now, failures) = (Instant::now(), LogThrottle::default());
+        Self { settings, file: None, failure: None, failures, next_sweep: now, sizes: ([0; 2], now) }
+    }
+
+    /// Time at which a round is needed even without jobs.
+    pub(super) fn next_sweep(&self) -> Instant {
+        self.next_sweep
+    }
+
+    /// Answers all jobs, with at most one commit, and sweeps if that is due.
+    pub(super) fn round(&mut self, mut jobs: Vec<Job>) {
+        let sweeps = self.next_sweep <= Instant::now();
+        if sweeps {
+            self.next_sweep = Instant::now() + SWEEP_EVERY;
+        }
+        let mut file = match self.file.take().map_or_else(|| self.open(), Ok) {
+            Ok(file) => file,
+            Err(why) => return jobs.into_iter().for_each(|job| job.finish(Err(StoreError::Unavailable(why.clone())))),
+        };
+        jobs.retain(|job| !job.answer.is_closed());
+        let room = self.room(file.state.bytes);
+        match guarded(|| serve(&mut file, &mut jobs, room, sweeps)) {
+            Ok(is_sweep_unfinished) => {
+                if is_sweep_unfinished {
+                    self.next_sweep = Instant::now();
+                }
+                if sweeps || file.new_eras > 0 {
+                    self.show(&mut file);
+                }
+                self.file = Some(file);
+            }
+            Err(error) => {
+                let why = self.fail(&error);
+                jobs.into_iter().for_each(|job| job.finish(Err(StoreError::Unknown(why.clone()))));
+                // Closing a damaged file may panic again.
+                let _ = catch_unwind(AssertUnwindSafe(|| drop(file)));
+            }
+        }
+    }
+
+    fn open(&mut self) -> Result<StoreFile, String> {
+        if let Some((_, why)) = self.failure.as_ref().filter(|(at, _)| at.elapsed() < REOPEN_PAUSE) {
+            return Err(why.clone());
+        }
+        let began = Instant::now();
+        let file = StoreFile::open(&self.settings.dir).map_err(|error| self.fail(&error))?;
+        let (dir, bytes) = (self.settings.dir.display(), file.state.bytes);
+        tracing::info!(%dir, bytes, took_ms = clock::millis(began.elapsed()), "the message store is open");
+        self.sizes = ([bytes; 2], Instant::now());
+        Ok(file)
+    }
+
+    fn fail(&mut self, error: &dyn std::error::Error) -> String {
+        if self.failures.is_due() {
+            let file = self.settings.dir.join(NAME);
+            tracing::error!(%error, file = %file.display(), "the message store can't use its file, and keeps trying");
+        }
+        let why = format!("the message store can't use its file: {error}");
+        self.failure = Some((Instant::now(), why.clone()));
+        why
+    }
+
+    fn room(&mut self, bytes: u64) -> Room {
+        let ([earlier, later], at) = &mut self.sizes;
+        if at.elapsed() >= SWEEP_EVERY {
+            (*earlier, *later, *at) = (*later, bytes, Instant::now());
+        }
+        Room { size_max: self.settings.size_max, disk: (self.settings.disk)(), bytes_before: *earlier.min(later) }
+    }
+
+    fn show(&self, file: &mut StoreFile) {
+        let process = || Arc::clone(&self.settings.process);
+        gauge!("switchboard_store_size_bytes", "process" => process()).set(file.state.bytes as f64);
+        gauge!("switchboard_store_size_max_bytes", "process" => process()).set(self.settings.size_max as f64);
+        counter!("switchboard_store_eras_total", "process" => process()).increment(std::mem::take(&mut file.new_eras));
+    }
+}
+
+/// Answers the jobs, and returns whether the sweep has more to do. After an error, `jobs` holds
+/// those without an answer.
+fn serve(file: &mut StoreFile, jobs: &mut Vec<Job>, room: Room, sweeps: bool) -> Result<bool, Error> {
+    let now_ms = clock::wall_ms();
+    let mut has_changed = false;
+    for seen in jobs.iter().filter_map(|job| job.seen) {
+        has_changed |= file.compare(seen);
+    }
+    // A caller forgets its mark with the answer, so the consequences of the mark are synced first.
+    if !has_changed {
+        answer_reads(file, jobs, now_ms)?;
+    }
+    let mut sweeps = sweeps && streams::is_sweep_due(&file.snapshot()?, now_ms)?;
+    if jobs.is_empty() && !sweeps {
+        return Ok(false);
+    }
+    let mut outcomes = Vec::with_capacity(jobs.len());
+    file.write(|records| {
+        let mut writer = StreamWriter { records, room, now_ms };
+        sweeps = sweeps && writer.sweep(SWEEP_RECORDS)?;
+        jobs.iter().try_for_each(|job| apply(&mut writer, &job.operation).map(|outcome| outcomes.push(outcome)))
+    })?;
+    jobs.drain(..).zip(outcomes).for_each(|(job, outcome)| job.finish(Ok((outcome, file.mark()))));
+    Ok(sweeps)
+}
+
+/// Answers and removes the jobs that need no write.
+fn answer_reads(file: &StoreFile, jobs: &mut Vec<Job>, now_ms: u64) -> Result<(), Error> {
+    let table = file.snapshot()?;
+    let outcome = |job: &Job| match &job.operation {
+        StoreOperation::Check => Ok(Some(StoreOutcome::Checked)),
+        StoreOperation::Read(read) => {
+            Ok(streams::read_only(&table, read, file.state.era, now_ms)?.map(|page| StoreOutcome::Read(Ok(page))))
+        }
+        StoreOperation::Append(_) | StoreOperation::Delete(_) => Ok(None),
+    };
+    let outcomes = jobs.iter().map(outcome).collect::<Result<Vec<_>, Error>>()?;
+    for (job, outcome) in std::mem::take(jobs).into_iter().zip(outcomes) {
+        match outcome {
+            Some(outcome) => job.finish(Ok((outcome, file.mark()))),
+            None => jobs.push(job),
+        }
+    }
+    Ok(())
+}
+
+fn apply(writer: &mut StreamWriter<'_>, operation: &StoreOperation) -> Result<StoreOutcome, Error> {
+    Ok(match operation {
+        StoreOperation::Check => StoreOutcome::Checked,
+        StoreOperation::Append(appends) => {
+            StoreOutcome::Appended(appends.iter().map(|append| writer.append(append)).collect::<Result<_, _>>()?)
+        }
+        StoreOperation::Read(read) => StoreOutcome::Read(writer.read(read)?),
+        StoreOperation::Delete(stream) => StoreOutcome::Deleted(writer.delete(stream)?),
+    })
+}
