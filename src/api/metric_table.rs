@@ -204,6 +204,7 @@ pub(crate) const METRICS: &[Metric] = &[
     // Clients of a gateway
     gauge("switchboard_gateway_connections", "Client sockets of this gateway."),
     gauge("switchboard_gateway_connections_max", "Limit of client sockets: --connections-max, or less for lack of files."),
+    gauge("switchboard_gateway_transport_connections", "Identified clients by transport: websocket, sse, or tcp of goim."),
     gauge("switchboard_gateway_pending_connections", "Clients that wait for their registration."),
     counter(GATEWAY, "switchboard_gateway_connects_total", "Connection attempts of clients, by result.")
         .by(&["result=welcomed|unavailable|gateway_full|address_full|unauthorized|forbidden|origin|bad_request"]),

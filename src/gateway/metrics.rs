@@ -73,7 +73,7 @@ impl GatewayMetrics {
         let target = |s: &'static str| counter!("switchboard_push_targets_total", "process" => p(), "status" => s);
         let lookups = |r: &'static str| counter!("switchboard_cache_lookups_total", "process" => p(), "result" => r);
         let reads = |k: &'static str| counter!("switchboard_gateway_stream_reads_total", "process" => p(), "kind" => k);
-        Self(Arc::new(Handles {
+        let meters = Self(Arc::new(Handles {
             process: p(),
             connections: gauge!("switchboard_gateway_connections", "process" => p()),
             connections_max: gauge!("switchboard_gateway_connections_max", "process" => p()),
@@ -111,7 +111,9 @@ impl GatewayMetrics {
             bounds_reads: reads("bounds"),
             page_reads: reads("page"),
             recovered: counter!("switchboard_gateway_recovered_messages_total", "process" => p()),
-        }))
+        }));
+        ["websocket", "sse"].into_iter().for_each(|transport| meters.transport_connections(transport, 0));
+        meters
     }
 
     /// Counts a client that was told to leave because the gateway is draining.
@@ -139,6 +141,13 @@ impl GatewayMetrics {
     pub(super) fn connections(&self, open: usize, max: usize) {
         self.0.connections.set(open as f64);
         self.0.connections_max.set(max as f64);
+    }
+
+    /// Changes the number of identified clients on a transport.
+    pub(super) fn transport_connections(&self, transport: &'static str, change: i8) {
+        let process = Arc::clone(&self.0.process);
+        gauge!("switchboard_gateway_transport_connections", "process" => process, "transport" => transport)
+            .increment(change);
     }
 
     /// Sets whether the gateway is ready, and the name and id of its cluster.

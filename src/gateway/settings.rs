@@ -215,6 +215,9 @@ pub struct ClientLimits {
     /// Time for which a draining client is still served after its reconnect was due. Connecting
     /// takes a few round trips, also on the worst mobile network.
     pub drain_grace: Duration,
+    /// Mean lifetime of an event stream that only receives. It bounds the time for which a proxy
+    /// can keep a lost client online; a living one resumes.
+    pub one_way_lifetime: Duration,
 }
 
 /// Limits of registrations.
@@ -334,6 +337,7 @@ impl Default for ClientLimits {
             close_wait: Duration::from_secs(2),
             reconnect_jitter: Duration::from_secs(5),
             drain_grace: Duration::from_secs(3),
+            one_way_lifetime: Duration::from_secs(3600),
         }
     }
 }

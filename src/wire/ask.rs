@@ -114,6 +114,8 @@ pub enum GatewayAsk {
     /// Counts the subscribers of each topic among these connections. Answered with `Most`. Since
     /// version 10.
     TopicsOf(Vec<ConnectionId>),
+    /// Passes on frames that a client with an event stream has posted. Since version 13.
+    Post(ClientPost),
 }
 
 impl GatewayAsk {
@@ -124,9 +126,47 @@ impl GatewayAsk {
             Self::Cache { .. } => super::versions::APPS,
             Self::Probe(_) => super::versions::PROBES,
             Self::PushStats | Self::TopicsOf(_) => super::versions::REPORTS,
+            Self::Post(_) => super::versions::STORED_MESSAGES,
             _ => 0,
         }
     }
+}
+
+/// Frames that a client has posted for its event stream.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClientPost {
+    /// Key from the secret of the stream.
+    pub key: Proof,
+    /// Number of the first frame, from 1; 0 if the post has no place in the order.
+    pub first: u64,
+    /// Frames, in order.
+    pub frames: Vec<String>,
+    /// Code with which the client closes the connection after the frames.
+    pub close: Option<u16>,
+}
+
+/// Result of a [`ClientPost`]. Only `Taken` has an effect.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum PostOutcome {
+    /// The gateway has all frames of the post.
+    Taken {
+        /// Number of the next frame.
+        next: u64,
+    },
+    /// Earlier frames are missing.
+    Early {
+        /// Number of the first missing frame.
+        next: u64,
+    },
+    /// A frame exceeds the limit.
+    TooLarge {
+        /// Limit, in bytes.
+        frame_bytes_max: u64,
+    },
+    /// Too many frames wait.
+    Full,
+    /// No open stream has this key.
+    Gone,
 }
 
 /// Last event of a cache channel.
@@ -209,6 +249,8 @@ pub enum GatewayAnswer {
     ResumableWith(Vec<Arc<str>>, TopicDecisions),
     /// Like `Resumed`, with the final state of the client. Since version 10.
     ResumedWith(Missed, ClientState),
+    /// To `Post`.
+    Posted(PostOutcome),
 }
 
 impl GatewayAnswer {

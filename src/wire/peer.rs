@@ -10,8 +10,9 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use super::ask::{
-    CachedEvent, ClientState, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, Missed, Onward,
-    PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, Proof, Subscribed, TopicDecision, TopicDecisions,
+    CachedEvent, ClientPost, ClientState, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, Missed,
+    Onward, PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, PostOutcome, Proof, Subscribed, TopicDecision,
+    TopicDecisions,
 };
 pub use super::deliver::{
     Deliver, Delivered, Delivery, KEYED_PREFIX, Message, Payload, Pick, RESULTS_MAX, Reached, Targets, Whereabouts,

@@ -184,12 +184,13 @@ async fn every_id_that_one_route_returns_works_at_the_others() {
 /// Number of clients of one user that get in before one is refused, with a part of the refusal.
 /// `None` if three get in.
 fn first_refusal(case: &Case) -> Option<(usize, &'static str)> {
-    use Protocol::{AnonymousPusher, GoimTcp, GoimWeb, Native, Pusher};
+    use Protocol::{AnonymousPusher, GoimTcp, GoimWeb, Native, Pusher, SseOneWay, SseTwoWay};
     match (case.protocol, case.gateway, case.app_max) {
-        (Native, _, Some(1)) => Some((1, "the app has reached the limit of 1 ")),
-        (Native, "gw-1", _) => Some((2, "the user has reached the limit of 2 ")),
-        (Native, "gw-2", _) => Some((2, "the device has reached the limit of 2 ")),
-        (Native, "gw-4", _) => Some((1, "the policy keeps the older connection")),
+        (Native | SseOneWay | SseTwoWay, _, Some(1)) => Some((1, "the app has reached the limit of 1 ")),
+        (Native | SseOneWay | SseTwoWay, "gw-1", _) => Some((2, "the user has reached the limit of 2 ")),
+        (Native | SseOneWay | SseTwoWay, "gw-2", _) => Some((2, "the device has reached the limit of 2 ")),
+        (Native | SseTwoWay, "gw-4", _) => Some((1, "the policy keeps the older connection")),
+        (SseOneWay, "gw-4", _) => Some((1, "a connection that may be dead holds the place")),
         (Pusher | AnonymousPusher, _, Some(1)) => Some((1, "4004")),
         (GoimTcp | GoimWeb, "gw-4", _) => Some((1, "closed")),
         _ => None,

@@ -61,6 +61,7 @@ mod service_libraries;
 mod services;
 mod settings;
 mod soak;
+mod sse;
 mod stale_copies;
 mod state;
 mod stop;

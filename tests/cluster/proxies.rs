@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use serde_json::json;
 use tokio::net::TcpStream;
 
-use crate::harness::{Cluster, Socket, eventually};
+use crate::harness::{Cluster, Events, Socket, eventually};
 
 /// Proxy in front of a cluster. Dropping it stops the proxy.
 struct Proxy {
@@ -113,6 +113,11 @@ async fn check(cluster: &Cluster, proxy: &Proxy) {
     assert_eq!(socket.expect_push().await, 7);
     let watched = cluster.http.get(&proxy.api, "/v1/users/a%2Fb/history").await;
     assert_eq!(watched.status, 200, "{watched:?}");
+    let mut events = Events::open_with(&proxy.clients, "post=true", "").await;
+    events.frame("hello").await;
+    let connect = json!({ "first": 1, "frames": [{ "type": "connect", "user": "bob" }] });
+    assert_eq!(events.post_to(&proxy.clients, connect).await.status, 200);
+    events.frame("welcome").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

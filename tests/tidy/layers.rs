@@ -68,6 +68,7 @@ const GATEWAY_ARROWS: [(&str, &[&str]); 26] = [
             "settings",
             "streams",
             "table",
+            "transport",
         ],
     ),
     ("readiness", &["lease", "replica", "session", "settings", "table"]),

@@ -104,6 +104,17 @@ impl Entrance {
         Err(Refusal::new(StatusCode::FORBIDDEN, ErrorCode::Forbidden, why, "origin"))
     }
 
+    /// Like [`Self::check_origin`], for a plain request. A page of another origin can send one with
+    /// cookies and without `Origin`, as the source of an image or a frame.
+    pub(crate) fn check_page(&self, headers: &HeaderMap) -> Result<(), Refusal> {
+        if !origins::is_hidden(headers) {
+            return self.check_origin(headers);
+        }
+        self.meters.auth_failed("origin");
+        let why = "a page of another origin connects with EventSource or fetch, which name its origin";
+        Err(Refusal::new(StatusCode::FORBIDDEN, ErrorCode::Forbidden, why, "origin"))
+    }
+
     /// Takes the permit for a socket, unless the gateway accepts no clients or has reached a limit.
     pub(crate) fn take_permit(&self, headers: &HeaderMap, address: IpAddr) -> Result<ConnectionPermit, Refusal> {
         let others = || self.redirects.urls(&[]);

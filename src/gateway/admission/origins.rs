@@ -14,6 +14,12 @@ pub(super) fn is_allowed(origins: Option<&[Pattern]>, headers: &HeaderMap) -> bo
     })
 }
 
+/// Whether a browser sends this request for a page of another origin, without naming that origin.
+pub(super) fn is_hidden(headers: &HeaderMap) -> bool {
+    let is_foreign = headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site" || site == "same-site");
+    is_foreign && !headers.contains_key(header::ORIGIN)
+}
+
 /// Default port of the scheme, for an origin without a port. A pattern may name that port
 /// explicitly.
 fn default_port(origin: &str) -> Option<u16> {

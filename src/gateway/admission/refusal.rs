@@ -1,10 +1,13 @@
 //! HTTP response that refuses a client before its upgrade.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
-use switchboard_runtime::chance;
+use switchboard_runtime::{chance, clock};
+use switchboard_wire::client::ServerFrame;
+use switchboard_wire::close::CloseCode;
 use switchboard_wire::http::{ErrorBody, ErrorCode, ErrorDetail};
 
 /// `Retry-After` of temporary refusals, in seconds.
@@ -21,13 +24,23 @@ pub(crate) struct Refusal {
     temporary: bool,
     /// URLs of gateways that accept clients.
     alternatives: Vec<Arc<str>>,
+    /// Further field beside `error`.
+    number: Option<(&'static str, u64)>,
     /// Label of the metric.
     pub(crate) result: &'static str,
 }
 
 impl Refusal {
     pub(crate) fn new(status: StatusCode, code: ErrorCode, message: &str, result: &'static str) -> Self {
-        Self { status, code, message: message.to_owned(), temporary: false, alternatives: Vec::new(), result }
+        Self {
+            status,
+            code,
+            message: message.to_owned(),
+            temporary: false,
+            alternatives: Vec::new(),
+            number: None,
+            result,
+        }
     }
 
     /// Refusal by a gateway that accepts no clients at present.
@@ -36,7 +49,7 @@ impl Refusal {
     }
 
     /// Marks the refusal as temporary, so that the client tries again later.
-    pub(super) fn temporary(mut self) -> Self {
+    pub(crate) fn temporary(mut self) -> Self {
         self.temporary = true;
         self
     }
@@ -51,11 +64,29 @@ impl Refusal {
         self
     }
 
+    /// Adds a field beside `error`.
+    pub(crate) fn with(self, name: &'static str, number: u64) -> Self {
+        Self { number: Some((name, number)), ..self }
+    }
+
+    /// The same refusal as a frame, if it is temporary.
+    pub(crate) fn goodbye(&self, after: Duration) -> Option<ServerFrame> {
+        self.temporary.then(|| ServerFrame::Goodbye {
+            code: CloseCode::Overloaded.code(),
+            reason: CloseCode::Overloaded.reason().to_owned(),
+            message: Some(self.message.clone()),
+            reconnect: true,
+            after_ms: clock::millis(after),
+            redirect: self.alternatives.first().map(ToString::to_string),
+        })
+    }
+
     pub(crate) fn response(self) -> Response<Body> {
-        let Self { status, code, message, temporary, alternatives, .. } = self;
+        let Self { status, code, message, temporary, alternatives, number, .. } = self;
         let error = ErrorDetail { code, message, temporary, applied: None, leader: None, owner: None };
         let urls = (!alternatives.is_empty()).then(|| ("gateways".to_owned(), serde_json::json!(alternatives)));
-        let body = serde_json::to_vec(&ErrorBody { error, more: urls.into_iter().collect() });
+        let number = number.map(|(name, number)| (name.to_owned(), number.into()));
+        let body = serde_json::to_vec(&ErrorBody { error, more: urls.into_iter().chain(number).collect() });
         let mut response = Response::new(Body::from(body.expect("an error has a JSON form")));
         *response.status_mut() = status;
         let headers = response.headers_mut();

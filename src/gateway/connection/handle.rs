@@ -509,7 +509,10 @@ impl Handle {
     }
 
     /// Settles a burst that is in the socket.
-    pub(crate) fn written(&self, sent: InFlightPushes) {
+    pub(crate) fn written(&self, mut sent: InFlightPushes) {
+        if self.is_one_way() {
+            sent.expect_no_acks();
+        }
         if !sent.is_empty() {
             self.change(|outbox| outbox.written(sent, self.context.outbox_limits.messages));
         }

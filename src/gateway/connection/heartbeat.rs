@@ -36,15 +36,25 @@ pub(crate) enum Liveness {
     /// It sends signs of life by itself. After a silence it gets a control ping, and time to
     /// answer. That time also covers a sign of life that waits in the socket of a stalled process.
     Expected { silence_ms: u32, answer_ms: u32 },
+    /// It only receives. A write fails when it is gone, unless a proxy takes the bytes, so its
+    /// connection has a lifetime.
+    OneWay { lifetime_ms: u32 },
     /// It is an alias, and lives as long as its client.
     Unchecked,
 }
 
 impl Liveness {
     pub(crate) fn expected(silence: Duration, answer: Duration) -> Self {
-        let millis = |time: Duration| u32::try_from(time.as_millis()).unwrap_or(u32::MAX);
         Self::Expected { silence_ms: millis(silence), answer_ms: millis(answer) }
     }
+
+    pub(crate) fn one_way(lifetime: Duration) -> Self {
+        Self::OneWay { lifetime_ms: millis(lifetime) }
+    }
+}
+
+fn millis(time: Duration) -> u32 {
+    u32::try_from(time.as_millis()).unwrap_or(u32::MAX)
 }
 
 /// Pings that are due for a client.
@@ -127,7 +137,7 @@ impl ClientHeartbeat {
         match self.liveness {
             Liveness::Pinged => heard_ms + timing.silence_ms,
             Liveness::Expected { answer_ms, .. } if asked_ms > heard_ms => asked_ms + u64::from(answer_ms),
-            Liveness::Expected { .. } | Liveness::Unchecked => u64::MAX,
+            Liveness::Expected { .. } | Liveness::OneWay { .. } | Liveness::Unchecked => u64::MAX,
         }
     }
 
@@ -135,7 +145,7 @@ impl ClientHeartbeat {
     pub(super) fn silence_ms(&self, timing: HeartbeatTiming) -> u64 {
         match self.liveness {
             Liveness::Expected { silence_ms, .. } => silence_ms.into(),
-            Liveness::Pinged | Liveness::Unchecked => timing.silence_ms,
+            Liveness::Pinged | Liveness::OneWay { .. } | Liveness::Unchecked => timing.silence_ms,
         }
     }
 
@@ -144,6 +154,7 @@ impl ClientHeartbeat {
         let (patience_ms, has_pongs) = match self.liveness {
             Liveness::Pinged => (timing.patience_ms(), true),
             Liveness::Expected { silence_ms, .. } => (silence_ms.into(), false),
+            Liveness::OneWay { .. } => (u64::MAX, false),
             Liveness::Unchecked => return (Pings::default(), u64::MAX),
         };
         let heard_ms = self.heard_ms.load(Ordering::Relaxed);
@@ -161,7 +172,7 @@ impl ClientHeartbeat {
             self.control_ms.store(now_ms, Ordering::Relaxed);
             is_asked = true;
         }
-        let control_ms = if is_asked { u64::MAX } else { heard_ms + patience_ms };
+        let control_ms = if is_asked { u64::MAX } else { heard_ms.saturating_add(patience_ms) };
         (Pings { frame, control }, ping_ms.min(control_ms))
     }
 }

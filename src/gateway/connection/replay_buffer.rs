@@ -40,6 +40,8 @@ pub(crate) struct ReplayBuffer {
     /// in milliseconds since the gateway started.
     waiting: VecDeque<(Arc<PushTail>, u64)>,
     size: Size,
+    /// Time of the last [`Self::free_aged`] with an effect, and number of messages sent since.
+    aged: (u64, u64),
     /// Whether a broadcast is missing, so that the client has to start over.
     has_gap: bool,
     /// Whether a push for the client was not kept.
@@ -77,6 +79,7 @@ impl ReplayBuffer {
     pub(crate) fn sent(&mut self, tail: Arc<PushTail>, limits: BufferLimits) {
         self.size.add(&tail);
         self.sent.push_back(tail);
+        self.aged.1 += 1;
         while self.sent.len() > 1 && self.exceeds(limits) {
             self.forget_oldest();
         }
@@ -112,6 +115,15 @@ impl ReplayBuffer {
         }
         if self.sent.capacity() > IDLE_CAPACITY.max(4 * self.sent.len()) {
             self.sent.shrink_to_fit();
+        }
+    }
+
+    /// Drops sent messages that are older than `age_ms`, once in that time.
+    pub(crate) fn free_aged(&mut self, now_ms: u64, age_ms: u64) {
+        let (aged_ms, newer) = self.aged;
+        if now_ms >= aged_ms + age_ms {
+            self.received(newer);
+            self.aged = (now_ms, 0);
         }
     }
 
@@ -248,6 +260,17 @@ mod tests {
         assert!(large.store(Arc::clone(&big), 100, LIMITS), "a single message of any size fits");
         assert!(!large.store(tail(2), 100, LIMITS));
         large.sent(big, LIMITS);
+    }
+
+    #[test]
+    fn only_old_messages_are_freed_by_age() {
+        let mut buffer = buffer(2, 0);
+        buffer.free_aged(100, 10);
+        buffer.sent(tail(3), LIMITS);
+        buffer.free_aged(109, 10);
+        assert_eq!(buffer.sent.len(), 3);
+        buffer.free_aged(110, 10);
+        assert_eq!(ids(&buffer.missed(1, 0)), Some(vec![3]));
     }
 
     #[test]

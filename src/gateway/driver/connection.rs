@@ -55,6 +55,7 @@ pub(crate) fn serve<'a, T: Transport, P: Protocol<T>>(
 ) -> impl Future<Output = ()> + Send {
     async move {
         let Some((_permit, mut connection)) = Box::pin(enter(driver, socket, protocol, arrival)).await else { return };
+        driver.meters().transport_connections(T::NAME, 1);
         let end = loop {
             let turn = connection.next(protocol).await;
             let step = match turn {
@@ -68,6 +69,7 @@ pub(crate) fn serve<'a, T: Transport, P: Protocol<T>>(
                 break end;
             }
         };
+        driver.meters().transport_connections(T::NAME, -1);
         Box::pin(connection.end(protocol, end)).await;
     }
 }

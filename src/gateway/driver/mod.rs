@@ -169,9 +169,10 @@ impl Driver {
         if handle.is_alias() {
             return;
         }
-        // Other protocols have no `goodbye`: the close itself tells the client to reconnect. The
-        // least delay lets the socket take what is queued.
-        let grace = if handle.kind.is_native() { self.limits().drain_grace } else { Duration::from_millis(1) };
+        // Other protocols and `EventSource` know no `goodbye`: the close itself tells the client to
+        // reconnect. The least delay lets the socket take what is queued.
+        let moves_first = handle.kind.is_native() && !handle.is_one_way();
+        let grace = if moves_first { self.limits().drain_grace } else { Duration::from_millis(1) };
         let grace = close_reason.after + grace;
         let close_ms = self.now_ms().saturating_add(clock::millis(grace));
         if handle.grant().is_none() {

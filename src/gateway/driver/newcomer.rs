@@ -29,7 +29,7 @@ pub(crate) struct Arrival<R> {
 #[derive(Debug)]
 pub(crate) struct Newcomer<'a, T> {
     pub(super) driver: &'a Driver,
-    pub(super) socket: &'a mut T,
+    pub(crate) socket: &'a mut T,
     pub(super) rate: TokenBucket,
     pub(super) deadline: Deadline,
     pub(crate) remote: Option<Arc<str>>,

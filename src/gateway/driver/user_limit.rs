@@ -146,8 +146,9 @@ async fn make_room(driver: &Driver, user: &str) -> Room {
 /// Whether the socket of a client is closed. Closes the socket if the client does not respond in
 /// time.
 async fn is_gone(handle: &Handle, deadline: Deadline) -> bool {
-    // Nothing is read from a client that may not be served.
-    if !handle.responds(deadline).await && handle.may_serve() {
+    // Nothing is read from a client that may not be served. Clients that only receive would replace
+    // each other for ever.
+    if !handle.responds(deadline).await && handle.may_serve() && !handle.is_one_way() {
         handle.close(CloseCode::NoPong);
     }
     handle.is_ending()

@@ -20,6 +20,7 @@ use crate::session::registrar::RegistrarCommand;
 use crate::settings::Settings;
 use crate::streams::Streams;
 use crate::table::ConnectionTable;
+use crate::transport::sse::mailbox::Mailboxes;
 
 /// Parts of a gateway that answer the requests of clients and the queries of other processes.
 #[derive(Debug)]
@@ -34,6 +35,8 @@ pub(crate) struct PeerContext {
     /// Issues and checks resume tokens.
     pub(crate) resume_key: ResumeTokenKey,
     pub(crate) event_cache: Lock<EventCache>,
+    /// Frames that clients with event streams have posted.
+    pub(crate) mailboxes: Arc<Mailboxes>,
     /// Results of the pushes that this gateway took.
     pub(crate) pushes: PushTally,
     /// Queries to other gateways.
@@ -75,6 +78,7 @@ impl PeerContext {
             presence,
             resume_key,
             event_cache,
+            mailboxes: Arc::default(),
             pushes,
             links,
             commands,

@@ -6,6 +6,8 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::AsyncWrite;
 
+use super::marks::Mark;
+
 /// Bytes that a transport adds to a message as a rule.
 const HEADER_BYTES: usize = 10;
 
@@ -30,11 +32,32 @@ pub(crate) struct Frames {
     framing: Framing,
     /// Number of bytes that are in the socket.
     written: usize,
+    /// Boxed, because most transports have none.
+    marks: Option<Box<Marks>>,
 }
+
+/// Marks in order, each with the end of its frame.
+#[derive(Debug, Default)]
+struct Marks(Vec<(usize, Mark)>);
 
 impl Frames {
     pub(crate) fn new(framing: Framing) -> Self {
-        Self { bytes: Vec::new(), framing, written: 0 }
+        Self { bytes: Vec::new(), framing, written: 0, marks: None }
+    }
+
+    /// Empty buffer for the same transport.
+    pub(super) fn empty_copy(&self) -> Self {
+        Self::new(self.framing)
+    }
+
+    /// Marks the last frame. Without a frame, the mark shows with the next marked one.
+    pub(crate) fn mark(&mut self, mark: Mark) {
+        self.marks.get_or_insert_default().0.push((self.bytes.len(), mark));
+    }
+
+    /// Marks in order, each with the end of its frame.
+    pub(super) fn marks(&self) -> &[(usize, Mark)] {
+        self.marks.as_ref().map_or(&[], |marks| &marks.0)
     }
 
     /// Removes all frames, and returns them.
@@ -58,10 +81,15 @@ impl Frames {
 
     /// Adds the frames of another buffer.
     pub(crate) fn append(&mut self, others: Self) {
-        match self.is_empty() {
-            true => *self = others,
-            false => self.bytes.extend_from_slice(&others.bytes),
+        if self.is_empty() && self.marks.is_none() {
+            *self = others;
+            return;
         }
+        if let Some(marks) = others.marks {
+            let moved = marks.0.into_iter().map(|(end, mark)| (self.bytes.len() + end, mark));
+            self.marks.get_or_insert_default().0.extend(moved);
+        }
+        self.bytes.extend_from_slice(&others.bytes);
     }
 
     /// Adds a control ping.

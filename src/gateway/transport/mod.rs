@@ -1,10 +1,13 @@
 //! Transports: the ways in which messages travel between a client and its gateway.
 //!
-//! A transport implements [`Transport`] in one file. It knows neither protocols nor the life cycle.
+//! A transport implements [`Transport`] in one module. It knows neither protocols nor the life
+//! cycle.
 
 pub(crate) mod frames;
+pub(crate) mod marks;
 mod read_ahead;
 pub(crate) mod read_throttle;
+pub(crate) mod sse;
 pub(crate) mod tcp;
 pub(crate) mod websocket;
 
@@ -19,6 +22,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio_tungstenite::tungstenite::Utf8Bytes;
 
 use frames::{Frames, Framing};
+use sse::event_id::EventId;
 
 /// Bytes that are read and ignored after the last ones of the server. A client that sends more is
 /// cut off.
@@ -58,11 +62,27 @@ pub(crate) enum FrameError {
 
 /// Socket of one client.
 pub(crate) trait Transport: Send {
+    /// Label of the metric.
+    const NAME: &str;
+
     /// Form of messages on the wire.
     const FRAMING: Framing;
 
     /// Whether a client sees where a message ends.
     const KEEPS_MESSAGES: bool;
+
+    /// Whether the transport evaluates the [`marks`] of frames.
+    const TAKES_MARKS: bool = false;
+
+    /// Whether the client only receives.
+    fn is_one_way(&self) -> bool {
+        false
+    }
+
+    /// Point from which the client continues, if the transport keeps that for the client.
+    fn event_id(&mut self) -> Option<&mut EventId> {
+        None
+    }
 
     /// Waits for the next input. Cancel-safe.
     fn receive(&mut self) -> impl Future<Output = SocketEvent> + Send;

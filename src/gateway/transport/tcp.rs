@@ -36,6 +36,8 @@ impl<S> TcpTransport<S> {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for TcpTransport<S> {
+    const NAME: &str = "tcp";
+
     const FRAMING: Framing = |bytes, kind, parts| {
         if matches!(kind, FrameKind::Text | FrameKind::Binary) {
             parts.iter().for_each(|part| bytes.extend_from_slice(part));

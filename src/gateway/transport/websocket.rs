@@ -72,6 +72,8 @@ fn header(bytes: &mut Vec<u8>, kind: FrameKind, length: usize) {
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for WebSocket<S> {
+    const NAME: &str = "websocket";
+
     const FRAMING: Framing = |bytes, kind, parts| {
         header(bytes, kind, parts.iter().map(|part| part.len()).sum());
         parts.iter().for_each(|part| bytes.extend_from_slice(part));

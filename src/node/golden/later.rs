@@ -269,6 +269,13 @@ fn what_version_10_adds_keeps_its_form() {
 }
 
 #[test]
+fn posts_of_clients_keep_their_form() {
+    use switchboard_wire::peer::{ClientPost, PostOutcome};
+    let post = ClientPost { key: [7; 16], first: 2, frames: vec![String::from("{}")], close: Some(4200) };
+    check("post-13.hex", &[(GatewayAsk::Post(post), GatewayAnswer::Posted(PostOutcome::Early { next: 1 }))]);
+}
+
+#[test]
 fn what_version_9_adds_keeps_its_form() {
     check("probe-9.hex", &[(GatewayAsk::Probe(ConnectionId { epoch: 5, serial: 7 }), GatewayAnswer::Probed(true))]);
 }

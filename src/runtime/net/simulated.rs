@@ -71,6 +71,12 @@ pub(super) async fn connect(address: &str) -> io::Result<Stream> {
     }
 }
 
+pub(super) fn limit_unacknowledged(stream: &Stream, time: std::time::Duration) {
+    if let Stream::Socket(stream) = stream {
+        sockets::limit_unacknowledged(stream, time);
+    }
+}
+
 /// Moves a connection that another runtime accepted to the current one.
 pub(super) fn moved_here(stream: Stream) -> io::Result<Stream> {
     match stream {

@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
@@ -39,6 +40,11 @@ pub(super) async fn connect(address: &str) -> io::Result<Stream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     Ok(stream)
+}
+
+pub(super) fn limit_unacknowledged(stream: &Stream, time: Duration) {
+    // Without this option the system notices a lost connection later.
+    let _ = SockRef::from(stream).set_tcp_user_timeout(Some(time));
 }
 
 /// Moves a connection that another runtime accepted to the current one.

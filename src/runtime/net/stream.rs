@@ -5,6 +5,7 @@ use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use hyper_util::client::legacy::connect::{Connected, Connection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -78,6 +79,16 @@ impl Stream {
             Transport::Vacant => return Err(vacant()),
         }
         Ok(())
+    }
+
+    /// Ends the connection when written bytes stay unacknowledged for this time.
+    pub(super) fn limit_unacknowledged(&mut self, time: Duration) {
+        match &mut self.0 {
+            Transport::Plain(socket) => streams::limit_unacknowledged(socket, time),
+            Transport::Encrypted(tls, _) => tls.get_mut().0.limit_unacknowledged(time),
+            Transport::Compact(tls) => tls.socket_mut().limit_unacknowledged(time),
+            Transport::Vacant => {}
+        }
     }
 
     /// Splits a connection into its two directions.

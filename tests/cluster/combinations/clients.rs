@@ -4,11 +4,15 @@ use serde_json::json;
 use switchboard_test_kit::{PusherSocket, SocketEvent};
 
 use super::Case;
-use crate::harness::{Cluster, GoimClient, Socket, goim_frame, in_time};
+use crate::harness::{Cluster, Events, GoimClient, Socket, goim_frame, in_time};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Protocol {
     Native,
+    /// Our protocol on an event stream that only receives.
+    SseOneWay,
+    /// The same with posts.
+    SseTwoWay,
     Pusher,
     AnonymousPusher,
     GoimTcp,
@@ -16,12 +20,20 @@ pub enum Protocol {
 }
 
 impl Protocol {
-    pub const ALL: [Self; 5] = [Self::Native, Self::Pusher, Self::AnonymousPusher, Self::GoimTcp, Self::GoimWeb];
+    pub const ALL: [Self; 7] = [
+        Self::Native,
+        Self::SseOneWay,
+        Self::SseTwoWay,
+        Self::Pusher,
+        Self::AnonymousPusher,
+        Self::GoimTcp,
+        Self::GoimWeb,
+    ];
 
     /// Whether the protocol has clients in a created app, or in the default one.
     pub fn exists_in(self, is_created_app: bool) -> bool {
         match self {
-            Self::Native => true,
+            Self::Native | Self::SseOneWay | Self::SseTwoWay => true,
             Self::Pusher | Self::AnonymousPusher => is_created_app,
             Self::GoimTcp | Self::GoimWeb => !is_created_app,
         }
@@ -36,6 +48,7 @@ impl Protocol {
 
 pub enum Client {
     Native(Socket),
+    Sse(Box<Events>),
     Pusher(PusherSocket),
     Goim(GoimClient),
 }
@@ -50,6 +63,13 @@ impl Client {
                 let mut socket = Socket::open(gateway, &path).await;
                 let first = socket.next().await.unwrap();
                 if first["type"] == "welcome" { Ok(Self::Native(socket)) } else { Err(first.to_string()) }
+            }
+            Protocol::SseOneWay | Protocol::SseTwoWay => {
+                let (app, posts) = (case.app().id, case.protocol == Protocol::SseTwoWay);
+                let query = format!("user={user}&device=web&app={app}&topics={topic}&post={posts}");
+                let mut events = Box::new(Events::open(gateway, &query).await);
+                let first = events.next().await.unwrap();
+                if first["type"] == "welcome" { Ok(Self::Sse(events)) } else { Err(first.to_string()) }
             }
             Protocol::Pusher | Protocol::AnonymousPusher => {
                 let mut socket = PusherSocket::connect(gateway.address("clients"), case.app()).await?;
@@ -74,6 +94,7 @@ impl Client {
     pub async fn next(&mut self) -> Option<String> {
         match self {
             Self::Native(socket) => in_time("a frame", socket.next_or_end()).await.map(|frame| frame.to_string()),
+            Self::Sse(events) => events.next().await.map(|frame| frame.to_string()),
             Self::Pusher(socket) => match in_time("an event", socket.event()).await {
                 SocketEvent::Frame(frame) => Some(frame.to_string()),
                 SocketEvent::Closed(_) => None,

@@ -18,6 +18,8 @@ async fn start(flags: &[&str]) -> (Cluster, Vec<Case>) {
         case(Protocol::GoimTcp, "2"),
         case(Protocol::GoimWeb, "3"),
         case(Protocol::Pusher, "4"),
+        case(Protocol::SseOneWay, "5"),
+        case(Protocol::SseTwoWay, "6"),
     ];
     let mut cluster = Cluster::start(1, 0).await;
     assert_eq!(cluster.http.post(&cluster.node(1).api(), "/v1/apps", cases[3].app().definition()).await.status, 201);
@@ -77,7 +79,8 @@ async fn a_drain_ends_every_connection_and_refuses_new_ones() {
     assert!(drained.status < 300, "{drained:?}");
     for (case, mut client) in cases.iter().zip(clients) {
         let last = last_frame(&mut client).await;
-        assert_eq!(last.contains(r#""reason":"drain""#), case.protocol == Protocol::Native, "{case:?}: {last}");
+        let has_goodbye = matches!(case.protocol, Protocol::Native | Protocol::SseOneWay | Protocol::SseTwoWay);
+        assert_eq!(last.contains(r#""reason":"drain""#), has_goodbye, "{case:?}: {last}");
         case.expect_end(&cluster, "drained").await;
     }
     assert!(Client::connect(&cluster, &cases[3]).await.is_err());
@@ -95,7 +98,7 @@ async fn an_exclusive_client_gets_nothing_while_its_gateway_has_no_lease() {
     eventually("the lease is over", async || (!push(&cases[0], "early").await).then_some(())).await;
     let fenced = join_all(cases.iter().map(|case| push(case, "fenced"))).await;
     // Clients of Pusher are never exclusive.
-    assert_eq!(fenced, [false, false, false, true]);
+    assert_eq!(fenced, [false, false, false, true, false, false]);
     cluster.node(1).thaw();
     for (case, mut client) in cases.iter().zip(clients) {
         eventually("the lease is back", async || push(case, "late").await.then_some(())).await;

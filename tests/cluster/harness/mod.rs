@@ -4,6 +4,7 @@
 //! Processes run the real program. Each cluster has its own loopback addresses, so tests can run in
 //! parallel, and a restarted process finds its old address free.
 
+mod events;
 mod faults;
 mod follower;
 mod goim;
@@ -26,6 +27,7 @@ use serde_json::Value;
 use switchboard_test_kit::{Loopback, arguments};
 use tokio::time::Instant;
 
+pub use events::Events;
 pub use faults::Disk;
 pub use follower::Follower;
 pub use goim::{GoimClient, frame as goim_frame};

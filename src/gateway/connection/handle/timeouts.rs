@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 
 use super::{Handle, Outbox};
 use crate::connection::close_reason::CloseReason;
-use crate::connection::heartbeat::Pings;
+use crate::connection::heartbeat::{Liveness, Pings};
 
 /// Interval of checks of a client that is not registered yet, or not served, in milliseconds.
 const RECHECK_MS: u64 = 1000;
@@ -15,6 +15,9 @@ impl Handle {
     /// Sends pings that are due, and closes the connection if one of its timeouts has passed.
     /// Returns the time of the next check; `None` if the connection is closing.
     pub(crate) fn check_timeouts(&self, now_ms: u64) -> Option<u64> {
+        if let Liveness::OneWay { lifetime_ms } = self.heartbeat.liveness {
+            self.age(now_ms, lifetime_ms.into());
+        }
         let mut outbox = self.outbox();
         if outbox.is_ending() {
             return None;
@@ -61,6 +64,22 @@ impl Handle {
         Some(ping_ms.min(silent_ms).min(register_ms).min(drain_ms).min(recheck_ms).min(expires_ms))
     }
 
+    /// Whether the client only receives.
+    pub(crate) fn is_one_way(&self) -> bool {
+        matches!(self.heartbeat.liveness, Liveness::OneWay { .. })
+    }
+
+    /// Lets time replace the answers of a client that only receives. A message is freed when a
+    /// client that lacks it could no longer resume.
+    fn age(&self, now_ms: u64, lifetime_ms: u64) {
+        let age_ms = self.context.heartbeat.silence_ms + self.context.resume_window_ms;
+        self.change(|outbox| outbox.free_aged(now_ms, age_ms));
+        if now_ms >= self.opened_ms.get() + lifetime_ms {
+            let why = "a stream that only receives has a limited lifetime; reconnect to resume";
+            self.close(CloseReason::because(CloseCode::Drain, why.to_owned()));
+        }
+    }
+
     /// Records a sign of life.
     pub(crate) fn heard(&self, now_ms: u64) {
         self.heartbeat.heard(now_ms);
@@ -86,12 +105,12 @@ impl Handle {
     }
 
     /// Whether the client responds to a ping in time. A client of another protocol counts as there:
-    /// only its own time-out can tell.
+    /// only its own time-out can tell. A client that only receives never responds.
     pub(crate) async fn responds(&self, deadline: Deadline) -> bool {
         if !self.kind.is_native() {
             return !self.is_ending();
         }
-        deadline.limit(self.probe()).await.is_ok_and(|answered| answered.is_ok())
+        !self.is_one_way() && deadline.limit(self.probe()).await.is_ok_and(|answered| answered.is_ok())
     }
 
     /// Records that the client is there now: it has answered a control ping, or has taken more of a

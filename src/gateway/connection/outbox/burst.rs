@@ -34,6 +34,11 @@ impl InFlightPushes {
     pub(crate) fn is_empty(&self) -> bool {
         self.messages == 0
     }
+
+    /// Makes `written` the final status, for a client that can't acknowledge.
+    pub(crate) fn expect_no_acks(&mut self) {
+        self.tickets.iter_mut().for_each(|(_, _, ack)| *ack = Ack::Written);
+    }
 }
 
 /// Frames that are due to be written to a client.

@@ -162,6 +162,13 @@ impl Outbox {
         matches!(self.replay, Replay::Possible(_))
     }
 
+    /// Frees sent messages that are older than `age_ms`.
+    pub(crate) fn free_aged(&mut self, now_ms: u64, age_ms: u64) {
+        if let Replay::Possible(Some(buffer)) = &mut self.replay {
+            buffer.free_aged(now_ms, age_ms);
+        }
+    }
+
     /// Bytes in the replay buffer.
     pub(crate) fn replay_bytes(&self) -> usize {
         self.replay.buffer().map_or(0, ReplayBuffer::bytes)

@@ -82,7 +82,8 @@ const TELL_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::f
 #[derive(Debug)]
 pub(crate) struct ResumableClient {
     token: ResumeToken,
-    seq: u64,
+    /// `seq` of the last push that the client has.
+    pub(crate) seq: u64,
     /// Session of the old gateway.
     epoch: Epoch,
     session: Arc<Session>,

@@ -3,19 +3,22 @@
 use std::future::ready;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use futures_util::future::Either;
-use switchboard_directory::ConnectionId;
+use switchboard_directory::{ConnectionId, scope};
+use switchboard_runtime::chance;
 use switchboard_wire::client::ServerFrame;
 use switchboard_wire::close::CloseCode;
 
 use super::hello::{identify, introduce};
 use super::json_frames::{self, ClientRequest, ConnectRequest, Continuity};
 use super::recovery::{self, Answered, Checks};
-use super::{Native, credentials, follow, subscribe};
+use super::{Native, credentials, event_source, follow, subscribe};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::cursors::StreamNotice;
-use crate::connection::handle::Handle;
+use crate::connection::handle::{ClientKind, Handle};
+use crate::connection::heartbeat::Liveness;
 use crate::connection::outbox::{Burst, ConnectionGrant, GrantNotice, OutgoingPush};
 use crate::connection::reply::{Notice, Reply, UserChanges, answer_frame};
 use crate::driver::closing::{ProtocolViolation, text_of};
@@ -24,6 +27,7 @@ use crate::peers::context::PeerContext;
 use crate::peers::resume::{self, ResumableClient};
 use crate::peers::service_topics;
 use crate::transport::frames::Frames;
+use crate::transport::marks::{Mark, StreamKey};
 use crate::transport::{ClientMessage, Transport};
 use crate::upstream::{self, RequestAttributes};
 
@@ -47,6 +51,7 @@ struct NativeClient<'a> {
     /// Whether the client has asked for stored messages. Others never pay for a look at cursors.
     has_streams: bool,
     checks: Checks,
+    is_one_way: bool,
 }
 
 /// Serves one client until its socket is closed.
@@ -64,6 +69,7 @@ pub(super) fn serve(
             wants_topic_events: false,
             has_streams: false,
             checks: Checks::default(),
+            is_one_way: false,
         };
         driver::serve(&native.driver, &mut socket, &mut client, arrival).await;
     }
@@ -84,10 +90,15 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             false => introduce(&driver.peers.settings, newcomer).await?.with(connect),
         };
         let authenticated = credentials::authenticate(authenticator, connect, attributes.as_deref()).await;
-        let connect = authenticated
+        let mut connect = authenticated
             .map_err(|denied| DisconnectCause::Closed(credentials::rejection(driver.meters(), &denied)))?;
         let who = identify(&connect, newcomer.remote.take()).map_err(DisconnectCause::Closed)?;
-        let handle = driver.handle_of(who, connect.grant.as_deref()).with_heartbeat(connect.options.heartbeat_ms);
+        let mut handle = driver.handle_of(who, connect.grant.as_deref()).with_heartbeat(connect.options.heartbeat_ms);
+        self.is_one_way = newcomer.socket.is_one_way();
+        if self.is_one_way {
+            let lifetime = chance::jittered(driver.limits().one_way_lifetime, 0.1);
+            handle = handle.speaking(ClientKind::Native, Liveness::one_way(lifetime));
+        }
         (self.is_returning, self.wants_topic_events) = (connect.resume.is_some(), connect.options.topic_events);
         if let Some(from) = &connect.resume {
             let policy = handle.policy(driver.peers.settings.policy);
@@ -105,6 +116,10 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             None if connect.resume.is_some() => driver.meters().came_back(false),
             None => {}
         }
+        if let Some(id) = newcomer.socket.event_id() {
+            let names = (&*handle.client.user, &topics[..]);
+            event_source::restore_positions(id, driver.replica(), names, &mut connect.options.recovery);
+        }
         if connect.options.recovery.is_on() {
             self.has_streams = true;
             let (request, earlier) = (&connect.options.recovery, self.resumed.as_deref());
@@ -115,12 +130,16 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
 
     /// For a client that resumes, also fetches the messages that it missed; they are sent next.
     async fn announce(&mut self, handle: &Arc<Handle>, notice: GrantNotice, frames: &mut Frames) -> Step {
-        let peers = &self.native.driver.peers;
+        let (peers, seq) = (&self.native.driver.peers, self.resumed.as_ref().map(|earlier| earlier.seq));
         let continuity = match self.resumed.take() {
             Some(earlier) => resume_here(peers, handle, *earlier, notice.grant).await,
             None => Continuity { resumed: false, missed: self.is_returning },
         };
         frames.text(&json_frames::announce(peers, handle, notice, continuity));
+        if T::TAKES_MARKS && notice.is_welcome() {
+            frames.mark(Mark::Token(resume::token_for(peers, handle).unwrap_or_default().into()));
+            frames.mark(Mark::Seq(seq.filter(|_| continuity.resumed).unwrap_or(0)));
+        }
         if self.wants_topic_events && self.is_returning && notice.is_welcome() {
             for changes in subscribe::standing_decisions(peers, handle).iter().filter(|of| !of.topics.is_empty()) {
                 frames.text(&json_frames::topic_changes(changes));
@@ -130,11 +149,18 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
     }
 
     fn add_push(&mut self, _: &Handle, push: OutgoingPush<'_>, frames: &mut Frames) -> bool {
-        json_frames::add_push(frames, push)
+        let is_wanted = json_frames::add_push(frames, push);
+        if T::TAKES_MARKS {
+            frames.mark(Mark::Seq(push.seq));
+            if let Some((topic, link)) = push.tail.stored() {
+                frames.mark(Mark::Position(StreamKey::of(topic), Some(link.position)));
+            }
+        }
+        is_wanted
     }
 
     fn compose(&mut self, burst: &mut Burst, frames: &mut Frames) -> Step {
-        burst.replies.drain(..).for_each(|reply| add_reply(frames, reply, self.wants_topic_events));
+        burst.replies.drain(..).for_each(|reply| add_reply::<T>(frames, reply, self.wants_topic_events));
         frames.append(burst.frames.take());
         if burst.pings.frame {
             frames.text(&ServerFrame::Ping.to_json());
@@ -144,6 +170,8 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         }
         if let Some(goodbye) = &burst.goodbye {
             frames.text(&json_frames::goodbye(goodbye).to_json());
+            // The socket stays open until the delay is over.
+            frames.mark(Mark::Goodbye(goodbye.number(), Duration::ZERO));
         }
         Ok(())
     }
@@ -180,7 +208,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             return Ok(());
         }
         let mut frames = T::frames();
-        notices.iter().for_each(|notice| self.add_stream_notice(notice, &mut frames));
+        notices.iter().for_each(|notice| add_stream_notice::<T>(&mut frames, notice));
         connection.write(frames).await
     }
 
@@ -191,8 +219,11 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             DisconnectCause::Closed(close_reason) => {
                 if !close_reason.is_goodbye_sent() {
                     frames.text(&json_frames::goodbye(close_reason).to_json());
+                    frames.mark(Mark::Goodbye(close_reason.number(), close_reason.after));
                 }
-                frames.close(close_reason.number(), close_reason.close_text());
+                if !self.is_one_way {
+                    frames.close(close_reason.number(), close_reason.close_text());
+                }
             }
             DisconnectCause::Broken(violation) => {
                 let (word, why) = match violation {
@@ -210,9 +241,10 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
     }
 }
 
-impl NativeClient<'_> {
-    fn add_stream_notice(&mut self, notice: &StreamNotice, frames: &mut Frames) {
-        frames.text(&recovery::frame(notice));
+fn add_stream_notice<T: Transport>(frames: &mut Frames, notice: &StreamNotice) {
+    frames.text(&recovery::frame(notice));
+    if T::TAKES_MARKS {
+        frames.mark(Mark::Position(StreamKey::of(notice.topic.as_deref()), notice.position));
     }
 }
 
@@ -239,10 +271,18 @@ async fn resume_here(
 /// Handles a request, and writes its answer unless that follows later.
 async fn answer<T: Transport>(native: &Native, connection: &mut Connection<'_, T>, request: ClientRequest) -> Step {
     let (driver, handle) = (&native.driver, &connection.handle);
+    let mut frames = T::frames();
     let answer = match request {
         ClientRequest::Pong | ClientRequest::Ack(..) => None,
         ClientRequest::Answer(answer) => Some(*answer),
-        ClientRequest::Topics(request) => subscribe::take(native, handle, request).await,
+        ClientRequest::Topics(request) => {
+            let ended = (T::TAKES_MARKS && !request.begins).then(|| request.topics.clone());
+            let answer = subscribe::take(native, handle, request).await;
+            if !matches!(answer, Some(ServerFrame::Error { .. })) {
+                ended.iter().flatten().for_each(|topic| forget_position(&mut frames, topic));
+            }
+            answer
+        }
         ClientRequest::Follow(request) => follow::take(&native.following, driver.replica(), handle, request),
         ClientRequest::Send(sent) => upstream::take(driver.upstream.as_ref(), handle, *sent),
         ClientRequest::Refresh(refresh) => credentials::refresh(&native.authenticator, handle, *refresh).await,
@@ -250,12 +290,22 @@ async fn answer<T: Transport>(native: &Native, connection: &mut Connection<'_, T
             return Err(DisconnectCause::Closed(CloseReason::because(CloseCode::BadProtocol, why)));
         }
     };
-    let mut frames = T::frames();
     answer.into_iter().for_each(|answer| frames.text(&answer.to_json()));
     connection.write(frames).await
 }
 
-fn add_reply(frames: &mut Frames, reply: Reply, wants_topic_events: bool) {
+/// Frees the place of a topic in the event id.
+fn forget_position(frames: &mut Frames, topic: &str) {
+    frames.mark(Mark::Position(StreamKey::of(Some(topic)), None));
+}
+
+fn add_reply<T: Transport>(frames: &mut Frames, reply: Reply, wants_topic_events: bool) {
+    if let Reply::Notice(Notice::Topics(changes)) = &reply
+        && T::TAKES_MARKS
+        && !changes.begins
+    {
+        changes.topics.iter().for_each(|topic| forget_position(frames, scope::bare(topic)));
+    }
     let frame = match reply {
         Reply::Subscribed(re, revision, _) => answer_frame(re, Ok(revision)),
         Reply::Refusal(re, why) => answer_frame(re, Err(why)),

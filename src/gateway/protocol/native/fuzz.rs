@@ -8,7 +8,7 @@ use switchboard_directory::limits::{TEXT_BYTES_MAX, is_optional_name, is_user};
 
 use super::hello::identify;
 use super::json_frames::{self, ClientRequest};
-use super::upgrade::UpgradeQuery;
+use super::opening::UpgradeQuery;
 use crate::admission::handshake::{handshake_key, protocols};
 use crate::settings::ClientLimits;
 use crate::transport::websocket::WebSocket;

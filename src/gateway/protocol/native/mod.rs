@@ -1,17 +1,21 @@
-//! Our own protocol: JSON frames at `/ws`.
+//! Our own protocol: JSON frames at `/ws` and `/sse`.
 //!
-//! - `upgrade`: the way in; `hello` and `credentials`: identification
+//! - `upgrade`, `event_source`: the ways in; `opening`: their checks; `posts`: frames by `POST`
+//! - `hello` and `credentials`: identification
 //! - `client`: requests and answers of one client; `subscribe`, `follow`: two kinds of them
 //! - `recovery`: stored messages that a client lacks; `recovery_request`: its wishes about them
 //! - `json_frames`: frames in both directions
 
 mod client;
 mod credentials;
+mod event_source;
 mod follow;
 #[cfg(any(test, feature = "testing"))]
 pub mod fuzz;
 mod hello;
 pub(crate) mod json_frames;
+mod opening;
+mod posts;
 mod recovery;
 pub(crate) mod recovery_request;
 mod subscribe;

@@ -4,6 +4,7 @@ mod admission;
 mod deliver;
 mod drain;
 mod entrance;
+mod event_source;
 mod limits;
 mod links;
 mod ownership;
@@ -14,7 +15,6 @@ mod rfc6455;
 mod size;
 mod tokens;
 mod topics;
-mod transport;
 mod upstream;
 
 use std::net::SocketAddr;

@@ -16,6 +16,7 @@ mod proxies;
 mod refusals;
 mod serve;
 mod socket;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -29,4 +30,5 @@ pub use proxies::{Network, Proxies, begins_header as begins_proxy_header};
 pub use refusals::warn_of_proxy_header;
 pub use serve::{ListenerInfo, LongTargets, ServeLimits, serve, serve_stream};
 pub use socket::Socket;
+pub use takeover::taking_over;
 pub use tls::{Authorities, AuthoritiesError, DialFn, connect_encrypted, connect_unverified};

@@ -2,18 +2,18 @@
 //! from the first byte.
 
 use std::convert::Infallible;
+use std::future::{pending, poll_fn};
 use std::io;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::Poll;
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{Extensions, HeaderValue, Request, Response, StatusCode, Version, header};
-use futures_util::TryFutureExt;
 use futures_util::future::{BoxFuture, Either};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -29,6 +29,8 @@ use super::pace::{ActivityTracker, ExceededTimeout, TrackedBody};
 use super::proxies::Proxies;
 use super::refusals;
 use super::socket::Socket;
+use super::takeover::Takeover;
+use crate::lock::Lock;
 use crate::net::tls::ListenerTls;
 use crate::net::{AddressLimit, Listener, Stream};
 
@@ -132,8 +134,8 @@ impl ListenerInfo {
 /// and the remaining connections are closed.
 ///
 /// Every request carries [`ConnectInfo<SocketAddr>`], with the address of the client if a trusted
-/// load balancer names it, and [`ListenerInfo`]. Upgraded sockets are no longer part of the
-/// server: the handler that upgraded a socket must close it.
+/// load balancer names it, and [`ListenerInfo`]. Sockets that a handler has upgraded or taken over
+/// are no longer part of the server: the handler must close them.
 pub async fn serve(listener: Listener, router: Router, limits: ServeLimits, stop: CancellationToken) {
     let open = Arc::new(Semaphore::new(limits.connections_max));
     let places = Arc::new(AddressLimit::new(u32::try_from(limits.per_address_max).unwrap_or(u32::MAX)));
@@ -245,23 +247,26 @@ async fn connection(
     // needs it.
     let buffer_bytes_max =
         (2 * limits.header_bytes_max).max(16 << 10) + limits.long_targets.map_or(0, |long| long.bytes_max);
-    let asked = AtomicBool::new(false);
+    let (asked, takeover) = (AtomicBool::new(false), Lock::new(None));
     let service = service_fn(|request: Request<Incoming>| {
         asked.store(true, Ordering::Relaxed);
         pace.begin_request();
-        let pace = Arc::clone(&pace);
-        answer(request, &router, from, &listener, &limits)
-            .map_ok(|answer| answer.map(|body| TrackedBody { body, pace }))
+        track(answer(request, &router, from, &listener, &limits), Arc::clone(&pace), &takeover)
     });
-    let served = http1::Builder::new()
+    let mut served = http1::Builder::new()
         .header_read_timeout(None::<Duration>)
         .max_buf_size(buffer_bytes_max)
         .serve_connection(TokioIo::new(socket), service)
         .with_upgrades();
-    let mut served = pin!(served);
+    // Only a poll of `served` fills the slot, so a poll after that one needs no waker.
+    let taken = || poll_fn(|_| takeover.lock().take().map_or(Poll::Pending, Poll::Ready));
     let ended = tokio::select! {
         biased;
-        ended = served.as_mut() => ended,
+        ended = &mut served => ended,
+        taken = taken() => {
+            let Some(socket) = served.into_parts().map(|parts| parts.io.into_inner()) else { return };
+            return taken.complete(socket).await;
+        }
         late = pace.exceeded(limits.header_timeout, limits.idle_timeout) => {
             // A connection that was idle after a request has exceeded no limit.
             if late == ExceededTimeout::Head || !asked.load(Ordering::Relaxed) {
@@ -270,13 +275,30 @@ async fn connection(
             return tracing::debug!(%from, ?late, "an HTTP connection is closed");
         }
         () = stop.cancelled() => {
-            served.as_mut().graceful_shutdown();
-            served.await
+            std::pin::Pin::new(&mut served).graceful_shutdown();
+            tokio::select! {
+                biased;
+                ended = served => ended,
+                _ = taken() => return,
+            }
         }
     };
     if let Err(error) = ended {
         tracing::debug!(%from, %error, "an HTTP connection ended early");
     }
+}
+
+/// Tracks the body of an answer. An answer that takes the socket over goes into the slot instead,
+/// and hyper never gets it.
+async fn track(
+    answer: impl Future<Output = Result<Response<Body>, Infallible>>,
+    pace: Arc<ActivityTracker>,
+    slot: &Lock<Option<Takeover>>,
+) -> Result<Response<TrackedBody>, Infallible> {
+    let answer = answer.await?;
+    let Some(takeover) = Takeover::of(&answer) else { return Ok(answer.map(|body| TrackedBody { body, pace })) };
+    *slot.lock() = Some(takeover);
+    pending().await
 }
 
 /// Address of the client, which a trusted proxy may name; `None` if the connection can't go on.

@@ -1,4 +1,4 @@
-//! Socket of an HTTP connection. It outlives the HTTP connection after an upgrade to a WebSocket.
+//! Socket of an HTTP connection. It outlives the HTTP connection after an upgrade or a takeover.
 
 use std::fmt;
 use std::future::Future;
@@ -66,6 +66,12 @@ impl Socket {
             }
         }
         Ok(())
+    }
+
+    /// Ends the connection when written bytes stay unacknowledged for this time. By default the
+    /// system tries for a quarter of an hour.
+    pub fn limit_unacknowledged(&mut self, time: Duration) {
+        self.stream.limit_unacknowledged(time);
     }
 
     /// Begins HTTP. The bytes so far were a PROXY protocol header or a handshake.

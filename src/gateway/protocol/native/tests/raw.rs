@@ -57,6 +57,22 @@ impl RawClient {
         raw
     }
 
+    /// Sends a request without an upgrade.
+    pub(super) async fn send_plain(address: SocketAddr, request: &str) -> Self {
+        let mut raw = Self { stream: TcpStream::connect(address).await.unwrap() };
+        raw.write(request.as_bytes()).await;
+        raw
+    }
+
+    /// Reads the text of the next server-sent event.
+    pub(super) async fn event(&mut self) -> Option<String> {
+        let mut event = Vec::new();
+        while !event.ends_with(b"\n\n") {
+            event.push(self.byte().await?);
+        }
+        Some(String::from_utf8(event).unwrap())
+    }
+
     pub(super) async fn write(&mut self, bytes: &[u8]) {
         // The server may have closed the socket already. Tests check what it sent before.
         let _ = self.stream.write_all(bytes).await;

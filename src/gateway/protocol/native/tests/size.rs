@@ -5,20 +5,35 @@ use crate::connection::handle::Handle;
 use crate::driver::Arrival;
 use crate::protocol::native::client::{self, OpeningRequest};
 use crate::protocol::native::json_frames::ConnectRequest;
+use crate::transport::Transport;
+use crate::transport::sse::EventStream;
+use crate::transport::sse::event_id::EventId;
 use crate::transport::websocket::WebSocket;
 
-#[tokio::test]
-async fn an_idle_client_stays_small() {
-    let bench = Bench::start(|_| {}).await;
+/// Size of the task that serves this socket.
+fn task_bytes(bench: &Bench, socket: impl Transport) -> usize {
     let permit = bench.driver.entrance.connection_limit.take([127, 0, 0, 1].into()).unwrap();
     let (deadline, request) = (
         switchboard_deadline::Deadline::after(patience()),
         OpeningRequest { attributes: None, connect: ConnectRequest::default() },
     );
     let arrival = Box::new(Arrival { permit, remote: None, deadline, trace: None, request });
-    let (stream, _other) = tokio::io::duplex(1);
-    let task =
-        size_of_val(&client::serve(Arc::clone(&bench.native), WebSocket::new(stream, bench.driver.limits()), arrival));
+    size_of_val(&client::serve(Arc::clone(&bench.native), socket, arrival))
+}
+
+#[tokio::test]
+async fn an_idle_event_stream_is_no_larger_than_a_websocket() {
+    let (bench, stream) = (Bench::start(|_| {}).await, || tokio::io::duplex(1).0);
+    let socket = task_bytes(&bench, WebSocket::new(stream(), bench.driver.limits()));
+    let events = task_bytes(&bench, EventStream::new(stream(), None, EventId::default(), true));
+    // Token and mailbox take the place of the read buffer.
+    assert!(events <= socket, "{events} bytes for an event stream, {socket} for a WebSocket");
+}
+
+#[tokio::test]
+async fn an_idle_client_stays_small() {
+    let bench = Bench::start(|_| {}).await;
+    let task = task_bytes(&bench, WebSocket::new(tokio::io::duplex(1).0, bench.driver.limits()));
     let handle = size_of::<Handle>();
     // The read buffer, names and map entries come on top. The goal for the total is 3.5 KiB.
     assert!(task + handle <= 1400, "a task of {task} bytes, a handle of {handle}");

@@ -1,0 +1,175 @@
+//! `/sse`: the way in for server-sent events, and access for pages of other origins.
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Query, Request};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use axum::response::IntoResponse;
+use switchboard_directory::{StreamKind, scope};
+use switchboard_push::view::View;
+use switchboard_runtime::net::http::taking_over;
+use switchboard_wire::http::ErrorCode;
+
+use super::json_frames::ConnectRequest;
+use super::opening::{self, UpgradeQuery};
+use super::recovery_request::RecoveryRequest;
+use super::{Native, client, posts};
+use crate::admission::refusal::Refusal;
+use crate::transport::marks::StreamKey;
+use crate::transport::sse::event_id::{EventId, FINAL_PREFIX};
+use crate::transport::sse::{self, EventStream, mailbox};
+
+/// Path of event streams and of posts.
+pub(super) const PATH: &str = "/sse";
+
+const METHODS: HeaderValue = HeaderValue::from_static("GET, POST, OPTIONS");
+
+/// Headers of a stream. They keep proxies from caching, compressing and buffering it.
+const STREAM_HEADERS: [(HeaderName, &str); 3] = [
+    (header::CONTENT_TYPE, "text/event-stream"),
+    (header::CACHE_CONTROL, "no-cache, no-store, no-transform"),
+    (HeaderName::from_static("x-accel-buffering"), "no"),
+];
+
+/// Parameters of a stream beside those of a WebSocket.
+#[derive(Debug)]
+struct StreamOptions {
+    /// Whether the client posts frames.
+    posts: bool,
+    writes_ids: bool,
+    last_id: Option<EventId>,
+}
+
+impl StreamOptions {
+    fn read(request: &Request, last_id: Option<&str>) -> Self {
+        let pairs =
+            Query::<Vec<(String, String)>>::try_from_uri(request.uri()).map(|pairs| pairs.0).unwrap_or_default();
+        let value = |name| pairs.iter().rfind(|(key, value)| key == name && !value.is_empty()).map(|pair| &*pair.1);
+        let is_on = |value: &str| value == "1" || value.eq_ignore_ascii_case("true");
+        Self {
+            posts: value("post").is_some_and(is_on),
+            writes_ids: value("ids").is_none_or(is_on),
+            last_id: last_id.or_else(|| value("last_event_id")).map(EventId::read),
+        }
+    }
+}
+
+/// Answers any request to [`PATH`].
+pub(super) async fn answer(native: &Arc<Native>, request: Request) -> Response<Body> {
+    if let Err(refusal) = native.driver.entrance.check_page(request.headers()) {
+        if request.method() == Method::GET {
+            native.driver.meters().turned_away(refusal.result);
+        }
+        return refusal.response();
+    }
+    let origin = request.headers().get(header::ORIGIN).cloned();
+    let mut response = match *request.method() {
+        Method::GET => open(native, request).await,
+        Method::POST => posts::answer(&native.driver.peers, request.into_body()).await,
+        Method::OPTIONS => preflight(request.headers()),
+        _ => {
+            let (status, why) = (StatusCode::METHOD_NOT_ALLOWED, "GET opens an event stream, and POST sends frames");
+            let refusal = Refusal::new(status, ErrorCode::MethodNotAllowed, why, "bad_request");
+            ([(header::ALLOW, METHODS)], refusal.response()).into_response()
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(header::VARY, HeaderValue::from_static("Origin"));
+    if let Some(origin) = origin {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        headers.insert(header::ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        headers.insert(header::ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static("Retry-After"));
+    }
+    response
+}
+
+fn preflight(request: &HeaderMap) -> Response<Body> {
+    let mut headers = HeaderMap::new();
+    headers.insert(header::ACCESS_CONTROL_ALLOW_METHODS, METHODS);
+    headers.insert(header::ACCESS_CONTROL_MAX_AGE, HeaderValue::from_static("7200"));
+    if let Some(names) = request.get(header::ACCESS_CONTROL_REQUEST_HEADERS) {
+        headers.insert(header::ACCESS_CONTROL_ALLOW_HEADERS, names.clone());
+    }
+    (StatusCode::NO_CONTENT, headers).into_response()
+}
+
+/// Answers `GET`. `EventSource` stops for good at any status but 200, so a temporary refusal is a
+/// stream with a `goodbye`.
+async fn open(native: &Arc<Native>, request: Request) -> Response<Body> {
+    let last_id = request.headers().get("last-event-id").filter(|id| !id.is_empty());
+    let last_id = last_id.map(|id| String::from_utf8_lossy(id.as_bytes()));
+    if last_id.as_ref().is_some_and(|id| id.starts_with(FINAL_PREFIX)) {
+        // A cache would answer a new page with this status, too.
+        return (StatusCode::NO_CONTENT, [(header::CACHE_CONTROL, "no-store")]).into_response();
+    }
+    let options = StreamOptions::read(&request, last_id.as_deref());
+    let repeated_id = options.last_id.clone().filter(|_| options.writes_ids);
+    let refusal = match admit(native, request, options).await {
+        Ok(response) => return (STREAM_HEADERS, response).into_response(),
+        Err(refusal) => refusal,
+    };
+    native.driver.meters().turned_away(refusal.result);
+    let retry = sse::retry_delay();
+    match refusal.goodbye(retry) {
+        Some(goodbye) => {
+            (STREAM_HEADERS, sse::opening(retry, repeated_id.as_ref(), Some(&goodbye.to_json()))).into_response()
+        }
+        None => refusal.response(),
+    }
+}
+
+async fn admit(native: &Arc<Native>, request: Request, options: StreamOptions) -> Result<Response<Body>, Refusal> {
+    let (StreamOptions { posts, writes_ids, last_id }, driver) = (options, &native.driver);
+    driver.entrance.await_lease().await;
+    let mut arrival = opening::admit(native, &request, UpgradeQuery::of(&request, &[])?)?;
+    let connect = &mut arrival.request.connect;
+    connect.options.recovery.recover.get_or_insert(true);
+    last_id.iter().for_each(|id| prefer(id, connect));
+    // Without posts, no `connect` frame can follow.
+    if connect.is_identified() || !posts {
+        opening::authenticate(native, &mut arrival.request).await?;
+    }
+    let (mailbox, settings) = (posts.then(|| driver.peers.mailboxes.open()), &driver.peers.settings);
+    let opened = mailbox.as_ref().map(|mailbox| {
+        let (secret, bytes_max) = (mailbox.secret(&settings.id), mailbox::frame_bytes_max(&settings.clients));
+        format!(r#"{{"type":"opened","secret":"{secret}","frame_bytes_max":{bytes_max}}}"#)
+    });
+    let start = sse::opening(sse::retry_delay(), last_id.as_ref().filter(|_| writes_ids), opened.as_deref());
+    let native = Arc::clone(native);
+    Ok(taking_over(start, move |mut socket| {
+        if !posts {
+            socket.limit_unacknowledged(native.driver.limits().write_stall);
+        }
+        let events = EventStream::new(socket, mailbox, last_id.unwrap_or_default(), writes_ids);
+        native.driver.tasks.run(client::serve(Arc::clone(&native), events, arrival));
+    }))
+}
+
+/// Lets an event id win over the URL, which `EventSource` repeats at every reconnect.
+fn prefer(id: &EventId, connect: &mut ConnectRequest) {
+    connect.resume = Some(id.resume_from());
+    let recovery = &mut connect.options.recovery;
+    recovery.since.retain(|topic, _| topic.is_empty() || id.position(StreamKey::of(Some(topic))).is_none());
+    recovery.inbox_since.take_if(|_| id.position(StreamKey::INBOX).is_some());
+}
+
+/// Starts the streams of a client at the positions in its event id, and removes the positions of
+/// topics that it no longer has. `user` and `topics` are stored names.
+pub(super) fn restore_positions(
+    id: &mut EventId,
+    view: &impl View,
+    (user, topics): (&str, &[Arc<str>]),
+    recovery: &mut RecoveryRequest,
+) {
+    let keys: Vec<_> = topics.iter().map(|topic| StreamKey::of(Some(scope::bare(topic)))).collect();
+    id.retain_topics(&keys);
+    // A stream without a rule has had no position to lose.
+    let since = |key, kind, name| id.position(key).filter(|found| found.is_some() || view.stream(kind, name).is_some());
+    recovery.inbox_since = recovery.inbox_since.or(since(StreamKey::INBOX, StreamKind::Inbox, user));
+    for (topic, key) in topics.iter().zip(keys) {
+        if let Some(position) = since(key, StreamKind::Topic, topic) {
+            recovery.since.entry(scope::bare(topic).to_owned()).or_insert(position);
+        }
+    }
+}

@@ -1,0 +1,234 @@
+//! Event stream of one client: server-sent events in the body of a response that ends with the
+//! socket. Frames of the client arrive by another way, in a `mailbox`.
+//!
+//! The `id` of an event follows its data, because some libraries adopt an id as soon as they have
+//! read its line, even if the stream breaks before the end of the event.
+
+pub(crate) mod event_id;
+pub(crate) mod mailbox;
+
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use serde_json::json;
+use switchboard_deadline::Deadline;
+use switchboard_runtime::chance;
+use switchboard_wire::close::{self, CloseCode};
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
+
+use super::frames::{FrameKind, Frames, Framing};
+use super::marks::Mark;
+use super::{SocketEvent, Transport, linger};
+use event_id::{EventId, FINAL_PREFIX};
+use mailbox::Mailbox;
+
+/// Mean delay of a client after a failure. `EventSource` has no backoff and no jitter of its own.
+const RETRY: Duration = Duration::from_secs(2);
+
+/// Mean delay of a client that should reconnect at once.
+const RETRY_AT_ONCE: Duration = Duration::from_millis(100);
+
+/// Event stream of a client, after the head of the response.
+#[derive(Debug)]
+pub(crate) struct EventStream<S> {
+    stream: S,
+    /// `None` if the client only receives.
+    mailbox: Option<Mailbox>,
+    /// Id after the bytes that are being written.
+    id: EventId,
+    writes_ids: bool,
+    is_torn: bool,
+}
+
+impl<S> EventStream<S> {
+    /// Creates the stream of a client that came with this id.
+    pub(crate) fn new(stream: S, mailbox: Option<Mailbox>, id: EventId, writes_ids: bool) -> Self {
+        Self { stream, mailbox, id, writes_ids, is_torn: false }
+    }
+}
+
+/// Random delay before the next attempt of a client.
+pub(crate) fn retry_delay() -> Duration {
+    chance::jittered(RETRY, 0.5)
+}
+
+/// First bytes of a stream, perhaps with a first frame. They repeat the id of the client, which a
+/// new stream may otherwise reset.
+pub(crate) fn opening(retry: Duration, id: Option<&EventId>, frame: Option<&str>) -> Vec<u8> {
+    let id = id.map(|id| format!("id: {id}\n")).unwrap_or_default();
+    let mut bytes = format!("retry: {}\n{id}", retry.as_millis()).into_bytes();
+    match frame {
+        Some(frame) => add_event(&mut bytes, &[frame.as_bytes()]),
+        None => bytes.push(b'\n'),
+    }
+    bytes
+}
+
+/// Adds an event. JSON has line breaks only between its tokens, where all kinds mean the same.
+fn add_event(bytes: &mut Vec<u8>, parts: &[&[u8]]) {
+    bytes.extend_from_slice(b"data: ");
+    for part in parts {
+        if !part.contains(&b'\n') && !part.contains(&b'\r') {
+            bytes.extend_from_slice(part);
+            continue;
+        }
+        for (at, byte) in part.iter().enumerate() {
+            match byte {
+                b'\r' if part.get(at + 1) == Some(&b'\n') => {}
+                b'\r' | b'\n' => bytes.extend_from_slice(b"\ndata: "),
+                _ => bytes.push(*byte),
+            }
+        }
+    }
+    bytes.extend_from_slice(b"\n\n");
+}
+
+/// Copies events, and turns their marks into fields.
+fn with_fields(frames: &Frames, id: &mut EventId, writes_ids: bool) -> Frames {
+    let (mut complete, mut copied) = (frames.empty_copy(), 0);
+    complete.reserve(frames.as_bytes().len() + 64 * frames.marks().len());
+    for marks in frames.marks().chunk_by(|a, b| a.0 == b.0) {
+        let fields = fields_of(marks.iter().map(|(_, mark)| mark), id, writes_ids);
+        // The fields stand before the empty line that ends the event.
+        if let Some(end) = marks[0].0.checked_sub(1) {
+            complete.raw(&[&frames.as_bytes()[copied..end], fields.as_bytes()]);
+            copied = end;
+        }
+    }
+    complete.raw(&[&frames.as_bytes()[copied..]]);
+    complete
+}
+
+/// Applies the marks of one event, and returns its fields.
+fn fields_of<'a>(marks: impl Iterator<Item = &'a Mark>, id: &mut EventId, writes_ids: bool) -> String {
+    let mut prefix = "";
+    for mark in marks {
+        match mark {
+            Mark::Token(token) => id.set_token(token),
+            Mark::Seq(seq) => id.set_seq(*seq),
+            Mark::Position(stream, position) => id.set_position(*stream, *position),
+            Mark::Goodbye(code, after) if close::reconnect(*code) => {
+                let is_at_once = code / 100 == CloseCode::Drain.code() / 100;
+                let delay = if is_at_once { chance::jittered(RETRY_AT_ONCE, 0.5) } else { retry_delay() };
+                return format!("retry: {}\n", (*after + delay).as_millis());
+            }
+            Mark::Goodbye(..) => prefix = FINAL_PREFIX,
+        }
+    }
+    if writes_ids { format!("id: {prefix}{id}\n") } else { String::new() }
+}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for EventStream<S> {
+    const NAME: &str = "sse";
+
+    const FRAMING: Framing = |bytes, kind, parts| match kind {
+        FrameKind::Text | FrameKind::Binary => add_event(bytes, parts),
+        FrameKind::Ping => add_event(bytes, &[br#"{"type":"probe"}"#]),
+        FrameKind::Close => {
+            let payload = parts.concat();
+            let (code, reason) = payload.split_first_chunk().expect("a close frame begins with its code");
+            let (code, reason) = (u16::from_be_bytes(*code), json!(String::from_utf8_lossy(reason)));
+            add_event(bytes, &[format!(r#"{{"type":"closed","code":{code},"reason":{reason}}}"#).as_bytes()]);
+        }
+    };
+
+    const KEEPS_MESSAGES: bool = true;
+
+    const TAKES_MARKS: bool = true;
+
+    fn is_one_way(&self) -> bool {
+        self.mailbox.is_none()
+    }
+
+    fn event_id(&mut self) -> Option<&mut EventId> {
+        Some(&mut self.id)
+    }
+
+    fn receive(&mut self) -> impl Future<Output = SocketEvent> + Send {
+        poll_fn(|context| match self.mailbox.as_ref().map(|mailbox| mailbox.poll_next(context)) {
+            Some(Poll::Ready(event)) => Poll::Ready(event),
+            // A client sends nothing after its request, so any result is the end.
+            _ => Pin::new(&mut self.stream)
+                .poll_read(context, &mut ReadBuf::new(&mut [0]))
+                .map(|_| SocketEvent::Closed(None)),
+        })
+    }
+
+    fn poll_write(&mut self, frames: &mut Frames, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        if frames.marks().is_empty() {
+            let written = frames.poll_write_to(Pin::new(&mut self.stream), context);
+            self.is_torn = frames.is_torn();
+            return written;
+        }
+        let mut id = self.id.clone();
+        let mut complete = with_fields(frames, &mut id, self.writes_ids);
+        let written = complete.poll_write_to(Pin::new(&mut self.stream), context);
+        self.is_torn = complete.is_torn();
+        // Frames of which nothing is written may still be taken back.
+        if complete.is_begun() || complete.is_empty() {
+            (*frames, self.id) = (complete, id);
+        }
+        written
+    }
+
+    fn is_torn(&self) -> bool {
+        self.is_torn
+    }
+
+    async fn answer_close(&mut self, within: Duration) {
+        // The client may be gone already.
+        let _ = Deadline::after(within).limit(self.stream.shutdown()).await;
+    }
+
+    async fn linger(&mut self, within: Duration) {
+        self.mailbox = None;
+        linger(&mut self.stream, within).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+    use tokio::io::{AsyncReadExt, DuplexStream, duplex};
+
+    use super::*;
+
+    fn pushes(seqs: std::ops::Range<u64>) -> Frames {
+        let mut frames = EventStream::<DuplexStream>::frames();
+        for seq in seqs {
+            let mut one = frames.empty_copy();
+            one.text(&seq.to_string());
+            one.mark(Mark::Seq(seq));
+            frames.append(one);
+        }
+        frames
+    }
+
+    #[test]
+    fn every_kind_of_line_break_begins_a_data_line() {
+        let mut bytes = Vec::new();
+        add_event(&mut bytes, &[b"[1,", b"\r\n2,\r 3,\n\n4]"]);
+        assert_eq!(String::from_utf8(bytes).unwrap(), "data: [1,\ndata: 2,\ndata:  3,\ndata: \ndata: 4]\n\n");
+    }
+
+    #[tokio::test]
+    async fn frames_that_are_taken_back_leave_the_id_as_it_was() {
+        let expected = "data: 1\nid: t.1\n\ndata: 2\nid: t.2\n\n";
+        let (stream, mut client) = duplex(expected.len());
+        let mut events = EventStream::new(stream, None, EventId::read("t.0"), true);
+        let mut write = |mut frames| poll_fn(|context| events.poll_write(&mut frames, context)).now_or_never();
+        assert!(write(pushes(1..3)).is_some() && write(pushes(3..5)).is_none());
+        let mut read = vec![0; expected.len()];
+        client.read_exact(&mut read).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&read), expected);
+        let mut goodbye = pushes(0..0);
+        goodbye.text("0");
+        goodbye.mark(Mark::Goodbye(4003, Duration::ZERO));
+        assert!(write(goodbye).is_some());
+        let count = client.read(&mut read).await.unwrap();
+        assert_eq!(String::from_utf8_lossy(&read[..count]), "data: 0\nid: end.t.2\n\n");
+    }
+}
