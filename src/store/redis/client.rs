@@ -56,7 +56,7 @@ impl Client {
         let (mut route, mut tries) = (Route { master, is_asking: false, lacks_script: false }, 0);
         loop {
             let session = route.master.session(deadline).await.map_err(|why| self.down(why))?;
-            let error = match deadline.limit(self.send(call, &route, &session)).await {
+            let error = match deadline.limit(send(call, &route, &session)).await {
                 Ok(Ok(answer)) => return Ok(answer),
                 Ok(Err(error)) => error,
                 Err(_) => return Err(StoreError::Unknown(about(&route.master.shown, NO_ANSWER))),
@@ -85,18 +85,6 @@ impl Client {
         StoreError::Unavailable(why)
     }
 
-    async fn send(&self, call: &Call<'_>, route: &Route, session: &Session) -> RedisResult<Value> {
-        if matches!(call.operation, Operation::Append(_)) {
-            session.has_appended.store(true, Ordering::SeqCst);
-        }
-        let is_cluster = matches!(self, Self::Cluster(_));
-        let command = call.command(Target { run_id: &session.run_id, is_cluster, lacks_script: route.lacks_script });
-        match route.is_asking {
-            true => Box::pin(send_asking(&session.connection, command)).await,
-            false => session.connection.send(&command).await,
-        }
-    }
-
     /// Prepares another try, if the error proves that the call did not run and that one may help.
     fn reroute(&self, route: &mut Route, session: &Session, error: &RedisError) -> bool {
         match (error.code(), self) {
@@ -113,6 +101,18 @@ impl Client {
             _ => return false,
         }
         true
+    }
+}
+
+async fn send(call: &Call<'_>, route: &Route, session: &Session) -> RedisResult<Value> {
+    if matches!(call.operation, Operation::Append(_)) {
+        session.has_appended.store(true, Ordering::SeqCst);
+    }
+    let epoch = session.epoch.as_ref().map(|epoch| epoch.load(Ordering::Relaxed));
+    let command = call.command(Target { run_id: &session.run_id, epoch, lacks_script: route.lacks_script });
+    match route.is_asking {
+        true => Box::pin(send_asking(&session.connection, command)).await,
+        false => session.connection.send(&command).await,
     }
 }
 

@@ -59,7 +59,6 @@ pub(super) fn of_call(server: &str, error: &RedisError) -> StoreError {
         return StoreError::Full(about(server, "the server has reached its maxmemory"));
     }
     let text = about(server, &explained(error));
-    // A script that checks rights by itself may fail after its first write.
-    let is_in_script = error.code() == Some("NOPERM") && error.detail().is_some_and(|text| text.contains("script:"));
-    if refusal(error).is_some() && !is_in_script { StoreError::Unavailable(text) } else { StoreError::Unknown(text) }
+    // Other errors, such as a missing right for one command, may come after the first write.
+    if refusal(error).is_some() { StoreError::Unavailable(text) } else { StoreError::Unknown(text) }
 }

@@ -3,14 +3,14 @@
 //! Only the task connects, at most once in each [`ATTEMPT_INTERVAL`]. So callers share its
 //! attempts, and fail at once while the master is down.
 
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use redis::{RedisResult, Value, cmd};
 use switchboard_deadline::Deadline;
 use switchboard_redis::{Connection, Dialer, Host, Location, SentinelClient};
+use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::attempts::ATTEMPT_INTERVAL;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -25,11 +25,16 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// the time of a call, so a frozen master is known as down when the first call has failed.
 pub(super) const CHECK_TIMEOUT: Duration = Duration::from_millis(2250);
 
+/// Interval between two log lines about Sentinels that do not answer.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// Connection to one process of a server.
 pub(super) struct Session {
     pub(super) connection: Connection,
     /// First 8 characters of the run id.
     pub(super) run_id: String,
+    /// Configuration epoch of a node of a Cluster, as of the last ping.
+    pub(super) epoch: Option<AtomicU32>,
     pub(super) has_appended: AtomicBool,
 }
 
@@ -126,17 +131,26 @@ async fn keep(dialer: Dialer, host: Option<Host>, shown: String, state: watch::S
 impl Keeper<'_> {
     async fn connect(&mut self) -> Result<Arc<Session>, String> {
         if let Some(sentinels) = &mut self.sentinels {
-            let master = sentinels.master().await;
-            self.host = Some(master.map_err(|error| format!("no Sentinel names the master: {}", explained(&error)))?);
+            match named_master(sentinels).await {
+                Ok(master) => self.host = Some(master),
+                // The last known master may still be the right one.
+                Err(_) if self.host.is_some() => {}
+                Err(error) => return Err(error),
+            }
         }
         let (connection, info) = self.open().await.map_err(|error| explained(&error))?;
-        let run_id = check(&info, matches!(self.dialer.address().location, Location::Cluster(_)))?;
+        let is_cluster = matches!(self.dialer.address().location, Location::Cluster(_));
+        let run_id = check(&info, is_cluster)?;
+        let epoch = match is_cluster {
+            true => Some(AtomicU32::new(epoch_at(&connection).await.map_err(|error| explained(&error))?)),
+            false => None,
+        };
         // The former master may have taken messages after streams had begun their era on this one.
         if self.appended_to.as_ref().is_some_and(|former| *former != run_id) {
             connection.send::<Value>(&script::new_era()).await.map_err(|error| explained(&error))?;
             self.appended_to = None;
         }
-        Ok(Arc::new(Session { connection, run_id, has_appended: AtomicBool::new(false) }))
+        Ok(Arc::new(Session { connection, run_id, epoch, has_appended: AtomicBool::new(false) }))
     }
 
     async fn open(&self) -> RedisResult<(Connection, String)> {
@@ -153,20 +167,27 @@ impl Keeper<'_> {
     async fn watch(&mut self, session: &Session) -> Option<String> {
         tokio::select! {
             () = session.connection.closed() => None,
-            () = silence(&session.connection) => Some(String::from(NO_ANSWER)),
+            () = silence(session) => Some(String::from(NO_ANSWER)),
             () = self.deposition() => None,
         }
     }
 
     /// Waits until the Sentinels name another master. The former one may answer for long after.
     async fn deposition(&mut self) {
-        let Some(sentinels) = &mut self.sentinels else { match std::future::pending::<Infallible>().await {} };
+        let Some(sentinels) = &mut self.sentinels else { return std::future::pending().await };
+        let warnings = LogThrottle::every(WARNING_INTERVAL);
         loop {
             Deadline::after(CHECK_INTERVAL).passed().await;
-            if let Ok(Ok(master)) = Deadline::after(CHECK_TIMEOUT).limit(sentinels.master()).await
-                && self.host.as_ref() != Some(&master)
-            {
-                return;
+            match named_master(sentinels).await {
+                Ok(master) if self.host.as_ref() != Some(&master) => {
+                    tracing::info!(master = master.address(), "the message store has a new master");
+                    self.host = Some(master);
+                    return;
+                }
+                Err(error) if warnings.is_due() => {
+                    tracing::warn!(error, "the message store can't follow a failover");
+                }
+                _ => {}
             }
         }
     }
@@ -179,19 +200,41 @@ impl Keeper<'_> {
     }
 }
 
+/// Asks the Sentinels, and leaves half of the time of an attempt for the master.
+async fn named_master(sentinels: &mut SentinelClient<'_>) -> Result<Host, String> {
+    let master = Deadline::after(CHECK_TIMEOUT / 2).limit(sentinels.master()).await;
+    let master = master.map_or_else(|_| Err(NO_ANSWER.into()), |master| master.map_err(|error| explained(&error)));
+    master.map_err(|why| format!("no Sentinel names the master: {why}"))
+}
+
 /// Waits until a ping gets no answer in time. An error is an answer.
-async fn silence(connection: &Connection) {
+async fn silence(session: &Session) {
+    let ping = async || match &session.epoch {
+        Some(epoch) => epoch_at(&session.connection).await.map(|latest| epoch.store(latest, Ordering::Relaxed)),
+        None => session.connection.send(&cmd("PING")).await,
+    };
     loop {
         Deadline::after(CHECK_INTERVAL).passed().await;
-        if Deadline::after(CHECK_TIMEOUT).limit(connection.send::<Value>(&cmd("PING"))).await.is_err() {
+        if Deadline::after(CHECK_TIMEOUT).limit(ping()).await.is_err() {
             return;
         }
     }
 }
 
+/// Configuration epoch of a node, which grows when the node takes over slots. A slot that returns
+/// from another node may have lost messages there, together with the era of that node.
+async fn epoch_at(connection: &Connection) -> RedisResult<u32> {
+    let info: String = connection.send(cmd("CLUSTER").arg("INFO")).await?;
+    Ok(field(&info, "cluster_my_epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or(0))
+}
+
+fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}
+
 /// Short run id from the answer to `INFO`, or the reason why the server is of no use.
 fn check(info: &str, is_cluster: bool) -> Result<String, &'static str> {
-    let field = |name: &str| info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));
+    let field = |name| field(info, name);
     if field("sentinel_masters").is_some() {
         return Err("this is a Sentinel; name it with redis+sentinel://HOST:PORT/MASTER");
     }

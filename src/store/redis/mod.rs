@@ -2,17 +2,19 @@
 //!
 //! - `stream.lua`, `script`, `keys`: the records of a stream, and all operations on them
 //! - `client`, `errors`: redirections, retries and outcomes of a call
-//! - `master`, `cluster`: connections, and the search for the masters
+//! - `address`, `master`, `cluster`: connections, and the search for the masters
 
+mod address;
 mod client;
 mod cluster;
 mod errors;
 mod keys;
 mod master;
 mod script;
+#[cfg(test)]
+mod tests;
 
 use std::fmt;
-use std::str::FromStr;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -21,32 +23,14 @@ use redis::Value;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Stream;
 use switchboard_push::store::{MessageStore, STORE_TIMEOUT};
-use switchboard_redis::Dialer;
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError};
 
+pub use self::address::RedisAddress;
 use self::client::Client;
 use self::script::{Call, Operation};
 
 /// Longest time of a call. The rest of [`STORE_TIMEOUT`] is for a late timer.
 const CALL_TIMEOUT: Duration = STORE_TIMEOUT.saturating_sub(Duration::from_millis(100));
-
-/// URL of a single server, of Sentinels or of a Cluster. It is shown without secrets.
-#[derive(Debug, Clone)]
-pub struct RedisAddress(Dialer);
-
-impl FromStr for RedisAddress {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        Ok(Self(Dialer::new(text.parse()?)))
-    }
-}
-
-impl fmt::Display for RedisAddress {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        fmt::Display::fmt(&self.0, f)
-    }
-}
 
 /// Store in Redis or Valkey. Dropping it closes its connections.
 pub struct RedisStore {

@@ -45,7 +45,8 @@ pub(super) struct Call<'a> {
 pub(super) struct Target<'a> {
     /// First 8 characters of the run id.
     pub(super) run_id: &'a str,
-    pub(super) is_cluster: bool,
+    /// Configuration epoch of a node of a Cluster.
+    pub(super) epoch: Option<u32>,
     pub(super) lacks_script: bool,
 }
 
@@ -73,12 +74,16 @@ impl<'a> Call<'a> {
         };
         let keys = appends.iter().filter_map(|append| append.key.as_ref());
         command.arg(3 + keys.clone().count()).arg(self.keys.head()).arg(self.keys.list());
-        command.arg(if target.is_cluster { self.keys.head() } else { era_mark() });
+        command.arg(if target.epoch.is_some() { self.keys.head() } else { era_mark() });
         for key in keys {
             command.arg(self.keys.idempotency(&key.id));
         }
         let limits = self.stream.retention;
-        command.arg(name).arg(target.run_id).arg(tag()).arg(limits.count).arg(limits.age_s).arg(limits.bytes);
+        match target.epoch {
+            Some(epoch) => command.arg(name).arg(format!("{}{epoch:08x}", target.run_id)),
+            None => command.arg(name).arg(target.run_id),
+        };
+        command.arg(tag()).arg(limits.count).arg(limits.age_s).arg(limits.bytes);
         for Append { body, key, .. } in appends {
             command.arg(&body[..]).arg(tag());
             match key {

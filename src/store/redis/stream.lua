@@ -1,8 +1,8 @@
 -- All operations on one stream. docs/internals/storage.md describes the records.
 --
 -- KEYS: head; list; era mark, or the head again in a Cluster; then idempotency keys.
--- ARGV: operation; run id of the server; spare tag; limits of count, age in s and bytes; then the
--- arguments of the operation.
+-- ARGV: operation; run id of the server, followed by its epoch in a Cluster; spare tag; limits of
+-- count, age in s and bytes; then the arguments of the operation.
 --
 -- Offsets stay in packed records and integer replies, because Lua prints only 14 digits.
 local HEAD = '>dI4dBc24' -- offset, tag, offset up to which messages may be lost, has list, era
@@ -14,14 +14,16 @@ local call, head_key, list_key = redis.call, KEYS[1], KEYS[2]
 local count_max, age_ms, bytes_max = tonumber(ARGV[4]), ARGV[5] * 1000, tonumber(ARGV[6])
 
 -- The era changes with each start (run id), with each promotion of the same process (former
--- replication id), and when a sender finds that it wrote to a deposed master (mark).
+-- replication id), when a sender finds that it wrote to a deposed master (mark), and when a node of
+-- a Cluster takes over slots (epoch). Each part has 8 hexadecimal digits.
 local replication = call('INFO', 'replication')
 if not string.find(replication, 'role:master', 1, true) then
   return redis.error_reply('READONLY this server is a replica')
 end
 local _, id_at = string.find(replication, 'master_replid2:', 1, true)
-local era = ARGV[2] .. (id_at and string.sub(replication, id_at + 1, id_at + 8) or '00000000')
-  .. (KEYS[3] ~= head_key and call('GET', KEYS[3]) or '00000000')
+local process = string.sub(ARGV[2], 1, 8) .. (id_at and string.sub(replication, id_at + 1, id_at + 8) or '00000000')
+local is_cluster = KEYS[3] == head_key
+local era = process .. (is_cluster and string.sub(ARGV[2], 9) or call('GET', KEYS[3]) or '00000000')
 
 local time = call('TIME')
 local now_us = time[1] * 1000000 + time[2]
@@ -67,6 +69,11 @@ local offset, tag, lost, has_list, head_era = 0, 0, 0, 0, nil
 local stored_head = call('GET', head_key)
 if stored_head then
   offset, tag, lost, has_list, head_era = struct.unpack(HEAD, stored_head)
+end
+-- Another caller may know a later epoch.
+if is_cluster and head_era and head_era ~= era and string.sub(head_era, 1, 16) == process
+  and tonumber(string.sub(head_era, 17), 16) > tonumber(string.sub(era, 17), 16) then
+  era = head_era
 end
 local has_jumped = head_era ~= era or (last and last.offset > offset)
 if has_list == 1 and not last then

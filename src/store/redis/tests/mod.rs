@@ -1,0 +1,10 @@
+//! Tests with real servers. `redis-server` in `PATH` may be Redis or Valkey.
+
+mod access;
+mod cluster;
+mod fixture;
+mod records;
+mod sentinel;
+mod server;
+
+crate::suite::run_suite!(fixture::RedisFixture);
