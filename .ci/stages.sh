@@ -137,9 +137,9 @@ jepsen() {
     echo "SKIPPED the verdict of jepsen $*: too little happened"
 }
 
-# failures WORKLOADS SECONDS: each workload under crashes, freezes and partitions.
+# failures WORKLOADS SECONDS [FAULTS]: each workload under crashes, freezes, partitions and FAULTS.
 failures() {
-    local faults=kill,pause
+    local faults=kill,pause${3:+,$3}
     if has_namespaces; then
         faults+=,partition
     else

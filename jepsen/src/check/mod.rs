@@ -17,6 +17,7 @@ pub mod lease;
 pub mod lifetime;
 #[cfg(test)]
 mod made_up;
+pub mod messages;
 pub mod ownership;
 pub mod pauses;
 pub mod presence;

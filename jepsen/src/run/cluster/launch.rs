@@ -54,6 +54,7 @@ impl Cluster {
             true => (self.node_arguments(host), format!("node/{}", self.group.id(name))),
             false => (self.gateway_arguments(host), format!("gateway/{name}")),
         };
+        arguments.extend(self.store_flags());
         match &mut self.credentials {
             Some(credentials) => arguments.extend(credentials.flags(&peer)?),
             None => arguments.extend(self.namespaces.is_some().then(|| "--insecure".to_owned())),

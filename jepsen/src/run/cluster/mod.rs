@@ -10,6 +10,7 @@ mod netem;
 mod network;
 mod process;
 mod shim;
+mod store;
 mod streams;
 mod sweep;
 
@@ -33,6 +34,7 @@ pub use netem::Delay;
 pub use network::{BlockedLinks, Namespaces, Network, Packets};
 pub use process::Process;
 pub use shim::Shim;
+pub use store::{BUSY_STREAMS, Engine, QUIET_STREAM, REDIS};
 pub use sweep::sweep;
 
 use group::Group;
@@ -96,6 +98,8 @@ pub struct Plan {
     pub short: bool,
     /// Trust between the processes of a cluster with credentials and TLS on all listeners.
     pub security: Option<PeerTrust>,
+    /// Engine of a cluster that stores the messages of all users and topics.
+    pub store: Option<Engine>,
 }
 
 impl Plan {
@@ -118,6 +122,7 @@ impl Plan {
             seed: 0,
             short: false,
             security: None,
+            store: None,
         }
     }
 
@@ -219,6 +224,7 @@ pub struct Cluster {
     // The order of the fields is the order in which they must be dropped.
     tasks: JoinSet<()>,
     processes: BTreeMap<String, Process>,
+    redis: Option<Process>,
     images: BTreeMap<String, Image>,
     namespaces: Option<Namespaces>,
     /// Network of a cluster without namespaces.
@@ -255,6 +261,7 @@ impl Cluster {
         if let Some(past) = plan.past() {
             cluster.write_past(past).await?;
         }
+        cluster.add_redis().await?;
         let places = cluster.addresses.nodes.iter().chain(&cluster.addresses.gateways);
         for name in places.map(|place| place.name.clone()).collect::<Vec<_>>() {
             // On a busy machine, the TLS handshakes of all processes at once outlast their
@@ -265,6 +272,9 @@ impl Cluster {
             cluster.start_process(&name).await?;
         }
         cluster.wait_ready(READY_WITHIN).await?;
+        if plan.store.is_some() {
+            cluster.open_store().await?;
+        }
         Ok(cluster)
     }
 
@@ -291,6 +301,7 @@ impl Cluster {
         let mut cluster = Self {
             tasks: JoinSet::new(),
             processes: BTreeMap::new(),
+            redis: None,
             images: BTreeMap::new(),
             namespaces,
             _loopback: loopback,
@@ -378,7 +389,7 @@ impl Cluster {
         &self.plan
     }
 
-    /// Names of all processes, running or not.
+    /// Names of all nodes and gateways, running or not.
     pub fn names(&self) -> Vec<String> {
         self.processes.keys().cloned().collect()
     }
@@ -388,7 +399,8 @@ impl Cluster {
     /// # Panics
     /// When no process has this name.
     pub fn process(&mut self, name: &str) -> &mut Process {
-        self.processes.get_mut(name).unwrap_or_else(|| panic!("no process is called {name}"))
+        let redis = self.redis.as_mut().filter(|_| name == REDIS);
+        self.processes.get_mut(name).or(redis).unwrap_or_else(|| panic!("no process is called {name}"))
     }
 
     /// Ends a fault: thaws or restarts its processes.
@@ -408,6 +420,9 @@ impl Cluster {
     /// # Errors
     /// When the harness fails. A process that does not come back is a violation instead.
     pub async fn bring_back(&mut self, name: &str) -> Result<(), HarnessError> {
+        if name == REDIS {
+            return self.bring_redis_back().await;
+        }
         let Some(process) = self.processes.get_mut(name) else { return Ok(()) };
         process.thaw()?;
         if let Some(what) = process.ended_by_itself() {
@@ -521,7 +536,7 @@ impl Cluster {
         for image in self.images.values_mut() {
             image.thaw()?;
         }
-        for process in self.processes.values_mut() {
+        for process in self.processes.values_mut().chain(&mut self.redis) {
             process.kill().await?;
         }
         self.images.iter().try_for_each(|(name, image)| image.copy_to(&self.folder.join(name)))

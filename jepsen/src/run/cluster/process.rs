@@ -1,4 +1,4 @@
-//! One Switchboard process under faults.
+//! One process under faults.
 
 use std::process::ExitStatus;
 use std::time::Duration;
@@ -14,7 +14,7 @@ impl From<StartError> for HarnessError {
     }
 }
 
-/// Switchboard process. Dropping it kills the process.
+/// Process of Switchboard or Redis. Dropping it kills the process.
 #[derive(Debug)]
 pub struct Process {
     program: Program,
@@ -42,6 +42,11 @@ impl Process {
         self.program.start(READY_WITHIN).await?;
         self.excuse = None;
         Ok(())
+    }
+
+    /// Starts a program that prints nothing when it listens.
+    pub(super) fn spawn(&mut self) -> Result<(), StartError> {
+        self.program.spawn()
     }
 
     /// Whether the process runs.

@@ -16,7 +16,9 @@ mod packets;
 mod pairs;
 mod power;
 mod process;
+mod sender;
 mod snapshot;
+mod store;
 mod upgrade;
 
 use std::time::Duration;
@@ -71,6 +73,8 @@ pub enum Need {
     ShortDrain,
     /// Snapshots and compactions every few seconds.
     ShortLog,
+    /// A workload with a message store.
+    Store,
 }
 
 /// One kind of fault.
@@ -147,23 +151,40 @@ pub const FAULTS: &[Fault] = &[
     members::TRANSFER,
     snapshot::SNAPSHOT,
     snapshot::COMPACT,
+    store::KILL,
+    store::PAUSE,
+    store::ROLLBACK,
+    store::FLUSH,
+    sender::KILL,
     upgrade::UPGRADE,
 ];
 
 /// Faults that `all` selects. It omits the faults that stand for a choice of others, and upgrades
-/// without another version of the program.
-pub fn all(other_version: bool) -> impl Iterator<Item = Fault> {
+/// without another version of the program. With a message store, it has the faults of the store in
+/// place of those of clocks: after a loss, only a steady clock makes offsets grow, and the checker
+/// places gaps by their offsets.
+pub fn all(other_version: bool, has_store: bool) -> impl Iterator<Item = Fault> {
     let alone = |fault: &Fault| ![network::PARTITION.name, packets::PACKETS.name].contains(&fault.name);
-    FAULTS.iter().copied().filter(alone).filter(move |fault| other_version || fault.name != upgrade::UPGRADE.name)
+    let fits = move |fault: &Fault| match has_store {
+        true => ![clock::JUMP.name, clock::STROBE.name, clock::DRIFT.name].contains(&fault.name),
+        false => !fault.needs.contains(&Need::Store),
+    };
+    FAULTS
+        .iter()
+        .copied()
+        .filter(alone)
+        .filter(fits)
+        .filter(move |fault| other_version || fault.name != upgrade::UPGRADE.name)
 }
 
 /// Short description of the faults of a run.
 pub fn told(names: &[String]) -> String {
     let has = |fault: Fault| names.iter().any(|name| name == fault.name);
+    let has_all = |other_version| [false, true].into_iter().any(|has_store| all(other_version, has_store).all(has));
     match names {
         [] => "none".to_owned(),
-        _ if all(true).all(has) => "all, upgrade among them".to_owned(),
-        _ if all(false).all(has) => "all".to_owned(),
+        _ if has_all(true) => "all, upgrade among them".to_owned(),
+        _ if has_all(false) => "all".to_owned(),
         _ => names.join(", "),
     }
 }
@@ -193,7 +214,10 @@ pub fn prepare(plan: &mut Plan, faults: &[Fault]) -> Result<(), HarnessError> {
                 Need::Previous if plan.previous.is_none() => {
                     return refuse("it needs --previous PATH, the program in another version");
                 }
-                Need::Namespaces | Need::Previous => {}
+                Need::Store if plan.store.is_none() => {
+                    return refuse("it needs the workload messages or messages-redis");
+                }
+                Need::Namespaces | Need::Previous | Need::Store => {}
                 Need::Images => plan.disks = Disks::Images,
                 Need::Shim => plan.shim = true,
                 Need::Spares => plan.spares = SPARES,
@@ -365,6 +389,11 @@ pub async fn heal_all(cluster: &mut Cluster, faults: &[Fault], recorder: &Record
     if let Err(late) = &ready {
         cluster.violation(format!("after everything was healed: {late}"));
     }
+    if ready.is_ok()
+        && let Err(refusal) = cluster.keep_store_at_a_member().await
+    {
+        cluster.violation(format!("the store could not be moved: {refusal}"));
+    }
     note_violations(cluster, recorder);
     Ok(ready.is_ok())
 }
@@ -422,7 +451,7 @@ mod tests {
     fn all_faults_are_told_in_a_word() {
         let names = |faults: &[Fault]| faults.iter().map(|fault| fault.name.to_owned()).collect::<Vec<_>>();
         assert_eq!((told(&[]), told(&names(&[named("kill"), named("grow")]))), ("none".into(), "kill, grow".into()));
-        let (without, with): (Vec<_>, Vec<_>) = (all(false).collect(), all(true).collect());
+        let (without, with): (Vec<_>, Vec<_>) = (all(false, false).collect(), all(true, true).collect());
         assert_eq!((told(&names(&without)), told(&names(&with))), ("all".into(), "all, upgrade among them".into()));
         assert_ne!(told(&names(&without[1..])), "all");
     }
@@ -447,6 +476,8 @@ mod tests {
         }
         let refused = prepare(&mut plan, &[named("upgrade")]).unwrap_err().to_string();
         assert!(refused.contains("--previous"), "{refused}");
+        let refused = prepare(&mut plan, &[named("store-flush")]).unwrap_err().to_string();
+        assert!(refused.contains("workload messages"), "{refused}");
     }
 
     #[test]

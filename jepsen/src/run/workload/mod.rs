@@ -9,6 +9,7 @@ mod last_look;
 mod lease;
 mod lifetime;
 mod membership;
+mod messages;
 mod ownership;
 mod presence;
 mod probes;
@@ -38,6 +39,8 @@ pub const WORKLOADS: &[Workload] = &[
     push::PUSH,
     reachable::REACHABLE,
     resume::RESUME,
+    messages::EMBEDDED,
+    messages::REDIS,
     topics::TOPICS,
     presence::PRESENCE,
     membership::MEMBERSHIP,

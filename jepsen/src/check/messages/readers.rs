@@ -1,0 +1,180 @@
+//! Way of each client through each of its streams, frame by frame and across connections.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::losses::Losses;
+use super::streams::{Entry, Streams};
+use super::{Frame, Observation, anomaly, observations, offset_of};
+use crate::history::{Event, History};
+use crate::verdict::Anomaly;
+
+/// Numbers that show how much a run has tested.
+#[derive(Debug, Default)]
+pub(super) struct Counts {
+    pub(super) clients: usize,
+    /// Clients that had time to catch up at the end.
+    pub(super) ended: usize,
+    pub(super) arrivals: usize,
+    /// Arrivals between a return and `synced`.
+    pub(super) recovered: usize,
+    /// Arrivals of messages whose sender died.
+    pub(super) orphans: usize,
+    /// Those of them that came after `synced`, so that the gateway found them by itself.
+    pub(super) live_orphans: usize,
+    pub(super) gaps: usize,
+    pub(super) in_gaps: usize,
+}
+
+/// One client in one stream.
+#[derive(Debug, Default)]
+struct Cursor {
+    device: String,
+    /// Offset of the last position, and the index of its event.
+    at: Option<(u64, usize)>,
+    /// Number of gaps so far.
+    gaps: usize,
+    /// Number of gaps before each message that has arrived.
+    arrived: BTreeMap<String, usize>,
+    /// Start of the stream on this connection, until `synced`.
+    start: Option<Start>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Start {
+    has_position: bool,
+    gaps_before: usize,
+}
+
+/// Judge of the clients.
+pub(super) struct Readers<'a> {
+    streams: &'a Streams,
+    losses: &'a Losses,
+    anomalies: &'a mut Vec<Anomaly>,
+    counts: Counts,
+}
+
+impl<'a> Readers<'a> {
+    pub(super) fn judge(
+        history: &History,
+        streams: &'a Streams,
+        losses: &'a Losses,
+        anomalies: &'a mut Vec<Anomaly>,
+    ) -> Counts {
+        let mut readers = Self { streams, losses, anomalies, counts: Counts::default() };
+        let mut clients: BTreeMap<&str, BTreeMap<String, Cursor>> = BTreeMap::new();
+        let mut ended = BTreeSet::new();
+        for (event, observation) in observations(history) {
+            let client = event.key.as_deref().unwrap_or_default();
+            let cursors = clients.entry(client).or_default();
+            match observation {
+                Observation::Connect { device, streams, .. } => {
+                    for stream in streams {
+                        let cursor = cursors.entry(stream).or_default();
+                        cursor.device.clone_from(&device);
+                        cursor.start = Some(Start { has_position: cursor.at.is_some(), gaps_before: cursor.gaps });
+                    }
+                }
+                Observation::Frame(frame) => match cursors.get_mut(&frame.stream) {
+                    Some(cursor) => readers.step(cursor, &frame, event),
+                    None => readers.report("stray message", &frame.stream, "has not asked for this stream", event, &[]),
+                },
+                Observation::End => {
+                    ended.insert(client);
+                    cursors.iter().for_each(|(stream, cursor)| readers.end(cursor, stream, event));
+                }
+            }
+        }
+        Counts { clients: clients.len(), ended: ended.len(), ..readers.counts }
+    }
+
+    fn report(&mut self, name: &str, stream: &str, what: &str, event: &Event, others: &[usize]) {
+        let what = format!("In {stream}, {} {what}.", event.key.as_deref().unwrap_or_default());
+        self.anomalies.push(anomaly(name, what, &[others, &[event.index]].concat()));
+    }
+
+    fn step(&mut self, cursor: &mut Cursor, frame: &Frame, event: &Event) {
+        let Frame { kind, stream, .. } = frame;
+        let Some(offset) = frame.position.as_deref().and_then(offset_of) else {
+            return self.report("no position", stream, &format!("got `{kind}` without a position"), event, &[]);
+        };
+        if let Some(name) = &frame.message {
+            self.arrival(cursor, stream, name, event);
+        }
+        if let Some(before) = cursor.at {
+            self.advance(cursor, frame, (before, offset), event);
+        }
+        cursor.gaps += usize::from(kind == "gap");
+        if let Some(start) = cursor.start.take_if(|_| kind == "synced") {
+            let is_recovered = start.has_position && start.gaps_before == cursor.gaps;
+            if frame.recovered != Some(is_recovered) {
+                self.report(
+                    "wrong recovered",
+                    stream,
+                    &format!("was not told `recovered`: {is_recovered}"),
+                    event,
+                    &[],
+                );
+            }
+        }
+        cursor.at = Some((offset, event.index));
+    }
+
+    fn arrival(&mut self, cursor: &mut Cursor, stream: &str, name: &str, event: &Event) {
+        let message = self.streams.message(stream, name);
+        let is_orphan = message.is_some_and(|message| message.is_orphan);
+        self.counts.arrivals += 1;
+        self.counts.recovered += usize::from(cursor.start.is_some_and(|start| start.has_position));
+        self.counts.orphans += usize::from(is_orphan);
+        self.counts.live_orphans += usize::from(is_orphan && cursor.start.is_none());
+        // A store that lost a message and its key takes the repetition for a new message.
+        if cursor.arrived.insert(name.to_owned(), cursor.gaps) == Some(cursor.gaps) {
+            self.report("repeat", stream, &format!("got {name} again"), event, &[]);
+        }
+        if message.is_some_and(|message| !message.is_for(&cursor.device)) {
+            self.report("stray message", stream, &format!("got {name}, which is for another device"), event, &[]);
+        }
+    }
+
+    /// Judges the move of a client from its last position to the offset of a frame.
+    fn advance(&mut self, cursor: &Cursor, frame: &Frame, ((from, since), to): ((u64, usize), u64), event: &Event) {
+        let Frame { kind, stream, .. } = frame;
+        let is_push = frame.message.is_some();
+        if to < from || (to == from && is_push) {
+            self.report("out of order", stream, &format!("got `{kind}` at {to:x} after {from:x}"), event, &[since]);
+        }
+        let passed = self.streams.due(stream, &cursor.device, from, to.saturating_sub(u64::from(is_push)));
+        if kind == "gap" {
+            self.counts.gaps += 1;
+            self.counts.in_gaps += passed.len();
+            if !self.losses.between(self.streams.reached_after(stream, from), event.time) {
+                let reason = frame.reason.as_deref().unwrap_or_default();
+                let what =
+                    format!("got a gap ({reason}) from {from:x} to {to:x}, although the store lost nothing there");
+                self.report("gap without a cause", stream, &what, event, &[since]);
+            }
+        } else if let Some(first) = passed.first() {
+            let what =
+                format!("went from {from:x} to {to:x} by `{kind}`, without a gap and without {}", named(&passed));
+            self.report("silent gap", stream, &what, event, &[since, first.event]);
+        }
+    }
+
+    fn end(&mut self, cursor: &Cursor, stream: &str, event: &Event) {
+        let Some((offset, since)) = cursor.at else {
+            return self.report("never synced", stream, "never got a position", event, &[]);
+        };
+        let mut missing = self.streams.due(stream, &cursor.device, offset, u64::MAX);
+        missing.retain(|entry| entry.acknowledged.is_some());
+        if let Some(first) = missing.first() {
+            let what = format!("stayed at {offset:x}, and never got {}", named(&missing));
+            self.report("never arrived", stream, &what, event, &[since, first.event]);
+        }
+    }
+}
+
+fn named(entries: &[&Entry]) -> String {
+    match entries {
+        [] | [_] => entries.iter().map(|entry| entry.name.as_str()).collect(),
+        [first, others @ ..] => format!("{} and {} more", first.name, others.len()),
+    }
+}

@@ -1,0 +1,236 @@
+//! Invented histories: good ones, and one for each anomaly.
+
+use serde_json::{Value, json};
+
+use super::*;
+use crate::check::made_up::SequentialHistory;
+use crate::verdict::Verdict;
+
+const NEWS: &str = "topics/news";
+
+fn position(offset: u64) -> String {
+    format!("{offset:x}-0000000a")
+}
+
+/// History of one stream, in which the phone of `ann` has started at offset 10.
+struct Story(SequentialHistory);
+
+impl Story {
+    fn new() -> Self {
+        let mut story = Self(SequentialHistory::default());
+        story.connect("ann").synced("ann", 10, false);
+        story
+    }
+
+    fn see(&mut self, client: &str, observation: &Observation) -> &mut Self {
+        self.0.ok(FOLLOW, client, Value::Null, json!(observation));
+        self
+    }
+
+    fn connect(&mut self, client: &str) -> &mut Self {
+        self.see(
+            client,
+            &Observation::Connect { device: "phone".into(), streams: vec![NEWS.into()], via: "gw-1".into() },
+        )
+    }
+
+    fn frame(&mut self, client: &str, kind: &str, offset: u64, more: Frame) -> &mut Self {
+        let frame = Frame { kind: kind.into(), stream: NEWS.into(), position: Some(position(offset)), ..more };
+        self.see(client, &Observation::Frame(frame))
+    }
+
+    fn synced(&mut self, client: &str, offset: u64, recovered: bool) -> &mut Self {
+        self.frame(client, "synced", offset, Frame { recovered: Some(recovered), ..Frame::default() })
+    }
+
+    fn push(&mut self, client: &str, message: &str, offset: u64) -> &mut Self {
+        self.frame(client, "push", offset, Frame { message: Some(message.into()), ..Frame::default() })
+    }
+
+    fn gap(&mut self, offset: u64) -> &mut Self {
+        self.frame("ann", "gap", offset, Frame::default())
+    }
+
+    fn store(&mut self, message: &str, offset: u64) -> &mut Self {
+        self.store_for(message, offset, &[])
+    }
+
+    fn store_for(&mut self, message: &str, offset: u64, devices: &[&str]) -> &mut Self {
+        self.0.ok(
+            STORE,
+            NEWS,
+            json!({ "message": message, "devices": devices }),
+            json!({ "position": position(offset) }),
+        );
+        self
+    }
+
+    fn attempt(&mut self, message: &str, outcome: Kind) -> &mut Self {
+        let process = self.0.begin(STORE, NEWS, json!({ "message": message }));
+        self.0.end(process, outcome, Value::Null, Some("the store is down"));
+        self
+    }
+
+    fn fault(&mut self, name: &str) -> &mut Self {
+        self.0.fault(name, Value::Null);
+        self.0.fault(&format!("{name}-end"), Value::Null);
+        self
+    }
+
+    fn orphan(&mut self, offset: u64) -> &mut Self {
+        let orphan = json!({ "stream": NEWS, "message": "orphan-1", "position": position(offset) });
+        self.0.fault(KILL_SENDER, json!({ "orphans": [orphan] }));
+        self
+    }
+
+    fn end(&mut self, client: &str) -> &mut Self {
+        self.see(client, &Observation::End)
+    }
+
+    #[track_caller]
+    fn has(&self, expected: &[&str]) {
+        let anomalies = embedded(&self.0.history()).anomalies;
+        assert_eq!(
+            anomalies.iter().map(|anomaly| anomaly.name.as_str()).collect::<Vec<_>>(),
+            expected,
+            "{anomalies:?}"
+        );
+    }
+}
+
+/// Two clients, one of which gets its messages after a return.
+fn busy() -> Story {
+    let mut story = Story::new();
+    story.connect("bob").synced("bob", 10, false);
+    for offset in 11..=110 {
+        story.store(&offset.to_string(), offset).push("ann", &offset.to_string(), offset);
+    }
+    story.connect("bob");
+    for offset in 11..=110 {
+        story.push("bob", &offset.to_string(), offset);
+    }
+    story.synced("bob", 110, true);
+    story
+}
+
+#[test]
+fn a_run_is_valid_only_if_enough_happened() {
+    let verdict = |story: &mut Story| embedded(&story.0.history()).verdict;
+    assert_eq!(verdict(busy().end("ann").end("bob")), Verdict::Valid);
+    assert_eq!(verdict(Story::new().end("ann")), Verdict::Unknown);
+    assert_eq!(verdict(busy().end("ann")), Verdict::Unknown, "bob may lack the last messages");
+    assert_eq!(verdict(busy().fault("store-flush").end("ann").end("bob")), Verdict::Unknown, "nobody met the loss");
+    let mut story = busy();
+    story.orphan(111).connect("ann").push("ann", "orphan-1", 111).connect("bob").push("bob", "orphan-1", 111);
+    assert_eq!(verdict(story.end("ann").end("bob")), Verdict::Unknown, "no gateway had to find the orphan");
+    let mut story = busy();
+    story.orphan(111).push("ann", "orphan-1", 111).push("bob", "orphan-1", 111);
+    assert_eq!(verdict(story.end("ann").end("bob")), Verdict::Valid);
+}
+
+#[test]
+fn a_message_comes_once() {
+    Story::new()
+        .store("a", 11)
+        .push("ann", "a", 11)
+        .connect("ann")
+        .push("ann", "a", 11)
+        .has(&["repeat", "out of order"]);
+    Story::new().store("a", 11).store("a", 11).push("ann", "a", 11).has(&[]);
+    Story::new().store("a", 11).store("a", 12).has(&["two positions"]);
+}
+
+#[test]
+fn a_message_that_the_store_lost_may_come_again_after_a_gap() {
+    let stored_twice = || {
+        let mut story = Story::new();
+        story.attempt("a", Kind::Info).push("ann", "a", 11).fault("store-rollback").store("a", 51);
+        story
+    };
+    stored_twice().gap(50).push("ann", "a", 51).has(&[]);
+    stored_twice().push("ann", "a", 51).has(&["repeat"]);
+}
+
+#[test]
+fn all_clients_have_the_order_of_the_senders() {
+    let unknown = || {
+        let mut story = Story::new();
+        story.connect("bob").synced("bob", 10, false).attempt("a", Kind::Info).attempt("b", Kind::Info);
+        story
+    };
+    unknown().push("ann", "b", 11).push("ann", "a", 12).has(&[]);
+    unknown().push("ann", "a", 11).push("bob", "b", 11).has(&["two orders"]);
+    unknown().push("ann", "b", 12).push("ann", "a", 11).has(&["silent gap", "out of order"]);
+    Story::new().store("a", 12).store("b", 11).has(&["order of senders"]);
+}
+
+#[test]
+fn no_frame_passes_a_message_in_silence() {
+    Story::new().store("a", 11).store("b", 12).push("ann", "b", 12).has(&["silent gap"]);
+    Story::new().store("a", 11).connect("ann").synced("ann", 11, true).has(&["silent gap"]);
+    Story::new().store("a", 11).frame("ann", "position", 11, Frame::default()).has(&["silent gap"]);
+    Story::new().store("a", 11).fault("store-rollback").store("b", 51).push("ann", "b", 51).has(&["silent gap"]);
+    Story::new().store("before its start", 9).end("ann").has(&[]);
+}
+
+#[test]
+fn a_gap_covers_only_the_messages_at_its_place() {
+    let lost = || {
+        let mut story = Story::new();
+        story.store("a", 11).fault("store-flush").store("b", 51).store("c", 52).gap(50);
+        story
+    };
+    lost().push("ann", "b", 51).push("ann", "c", 52).end("ann").has(&[]);
+    lost().push("ann", "c", 52).has(&["silent gap"]);
+}
+
+#[test]
+fn the_last_message_arrives_also_if_its_sender_died() {
+    Story::new().store("a", 11).end("ann").has(&["never arrived"]);
+    Story::new().orphan(11).end("ann").has(&["never arrived"]);
+    Story::new().attempt("a", Kind::Info).end("ann").has(&[]);
+    Story::new().connect("bob").end("bob").has(&["never synced"]);
+}
+
+#[test]
+fn a_device_gets_only_its_messages() {
+    Story::new().store_for("a", 11, &["web"]).store("b", 12).push("ann", "b", 12).end("ann").has(&[]);
+    Story::new().store_for("a", 11, &["web"]).push("ann", "a", 11).has(&["stray message"]);
+    Story::new().store_for("a", 11, &["phone"]).end("ann").has(&["never arrived"]);
+    Story::new().push("ann", "never sent", 11).has(&["stray message"]);
+}
+
+#[test]
+fn a_refused_message_never_arrives() {
+    Story::new().attempt("a", Kind::Fail).push("ann", "a", 11).has(&["refused message"]);
+    Story::new().attempt("a", Kind::Info).attempt("a", Kind::Fail).push("ann", "a", 11).has(&[]);
+}
+
+#[test]
+fn an_answer_without_a_position_is_an_anomaly() {
+    let mut story = Story::new();
+    story.0.ok(STORE, NEWS, json!({ "message": "a" }), json!({ "position": null }));
+    story.has(&["no position"]);
+}
+
+#[test]
+fn a_gap_needs_a_loss_since_the_last_position() {
+    Story::new().fault("kill-gateway").gap(50).has(&["gap without a cause"]);
+    Story::new().gap(50).fault("store-flush").has(&["gap without a cause"]);
+    let mut story = Story::new();
+    story.fault("store-flush").gap(50).store("a", 51).push("ann", "a", 51).gap(90).has(&["gap without a cause"]);
+}
+
+#[test]
+fn a_restart_excuses_a_gap_only_with_redis() {
+    let mut story = Story::new();
+    story.fault("store-kill").gap(50).has(&["gap without a cause"]);
+    assert_eq!(redis(&story.0.history()).anomalies, []);
+}
+
+#[test]
+fn recovered_says_whether_a_gap_came_before() {
+    Story::new().fault("store-flush").connect("ann").gap(50).synced("ann", 50, false).has(&[]);
+    Story::new().fault("store-flush").connect("ann").gap(50).synced("ann", 50, true).has(&["wrong recovered"]);
+    Story::new().connect("ann").synced("ann", 10, false).has(&["wrong recovered"]);
+}

@@ -1,0 +1,167 @@
+//! Message store of a cluster: the embedded one, or a Redis on a host of its own.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use switchboard_test_kit::http::Method;
+use switchboard_test_kit::{Launch, pause, poll};
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+
+use super::{Cluster, HarnessError, Process, READY_WITHIN, command, sweep};
+
+/// Engine of the message store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Engine {
+    /// File of one directory node.
+    Embedded,
+    /// One `redis-server` with an append-only file.
+    Redis,
+}
+
+/// Streams of the senders, by their paths in the HTTP API.
+pub const BUSY_STREAMS: [&str; 4] = ["topics/news-0", "topics/news-1", "users/ann", "users/bob"];
+
+/// Stream in which no message follows one whose sender died.
+pub const QUIET_STREAM: &str = "topics/quiet";
+
+/// Name of the host with Redis.
+pub const REDIS: &str = "redis";
+
+/// Last byte of its address, and its port.
+const REDIS_HOST: u64 = 50;
+const REDIS_PORT: &str = "6390";
+
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
+
+impl Cluster {
+    fn redis_ip(&self) -> String {
+        let (prefix, _) = self.addresses.nodes[0].ip.rsplit_once('.').expect("addresses are made here");
+        format!("{prefix}.{REDIS_HOST}")
+    }
+
+    /// Flags of every node and gateway.
+    pub(super) fn store_flags(&self) -> Option<String> {
+        (self.plan.store == Some(Engine::Redis))
+            .then(|| format!("--message-store=redis://{}:{REDIS_PORT}", self.redis_ip()))
+    }
+
+    /// Starts Redis for the first time, if the plan has one.
+    pub(super) async fn add_redis(&mut self) -> Result<(), HarnessError> {
+        if self.plan.store != Some(Engine::Redis) {
+            return Ok(());
+        }
+        if !command::exists("redis-server") {
+            return Err(HarnessError(
+                "this workload needs the command redis-server, which is not installed".to_owned(),
+            ));
+        }
+        if let Some(namespaces) = &mut self.namespaces {
+            namespaces.add(REDIS, REDIS_HOST)?;
+        }
+        let (data, log) = (self.store_folder(REDIS), self.folder.join("redis.log"));
+        std::fs::create_dir_all(&data)?;
+        let (ip, data, log_text) = (self.redis_ip(), data.display().to_string(), log.display().to_string());
+        let places = ["--bind", &ip, "--port", REDIS_PORT, "--dir", &data, "--logfile", &log_text];
+        // A process title would overwrite the variable by which `sweep` finds the process.
+        let settings = ["--appendonly", "yes", "--save", "", "--protected-mode", "no", "--set-proc-title", "no"];
+        self.redis = Some(Process::new(Launch {
+            prefix: self.namespaces.as_ref().map(|made| made.inside(REDIS)).unwrap_or_default(),
+            program: "redis-server".into(),
+            arguments: places.into_iter().chain(settings).map(str::to_owned).collect(),
+            environment: vec![(sweep::OWNER.to_owned(), std::process::id().to_string())],
+            log,
+        }));
+        self.bring_redis_back().await
+    }
+
+    /// Thaws or restarts Redis, and waits until it has loaded its data.
+    pub(super) async fn bring_redis_back(&mut self) -> Result<(), HarnessError> {
+        let redis = self.process(REDIS);
+        redis.thaw()?;
+        if !redis.runs() {
+            redis.spawn()?;
+        }
+        let give_up = Instant::now() + READY_WITHIN;
+        while self.ask_redis("PING").await.is_err() {
+            if Instant::now() > give_up {
+                return Err(HarnessError(format!("Redis does not answer: {}", self.process(REDIS).last_message())));
+            }
+            pause().await;
+        }
+        Ok(())
+    }
+
+    /// Sends a command to Redis.
+    ///
+    /// # Errors
+    /// When the answer is no success, or does not come in time.
+    pub async fn ask_redis(&self, command: &str) -> Result<(), HarnessError> {
+        let (address, mut answer) = (format!("{}:{REDIS_PORT}", self.redis_ip()), String::new());
+        let asking = async {
+            let mut stream = BufReader::new(TcpStream::connect(address).await?);
+            stream.write_all(format!("{command}\r\n").as_bytes()).await?;
+            stream.read_line(&mut answer).await
+        };
+        let asked = tokio::time::timeout(READY_WITHIN, asking).await;
+        if answer.starts_with('+') {
+            Ok(())
+        } else {
+            Err(HarnessError(format!("Redis, {command}: {answer} {asked:?}")))
+        }
+    }
+
+    /// Creates the rule, and waits until every process reads from the store.
+    pub(super) async fn open_store(&self) -> Result<(), HarnessError> {
+        // No client stays away for long enough to meet these limits.
+        let rule = json!({ "topics": ["*"], "users": ["*"], "count": 10_000, "bytes": 8 << 20 });
+        self.insist(Method::PUT, "node-1", "/v1/message-rules/all", &rule).await?;
+        for name in self.names() {
+            self.insist(Method::GET, &name, &format!("/v1/{QUIET_STREAM}/messages"), &Value::Null).await?;
+        }
+        Ok(())
+    }
+
+    /// Moves the embedded store to a member if its node has left, as an operator has to.
+    ///
+    /// # Errors
+    /// When the cluster refuses.
+    pub async fn keep_store_at_a_member(&self) -> Result<(), HarnessError> {
+        if self.plan.store != Some(Engine::Embedded) || self.store_host().await.is_some() {
+            return Ok(());
+        }
+        let member = &self.members()[0];
+        self.insist(Method::PUT, member, "/v1/message-store", &json!({ "node": self.group.id(member) })).await
+    }
+
+    async fn insist(&self, method: Method, name: &str, path: &str, body: &Value) -> Result<(), HarnessError> {
+        let mut last = None;
+        let succeeded = poll(READY_WITHIN, async || {
+            last = self.ask(method.clone(), name, path, body, ANSWER_WITHIN).await;
+            matches!(last, Some((200, _))).then_some(())
+        });
+        succeeded.await.ok_or_else(|| HarnessError(format!("{method} {path} at {name}: {last:?}")))
+    }
+
+    /// Name of the process with the store; `None` if no member has it, or none tells.
+    pub async fn store_host(&self) -> Option<String> {
+        if self.plan.store? == Engine::Redis {
+            return Some(REDIS.to_owned());
+        }
+        for name in self.free_members() {
+            if let Some((200, store)) =
+                self.ask(Method::GET, &name, "/v1/message-store", &Value::Null, ANSWER_WITHIN).await
+            {
+                return self.members().into_iter().find(|member| store["node"] == self.group.id(member));
+            }
+        }
+        None
+    }
+
+    /// Folder with the files of the store on this host.
+    pub fn store_folder(&self, host: &str) -> PathBuf {
+        if host == REDIS { self.folder.join(REDIS) } else { self.data_dir(host).join("messages") }
+    }
+}

@@ -1,0 +1,121 @@
+//! Faults of the message store: crashes, freezes and losses.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use fastrand::Rng;
+use serde_json::{Value, json};
+
+use super::{Fault, FaultError, Need, Start, Stop, choice};
+use crate::run::cluster::{Cluster, HarnessError, REDIS};
+
+pub(super) const FAMILY: &str = "store";
+
+pub(super) const fn fault(name: &'static str, about: &'static str, start: Start) -> Fault {
+    let stop: Stop = |cluster| Box::pin(cluster.revive(FAMILY));
+    Fault { name, about, colour: "#A0E9B4", family: FAMILY, needs: &[Need::Store], start, stop }
+}
+
+/// SIGKILL, then a restart.
+pub(super) const KILL: Fault =
+    fault("store-kill", "kills the process of the message store, and starts it again", |cluster, _| {
+        Box::pin(kill(cluster))
+    });
+
+/// SIGSTOP, then SIGCONT.
+pub(super) const PAUSE: Fault =
+    fault("store-pause", "freezes the process of the message store, and thaws it", |cluster, _| {
+        Box::pin(pause(cluster))
+    });
+
+/// A restart with older files.
+pub(super) const ROLLBACK: Fault = fault(
+    "store-rollback",
+    "kills the message store, and starts it with an earlier copy of its files",
+    |cluster, rng| Box::pin(roll_back(cluster, rng)),
+);
+
+/// The loss of everything.
+pub(super) const FLUSH: Fault = fault(
+    "store-flush",
+    "flushes the running Redis, or restarts the embedded store without its files",
+    |cluster, _| Box::pin(flush(cluster)),
+);
+
+/// Age of the copy at a rollback, in ms.
+const LOST_MS: std::ops::Range<u64> = 500..2_000;
+
+/// Selects the process with the store, if it may fail.
+pub(super) async fn host(cluster: &Cluster) -> Result<String, FaultError> {
+    let host = cluster.store_host().await.ok_or_else(|| FaultError::Skipped("no member has the store".to_owned()))?;
+    let may_fail = !cluster.claims.holds(&host) && (host == REDIS || cluster.spare() > 0);
+    if may_fail { Ok(host) } else { Err(choice::enough()) }
+}
+
+async fn claimed_host(cluster: &mut Cluster) -> Result<String, FaultError> {
+    let host = host(cluster).await?;
+    cluster.claims.take(FAMILY, [host.clone()]);
+    Ok(host)
+}
+
+async fn kill(cluster: &mut Cluster) -> Result<Value, FaultError> {
+    let host = claimed_host(cluster).await?;
+    cluster.process(&host).kill().await?;
+    Ok(json!(host))
+}
+
+async fn pause(cluster: &mut Cluster) -> Result<Value, FaultError> {
+    let host = claimed_host(cluster).await?;
+    cluster.process(&host).freeze().await?;
+    Ok(json!(host))
+}
+
+async fn flush(cluster: &mut Cluster) -> Result<Value, FaultError> {
+    let host = claimed_host(cluster).await?;
+    if host == REDIS {
+        cluster.ask_redis("FLUSHALL").await?;
+    } else {
+        cluster.process(&host).kill().await?;
+        fs::remove_dir_all(cluster.store_folder(&host)).map_err(HarnessError::from)?;
+    }
+    Ok(json!(host))
+}
+
+async fn roll_back(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
+    let host = claimed_host(cluster).await?;
+    let folder = cluster.store_folder(&host);
+    // The files of a frozen process are those of a crash at that moment.
+    cluster.process(&host).freeze().await?;
+    let copy = read_files(&folder).map_err(HarnessError::from)?;
+    cluster.process(&host).thaw()?;
+    let lost_ms = rng.u64(LOST_MS);
+    tokio::time::sleep(Duration::from_millis(lost_ms)).await;
+    cluster.process(&host).kill().await?;
+    // A snapshot of the disk brings back the same files, and a backup creates new ones.
+    let is_in_place = rng.bool();
+    restore(&folder, &copy, is_in_place).map_err(HarnessError::from)?;
+    Ok(json!({ "host": host, "lost_ms": lost_ms, "in_place": is_in_place }))
+}
+
+/// Contents of all files below a folder.
+fn read_files(folder: &Path) -> io::Result<BTreeMap<PathBuf, Vec<u8>>> {
+    let mut files = BTreeMap::new();
+    for entry in fs::read_dir(folder)? {
+        let path = entry?.path();
+        if path.is_dir() {
+            files.extend(read_files(&path)?);
+        } else {
+            files.insert(path.clone(), fs::read(&path)?);
+        }
+    }
+    Ok(files)
+}
+
+fn restore(folder: &Path, copy: &BTreeMap<PathBuf, Vec<u8>>, is_in_place: bool) -> io::Result<()> {
+    let files = read_files(folder)?;
+    files.keys().filter(|file| !is_in_place || !copy.contains_key(*file)).try_for_each(fs::remove_file)?;
+    copy.iter().try_for_each(|(file, bytes)| fs::write(file, bytes))
+}
