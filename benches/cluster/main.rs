@@ -35,6 +35,7 @@ mod relay;
 mod scale;
 mod snapshot;
 mod sockets;
+mod stored;
 mod table;
 mod tls;
 mod transfer;
@@ -48,7 +49,7 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 22] = [
+const PARTS: [(&str, Part); 23] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("fleet", |table| Box::pin(fleet::run(table))),
     ("peers", |table| Box::pin(peers::run(table))),
@@ -69,6 +70,7 @@ const PARTS: [(&str, Part); 22] = [
     ("idle", |table| Box::pin(idle::run(table))),
     ("tls", |table| Box::pin(tls::run(table))),
     ("pusher", |table| Box::pin(pusher::run(table))),
+    ("stored", |table| Box::pin(stored::run(table))),
     ("growth", |table| Box::pin(growth::run(table))),
     ("builds", |table| Box::pin(builds::run(table))),
 ];

@@ -21,7 +21,7 @@ use super::table::{Table, Target, shown};
 const SIZES: [u64; 3] = [100_000, 1_000_000, 10_000_000];
 
 /// Variable with a smaller maximum size, for machines with less than 8 GB.
-const MAX_VARIABLE: &str = "SWITCHBOARD_CONNECTIONS";
+pub(crate) const MAX_VARIABLE: &str = "SWITCHBOARD_CONNECTIONS";
 
 const SESSIONS: usize = 10;
 const BATCH: u64 = 500;

@@ -4,7 +4,7 @@
 pub(crate) mod bare;
 mod callers;
 mod clients;
-mod servers;
+pub(crate) mod servers;
 
 use std::time::Duration;
 

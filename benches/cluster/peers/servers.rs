@@ -19,7 +19,7 @@ use crate::processes::Cluster;
 const NCHAN: &str = "/usr/lib/nginx/modules/ngx_nchan_module.so";
 
 /// Time for servers to connect to each other, which they don't report.
-const JOINING: Duration = Duration::from_secs(1);
+pub(crate) const JOINING: Duration = Duration::from_secs(1);
 
 /// Contender with callers of HTTP at `entrance`, and clients at `exit`.
 async fn of_http(
@@ -50,22 +50,35 @@ pub(super) async fn bare_pair(cluster: &Cluster, batch: usize) -> Contender {
     Contender { callers: Callers::http(cluster.dir(), &a, batch), ..pair }
 }
 
-/// Starts nginx with one worker. Nchan keeps the last message of each channel.
-fn nginx(dir: &Path, address: &str, redis: Option<&str>) -> Option<Program> {
+/// Messages that Nchan keeps for each channel.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Retention {
+    /// The last one, in the memory of nginx.
+    Last,
+    /// 1,000 for a day, in Redis.
+    History,
+}
+
+/// Starts nginx with one worker.
+pub(crate) fn nginx(dir: &Path, address: &str, redis: Option<&str>, retention: Retention) -> Option<Program> {
     let program = installed_as(&["nginx"])?;
     if !Path::new(NCHAN).exists() {
         skip("Nchan: libnginx-mod-nchan is not installed");
         return None;
     }
     let file = |extension: &str| dir.join(format!("{address}.{extension}")).display().to_string();
+    let (mode, limits) = match retention {
+        Retention::Last => ("nostore", "nchan_message_buffer_length 1;"),
+        Retention::History => ("distributed", "nchan_message_buffer_length 1000; nchan_message_timeout 1d;"),
+    };
     let (upstream, pass) = redis.map_or_else(Default::default, |redis| {
-        let mode = "nchan_redis_storage_mode nostore;";
+        let mode = format!("nchan_redis_storage_mode {mode};");
         (format!("upstream store {{ nchan_redis_server redis://{redis}; {mode} }}"), "nchan_redis_pass store;")
     });
     let text = format!(
         "load_module {NCHAN}; daemon off; worker_processes 1; pid {}; events {{ worker_connections 4096; }}
          http {{ access_log off; keepalive_requests 1000000000; {upstream}
-           server {{ listen {address}; nchan_message_buffer_length 1;
+           server {{ listen {address}; {limits}
              location /ws {{ nchan_subscriber; nchan_channel_id $arg_user; {pass} }}
              location ~ ^/v1/users/(\\w+)/push {{ nchan_publisher; nchan_channel_id $1; {pass} }} }} }}",
         file("pid")
@@ -74,11 +87,14 @@ fn nginx(dir: &Path, address: &str, redis: Option<&str>) -> Option<Program> {
     Some(Program::run(Command::new(program).args(["-c", &file("conf"), "-e", &file("log")])))
 }
 
-async fn redis(cluster: &Cluster, n: usize) -> Option<(Program, String)> {
-    let (mut command, host) = (Command::new(installed_as(&["redis-server"])?), cluster.host(n));
-    command
-        .args(["--bind", &host, "--port", "6390", "--protected-mode", "no", "--save", "", "--dir"])
-        .arg(cluster.dir());
+pub(crate) async fn redis(cluster: &Cluster, n: usize) -> Option<(Program, String)> {
+    redis_at(&cluster.host(n), cluster.dir()).await
+}
+
+/// Starts Redis without persistence, and returns its address.
+pub(crate) async fn redis_at(host: &str, dir: &Path) -> Option<(Program, String)> {
+    let mut command = Command::new(installed_as(&["redis-server"])?);
+    command.args(["--bind", host, "--port", "6390", "--protected-mode", "no", "--save", "", "--dir"]).arg(dir);
     let (program, address) = (Program::run(&mut command), format!("{host}:6390"));
     drop(connect(&address).await);
     Some((program, address))
@@ -86,13 +102,14 @@ async fn redis(cluster: &Cluster, n: usize) -> Option<(Program, String)> {
 
 pub(super) async fn nchan(cluster: &Cluster) -> Option<Contender> {
     let address = format!("{}:8000", cluster.host(91));
-    let programs = vec![nginx(cluster.dir(), &address, None)?];
+    let programs = vec![nginx(cluster.dir(), &address, None, Retention::Last)?];
     Some(of_http("Nchan, one worker", cluster, programs, [&address, &address], Dialect::Plain).await)
 }
 
 pub(super) async fn nchan_with_redis(cluster: &Cluster) -> Option<Contender> {
     let ((redis, store), [a, b]) = (redis(cluster, 92).await?, [93, 94].map(|n| format!("{}:8000", cluster.host(n))));
-    let programs = vec![redis, nginx(cluster.dir(), &a, Some(&store))?, nginx(cluster.dir(), &b, Some(&store))?];
+    let start = |address| nginx(cluster.dir(), address, Some(&store), Retention::Last);
+    let programs = vec![redis, start(&a)?, start(&b)?];
     Some(of_http("two Nchan with Redis", cluster, programs, [&a, &b], Dialect::Plain).await)
 }
 
