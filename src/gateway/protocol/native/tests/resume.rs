@@ -366,7 +366,7 @@ async fn a_client_that_missed_a_late_broadcast_starts_without_replay() {
         assert_eq!((&goodbye["reconnect"], &goodbye["after_ms"]), (&true.into(), &0.into()), "{what}");
         let (known, welcome) = bench.come(&format!("resume={}", known.token)).await;
         assert_eq!(welcome["resumed"], false, "{what}");
-        assert_eq!(bench.driver.table().subscriptions().of_connection(known.serial), ["there".into()]);
+        assert_eq!(bench.driver.table().subscriptions().of_connection(known.serial), [Arc::<str>::from("there")]);
         // The client has started without replay, so further late messages do not close it again.
         bench.push_knowing(99, "room", "later", Ack::None).await;
         let mut known = known;
