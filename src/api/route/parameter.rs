@@ -126,7 +126,8 @@ pub(crate) const CACHED: &[Parameter] = &[
     TIMEOUT,
 ];
 
-const LIMIT: Parameter = query(
+/// Length of a page.
+pub(crate) const LIMIT: Parameter = query(
     "limit",
     "Maximum number of entries.",
     |limits| json!({"type": "integer", "minimum": 1, "maximum": limits.page_max, "default": 100}),

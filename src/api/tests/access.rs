@@ -60,6 +60,10 @@ async fn every_route_needs_its_role() {
             // A watch does not end, unless its query is refused.
             path.push_str("?types=none");
         }
+        if route.path.ends_with("/messages") && method == "GET" {
+            // Payloads need a second role.
+            path.push_str("?last=0");
+        }
         let of = async |key: &str| api.call_as(key, method, &path, &json!({})).await;
         let Access::Role(needed) = rule.access else {
             assert!(![401, 403].contains(&of("").await.status), "{method} {path}");

@@ -13,6 +13,7 @@ mod keys;
 mod logout;
 mod lookup;
 mod message_rules;
+mod messages;
 mod push;
 mod push_bodies;
 mod push_stats;
@@ -49,6 +50,7 @@ pub use lookup::{ConnectionBody, ConnectionList, HistoryBody, Stats, UserBody, U
 pub use message_rules::{
     MessageRuleBody, MessageRuleDetails, MessageRuleList, MessageStoreBody, MessageStoreDetails, StoreEngine,
 };
+pub use messages::{MessagePage, MessagesDeleted, StoredMessageBody};
 pub use push::{PushAnswer, PushBatchAnswer, PushOutcome, PushResult, PushTarget, UserPushed, UsersPushAnswer};
 pub use push_bodies::{PushBatch, PushBody, PushItem, UsersPushBody, storing};
 pub use push_stats::{FailingGateway, PushCounts, PushStats};

@@ -96,6 +96,12 @@ impl Visit<'_> {
             assert_eq!(self.get(path).await.pointer(pointer), Some(&value));
         }
         self.get("/v1/info").await;
+        // No rule covers these names. `stored::services` has apps with rules.
+        for path in ["/v1/users/{user}/messages", "/v1/topics/{topic}/messages"] {
+            for method in ["GET", "DELETE"] {
+                self.send(&format!("{method} {path}"), Value::Null, 409).await;
+            }
+        }
     }
 
     /// A message that reached another app fails the next visit of that app.

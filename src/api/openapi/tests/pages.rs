@@ -173,6 +173,7 @@ const FIELDS: &[Fields] = &[
     some(HTTP_API, "Users", "Field of a connection", &["ConnectionBody"]),
     all(HTTP_API, "Disconnecting", "Field", &["DisconnectBody"]),
     all(HTTP_API, "Bans", "Field", &["BanBody"]),
+    all(HTTP_API, "Stored messages", "Field", &["MessagePage"]),
     some(HTTP_API, "Gateways", "Field", &["Gateway", "Gateways"]),
     all(HTTP_API, "Draining", "Field", &["DrainBody"]),
     some(HTTP_API, "Cluster", "Field", &["Cluster", "Member"]),
@@ -214,6 +215,7 @@ fn the_pages_name_the_parameters_of_queries() {
         rows(page, heading, "Parameter").iter().flat_map(|row| code(row[0])).collect()
     };
     assert_eq!(listed(HTTP_API, "Consistency"), of("getUser"));
+    assert_eq!(listed(HTTP_API, "Stored messages"), of("listUserMessages"));
     assert_eq!(listed(WATCHES, "Request"), of("watch"));
     assert!(listed(HTTP_API, "Snapshots and backups").is_subset(&of("getStateHash")));
 

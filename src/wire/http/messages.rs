@@ -1,0 +1,55 @@
+//! Bodies of the routes that read and delete stored messages.
+
+use serde::{Deserialize, Serialize};
+
+use crate::raw_value::RawValueEq;
+
+/// Part of the stored messages of a user or a topic.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MessagePage {
+    /// Messages, oldest first.
+    pub messages: Vec<StoredMessageBody>,
+    /// End of this page, and `since` of the next read.
+    pub position: String,
+    /// Whether the stream goes on after `position`, with messages or with a gap.
+    pub more: bool,
+    /// `false` if messages between the start of the read and `position` are missing.
+    pub recovered: bool,
+}
+
+/// Stored message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct StoredMessageBody {
+    /// Id of the message, as clients see it.
+    pub id: String,
+    /// Position after the message.
+    pub position: String,
+    /// Time at which the store took the message.
+    pub at: String,
+    /// Name of the message for the receiving program.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub event: Option<String>,
+    /// Payload: any JSON. Either this field or `data_b64` is set.
+    #[serde(default, deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub data: Option<RawValueEq>,
+    /// Payload: binary data in base64.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data_b64: Option<String>,
+    /// Devices that get the message; absent: all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub devices: Vec<String>,
+}
+
+fn present<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Option<RawValueEq>, D::Error> {
+    Ok(super::present(from)?.map(RawValueEq))
+}
+
+/// Answer to the deletion of stored messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct MessagesDeleted {
+    /// Number of deleted messages.
+    pub deleted: u64,
+}
