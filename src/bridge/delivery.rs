@@ -50,7 +50,7 @@ pub enum Outcome {
     Delivered,
     /// Some connections got the message.
     Partial,
-    /// The message waits for disconnected clients.
+    /// The message waits for disconnected clients, or is stored.
     Accepted,
     /// The receiver was not connected.
     Offline,

@@ -11,7 +11,8 @@ use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use switchboard_api::pusher::names::connection_of;
 use switchboard_directory::ConnectionId;
-use switchboard_wire::http::{PushBody, hex};
+use switchboard_wire::http::hex;
+use switchboard_wire::http::storing::PushBody;
 use switchboard_wire::peer::Ack;
 
 use crate::api::encoded;
@@ -90,6 +91,8 @@ pub struct Rules {
     pub ack: Ack,
     /// Time for which a push waits for disconnected clients, in ms.
     pub ttl_ms: Option<u64>,
+    /// Field `store` of the pushes.
+    pub store: Option<bool>,
 }
 
 impl Rules {
@@ -145,8 +148,8 @@ impl Rules {
         let connection = |id: &String| id.parse::<ConnectionId>().ok().or_else(|| connection_of(id).ok()?);
         let except = except.iter().filter_map(connection).map(|id| id.to_string()).collect();
         let (data, data_b64) = self.payload(message);
-        let body =
-            PushBody { data, data_b64, event, except, ack: self.ack, ttl_ms: self.ttl_ms, ..PushBody::default() };
+        let Self { ack, ttl_ms, store, .. } = *self;
+        let body = PushBody { data, data_b64, event, except, ack, ttl_ms, store, ..PushBody::default() };
         Ok(serde_json::to_vec(&body).expect("a push has a JSON form"))
     }
 

@@ -19,7 +19,7 @@ use switchboard_wire::peer::Ack;
 use tokio::task::JoinSet;
 
 use super::http::ApiClient;
-use super::push::AckArg;
+use super::push::{AckArg, StoreArgs};
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit, KeyText, print};
 use crate::shutdown::Shutdown;
@@ -123,6 +123,9 @@ pub struct CommonArgs {
     /// Time for which a push waits for clients that lost their connection
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub ttl: Option<Duration>,
+    /// Choice about storing.
+    #[command(flatten)]
+    pub storing: StoreArgs,
     /// Consumer group. Bridges of one group share the work
     #[arg(long, value_name = "NAME", default_value = "switchboard")]
     pub group: String,
@@ -293,6 +296,9 @@ impl CommonArgs {
         if count > 0 && !has_receivers {
             return Err(refused("name the part of a message that is its receiver with --user-from or --topic-from"));
         }
+        if self.storing.store.is_some() && self.message_format == FormatArg::Goim {
+            return Err(refused("--store: the routes of goim have no such option; omit it with this --message-format"));
+        }
         if count > SOURCES_MAX {
             return Err(refused(format!(
                 "{}: at most {SOURCES_MAX} together; start several bridges",
@@ -320,6 +326,7 @@ impl CommonArgs {
             format,
             ack: Ack::from(self.ack),
             ttl_ms: self.ttl.map(clock::millis),
+            store: self.storing.store,
         }
     }
 }

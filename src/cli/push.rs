@@ -5,11 +5,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue};
+use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand, ValueEnum};
+use serde::Deserialize;
 use serde_json::value::RawValue;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::decode_text;
-use switchboard_wire::http::{PushAnswer, PushBody, PushOutcome};
+use switchboard_wire::http::storing::PushBody;
+use switchboard_wire::http::{PushAnswer, PushOutcome};
 use switchboard_wire::peer::Ack;
 
 use super::http::{ApiClient, WITHIN, encoded};
@@ -21,6 +24,7 @@ use super::{ApiOptions, CommandError, Exit, OutputOptions};
 const EXAMPLES: &str = r#"Examples:
   switchboard push user alice --event hello --data '{"n":1}'
   switchboard push user alice --device phone,watch --ttl 30s --data '"call"'
+  switchboard push user alice --store --data '"your order has shipped"'
   switchboard push connection c-812-7 --ack client --timeout 5s --file message.json
   switchboard push topic room:7 --except c-812-7 --data '{"text":"hi"}'
   switchboard push all --ack none --rate 1000 --data '"maintenance at 8"'"#;
@@ -83,6 +87,22 @@ pub struct RateArgs {
     pub rate: u32,
 }
 
+/// Choice whether pushes are stored.
+#[derive(Debug, Clone, Copy, Default, Args)]
+pub struct StoreArgs {
+    /// Store the message, which needs a rule. --store=false skips the rule of a topic
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    #[arg(value_parser = BoolishValueParser::new(), hide_possible_values = true)]
+    pub store: Option<bool>,
+}
+
+/// Fields of the answer to a stored push.
+#[derive(Debug, Deserialize)]
+struct StoredFields {
+    position: Option<String>,
+    offline: Option<bool>,
+}
+
 /// Default of the maximum wait for the condition of a push.
 const ACK_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -106,6 +126,9 @@ pub struct MessageArgs {
     /// Time for which the message waits for clients that lost their connection, such as 30s
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub ttl: Option<Duration>,
+    /// Choice about storing.
+    #[command(flatten)]
+    pub storing: StoreArgs,
     /// Only connections of these devices. Repeatable
     #[arg(long = "device", value_name = "NAME,…", value_delimiter = ',')]
     pub devices: Vec<String>,
@@ -142,7 +165,7 @@ impl From<AckArg> for Ack {
     }
 }
 
-/// Pushes a message. It is an error if no target was reached.
+/// Pushes a message. It is an error if the message is not stored and no target was reached.
 pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
     let unpaced = RateArgs::default();
     let (what, path, pace, message) = match &args.target {
@@ -167,15 +190,16 @@ pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
         .await?;
     message.api.output.body(&answer.body)?;
     let pushed: PushAnswer = print::body(&what, &answer)?;
+    let stored: StoredFields = print::body(&what, &answer)?;
     if message.api.output.is_text() {
-        show(&pushed, message.api.output)?;
+        show(&pushed, &stored, message.api.output)?;
     }
-    match pushed.outcome {
-        PushOutcome::Failed => {
-            Err(CommandError::new(Exit::Failed, format!("{what}: no target was reached; try again")))
-        }
-        _ => Ok(()),
-    }
+    let problem = match (stored.position, message.storing.store, pushed.outcome) {
+        (None, Some(true), _) => "the message was not stored, because the API is of an earlier release",
+        (None, _, PushOutcome::Failed) => "no target was reached; try again",
+        _ => return Ok(()),
+    };
+    Err(CommandError::new(Exit::Failed, format!("{what}: {problem}")))
 }
 
 impl MessageArgs {
@@ -201,6 +225,7 @@ fn body(message: &MessageArgs) -> Result<PushBody, CommandError> {
         devices: named("--device", &message.devices)?,
         except: named("--except", &message.except)?,
         ttl_ms: message.ttl.map(clock::millis),
+        store: message.storing.store,
         ..PushBody::default()
     })
 }
@@ -228,7 +253,7 @@ fn read(file: &Path) -> Result<String, CommandError> {
     decode_text(&bytes).ok_or_else(|| failed("it is no text in UTF-8 or UTF-16"))
 }
 
-fn show(pushed: &PushAnswer, output: OutputOptions) -> Result<(), CommandError> {
+fn show(pushed: &PushAnswer, stored: &StoredFields, output: OutputOptions) -> Result<(), CommandError> {
     let outcome = match pushed.outcome {
         PushOutcome::Delivered => "delivered",
         PushOutcome::Partial => "partly delivered",
@@ -237,6 +262,14 @@ fn show(pushed: &PushAnswer, output: OutputOptions) -> Result<(), CommandError> 
     };
     let PushAnswer { id, delivered, failed, revision, .. } = pushed;
     print::line(format!("{id}   {outcome}: {delivered} reached, {failed} not   revision {revision}").as_bytes())?;
+    if let Some(position) = &stored.position {
+        let presence = match stored.offline {
+            Some(true) => "offline",
+            Some(false) => "online",
+            None => "not known whether anybody is online",
+        };
+        print::sentence(&format!("stored at position {position}   {presence}"))?;
+    }
     for gateway in &pushed.unanswered {
         print::line(
             format!("gateway {gateway} did not answer; its clients may not have received the message").as_bytes(),

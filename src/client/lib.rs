@@ -1,6 +1,6 @@
 //! Rust SDK of Switchboard, a connection directory for WebSocket clusters.
 //!
-//! - [`Client`]: looks up users, pushes messages, disconnects, watches changes
+//! - [`Client`]: looks up users, pushes and reads messages, disconnects, watches changes
 //! - [`Worker`]: owns names in the cluster, and gets the messages for them
 //!
 //! ```no_run
@@ -30,8 +30,8 @@ mod http_api;
 mod worker;
 
 pub use http_api::{
-    Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter, ConnectionPages, Error, Push, To, Watch,
-    WatchItem,
+    Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter, ConnectionPages, Error, MessagePages, Push,
+    Stored, StoredForUser, To, Watch, WatchItem,
 };
 #[cfg(feature = "directory")]
 pub use switchboard_peer::{
@@ -40,8 +40,8 @@ pub use switchboard_peer::{
 };
 pub use switchboard_wire as wire;
 pub use wire::http::{
-    ConnectionBody as Connection, DisconnectAnswer, DisconnectBody as Disconnect, ErrorCode, MetaAnswer,
-    OwnerBody as Owner, PushAnswer, PushOutcome, PushTarget as PushResult, TargetStatus, UserBody as User, UserPushed,
-    UsersPushAnswer,
+    ConnectionBody as Connection, DisconnectAnswer, DisconnectBody as Disconnect, ErrorCode, MessagePage, MetaAnswer,
+    OwnerBody as Owner, PushAnswer, PushOutcome, PushTarget as PushResult, StoredMessageBody as StoredMessage,
+    TargetStatus, UserBody as User, UserPushed, UsersPushAnswer,
 };
 pub use worker::{Claim, ClaimError, Loss, Message, OwnedName, Worker, WorkerBuilder};

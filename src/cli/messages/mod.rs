@@ -2,6 +2,7 @@
 
 mod rules;
 mod store;
+mod streams;
 
 use clap::{Args, Subcommand};
 
@@ -9,6 +10,8 @@ use super::CommandError;
 
 /// Examples in the long help.
 const EXAMPLES: &str = r#"Examples:
+  switchboard messages list --user alice --last 10
+  switchboard messages delete --topic room:7
   switchboard messages rules
   switchboard messages rules set rooms --topics 'room:*' --count 100 --age 1h
   switchboard messages store"#;
@@ -24,6 +27,10 @@ pub struct MessagesArgs {
 /// Subcommands of `messages`.
 #[derive(Debug, Clone, Subcommand)]
 enum MessagesVerb {
+    /// List the stored messages of a user or a topic
+    List(Box<streams::ListMessagesArgs>),
+    /// Delete all stored messages of a user or a topic
+    Delete(Box<streams::DeleteMessagesArgs>),
     /// List, set or remove the rules that name users and topics with stored messages
     Rules(Box<rules::RulesArgs>),
     /// Show the message store, or move it to another directory node
@@ -33,6 +40,8 @@ enum MessagesVerb {
 /// Runs a subcommand.
 pub(super) async fn run(args: &MessagesArgs) -> Result<(), CommandError> {
     match &args.verb {
+        MessagesVerb::List(args) => streams::list(args).await,
+        MessagesVerb::Delete(args) => streams::delete(args).await,
         MessagesVerb::Rules(args) => rules::run(args).await,
         MessagesVerb::Store(args) => store::run(args).await,
     }

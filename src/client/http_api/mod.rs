@@ -6,6 +6,7 @@ mod control;
 mod endpoint;
 mod error;
 mod lookups;
+mod messages;
 mod push;
 mod requests;
 mod watch;
@@ -24,7 +25,8 @@ pub use builder::ClientBuilder;
 pub use change::{Change, ChangeKind};
 pub use error::Error;
 pub use lookups::{ConnectionFilter, ConnectionPages};
-pub use push::{Checked, Push, To};
+pub use messages::MessagePages;
+pub use push::{Checked, Push, Stored, StoredForUser, To};
 pub use watch::{Watch, WatchItem};
 
 pub(crate) use requests::Call;

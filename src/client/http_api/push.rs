@@ -9,8 +9,13 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 
-use super::{Call, Client, Error, encoded, header, json, query, read};
-use switchboard_wire::http::{Ack, PushAnswer, PushBody, UsersPushAnswer, UsersPushBody};
+use super::{Call, Client, Error, Response, encoded, header, json, query, read};
+use crate::chance;
+use switchboard_wire::http::storing::{PushBody, UsersPushBody};
+use switchboard_wire::http::{Ack, PushAnswer, UserPushed, UsersPushAnswer};
+
+/// Path of a push to a list of users.
+const TO_USERS: &str = "/v1/users:push";
 
 /// Receivers of a push.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,6 +112,17 @@ impl Push {
         self
     }
 
+    /// Says whether to store the message. By default a message to a user is not stored, and one to
+    /// a topic is stored if a rule covers the topic. [`Client::push_stored`] returns the position.
+    ///
+    /// With `true` and without an [`idempotency_key`](Self::idempotency_key), each call has a
+    /// random key, so the client repeats the push if an answer is lost.
+    #[must_use]
+    pub fn store(mut self, is_stored: bool) -> Self {
+        self.body.store = Some(is_stored);
+        self
+    }
+
     /// Sends only to this device. Further calls add devices.
     #[must_use]
     pub fn device(mut self, device: impl Into<String>) -> Self {
@@ -146,13 +162,24 @@ impl Push {
 
     fn headers(&self) -> Result<HeaderMap, Error> {
         let mut headers = HeaderMap::new();
-        if let Some(key) = &self.key {
-            headers.extend(header("idempotency-key", key)?);
+        if let Some(key) = self.key.clone().or_else(|| (self.body.store == Some(true)).then(chance::token)) {
+            headers.extend(header("idempotency-key", &key)?);
         }
         if let Some(epoch) = self.epoch {
             headers.extend(header("if-match", &format!("\"{epoch}\""))?);
         }
         Ok(headers)
+    }
+
+    /// Body for a list of users.
+    fn for_users<U: AsRef<str>>(&self, users: &[U]) -> Result<UsersPushBody, Error> {
+        let PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s, store } =
+            self.body.clone();
+        if rate_per_s > 0 {
+            return Err(Error::argument("rate: only for messages to a topic or to everybody"));
+        }
+        let users = users.iter().map(|user| user.as_ref().to_owned()).collect();
+        Ok(UsersPushBody { users, data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store })
     }
 }
 
@@ -166,10 +193,43 @@ pub struct Checked<A> {
     pub is_stale: bool,
 }
 
+/// Answer to a push that was stored.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub struct Stored {
+    /// Position of the message in its stream.
+    pub position: String,
+    /// Whether nobody was connected, which is exact; `None` if that is unknown.
+    pub offline: Option<bool>,
+    /// Results for the connected receivers.
+    pub answer: PushAnswer,
+}
+
+/// Result of a stored push for one of many users.
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct StoredForUser {
+    /// Position of the message in the user's inbox. If `None`, the outcome says why.
+    pub position: Option<String>,
+    /// Whether the user was offline, which is exact; `None` if that is unknown.
+    pub offline: Option<bool>,
+    /// User and outcome.
+    #[serde(flatten)]
+    pub result: UserPushed,
+}
+
 #[derive(Deserialize)]
-struct StaleMark {
+struct StoredForUsers {
+    results: Vec<StoredForUser>,
+}
+
+/// Fields of an answer that [`PushAnswer`] has no place for.
+#[derive(Deserialize)]
+struct Marks {
     #[serde(default)]
     stale: bool,
+    position: Option<String>,
+    offline: Option<bool>,
 }
 
 impl Client {
@@ -188,7 +248,35 @@ impl Client {
     /// # Errors
     /// Those of [`push`](Self::push).
     pub async fn push_checked(&self, to: To<'_>, push: &Push) -> Result<Checked<PushAnswer>, Error> {
-        self.post(&to.path(), push, &push.body).await
+        self.post_checked(&to.path(), push, &push.body).await
+    }
+
+    /// Stores a message for a user or a topic, and pushes it. An offline user is no error here.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] with the code `conflict` if no rule covers the receiver. See [`Error`]
+    /// for the others.
+    pub async fn push_stored(&self, to: To<'_>, push: &Push) -> Result<Stored, Error> {
+        let push = push.clone().store(true);
+        let (call, response) = self.post(&to.path(), &push, &push.body).await?;
+        let Marks { position, offline, .. } = read(&call, &response)?;
+        let why = || String::from("the message was pushed but not stored: the API is of an earlier release");
+        let position = position.ok_or_else(|| Error::Unknown { why: why() })?;
+        Ok(Stored { position, offline, answer: read(&call, &response)? })
+    }
+
+    /// Stores one message for up to 10,000 users, and pushes it. Each of them has a result.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn push_stored_to_users<U: AsRef<str>>(
+        &self,
+        users: &[U],
+        push: &Push,
+    ) -> Result<Vec<StoredForUser>, Error> {
+        let push = push.clone().store(true);
+        let (call, response) = self.post(TO_USERS, &push, &push.for_users(users)?).await?;
+        Ok(read::<StoredForUsers>(&call, &response)?.results)
     }
 
     /// Pushes one message to up to 10,000 users. The answer has a result for each of them.
@@ -209,33 +297,32 @@ impl Client {
         users: &[U],
         push: &Push,
     ) -> Result<Checked<UsersPushAnswer>, Error> {
-        let PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s } =
-            push.body.clone();
-        if rate_per_s > 0 {
-            return Err(Error::argument("rate: only for messages to a topic or to everybody"));
-        }
-        let users = users.iter().map(|user| user.as_ref().to_owned()).collect();
-        let body = UsersPushBody { users, data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms };
-        self.post("/v1/users:push", push, &body).await
+        self.post_checked(TO_USERS, push, &push.for_users(users)?).await
     }
 
-    async fn post<A: DeserializeOwned>(
+    async fn post_checked<A: DeserializeOwned>(
         &self,
         path: &str,
         push: &Push,
         body: &impl Serialize,
     ) -> Result<Checked<A>, Error> {
+        let (call, response) = self.post(path, push, body).await?;
+        Ok(Checked { answer: read(&call, &response)?, is_stale: read::<Marks>(&call, &response)?.stale })
+    }
+
+    async fn post(&self, path: &str, push: &Push, body: &impl Serialize) -> Result<(Call, Response), Error> {
+        let headers = push.headers()?;
         let fresh: Vec<_> = self.freshness.iter().map(|(name, value)| (*name, Some(value.as_str()))).collect();
         let call = Call {
             method: Method::POST,
             path: format!("{path}{}", query(&fresh)),
             body: json(body)?,
-            headers: push.headers()?,
             within: self.within + Duration::from_millis(push.body.timeout_ms.unwrap_or(2000)),
-            is_repeatable: push.key.is_some(),
+            is_repeatable: headers.contains_key("idempotency-key"),
+            headers,
         };
         let response = self.apis.send(&call).await?;
-        Ok(Checked { answer: read(&call, &response)?, is_stale: read::<StaleMark>(&call, &response)?.stale })
+        Ok((call, response))
     }
 }
 

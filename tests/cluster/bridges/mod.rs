@@ -3,6 +3,7 @@
 mod failures;
 mod mishaps;
 mod servers;
+mod stored;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

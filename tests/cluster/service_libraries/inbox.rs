@@ -1,7 +1,7 @@
 //! HTTP server whose requests the test answers one by one.
 
 use axum::Router;
-use axum::http::{HeaderMap, Uri};
+use axum::http::{HeaderMap, Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use serde_json::Value;
@@ -9,7 +9,7 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use crate::harness::in_time;
+use crate::harness::{Cluster, in_time};
 
 /// HTTP server on loopback.
 pub struct Inbox {
@@ -43,6 +43,15 @@ impl Inbox {
 
     pub async fn next(&mut self) -> Request {
         in_time("a request", self.requests.recv()).await.unwrap()
+    }
+
+    /// Passes the next push on to an API, and answers 502. Returns the body of the lost response.
+    pub async fn lose_response(&mut self, cluster: &Cluster, api: &str) -> Value {
+        let request = self.next().await;
+        let headers = [("idempotency-key", request.header("idempotency-key"))];
+        let lost = cluster.http.send(Method::POST, api, &request.path, &headers, Some(&request.json())).await;
+        request.answer(StatusCode::BAD_GATEWAY);
+        lost.unwrap().body
     }
 }
 

@@ -4,8 +4,9 @@
 mod credentials;
 mod driver;
 mod failover;
-mod inbox;
+pub mod inbox;
 mod registry;
+mod stored;
 
 use std::fmt::Write;
 

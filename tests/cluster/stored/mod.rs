@@ -3,3 +3,4 @@
 mod clients;
 mod pushes;
 mod rules;
+pub mod services;

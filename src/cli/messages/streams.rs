@@ -1,0 +1,120 @@
+//! `switchboard messages list` and `delete`: stored messages of a user or a topic.
+
+use axum::http::Method;
+use bytes::Bytes;
+use clap::Args;
+use switchboard_wire::http::{MessagePage, MessagesDeleted, StoredMessageBody};
+
+use crate::cli::http::{ApiClient, WITHIN, encoded, query};
+use crate::cli::print::{self, or_none};
+use crate::cli::{ApiOptions, CommandError, OutputOptions};
+
+/// Maximum length of a payload in a table, in characters.
+const PAYLOAD_CHARS_MAX: usize = 100;
+
+/// User or topic with stored messages.
+#[derive(Debug, Clone, Args)]
+#[group(required = true, multiple = false)]
+pub(super) struct StreamArgs {
+    /// Messages in the inbox of this user
+    #[arg(long)]
+    user: Option<String>,
+    /// Messages of this topic
+    #[arg(long)]
+    topic: Option<String>,
+}
+
+impl StreamArgs {
+    /// Name, and path of its messages.
+    fn locate(&self) -> (&str, String) {
+        let (kind, name) = match &self.user {
+            Some(user) => ("users", &**user),
+            None => ("topics", self.topic.as_deref().expect("the group of the flags is required")),
+        };
+        (name, format!("/v1/{kind}/{}/messages", encoded(name)))
+    }
+}
+
+/// Arguments of `messages list`.
+#[derive(Debug, Clone, Args)]
+pub(super) struct ListMessagesArgs {
+    /// User or topic.
+    #[command(flatten)]
+    stream: StreamArgs,
+    /// Only messages after this position. By default, the list starts at the oldest message
+    #[arg(long, value_name = "POSITION")]
+    since: Option<String>,
+    /// Only this many newest messages; 0 prints the current position
+    #[arg(long, value_name = "N", conflicts_with = "since")]
+    last: Option<u32>,
+    /// Maximum number of messages in the list [default: 100, or --last]
+    #[arg(long, value_name = "N")]
+    limit: Option<u32>,
+    /// API and output format.
+    #[command(flatten)]
+    api: ApiOptions,
+}
+
+/// Arguments of `messages delete`.
+#[derive(Debug, Clone, Args)]
+pub(super) struct DeleteMessagesArgs {
+    /// User or topic.
+    #[command(flatten)]
+    stream: StreamArgs,
+    /// API and output format.
+    #[command(flatten)]
+    api: ApiOptions,
+}
+
+/// Shows one page of messages.
+pub(super) async fn list(args: &ListMessagesArgs) -> Result<(), CommandError> {
+    let ListMessagesArgs { stream, since, api, .. } = args;
+    let [last, limit] = [args.last, args.limit].map(|number| number.map(|number| number.to_string()));
+    let query = query(&[("since", since.as_deref()), ("last", last.as_deref()), ("limit", limit.as_deref())]);
+    let answer = ApiClient::new(api)?.get(&(stream.locate().1 + &query)).await?;
+    api.output.body(&answer.body)?;
+    let page: MessagePage = print::body("messages list", &answer)?;
+    match (api.output.is_text(), args.last) {
+        (false, _) => Ok(()),
+        (true, Some(0)) => print::sentence(&page.position),
+        (true, _) => show(page, api.output),
+    }
+}
+
+fn show(page: MessagePage, output: OutputOptions) -> Result<(), CommandError> {
+    let mut table = output.table(&["position", "when", "event", "data"], &["devices", "id"]);
+    for message in page.messages {
+        let data = payload(&message);
+        let devices = Some(message.devices.join(",")).filter(|devices| !devices.is_empty());
+        table.row([message.position, message.at, or_none(message.event), data], [or_none(devices), message.id]);
+    }
+    table.show()?;
+    if !page.recovered {
+        print::note("switchboard: warning: messages are missing: they have expired, or were deleted or lost");
+    }
+    let rest = if page.more { "there are more" } else { "later messages" };
+    print::note(&format!("{rest}: --since {}", page.position));
+    Ok(())
+}
+
+/// Start of a payload.
+fn payload(message: &StoredMessageBody) -> String {
+    let text = match &message.data {
+        Some(json) => json.0.get().to_owned(),
+        None => format!("base64:{}", message.data_b64.as_deref().unwrap_or_default()),
+    };
+    match text.char_indices().nth(PAYLOAD_CHARS_MAX) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text,
+    }
+}
+
+/// Deletes all messages of a user or a topic.
+pub(super) async fn delete(DeleteMessagesArgs { stream, api }: &DeleteMessagesArgs) -> Result<(), CommandError> {
+    let (name, path) = stream.locate();
+    let answer = ApiClient::new(api)?.send(Method::DELETE, &path, Bytes::new(), None, WITHIN).await?;
+    api.output.body(&answer.body)?;
+    let MessagesDeleted { deleted } = print::body("messages delete", &answer)?;
+    let noun = if deleted == 1 { "message" } else { "messages" };
+    if api.output.is_text() { print::sentence(&format!("deleted {deleted} {noun} of {name}")) } else { Ok(()) }
+}
