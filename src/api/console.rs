@@ -29,7 +29,7 @@ const PAGE: &str = include_str!("../web/console/index.html");
 /// Client for browsers, which the page uses as a test client.
 const CLIENT: (&str, &str) = ("switchboard.js", include_str!("../../clients/js/dist/switchboard.js"));
 
-const FILES: [(&str, &str); 32] = files![
+const FILES: [(&str, &str); 34] = files![
     "access.js",
     "api.js",
     "app.js",
@@ -43,6 +43,7 @@ const FILES: [(&str, &str); 32] = files![
     "live.js",
     "losses.js",
     "marks.js",
+    "messages.js",
     "pages/api.js",
     "pages/apps.js",
     "pages/audit.js",
@@ -54,6 +55,7 @@ const FILES: [(&str, &str); 32] = files![
     "pages/nodes.js",
     "pages/overview.js",
     "pages/push.js",
+    "pages/rules.js",
     "pages/topics.js",
     "pages/user.js",
     "pages/users.js",

@@ -14,6 +14,7 @@ import { page as keys } from './pages/keys.js';
 import { page as nodes } from './pages/nodes.js';
 import { page as overview } from './pages/overview.js';
 import { page as push } from './pages/push.js';
+import { page as rules } from './pages/rules.js';
 import { page as topics } from './pages/topics.js';
 import { page as user } from './pages/user.js';
 import { page as users } from './pages/users.js';
@@ -62,6 +63,7 @@ const PLACES = [
   { path: 'push', label: 'Push', page: push, role: 'push' },
   { path: 'bans', label: 'Bans', page: bans, role: 'control', needsAll: true },
   { path: 'webhooks', label: 'Webhooks', page: webhooks, role: 'control', needsAll: true },
+  { path: 'rules', label: 'Message rules', page: rules, role: 'admin', needsAll: true },
   { path: 'apps', label: 'Apps', page: apps, role: 'admin', needsAll: true, isShared: true },
   { path: 'keys', label: 'Keys', page: keys, role: 'admin', needsAll: true, isShared: true },
   { path: 'audit', label: 'Audit log', page: audit, role: 'admin', needsAll: true, isShared: true },

@@ -205,4 +205,39 @@ export interface Push {
   failed: number;
   queued?: number;
   results?: PushResult[];
+  position?: string;
+  offline?: boolean;
+}
+
+export interface StoredMessage {
+  id: string;
+  position: string;
+  at: string;
+  event?: string;
+  data?: unknown;
+  data_b64?: string;
+  devices?: string[];
+}
+
+/** `GET /v1/users/{user}/messages`, `GET /v1/topics/{topic}/messages` */
+export interface MessagePage {
+  messages: StoredMessage[];
+  position: string;
+  more: boolean;
+  recovered: boolean;
+}
+
+export interface MessageRule {
+  name: string;
+  users: string[];
+  topics: string[];
+  count: number;
+  age_s: number;
+  bytes: number;
+}
+
+/** `GET /v1/message-store` */
+export interface MessageStore {
+  engine: 'embedded' | 'redis' | null;
+  node: number | null;
 }

@@ -2,6 +2,7 @@
 
 mod browser;
 mod custom;
+mod messages;
 mod settings;
 mod users;
 mod verdict;

@@ -11,8 +11,8 @@ import { table } from '../table.js';
 
 const ROLES = {
   read: 'lookups, watches and the state of the cluster',
-  push: 'pushes',
-  control: 'disconnects, bans, drains and webhooks',
+  push: 'pushes; with read also stored messages',
+  control: 'disconnects, bans, drains, webhooks, and deletion of stored messages',
   gateway: 'custom gateways',
   admin: 'everything',
 };

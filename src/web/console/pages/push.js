@@ -48,6 +48,14 @@ export function page({ query, signal }) {
     h('option', { value: 'written' }, 'is in the socket'),
     h('option', { value: 'client' }, 'was acknowledged by the client'),
   );
+  const store = h(
+    'select',
+    { id: 'store' },
+    h('option', { value: '' }, 'only for a topic with a rule'),
+    h('option', { value: 'true' }, 'yes'),
+    h('option', { value: 'false' }, 'no'),
+  );
+  const storing = field('Store the message', store);
   const to = field('Name', target);
   const result = h('div', { role: 'status' });
   const go = h('button', { type: 'submit', class: 'main' }, 'Push');
@@ -57,11 +65,12 @@ export function page({ query, signal }) {
     field('Event', event),
     field('Data (JSON)', data),
     field('Wait until the message', ack),
+    storing,
   ];
   const form = h('form', { class: 'stack', onsubmit: submit }, fields, h('div', { class: 'buttons' }, go));
 
   function choose() {
-    to.hidden = kind.value === 'everybody';
+    to.hidden = storing.hidden = kind.value === 'everybody';
     target.required = !to.hidden;
   }
 
@@ -70,7 +79,8 @@ export function page({ query, signal }) {
     submitted.preventDefault();
     go.disabled = true;
     try {
-      const body = { event: event.value, data: parsed(data.value), ack: ack.value };
+      const choice = storing.hidden || store.value === '' ? {} : { store: store.value === 'true' };
+      const body = { event: event.value, data: parsed(data.value), ack: ack.value, ...choice };
       const began = performance.now();
       const answer = await send(/** @type {Kind} */ (kind.value), target.value, body);
       if (answer) {
@@ -135,7 +145,7 @@ async function send(kind, target, body) {
  * @param {Push} push
  * @param {number} ms
  */
-function outcome({ outcome: all, delivered, failed, queued = 0, results = [] }, ms) {
+function outcome({ outcome: all, delivered, failed, queued = 0, results = [], position, offline }, ms) {
   const level =
     {
       delivered: /** @type {const} */ ('good'),
@@ -173,8 +183,17 @@ function outcome({ outcome: all, delivered, failed, queued = 0, results = [] }, 
       mark(level, plain(all)),
       ` in ${Math.round(ms)} ms: ${numbers.filter(Boolean).join(', ')}`,
     ),
+    position !== undefined && h('p', {}, `Stored at position ${position}. ${presence(offline)}`),
     rows.element,
   ];
+}
+
+/** @param {boolean | undefined} offline */
+function presence(offline) {
+  if (offline === undefined) {
+    return 'It is not known whether anybody is connected.';
+  }
+  return offline ? 'Nobody is connected.' : '';
 }
 
 /** @param {string} status */

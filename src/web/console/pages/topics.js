@@ -1,8 +1,9 @@
-/** Topics and their subscribers. */
+/** Topics with their subscribers and stored messages. */
 import { can, reach, reachesAll } from '../access.js';
 import { cached, path } from '../api.js';
 import { address, failure, field, fill, h, link, name } from '../dom.js';
 import { count, number } from '../format.js';
+import { messageSection } from '../messages.js';
 import { pages, table } from '../table.js';
 
 /** @typedef {{ topic: string, connections: number, gateways: number }} Topic */
@@ -106,5 +107,6 @@ function one(topic, signal) {
     })
     .catch((error) => signal.aborted || fill(facts, failure(error)));
   const push = can('push') && h('a', { class: 'button', href: address(['push'], { topic }) }, 'Push a test message');
-  return { title: topic, content: [facts, h('div', { class: 'buttons' }, push), members.element] };
+  const messages = messageSection('topics', topic, signal);
+  return { title: topic, content: [facts, h('div', { class: 'buttons' }, push), members.element, messages] };
 }

@@ -1,4 +1,4 @@
-/** One user: connections, topics, ban, history, and what can be done. */
+/** One user: connections, topics, stored messages, ban, history, and what can be done. */
 import { can, reachesAll } from '../access.js';
 import { cached, change, exact, get, path } from '../api.js';
 import { confirm } from '../confirm.js';
@@ -6,6 +6,7 @@ import { address, failure, field, fill, h, link, name, plain, short } from '../d
 import { ago, count, listed, number, time } from '../format.js';
 import { follow, repeat } from '../live.js';
 import { mark } from '../marks.js';
+import { messageSection } from '../messages.js';
 import { table } from '../table.js';
 import { changeColumns } from './changes.js';
 import { connectionColumns, connectionList, disconnectButton } from './users.js';
@@ -98,7 +99,8 @@ export function page({ names: [user = ''], signal }) {
     },
   });
   const past = h('section', {}, h('h2', {}, 'History'), history.element);
-  return { title: user, content: [state, actions, served, topics, similar, past] };
+  const messages = messageSection('users', user, signal);
+  return { title: user, content: [state, actions, served, topics, messages, similar, past] };
 }
 
 /**

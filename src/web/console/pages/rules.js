@@ -1,0 +1,130 @@
+/** Message rules of the app, and the store of the cluster. */
+import { reachesCluster } from '../access.js';
+import { cached, change, path } from '../api.js';
+import { confirm } from '../confirm.js';
+import { failure, field, fill, h, name, plain, short } from '../dom.js';
+import { number } from '../format.js';
+import { table } from '../table.js';
+
+/** @typedef {import('../bodies.js').MessageRule} Rule */
+/** @typedef {import('../bodies.js').MessageStore} Store */
+
+/** Limits of each stream: field of the API, and label. */
+const LIMITS = /** @type {const} */ ([
+  ['count', 'Messages'],
+  ['age_s', 'Age in seconds'],
+  ['bytes', 'Bytes'],
+]);
+
+/** @type {import('../app.js').PageFunction} */
+export function page({ signal }) {
+  const store = h('div', { class: 'facts', role: 'status' });
+  /** @type {Rule[]} */
+  let all = [];
+  const rules = table({
+    caption: 'Message rules',
+    key: (/** @type {Rule} */ rule) => rule.name,
+    empty: 'There is no rule, so no message is stored.',
+    columns: [
+      { title: 'Name', cell: (rule) => name(rule.name) },
+      { title: 'Users', kind: 'wide', cell: (rule) => patterns(rule.users) },
+      { title: 'Topics', kind: 'wide', cell: (rule) => patterns(rule.topics) },
+      ...LIMITS.map(([limit, title]) => ({
+        title,
+        kind: /** @type {const} */ ('number'),
+        cell: (/** @type {Rule} */ rule) => number(rule[limit]),
+      })),
+      { title: 'Action', kind: 'action', cell: (rule) => actions(rule.name) },
+    ],
+  });
+
+  async function refresh() {
+    try {
+      all = /** @type {{ rules: Rule[] }} */ ((await cached('v1/message-rules', signal)).body).rules;
+      rules.show(all);
+      fill(store, reachesCluster() && (await cached('v1/message-store', signal).then(describe, failure)));
+    } catch (error) {
+      rules.fail(error);
+    }
+  }
+
+  const after = (/** @type {Promise<boolean>} */ done) => void done.then((isDone) => (isDone ? refresh() : undefined));
+
+  /** @param {string} id */
+  function actions(id) {
+    /** @type {(verb: string, ask: () => Promise<boolean>) => HTMLElement} */
+    const button = (verb, ask) =>
+      h('button', { type: 'button', onclick: () => after(ask()), 'aria-label': `${verb} ${plain(id)}` }, verb);
+    const current = () => all.find((rule) => rule.name === id);
+    return [button('Change', () => edit(current(), all)), ' ', button('Remove', () => remove(id))];
+  }
+
+  void refresh();
+  const create = () => after(edit(undefined, all));
+  const add = h('button', { type: 'button', class: 'main', onclick: create }, 'Create a rule …');
+  return { title: 'Message rules', content: [store, add, rules.element] };
+}
+
+/** @param {{ body: unknown }} answer */
+function describe({ body }) {
+  const { engine, node } = /** @type {Store} */ (body);
+  if (engine === null) {
+    return 'The first rule chooses the message store.';
+  }
+  return engine === 'embedded' ? `The message store is on directory node ${node}.` : 'The message store is Redis.';
+}
+
+/** @param {string[]} texts */
+function patterns(texts) {
+  return texts.length === 0 ? '–' : texts.flatMap((pattern, index) => [index > 0 && ', ', name(pattern)]);
+}
+
+/**
+ * Asks for a new rule, or for the changes of one.
+ *
+ * @param {Rule | undefined} rule
+ * @param {Rule[]} existing
+ */
+function edit(rule, existing) {
+  const id = h('input', { id: 'name', name: 'name', required: true, autocomplete: 'off' });
+  const lines = (/** @type {'users' | 'topics'} */ kind) =>
+    h('textarea', { id: kind, name: kind, rows: 2, spellcheck: 'false' }, rule?.[kind].join('\n'));
+  const limits = LIMITS.map(([limit, label]) =>
+    field(label, h('input', { id: limit, name: limit, type: 'number', value: rule?.[limit], placeholder: 'default' })),
+  );
+  return confirm({
+    title: rule ? `Change the rule ${short(rule.name)}` : 'Create a rule',
+    effect: ['Pushes to these topics are stored, and pushes to these users can be. The limits hold for each of them.'],
+    verb: rule ? 'Save' : 'Create',
+    fields: [
+      !rule && field('Name', id),
+      field('Users', lines('users'), 'One pattern in each line, such as *'),
+      field('Topics', lines('topics'), 'One pattern in each line, such as room:*'),
+      ...limits,
+    ],
+    run: async (form) => {
+      if (!rule && existing.some((other) => other.name === id.value)) {
+        throw new Error('A rule has this name already. Change that rule, or choose another name.');
+      }
+      const [users, topics] = ['users', 'topics'].map((kind) => String(form.get(kind)).split(/\r?\n/).filter(Boolean));
+      const given = LIMITS.filter(([limit]) => form.get(limit)).map(([limit]) => [limit, Number(form.get(limit))]);
+      const target = rule?.name ?? id.value;
+      await change('PUT', path`v1/message-rules/${target}`, { users, topics, ...Object.fromEntries(given) });
+      return `The rule ${short(target)} applies.`;
+    },
+  });
+}
+
+/** @param {string} id */
+function remove(id) {
+  return confirm({
+    title: `Remove the rule ${short(id)}?`,
+    effect: ['Unless another rule covers them, its users and topics get no stored messages, old or new.'],
+    verb: 'Remove the rule',
+    isHarmful: true,
+    run: async () => {
+      await change('DELETE', path`v1/message-rules/${id}`);
+      return `The rule ${short(id)} is removed.`;
+    },
+  });
+}
