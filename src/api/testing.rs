@@ -11,7 +11,7 @@ use futures_util::future::{BoxFuture, ready};
 use futures_util::stream::{self, StreamExt};
 use switchboard_directory::{
     ApiKey, AppCommand, Apps, AuditRecord, Command, ConnectionId, Directory, Entry, Epoch, KeyHash, KeyRefused,
-    LiveConnection, OpenRefused, Outcome, Revision, Session, Topic,
+    LiveConnection, MessageRules, OpenRefused, Outcome, Revision, RuleCommand, Session, StoreChoice, Topic,
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Outage, Reachability,
@@ -22,7 +22,7 @@ use switchboard_wire::http::{Cluster, Info, Member};
 use switchboard_wire::peer::{
     Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange, TargetStatus,
 };
-use switchboard_wire::request::DirectoryRequest;
+use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use tokio::sync::watch;
 
 use crate::{Backend, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError, TopicsRequest};
@@ -274,6 +274,10 @@ impl View for TestView {
         }
     }
 
+    fn message_rules(&self) -> Arc<MessageRules> {
+        Arc::clone(self.directory.lock().unwrap().message_rules())
+    }
+
     fn counts(&self) -> AtRevision<ConnectionCounts> {
         let directory = self.directory.lock().unwrap();
         let stats = directory.stats();
@@ -322,6 +326,13 @@ impl TestBackend {
             }
             DirectoryRequest::PutApp(app) => Command::App(AppCommand::Put(app)),
             DirectoryRequest::RemoveApp(id) => Command::App(AppCommand::Remove(id)),
+            DirectoryRequest::Rule(request) => Command::Rule(match request {
+                RuleRequest::Put(rule) => RuleCommand::Put { rule, generation: 1, store: StoreChoice::new(1, false) },
+                RuleRequest::Remove(name) => RuleCommand::Remove(name),
+                RuleRequest::MoveStore(node) => {
+                    RuleCommand::ChooseStore { store: StoreChoice::new(node, false), former: None }
+                }
+            }),
             DirectoryRequest::PutKey(key) => Command::PutKey(key),
             DirectoryRequest::RemoveKey { name } => Command::RemoveKey { name },
             DirectoryRequest::RecordAudit(records) => {

@@ -4,11 +4,14 @@
 //! A copy of the directory that is restored from a snapshot midway must behave like the original
 //! from then on.
 
+use std::sync::Arc;
+
 use arbitrary::{Arbitrary, Unstructured};
 use switchboard_directory::{
-    ApiKey, Applied, AuditRecord, Ban, Batch, Command, ConnectionId, DeadLetter, Directory, Disconnect, Drain,
-    DrainPlan, Entry, Epoch, FeedPlace, GatewayAddresses, Handover, KeyHash, Op, OpenSession, Outcome, Per, Policy,
-    Reason, Register, Release, Role, Secret, UrlOwner, Webhook, WebhookReport, Whom,
+    ApiKey, App, AppCommand, Applied, AuditRecord, Ban, Batch, Command, ConnectionId, DeadLetter, Directory,
+    Disconnect, Drain, DrainPlan, Entry, Epoch, FeedPlace, GatewayAddresses, Handover, KeyHash, MessageRule, Op,
+    OpenSession, Outcome, Per, Policy, Reason, Register, Release, Retention, Role, RuleCommand, Secret, StoreChoice,
+    UrlOwner, Webhook, WebhookReport, Whom, scope,
 };
 
 /// Maximum steps of a sequence. Every step is checked completely, so longer sequences only take
@@ -20,6 +23,7 @@ const DEVICES: [&str; 4] = ["", "web", "ios", "a\nb"];
 const GATEWAYS: [&str; 4] = ["gw-1", "gw-2", "gw-3", ""];
 const NONCES: [&str; 3] = ["n1", "n2", "n\u{7}"];
 const TOPICS: [&str; 4] = ["t1", "t2", "t:3", ""];
+const APPS: [Option<&str>; 3] = [None, Some("shop"), Some("chat")];
 const REMOTES: [&str; 5] = ["203.0.113.7:4711", "203.0.113.7", "[2001:db8::1]:443", "[2001:DB8::1]:443", "unix"];
 
 #[derive(Debug, Arbitrary)]
@@ -58,6 +62,15 @@ enum GeneratedCommand {
     RecordAudit { at: u8, count: u8, target: u8 },
     ForgetAudit { before: u8 },
     ForgetGateway { gateway: u8 },
+    App { app: u8, exists: bool },
+    Rule(GeneratedRuleCommand),
+}
+
+#[derive(Debug, Arbitrary)]
+enum GeneratedRuleCommand {
+    Put { app: u8, name: u8, patterns: u8, count: u8, is_preset: bool },
+    Remove { app: u8, name: u8 },
+    ChooseStore { store: u8, former: Option<u8> },
 }
 
 #[derive(Debug, Arbitrary)]
@@ -273,6 +286,31 @@ impl GeneratedCommand {
                 Command::RecordAudit((0..*count).map(|nth| audit_record(*at, nth, *target)).collect())
             }
             GeneratedCommand::ForgetAudit { before } => Command::ForgetAudit { before: (*before).into() },
+            GeneratedCommand::App { app, exists } => app_command(pick(&APPS, *app).unwrap_or_default(), *exists),
+            GeneratedCommand::Rule(generated) => Command::Rule(generated.command()),
+        }
+    }
+}
+
+fn app_command(id: &str, exists: bool) -> Command {
+    Command::App(if exists { AppCommand::Put(App::new(id, id, "s", 0).into()) } else { AppCommand::Remove(id.into()) })
+}
+
+impl GeneratedRuleCommand {
+    fn command(&self) -> RuleCommand {
+        let stored = |app, name| scope::stored(pick(&APPS, app), pick(&USERS, name));
+        let choice = |bits: u8| StoreChoice::new((bits % 4).into(), bits & 4 > 0);
+        match *self {
+            Self::Put { app, name, patterns, count, is_preset } => {
+                let (topics, users) = (topics_of(patterns), topics_of(patterns >> 4));
+                let retention = Retention { count: count.into(), ..Retention::DEFAULT };
+                let rule = Arc::new(MessageRule { name: stored(app, name), topics, users, retention, is_preset });
+                RuleCommand::Put { rule, generation: count.into(), store: choice(count) }
+            }
+            Self::Remove { app, name } => RuleCommand::Remove(stored(app, name)),
+            Self::ChooseStore { store, former } => {
+                RuleCommand::ChooseStore { store: choice(store), former: former.map(choice) }
+            }
         }
     }
 }
@@ -386,7 +424,7 @@ fn policy_of(nth: u8, max: u32) -> Policy {
 }
 
 /// Topics whose bit is set.
-fn topics_of(bits: u8) -> Vec<std::sync::Arc<str>> {
+fn topics_of(bits: u8) -> Vec<Arc<str>> {
     let named = TOPICS.iter().enumerate().filter(|(bit, _)| bits >> bit & 1 == 1);
     named.map(|(_, topic)| (*topic).into()).collect()
 }

@@ -85,7 +85,7 @@ const FILES: [&str; 5] = [
     "[gateway]\ninsecure = 7.5",
 ];
 
-const REQUESTS: [&str; 50] = [
+const REQUESTS: [&str; 53] = [
     "GET /v1/users/ada?consistency=cached&max_stale_ms=100\nx-request-id: abc\n\n",
     "HEAD /v1/users/ada\n\n",
     "GET /v1/users/%61%2Fda/history?min_revision=3\n\n",
@@ -136,6 +136,9 @@ const REQUESTS: [&str; 50] = [
     "GET /goim/nodes/weighted?platform=web\n\n",
     "GET /goim/nodes/instances\n\n",
     "POST /v1/sessions:sync\n\n{\"gateway\":\"gw-1\",\"nonce\":\"n\",\"deliver_url\":\"http://x/d\",\"session\":\"s-1\",\"seq\":1,\"ops\":[{\"op\":\"unregister\",\"serial\":1}],\"pending\":[1,2]}",
+    "PUT /v1/message-rules/rooms\n\n{\"topics\":[\"room:*\"],\"users\":[\"*\"],\"count\":9,\"age_s\":60,\"bytes\":1024}",
+    "DELETE /v1/message-rules/rooms\n\n",
+    "PUT /v1/message-store\n\n{\"node\":2}",
 ];
 
 fn golden(name: &str) -> Vec<u8> {
@@ -183,8 +186,14 @@ fn states() -> Vec<Vec<u8>> {
     populated().write_to(&mut state).unwrap();
     // The records follow 20 bytes of magic, format, length and checksum.
     let records = |state: &[u8]| [&[1], &state[20..]].concat();
-    let (golden, newest) = (golden("state-3"), golden("state-5"));
-    vec![[&[0], golden.as_slice()].concat(), records(&golden), records(&newest), records(&state)]
+    let [golden, with_keys, with_rules] = ["state-3", "state-5", "state-9"].map(golden);
+    vec![
+        [&[0], golden.as_slice()].concat(),
+        records(&golden),
+        records(&with_keys),
+        records(&state),
+        records(&with_rules),
+    ]
 }
 
 /// Pseudo-random bytes for generating structures with varied contents.
@@ -214,7 +223,7 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
 
 /// Entries of the golden files, which contain several in a row.
 fn entries() -> Vec<Vec<u8>> {
-    let row = [golden("entry-3"), golden("entry-5")].concat();
+    let row = [golden("entry-3"), golden("entry-5"), golden("entry-9")].concat();
     let mut entries = Vec::new();
     let mut rest = row.as_slice();
     while let [_form, entry @ ..] = rest {

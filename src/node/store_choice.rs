@@ -116,7 +116,7 @@ impl StoreUpkeep {
         }
     }
 
-    /// Proposes a command, and returns whether it changed anything. The next turn repeats a failure.
+    /// Proposes a command, and returns whether it changed anything. The next turn tries again.
     async fn propose(&self, command: RuleCommand) -> bool {
         let decided = self.proposals.propose(Command::Rule(command)).await;
         matches!(decided, Ok((_, Outcome::Rule(Ok(true)))))

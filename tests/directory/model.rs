@@ -88,10 +88,7 @@ impl Model {
                 }
                 Command::Disconnect(disconnect) => Outcome::Asked(self.disconnect(disconnect, events)),
                 Command::Ban { user, ban } => Outcome::Banned(self.ban(user, ban, events)),
-                Command::Unban { user, made } => {
-                    let meant = self.bans.get(user).is_some_and(|(at, _)| made.is_none_or(|made| made == *at));
-                    Outcome::Unbanned(meant && self.bans.remove(user).is_some())
-                }
+                Command::Unban { user, made } => Outcome::Unbanned(self.unban(user, *made)),
                 Command::Drain(drain) => Outcome::Drained(self.drain(drain, events)),
                 Command::Undrain { gateway } => Outcome::Undrained(self.undrain(gateway, events)),
                 Command::PutWebhook(webhook) => Outcome::WebhookPut(self.put_webhook(webhook)),
@@ -134,6 +131,11 @@ impl Model {
             expected.outcomes.push(outcome);
         }
         expected
+    }
+
+    fn unban(&mut self, user: &str, made: Option<Revision>) -> bool {
+        let meant = self.bans.get(user).is_some_and(|(at, _)| made.is_none_or(|made| made == *at));
+        meant && self.bans.remove(user).is_some()
     }
 
     fn forget_gateways(&mut self, names: &[Arc<str>]) -> u64 {

@@ -179,6 +179,24 @@ async fn the_store_stays_with_its_node_until_that_is_removed_or_an_admin_moves_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_engine_follows_the_setting_of_the_leader() {
+    let mut cluster = Cluster::start(1, 0).await;
+    let api = cluster.node(1).api();
+    put(&cluster, &api, RULE, for_all()).await;
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let redis = format!("redis://{}", silent.local_addr().unwrap());
+    for (setting, store, status_of_move) in [
+        (&*redis, json!({ "engine": "redis", "node": null }), 409),
+        ("embedded", json!({ "engine": "embedded", "node": 1 }), 200),
+    ] {
+        cluster.nodes.get_mut(&1).unwrap().kill();
+        cluster.start_node_with(1, &["--message-store", setting]).await;
+        eventually("the engine changes", async || (get(&cluster, &api, STORE).await == store).then_some(())).await;
+        assert_eq!(send(&cluster, Method::PUT, &api, STORE, json!({ "node": 1 })).await.status, status_of_move);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_command_line_manages_rules_and_the_audit_log_names_the_changes() {
     let cluster = Cluster::start_secured(1, 0).await;
     let api = cluster.node(1).api();
