@@ -8,7 +8,7 @@ use switchboard_test_support::golden as fixture;
 use switchboard_test_support::fuzz;
 
 /// Types of messages, in the order of `peer_messages`.
-const MESSAGES: [&str; 12] = [
+const MESSAGES: [&str; 14] = [
     "hello-3",
     "hello-answer-3",
     "request-3",
@@ -21,6 +21,8 @@ const MESSAGES: [&str; 12] = [
     "gateway-response-3",
     "later-request-6",
     "keys-6",
+    "store-request-13",
+    "store-response-13",
 ];
 
 const FRAMES: [&str; 10] = [

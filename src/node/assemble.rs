@@ -169,8 +169,6 @@ impl Components {
         let hashes = Arc::new(StateHasher::new(state()));
         let feeds = self.feeds(&view);
         let webhooks = self.webhooks(Arc::clone(&feeds));
-        let releases =
-            ReleaseCallbacks::new(state(), Arc::clone(&self.hub), self.leases.clone(), self.to_callers(), process());
         let sealing = self.webhook_secrets().keep_sealed(self.adoption(), self.leases.clone());
         let backend = Arc::new(self.backend(requests.clone(), Arc::clone(&view), Arc::clone(&hashes), feeds));
         let app_webhooks = self.app_webhooks(Arc::clone(&backend));
@@ -206,7 +204,7 @@ impl Components {
         tasks.spawn(app_webhooks.run());
         tasks.spawn(expiry.reclaim());
         tasks.spawn(self.upkeep().run());
-        tasks.spawn(releases.run());
+        tasks.spawn(self.release_callbacks().run());
         tasks.spawn(webhooks.run());
         tasks.spawn(sealing);
         tasks.spawn(backups);
@@ -249,6 +247,11 @@ impl Components {
                 task.run().await;
             }
         }
+    }
+
+    fn release_callbacks(&self) -> ReleaseCallbacks {
+        let (state, hub) = (Arc::clone(&self.state), Arc::clone(&self.hub));
+        ReleaseCallbacks::new(state, hub, self.leases.clone(), self.to_callers(), Arc::clone(&self.process))
     }
 
     fn upkeep(&self) -> Upkeep {

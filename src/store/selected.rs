@@ -126,8 +126,8 @@ fn generation(choice: Option<StoreChoice>, is_external: bool) -> Result<u32, Sto
     Err(StoreError::Unavailable(why.to_owned()))
 }
 
-/// Gives a stream its name in a generation. A store that is chosen again has missed messages, so its
-/// earlier streams must not go on.
+/// Gives a stream its name in a generation. A store that is chosen again has missed messages, so
+/// its earlier streams must not go on.
 fn rename(stream: &mut Stream, generation: u32) {
     if generation > 0 {
         stream.key = format!("g{generation}/{}", stream.key).into();

@@ -52,8 +52,8 @@ struct Caller {
     /// Id and engine of this process, if it is a node.
     local: Option<(u64, Arc<Engine>)>,
     connection: Connection,
-    /// Latest mark from the store.
-    seen: Lock<Option<CommitMark>>,
+    /// Latest mark, with the node that it came from.
+    seen: Lock<Option<(u64, CommitMark)>>,
 }
 
 impl EmbeddedClient {
@@ -101,27 +101,24 @@ impl Caller {
             return Err(unavailable("the message store is too slow for this many messages"));
         }
         let answered = if let Some(engine) = self.engine(node) {
-            let seen = *self.seen.lock();
-            deadline.limit(async { Some(engine.submit(seen, operation).await.await) }).await
+            deadline.limit(async { Some(engine.submit(self.seen_at(node), operation).await.await) }).await
         } else {
             let calls = deadline.limit(self.connection.calls(node)).await;
             let calls =
                 calls.unwrap_or_else(|_| Err(format!("node {node} has the message store, and does not answer")));
-            deadline.limit(self.exchange(&calls.map_err(StoreError::Unavailable)?, operation)).await
+            deadline.limit(exchange(&calls.map_err(StoreError::Unavailable)?, self.seen_at(node), operation)).await
         };
         let silence = || Err(StoreError::Unknown(format!("node {node} has the message store, and did not answer")));
         let (outcome, mark) = answered.ok().flatten().unwrap_or_else(silence)?;
         let mut seen = self.seen.lock();
-        if seen.is_none_or(|seen| seen.incarnation != mark.incarnation || seen.commit < mark.commit) {
-            *seen = Some(mark);
+        if seen.is_none_or(|(_, seen)| seen.incarnation != mark.incarnation || seen.commit < mark.commit) {
+            *seen = Some((node, mark));
         }
         Ok(outcome)
     }
 
-    async fn exchange(&self, calls: &Calls, operation: StoreOperation) -> Option<Answer> {
-        let seen = *self.seen.lock();
-        let sent = calls.send(|id| StoreRequest { id, seen, operation }).await;
-        calls.answer(sent, CALL_WITHIN).await.ok().map(|response| response.result)
+    fn seen_at(&self, node: u64) -> Option<CommitMark> {
+        self.seen.lock().filter(|(from, _)| *from == node).map(|(_, mark)| mark)
     }
 
     async fn append(&self, appends: Vec<Append>, deadline: Deadline) -> Vec<Result<Link, StoreError>> {
@@ -135,6 +132,11 @@ impl Caller {
             other => vec![Err(failure(other)); count],
         }
     }
+}
+
+async fn exchange(calls: &Calls, seen: Option<CommitMark>, operation: StoreOperation) -> Option<Answer> {
+    let sent = calls.send(|id| StoreRequest { id, seen, operation }).await;
+    calls.answer(sent, CALL_WITHIN).await.ok().map(|response| response.result)
 }
 
 fn failure(result: Result<StoreOutcome, StoreError>) -> StoreError {

@@ -34,7 +34,7 @@ pub(super) struct Room {
 
 impl Room {
     /// Checks that a message of this size fits. Messages leave twice the reserve free, unless they
-    /// take the place of removed ones: the file seldom shrinks, so the disk does not show that room.
+    /// take the place of removed ones: the file seldom shrinks, so the disk hides that room.
     pub(super) fn for_message(&self, state: &FileState, size: u64) -> Result<(), StoreError> {
         let bytes = state.bytes + size;
         let reserve = self.disk.reserve;
