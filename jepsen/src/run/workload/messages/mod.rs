@@ -54,8 +54,8 @@ const FOLLOWERS: [(&str, &str, Habit); 9] = [
     ("bob", "tablet", Habit::Absent),
 ];
 
-/// Mean delay between two messages of a sender.
-const EVERY: Duration = Duration::from_millis(30);
+/// Mean delay between two messages of a sender to one stream.
+const EVERY: Duration = Duration::from_millis(100);
 
 /// Maximum wait for an answer. It is short, so that repetitions overlap with their first attempts.
 const ANSWER_WITHIN: Duration = Duration::from_millis(1_200);
@@ -74,22 +74,25 @@ async fn act(context: Context) {
         followers.spawn(Follower::new(&context, nth, (user, device, habit), streams).follow(finished.clone()));
     }
     for sender in 0..SENDERS {
-        senders.spawn(send(context.clone(), sender));
+        for (nth, stream) in (0..).zip(BUSY_STREAMS) {
+            let rng = Rng::with_seed(context.seed ^ (sender + 1) << 40 ^ nth << 32);
+            senders.spawn(send(context.clone(), sender, stream, rng));
+        }
     }
     senders.join_all().await;
     finish.send_replace(true);
     followers.join_all().await;
 }
 
-/// Stores one message after the other, and repeats some of them.
-async fn send(context: Context, sender: u64) {
+/// Stores one message after the other in a stream, and repeats some of them. A frozen process so
+/// holds up only one stream of the sender.
+async fn send(context: Context, sender: u64, stream: &str, mut rng: Rng) {
     let (service, mut client) = (Service::new(&context), context.recorder.client());
-    let mut rng = Rng::with_seed(context.seed ^ (sender + 1) << 40);
     for n in 1.. {
         if !pause(EVERY.mul_f64(rng.f64() * 2.0), &context.stop).await {
             return;
         }
-        let (stream, message) = (BUSY_STREAMS[rng.usize(..BUSY_STREAMS.len())], format!("{sender}-{n}"));
+        let message = format!("{sender}-{n}");
         let device = rng.choice(["desk", "phone", "web"]).filter(|_| stream.starts_with("users/") && rng.u8(..4) == 0);
         for _ in 0..ATTEMPTS_MAX {
             let repeated_percent =
