@@ -16,8 +16,8 @@ pub const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 ///   missing head, with the store's clock in microseconds as offset and a random tag.
 /// - A head outlives the last access to its stream by the age limit, and by at least 7 days.
 /// - A store that may have lost acknowledged messages begins a new *era*. The first access to a
-///   stream in an era gives its head a larger offset, at least the clock, and a new tag. Readers see
-///   a gap there, and retained messages stay readable.
+///   stream in an era gives its head a larger offset, at least the clock, and a new tag. Readers
+///   see a gap there, and retained messages stay readable.
 /// - A read shows every append that was acknowledged before it began, and no message beyond the
 ///   limits that come with the request.
 /// - Every call ends within [`STORE_TIMEOUT`]. Callers of a store that is known to be down fail at

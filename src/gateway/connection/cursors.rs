@@ -1,8 +1,8 @@
 //! Cursors of one client in its streams of stored messages. Pure state.
 //!
 //! Senders race after the append, and any of them can die before it has routed its message. So a
-//! stored message is written only if it names the cursor as its predecessor. Others wait here or are
-//! dropped, and a [`Check`] asks the store what follows the cursor. The cursor moves without a
+//! stored message is written only if it names the cursor as its predecessor. Others wait here or
+//! are dropped, and a [`Check`] asks the store what follows the cursor. The cursor moves without a
 //! message only with a notice to the client.
 //!
 //! Only the task of the socket moves a cursor, and it writes all that it has passed before it goes

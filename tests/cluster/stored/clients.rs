@@ -10,7 +10,7 @@ use crate::harness::{Cluster, Socket, eventually};
 
 const SECRET: &str = "a secret of the tests that is long enough";
 
-/// One node, which holds the store, and two gateways. Rules cover all users and the topics `room:*`.
+/// One node, which holds the store, and two gateways. Rules cover all users and `room:*`.
 pub(super) async fn start(count: u32, flags: &[&str]) -> Cluster {
     let mut cluster = Cluster::start(1, 0).await;
     for gateway in ["gw-1", "gw-2"] {
