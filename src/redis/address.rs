@@ -101,7 +101,8 @@ impl FromStr for Address {
 }
 
 fn single(url: &str) -> Result<(Location, RedisConnectionInfo), String> {
-    if HostListUrl::of(url.split_once("://").map_or(url, |(_, rest)| rest)).hosts.len() > 1 {
+    let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
+    if HostListUrl::of(rest.split_once('?').map_or(rest, |(start, _)| start)).hosts.len() > 1 {
         return Err(String::from("several hosts need redis+sentinel:// or redis+cluster://"));
     }
     let info: ConnectionInfo = url.into_connection_info().map_err(|error| error.to_string())?;
@@ -211,6 +212,7 @@ mod tests {
     fn a_url_is_read_in_every_usual_form_and_never_shows_its_password() {
         for (url, expected, is_encrypted) in [
             ("redis://host", "host:6379", false),
+            ("redis://host?addr=other", "host:6379", false),
             (" host:7000\n", "host:7000", false),
             ("rediss://:hush@host:7000/2", "host:7000", true),
             ("VALKEY://user:hush@[::1]:7000", "[::1]:7000", false),
