@@ -118,6 +118,9 @@ async fn check(cluster: &Cluster, proxy: &Proxy) {
     let connect = json!({ "first": 1, "frames": [{ "type": "connect", "user": "bob" }] });
     assert_eq!(events.post_to(&proxy.clients, connect).await.status, 200);
     events.frame("welcome").await;
+    // Apache does not stop while it waits for the next event.
+    events.post_to(&proxy.clients, json!({ "close": 1000 })).await;
+    assert_eq!(events.next().await, None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

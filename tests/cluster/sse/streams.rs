@@ -37,7 +37,10 @@ async fn curl_gets_a_stream_over_tls() {
     std::fs::write(&root, authority.pem()).unwrap();
     let [chain, key, root] = [&chain, &key, &root].map(|file| file.to_str().unwrap());
     cluster.http = Http::trusting(&TlsClient::trusting(&authority.pem()));
-    cluster.start_gateway_with("gw-1", &["--tls-cert-file", chain, "--tls-key-file", key]).await;
+    for (variable, file) in [("SWITCHBOARD_TLS_CERT_FILE", chain), ("SWITCHBOARD_TLS_KEY_FILE", key)] {
+        cluster.environment.push((variable.to_owned(), file.to_owned()));
+    }
+    cluster.start_gateway("gw-1").await;
     cluster.wait_ready().await;
     let url = format!("https://{}/sse?user=alice", cluster.gateway("gw-1").address("clients"));
     let Some(mut events) = Events::curl(&["--cacert", root, &url]).await else { return };

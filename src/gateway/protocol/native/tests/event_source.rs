@@ -46,7 +46,7 @@ async fn silence_ends_only_a_client_that_can_post() {
 
 #[tokio::test]
 async fn a_stream_that_only_receives_is_renewed_without_a_loss() {
-    let bench = Bench::start(|settings| {
+    let bench = Bench::with_itself(|settings| {
         settings.clients.heartbeat = Duration::from_millis(100);
         settings.clients.one_way_lifetime = Duration::from_secs(2);
     })
