@@ -12,9 +12,9 @@ use tokio::net::TcpStream;
 use crate::harness::{Cluster, Events, Socket, eventually};
 
 /// Proxy in front of a cluster. Dropping it stops the proxy.
-struct Proxy {
+pub struct Proxy {
     child: Child,
-    clients: String,
+    pub clients: String,
     api: String,
 }
 
@@ -34,12 +34,19 @@ fn free_port() -> u16 {
     TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port()
 }
 
+/// Configuration in the manual: the language of its block, and replacements in it.
+type Block<'a> = (&'a str, &'a [(&'a str, &'a str)]);
+
 /// Reads the configuration of a program from the manual, and replaces the addresses.
-fn configuration(language: &str, cluster: &Cluster, (clients, api): (u16, u16)) -> String {
+fn configuration((language, changes): Block, cluster: &Cluster, (clients, api): (u16, u16)) -> String {
     let manual = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operate/proxies.md")).unwrap();
     let (_, rest) = manual.split_once(&format!("```{language}\n")).unwrap();
     let (text, _) = rest.split_once("```").unwrap();
     let mut text = format!("\n{text}");
+    for (old, new) in changes {
+        assert!(text.contains(old), "{old}");
+        text = text.replace(old, new);
+    }
     for (number, gateway) in [("21", "gw-1"), ("22", "gw-2")] {
         for (port, which) in [("8000", "clients"), ("8100", "api")] {
             text = text.replace(&format!("10.0.0.{number}:{port}"), cluster.gateway(gateway).address(which));
@@ -57,13 +64,18 @@ fn configuration(language: &str, cluster: &Cluster, (clients, api): (u16, u16)) 
 }
 
 /// Starts a proxy with its configuration, in its own folder.
-async fn start(program: &str, language: &str, cluster: &Cluster, command: impl Fn(&Path) -> Command) -> Option<Proxy> {
+async fn start(
+    program: &str,
+    block: Block<'_>,
+    cluster: &Cluster,
+    command: impl Fn(&Path) -> Command,
+) -> Option<Proxy> {
     switchboard_test_kit::installed(program)?;
     let folder: PathBuf = cluster.file(program);
     fs::create_dir(&folder).unwrap();
     // Another test can take a port before the proxy does. The proxy ends then.
     for _ in 0..5 {
-        let mut proxy = launch(language, cluster, &folder, &command);
+        let mut proxy = launch(block, cluster, &folder, &command);
         let ready = eventually("the proxy listens or ends", async || {
             let ended = proxy.child.try_wait().unwrap().is_some();
             if ended { Some(false) } else { TcpStream::connect(&proxy.clients).await.ok().map(|_| true) }
@@ -75,9 +87,9 @@ async fn start(program: &str, language: &str, cluster: &Cluster, command: impl F
     panic!("{program} ends: {}", fs::read_to_string(folder.join("log")).unwrap());
 }
 
-fn launch(language: &str, cluster: &Cluster, folder: &Path, command: impl Fn(&Path) -> Command) -> Proxy {
+fn launch(block: Block, cluster: &Cluster, folder: &Path, command: impl Fn(&Path) -> Command) -> Proxy {
     let (clients, api) = (free_port(), free_port());
-    fs::write(folder.join("conf"), configuration(language, cluster, (clients, api))).unwrap();
+    fs::write(folder.join("conf"), configuration(block, cluster, (clients, api))).unwrap();
     let log = fs::File::create(folder.join("log")).unwrap();
     let mut command = command(folder);
     let child = command.stdin(Stdio::null()).stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap();
@@ -123,9 +135,7 @@ async fn check(cluster: &Cluster, proxy: &Proxy) {
     assert_eq!(events.next().await, None);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nginx_works_as_the_manual_says() {
-    let cluster = cluster().await;
+pub async fn start_nginx(cluster: &Cluster, changes: &[(&str, &str)]) -> Option<Proxy> {
     let nginx = |folder: &Path| {
         let conf = folder.join("conf");
         // Nginx refuses to start if it can't write its access log.
@@ -136,7 +146,22 @@ async fn nginx_works_as_the_manual_says() {
         command.arg("-p").arg(folder).arg("-e").arg("stderr").arg("-c").arg(conf).args(["-g", &pid]);
         command
     };
-    if let Some(proxy) = start("nginx", "nginx", &cluster, nginx).await {
+    start("nginx", ("nginx", changes), cluster, nginx).await
+}
+
+pub async fn start_haproxy(cluster: &Cluster, changes: &[(&str, &str)]) -> Option<Proxy> {
+    let haproxy = |folder: &Path| {
+        let mut command = Command::new("haproxy");
+        command.arg("-db").arg("-f").arg(folder.join("conf"));
+        command
+    };
+    start("haproxy", ("haproxy", changes), cluster, haproxy).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn nginx_works_as_the_manual_says() {
+    let cluster = cluster().await;
+    if let Some(proxy) = start_nginx(&cluster, &[]).await {
         check(&cluster, &proxy).await;
     }
 }
@@ -144,12 +169,7 @@ async fn nginx_works_as_the_manual_says() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn haproxy_works_as_the_manual_says() {
     let cluster = cluster().await;
-    let haproxy = |folder: &Path| {
-        let mut command = Command::new("haproxy");
-        command.arg("-db").arg("-f").arg(folder.join("conf"));
-        command
-    };
-    if let Some(proxy) = start("haproxy", "haproxy", &cluster, haproxy).await {
+    if let Some(proxy) = start_haproxy(&cluster, &[]).await {
         check(&cluster, &proxy).await;
     }
 }
@@ -166,7 +186,7 @@ async fn caddy_works_as_the_manual_says() {
         command.env("HOME", folder).env("XDG_DATA_HOME", folder).env("XDG_CONFIG_HOME", folder);
         command
     };
-    if let Some(proxy) = start("caddy", "caddy", &cluster, caddy).await {
+    if let Some(proxy) = start("caddy", ("caddy", &[]), &cluster, caddy).await {
         check(&cluster, &proxy).await;
     }
 }
@@ -189,7 +209,7 @@ async fn apache_works_as_the_manual_says() {
         command.arg("-X").arg("-f").arg(conf);
         command
     };
-    if let Some(proxy) = start("apache2", "apache", &cluster, apache).await {
+    if let Some(proxy) = start("apache2", ("apache", &[]), &cluster, apache).await {
         check(&cluster, &proxy).await;
     }
 }

@@ -3,15 +3,18 @@
 import { type Connector, createConnector } from './connector.js';
 import { createCredentials, type Credentials } from './credentials.js';
 import { Emitter } from './emitter.js';
-import { checkUrl, onPageHide, onWake } from './environment.js';
+import { appOf, checkUrl, onPageHide, onWake } from './environment.js';
 import { connectionLost, disconnected, SwitchboardError } from './errors.js';
+import { HIDDEN_MS } from './limits.js';
 import { type Link, refusal } from './link.js';
-import type { Frame, PushFrame, WelcomeFrame } from './protocol.js';
+import { createPositionStore } from './positions.js';
+import { type Frame, isStored, type PushFrame, type StreamFrame, type WelcomeFrame } from './protocol.js';
 import { createRegistrations, type Registration, type Registrations } from './registrations.js';
 import { createSession, type Session } from './session.js';
 import { createStore, type Store } from './storage.js';
+import { createStreams, type Streams } from './streams.js';
 import type { Subscription } from './subscription.js';
-import { after, nothing } from './timers.js';
+import { after, nothing, soon } from './timers.js';
 import type { Delivery, Topic } from './topic.js';
 import { createTopics, type Topics } from './topics.js';
 import type { ClientEvents, ClosedEvent, ConnectedEvent, Identity, Options, Push } from './types.js';
@@ -28,12 +31,13 @@ export class Switchboard extends Emitter<ClientEvents> {
   private readonly _credentials: Credentials;
   private readonly _connector: Connector;
   private readonly _store: Store | undefined;
+  private readonly _streams: Streams;
   private readonly _topics: Topics;
   private readonly _users: Registrations<Registration>;
   /** Handles of the option `topics`. The first `subscribe` of each topic takes its place. */
   private readonly _initial = new Map<string, Subscription>();
   /** Last `connected` event. */
-  private _connected!: ConnectedEvent;
+  private _connected: ConnectedEvent | undefined;
   /** Whether the last `connect` frame had a resume token. */
   private _isResuming = false;
   /** Calls of `ready` that wait. */
@@ -46,7 +50,7 @@ export class Switchboard extends Emitter<ClientEvents> {
     super();
     const urls = [url].flat().map(checkUrl);
     if (!urls.length) throw new TypeError('no gateway URL');
-    const { topics = [], timeout = 10_000, presenceGrace = 5000 } = options;
+    const { topics = [], inbox = {}, timeout = 10_000, presenceGrace = 5000 } = options;
     const renew = options.getToken && (() => this.refresh());
     this._identity = this._options = options;
     this._timeoutMs = timeout;
@@ -54,7 +58,16 @@ export class Switchboard extends Emitter<ClientEvents> {
     this._session = createSession(this._store, true);
     this._credentials = createCredentials(options, timeout);
     this._connector = createConnector(urls, options, timeout, this._credentials, this);
-    this._topics = createTopics(timeout, presenceGrace, renew, this);
+    const positions = createPositionStore(appOf(urls), options, (error) => {
+      // A listener must not run while the client builds a frame.
+      soon(() => {
+        this._failed(error);
+      });
+    });
+    this._streams = createStreams(inbox, positions, timeout, (gap) => {
+      this._topics._push([gap, nothing]);
+    });
+    this._topics = createTopics(timeout, presenceGrace, renew, this._streams, this);
     this._users = createRegistrations(timeout, 'follow', 'users', renew, (_, error) => {
       if (error) this._failed(error);
     });
@@ -98,6 +111,7 @@ export class Switchboard extends Emitter<ClientEvents> {
     this._store?._clear();
     this._users._items.clear();
     this._users._held.clear();
+    this._streams._reset();
     this._topics._reset();
     if (wasRunning) this._emit(DISCONNECTED, event);
   }
@@ -140,10 +154,9 @@ export class Switchboard extends Emitter<ClientEvents> {
 
   /** Subscribes to a topic. Each call returns a handle of its own. */
   subscribe(topic: string, options: SubscribeOptions = {}): Subscription {
-    const handle = this._topics._subscribe(topic, options);
     this._initial.get(topic)?.release();
     this._initial.delete(topic);
-    return handle;
+    return this._topics._subscribe(topic, options);
   }
 
   /** Leaves a topic, and ends all its handles. */
@@ -175,16 +188,19 @@ export class Switchboard extends Emitter<ClientEvents> {
   _greeting(): object {
     const { user, meta } = this._identity;
     const { device, heartbeat } = this._options;
-    const topics = this._topics._greeting();
-    const resume = this._session._position(user ?? this._credentials._claims().sub, topics);
+    const subject = user ?? this._credentials._claims().sub;
+    const wanted = this._topics._greeting();
+    const resume = this._session._position(subject, [...wanted.keys()]);
+    const starts = this._streams._greeting(subject, this._session._inherited());
+    const topics = [...wanted].filter(([name, topic]) => !topic._authorize && !this._streams._hasStart(name)).map(([name]) => name);
     this._isResuming = !!resume;
-    return { user, device, meta, resume, topics, heartbeat_ms: heartbeat && Math.ceil(heartbeat), topic_events: true };
+    return { user, device, meta, resume, topics, heartbeat_ms: heartbeat && Math.ceil(heartbeat), topic_events: true, ...starts };
   }
 
   /** @internal */
   _isClaimed(topic: string): boolean {
     const names = [this._credentials._claims().topics].flat();
-    return names.some((name) => typeof name === 'string' && name.split('{user}').join(this._connected.user) === topic);
+    return names.some((name) => typeof name === 'string' && name.split('{user}').join(this._connected?.user) === topic);
   }
 
   /** @internal */
@@ -208,8 +224,9 @@ export class Switchboard extends Emitter<ClientEvents> {
   /** @internal */
   _welcomed(link: Link, frame: WelcomeFrame): void {
     const arrival = this._session._welcomed(link, frame);
-    const event = { ...frame, resumed: arrival.resumed, missed: arrival.missed };
+    const event = { ...frame, resumed: arrival.resumed, missed: arrival.missed, transport: link._channel._transport };
     delete event.resume;
+    const isPositioned = this._streams._welcomed(link, frame.user);
     this._state = 'connected';
     this._connected = event;
     this._saveAtPageHide();
@@ -217,12 +234,16 @@ export class Switchboard extends Emitter<ClientEvents> {
     for (const settle of this._waiting) settle();
     this._topics._welcomed(link, arrival, this._isResuming && frame.missed !== undefined);
     this._emit('connected', event);
+    // Only `connect` can start the inbox, and an opaque token shows its user no sooner than this.
+    if (!isPositioned && link === this._connector._link) this._suspend(0, 'another user');
   }
 
   /** @internal */
   _received(link: Link, frame: Frame): void {
     if (frame.type === 'push') {
       this._push(link, frame);
+    } else if (frame.type === 'synced' || frame.type === 'gap' || frame.type === 'position') {
+      if (this._accepts(link, frame)) this._topics._push([frame, nothing]);
     } else if (link !== this._connector._link) {
       // After a move, the old connection has nothing else to say.
     } else if (frame.type === 'presence') {
@@ -233,8 +254,8 @@ export class Switchboard extends Emitter<ClientEvents> {
       this._emit('users', frame);
     } else if (frame.type === 'error') {
       this._failed(refusal(frame));
-    } else if (frame.type === 'rebound') {
-      // The gateway had lost its session, and the client missed pushes meanwhile.
+    } else if (frame.type === 'rebound' && this._connected) {
+      // The gateway had lost its session, and the client missed unstored pushes meanwhile.
       this._connected = { ...this._connected, ...frame, resumed: false, missed: true };
       this._emit('connected', this._connected);
       this._topics._rebound();
@@ -242,13 +263,34 @@ export class Switchboard extends Emitter<ClientEvents> {
   }
 
   /** @internal */
-  _deliver([{ seq, id, event, topic, data, data_b64: base64 }, acknowledge]: Delivery, subscribed?: Topic): void {
+  _deliver([frame, acknowledge]: Delivery, subscribed?: Topic): void {
+    const { topic, position } = frame;
+    const deliver = (): void => {
+      if (frame.type === 'push') {
+        this._emitPush(frame, acknowledge, subscribed);
+      } else if (frame.type === 'synced') {
+        const event = { topic, position, recovered: frame.recovered };
+        this._emit('synced', event);
+        subscribed?._emit('synced', event);
+      } else if (frame.type === 'gap') {
+        const event = { topic, position, reason: frame.reason };
+        this._emit('gap', event);
+        subscribed?._emit('gap', event);
+      }
+    };
+    if (isStored(frame)) this._streams._pass(frame, deliver);
+    else deliver();
+  }
+
+  private _emitPush(frame: PushFrame, acknowledge: Delivery[1], subscribed?: Topic): void {
+    const { seq, id, event, topic, position, data, data_b64: base64 } = frame;
     const push: Push = {
       id,
       event,
       data: base64 === undefined ? data : Uint8Array.from(atob(base64), (char) => char.charCodeAt(0)),
       topic,
       seq,
+      position,
       reply: (answer) => {
         acknowledge(answer ?? null);
       },
@@ -261,10 +303,24 @@ export class Switchboard extends Emitter<ClientEvents> {
   }
 
   private _push(link: Link, frame: PushFrame): void {
-    const acknowledge = frame.ack ? link._pushes._expectAck(frame.seq) : nothing;
-    if (this._session._isNew(link, frame)) this._topics._push([frame, acknowledge]);
-    else acknowledge();
+    const isNew = this._session._isNew(link, frame);
+    // An ignored stored push comes again, and is acknowledged then.
+    if (!frame.position || this._accepts(link, frame)) {
+      const acknowledge = frame.ack ? link._pushes._expectAck(frame.seq) : nothing;
+      if (isNew) this._topics._push([frame, acknowledge]);
+      else acknowledge();
+    }
     link._pushes._received(link, frame.seq);
+  }
+
+  private _accepts(link: Link, frame: StreamFrame): boolean {
+    return this._topics._isLeaving(frame.topic ?? '') || this._streams._accepts(link, frame);
+  }
+
+  /** Closes the connection without an event, and resumes after this time. */
+  private _suspend(delayMs: number, reason: string): void {
+    this._connector._suspend(delayMs);
+    this._lost('connecting', { code: 0, reason }, true);
   }
 
   /** The listener is added anew, so that those of the application can still send messages. */
@@ -272,9 +328,8 @@ export class Switchboard extends Emitter<ClientEvents> {
     this._ignorePageHide();
     if (!this._store) return;
     this._ignorePageHide = onPageHide(() => {
-      this._session._save(this._topics._saved());
-      this._connector._suspend();
-      this._lost('connecting', { code: 0, reason: 'page hidden' }, true);
+      this._session._save(this._topics._saved(), this._streams._saved());
+      this._suspend(HIDDEN_MS, 'page hidden');
     });
   }
 }

@@ -1,12 +1,15 @@
 /** Choice of gateways, reconnects, and moves between gateways. */
 
+import type { Ending } from './channel.js';
 import type { Credentials } from './credentials.js';
+import { appOf } from './environment.js';
 import { SwitchboardError, toError } from './errors.js';
 import * as limits from './limits.js';
-import { type Ending, type Link, openLink } from './link.js';
+import { type Link, openLink } from './link.js';
 import type { Network } from './liveness.js';
 import * as protocol from './protocol.js';
 import { after, nothing } from './timers.js';
+import { createDial } from './transports.js';
 import type { Options } from './types.js';
 
 export interface ConnectorOwner {
@@ -25,8 +28,8 @@ export interface Connector {
   _start(): void;
   /** Closes all connections. */
   _stop(): void;
-  /** Closes all connections in order to resume, here or in the next page. */
-  _suspend(): void;
+  /** Closes all connections in order to resume: here after this time, or in the next page. */
+  _suspend(delayMs: number): void;
   /** Replaces the token, also on the open connection. After a failure the old one stays in use. */
   _refresh(token?: string): Promise<void>;
   /** Checks the connection, or connects now if there is none. */
@@ -42,12 +45,13 @@ export function createConnector(
 ): Connector {
   const { minReconnectDelay = 500, maxReconnectDelay = 20_000 } = options;
   const network: Network = { _patience: 1, _latencyMs: 0 };
+  const openChannel = createDial(options, timeoutMs);
   /** Position in the list of URLs. */
   let turn = Math.floor(Math.random() * urls.length);
   /** URLs that a gateway has named. They are tried first. */
   let hints: string[] = [];
   /** Parameter `app`, which the URLs from gateways lack. */
-  const app = /[?&](app=[^&]*)/.exec(urls[0] ?? '')?.[1];
+  const app = appOf(urls);
   /** Connection attempt, from the request for a token until `welcome`. */
   let attempt: { _since: number; _link?: Link; _greeting?: { token: string | undefined } } | undefined;
   /** Connection in use, if its gateway does not answer. An attempt looks for another gateway. */
@@ -153,9 +157,7 @@ export function createConnector(
     try {
       await credentials._prepare();
       if (attempt !== current) return;
-      const { WebSocket = (globalThis as Partial<typeof globalThis>).WebSocket } = options;
-      if (!WebSocket) throw new Error('the option WebSocket is missing');
-      current._link = openLink(WebSocket, nextUrl(), network, { _received: received, _ended: ended, _suspect: suspected });
+      current._link = openLink(openChannel, nextUrl(), network, { _received: received, _ended: ended, _suspect: suspected });
     } catch (thrown) {
       if (attempt === current) fail(toError(thrown, 'connection_failed'));
     }
@@ -302,9 +304,9 @@ export function createConnector(
       dialIn(0);
     },
     _stop: stop,
-    _suspend() {
+    _suspend(delayMs) {
       closeAll(protocol.WILL_RESUME);
-      dialIn(limits.HIDDEN_MS);
+      dialIn(delayMs);
       notBefore = 0;
     },
     _refresh: refresh,

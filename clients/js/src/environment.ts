@@ -40,3 +40,8 @@ export function checkUrl(given: string): string {
   }
   return `ws${host}${path.length > 1 ? path : '/ws'}${query}`;
 }
+
+/** Returns the parameter `app` of the URLs, with its name. */
+export function appOf([url = '']: readonly string[]): string | undefined {
+  return /[?&](app=[^&]*)/.exec(url)?.[1];
+}

@@ -61,7 +61,7 @@ export const RECEIPT_PAUSE_MS = 1000;
 /** Longest time for which a missing reply delays the acknowledgements of later pushes. */
 export const REPLY_WAIT_MS = 1500;
 
-/** Longest pause before a subscription is repeated after a temporary error. */
+/** Longest pause before a request is repeated after a temporary error. */
 export const RETRY_MS = 4000;
 
 /** Shortest delay before a token is renewed. */
@@ -72,3 +72,21 @@ export const TIMER_MAX_MS = 2147483647;
 
 /** Number of message IDs that are remembered. Only pushes around a reconnect can come twice. */
 export const IDS_MAX = 512;
+
+/** Number of streams above which the positions of idle ones are forgotten. */
+export const STREAMS_MAX = 1024;
+
+/** Bytes of a `connect` frame for positions: half of the default limit of a frame. */
+export const POSITIONS_BYTES_MAX = 32_768;
+
+/** Wait for a WebSocket before an event stream is tried, and again before that stream is used. */
+export const UPGRADE_MS = 2000;
+
+/** Time for which reconnects do not try a WebSocket after one was blocked. */
+export const BLOCKED_MS = 300_000;
+
+/** Most frames that a gateway takes in one POST request. */
+export const POST_FRAMES = 100;
+
+/** Longest pause before a failed POST request is repeated for the first time. */
+export const POST_PAUSE_MS = 100;

@@ -1,6 +1,6 @@
 /** Frames of gateways, and the rules of close codes. */
 
-import type { Member } from './types.js';
+import type { GapEvent, Member } from './types.js';
 
 /** Announcement that the gateway is going to close the connection. */
 export interface GoodbyeFrame {
@@ -36,6 +36,27 @@ export interface PushFrame {
   data?: unknown;
   data_b64?: string;
   ack?: boolean;
+  /** Present if the message is stored. */
+  position?: string;
+}
+
+export interface GapFrame {
+  type: 'gap';
+  topic?: string;
+  position?: string;
+  reason: GapEvent['reason'];
+}
+
+/** Frame that belongs to the inbox or, with `topic`, to a topic. */
+export type StreamFrame =
+  | PushFrame
+  | GapFrame
+  | { type: 'synced'; topic?: string; position?: string; recovered: boolean }
+  | { type: 'position'; topic?: string; position: string };
+
+/** Whether a frame moves the position in its stream. */
+export function isStored(frame: StreamFrame): boolean {
+  return frame.type !== 'push' || !!frame.position;
 }
 
 export interface PresenceFrame {
@@ -74,7 +95,7 @@ export type Frame =
   | { type: 'rebound'; connection: string; revision: number }
   | { type: 'users'; online: string[]; offline: string[]; revision: number }
   | WelcomeFrame
-  | PushFrame
+  | StreamFrame
   | PresenceFrame
   | TopicsFrame
   | OkFrame

@@ -7,8 +7,8 @@ import { useCallback, useContext, useEffect, useInsertionEffect, useRef, useStat
 
 import type { Switchboard } from './client.js';
 import type { SwitchboardError } from './errors.js';
-import type { ClientEvents, Continuity, Member, MembersEvent, Push, State } from './types.js';
-import type { SubscribeOptions, SubscriptionState } from './types.js';
+import type { ClientEvents, Continuity, GapEvent, Member, MembersEvent, Push, State } from './types.js';
+import type { SubscribeOptions, SubscriptionState, SyncedEvent } from './types.js';
 
 const Context = createContext<Switchboard | undefined>(undefined);
 
@@ -86,6 +86,10 @@ export interface UseSubscriptionOptions extends SubscribeOptions {
   /** Pushes arrive from now on. Without `resumed`, the component loads the state of the topic. */
   onSubscribed?: ((event: Continuity) => unknown) | undefined;
   onMembers?: ((event: MembersEvent) => unknown) | undefined;
+  /** The stored messages have arrived, and live ones follow. */
+  onSynced?: ((event: SyncedEvent) => unknown) | undefined;
+  /** Stored messages may be missing at this place. */
+  onGap?: ((event: GapEvent) => unknown) | undefined;
 }
 
 export interface SubscriptionStatus {
@@ -104,12 +108,23 @@ export function useSubscription(topic: string | null | undefined, options: UseSu
   const client = useClient();
   const latest = useLatest(options);
   const [shown, show] = useState<{ client: Switchboard; topic: string; status: SubscriptionStatus }>();
+  /** Last position that the callbacks have had. Another run of the effect continues there. */
+  const reached = useRef<{ client: Switchboard; topic: string; position: string | undefined }>(undefined);
   const { presence, token } = options;
   const hasGetToken = !!options.getToken;
   useEffect(() => {
+    if (reached.current?.client !== client || reached.current.topic !== topic) reached.current = undefined;
     if (!topic) return undefined;
     const getToken = hasGetToken ? () => latest.current.getToken?.(topic) ?? null : undefined;
-    const handle = client.subscribe(topic, { presence, token, getToken });
+    const { since, last, remember } = latest.current;
+    const start = { since: reached.current?.position ?? since, last, remember };
+    const handle = client.subscribe(topic, { presence, token, getToken, ...start });
+    const reach = ({ position }: { position?: string | undefined }): void => {
+      if (position) reached.current = { client, topic, position };
+    };
+    handle.on('push', reach).on('synced', reach).on('gap', reach);
+    handle.on('synced', (event) => latest.current.onSynced?.(event));
+    handle.on('gap', (event) => latest.current.onGap?.(event));
     let { error, members } = IDLE;
     const update = (): void => {
       show({ client, topic, status: { state: handle.state, error, members } });

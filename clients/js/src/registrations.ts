@@ -3,6 +3,7 @@
 import { type SwitchboardError, toError } from './errors.js';
 import { RETRY_MS } from './limits.js';
 import type { Link } from './link.js';
+import type { Streams } from './streams.js';
 import { after, nothing, soon } from './timers.js';
 
 /** Topic or user that the application wants. */
@@ -41,6 +42,7 @@ export function createRegistrations<Item extends Registration>(
   field: 'topics' | 'users',
   renew: Renewal,
   settled: (item: Item, error?: SwitchboardError) => void,
+  streams?: Streams,
 ): Registrations<Item> {
   type Batch = [string, Item][];
   type Asked = NonNullable<Registration['_asked']>;
@@ -72,11 +74,11 @@ export function createRegistrations<Item extends Registration>(
       }, nothing);
     }
     const asked = { _link: link };
-    // An item with a token has a request of its own.
+    // An item with a token has a request of its own, and a request has one `last`.
     const batches = new Map<unknown, Batch>();
     for (const [name, item] of items) {
       if (item._asked?._link === link) continue;
-      const kind = item._authorize ? item : item._hasPresence;
+      const kind = item._authorize ? item : [item._hasPresence, streams?._last(name)].join();
       item._asked = asked;
       held.add(name);
       batches.set(kind, [...(batches.get(kind) ?? []), [name, item]]);
@@ -91,7 +93,8 @@ export function createRegistrations<Item extends Registration>(
       if (isRefused && !authorize) await renew?.();
       const token = authorize && (await authorize(isRefused));
       const names = pending(asked, batch).map(([name]) => name);
-      if (names.length) await asked._link._request({ type: verb, [field]: names, presence, token }, timeoutMs);
+      const [start, confirmed] = streams?._ask(names) ?? [];
+      if (names.length) await asked._link._request({ type: verb, [field]: names, presence, token, ...start }, timeoutMs, confirmed);
       return undefined;
     } catch (thrown) {
       return toError(thrown, 'error');

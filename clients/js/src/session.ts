@@ -18,14 +18,17 @@ export interface Arrival extends Continuity {
 export interface Session {
   /** Returns the field `resume` for a connection of this subject. */
   _position(subject: unknown, topics: string[]): { token: string; seq: number } | undefined;
+  /** Returns the state of the page before the reload, if the last `_position` has used it. */
+  _inherited(): Saved | undefined;
   _welcomed(link: Link, frame: WelcomeFrame): Arrival;
   /**
    * Returns whether a push is new. Two connections may deliver the same push with the same number,
-   * or after a failed resume with another number and the same ID.
+   * or after a failed resume with another number and the same ID. The position of a stored push
+   * decides about it instead, because the application may ask for that push again.
    */
   _isNew(link: Link, frame: PushFrame): boolean;
   /** Saves the position for the next page. */
-  _save(topics: SavedTopic[]): void;
+  _save(topics: SavedTopic[], positions: Saved['positions']): void;
 }
 
 /** Last connection. */
@@ -58,6 +61,7 @@ export function createSession(store: Store | undefined, mayRestore?: boolean): S
       if (mayRestore) saved ??= store?._take(subject, topics);
       return saved && saved.subject === subject ? { token: saved.token, seq: saved.seq } : undefined;
     },
+    _inherited: () => (saved?.subject === claimed ? saved : undefined),
     _welcomed(link, frame) {
       const restored = restoredTopics(frame);
       const isOtherUser = !!last && last._user !== frame.user;
@@ -75,19 +79,20 @@ export function createSession(store: Store | undefined, mayRestore?: boolean): S
       store?._put();
       return { ...continuity, _isOtherUser: isOtherUser, _restored: restored };
     },
-    _isNew({ _pushes: pushes }, { seq, id }) {
-      if (seq <= pushes._seq) return false;
-      pushes._seq = seq;
-      if (ids.has(id)) return false;
+    _isNew({ _pushes: pushes }, { seq, id, position }) {
+      const isNext = seq > pushes._seq;
+      if (isNext) pushes._seq = seq;
+      if (position) return true;
+      if (!isNext || ids.has(id)) return false;
       ids.add(id);
       const [oldest = ''] = ids;
       if (ids.size > IDS_MAX) ids.delete(oldest);
       return true;
     },
-    _save(topics) {
+    _save(topics, positions) {
       if (last?._token) {
         const { _user: user, _subject: subject, _token: token, _pushes: pushes } = last;
-        store?._put({ user, subject, token, seq: pushes._seq, ids: [...ids], topics });
+        store?._put({ user, subject, token, seq: pushes._seq, ids: [...ids], topics, positions });
       } else {
         store?._put(saved);
       }

@@ -4,11 +4,11 @@
  * anew.
  */
 
-import type { PushFrame } from './protocol.js';
+import type { StreamFrame } from './protocol.js';
 import type { Options } from './types.js';
 
 /** Confirmed subscription: whether it lacks pushes, and the pushes that no listener has got. */
-export type SavedTopic = [name: string, hasGap: boolean, backlog: PushFrame[]];
+export type SavedTopic = [name: string, hasGap: boolean, backlog: StreamFrame[]];
 
 /** State of one client. Another version of the library may read it, so no name is mangled. */
 export interface Saved {
@@ -20,6 +20,8 @@ export interface Saved {
   seq: number;
   ids: string[];
   topics: SavedTopic[];
+  /** Positions by topic; that of the inbox has an empty name. */
+  positions?: [name: string, position: string][] | undefined;
 }
 
 interface Entry extends Saved {

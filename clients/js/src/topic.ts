@@ -3,14 +3,14 @@
 import { fetchToken } from './credentials.js';
 import type { Link } from './link.js';
 import { createPresence, type Presence } from './presence.js';
-import type { PushFrame } from './protocol.js';
+import type { StreamFrame } from './protocol.js';
 import type { Registration } from './registrations.js';
 import { Subscription } from './subscription.js';
 import { soon } from './timers.js';
 import type { SubscribeOptions, SubscriptionEvents, SubscriptionState } from './types.js';
 
-/** Push on its way to the listeners. */
-export type Delivery = [frame: PushFrame, acknowledge: (reply?: unknown) => void];
+/** Push or news of a stream on its way to the listeners. */
+export type Delivery = [frame: StreamFrame, acknowledge: (reply?: unknown) => void];
 
 export class Topic implements Registration {
   readonly _name: string;

@@ -3,10 +3,11 @@
 import type { SwitchboardError } from './errors.js';
 import { BACKLOG_MAX, RESTORE_MS } from './limits.js';
 import { type Link, PROBE } from './link.js';
-import type { PresenceFrame, TopicsFrame } from './protocol.js';
+import { isStored, type PresenceFrame, type TopicsFrame } from './protocol.js';
 import { createRegistrations, type Renewal } from './registrations.js';
 import type { Arrival } from './session.js';
 import type { SavedTopic } from './storage.js';
+import type { Streams } from './streams.js';
 import type { Subscription } from './subscription.js';
 import { after, nothing, soon } from './timers.js';
 import { type Delivery, Topic } from './topic.js';
@@ -15,14 +16,16 @@ import type { SubscribeOptions } from './types.js';
 export interface Topics {
   _subscribe(name: string, options: SubscribeOptions): Subscription;
   _unsubscribe(name: string): void;
-  /** Returns the topics for the `connect` frame. */
-  _greeting(): string[];
+  /** Prepares a `connect` frame, and returns the topics of the application. */
+  _greeting(): ReadonlyMap<string, Topic>;
   /** With `awaitsDecisions`, the gateway is going to repeat the decisions of services. */
   _welcomed(link: Link, arrival: Arrival, awaitsDecisions: boolean): void;
   /** With `isFinal`, another user may log in before the next connection. */
   _lost(isFinal: boolean): void;
   /** Reports a gap on an open connection. */
   _rebound(): void;
+  /** Whether the application has left a topic, and the gateway may still send its frames. */
+  _isLeaving(name: string): boolean;
   _push(delivery: Delivery): void;
   _show(frame: PresenceFrame): void;
   /** Applies the decision of a service. */
@@ -40,8 +43,8 @@ export interface TopicsOwner {
   _isClaimed(name: string): boolean;
 }
 
-export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal, owner: TopicsOwner): Topics {
-  const registrations = createRegistrations<Topic>(timeoutMs, 'subscribe', 'topics', renew, settled);
+export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal, streams: Streams, owner: TopicsOwner): Topics {
+  const registrations = createRegistrations<Topic>(timeoutMs, 'subscribe', 'topics', renew, settled, streams);
   const { _items: wanted, _held: held } = registrations;
   /** Topics of the page before the reload that this page has not asked for yet. */
   const parked = new Map<string, Topic>();
@@ -71,11 +74,23 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     }
   }
 
+  /** Whether the client has a topic without asking. */
+  const isGiven = (name: string): boolean => decisions.get(name) === 'subscribed' || owner._isClaimed(name);
+
+  /** Drops waiting frames that come again, because the position is still before them. */
+  const dropStored = (topic: Topic): void => {
+    for (const [frame, acknowledge] of topic._backlog) if (isStored(frame)) acknowledge();
+    topic._backlog = topic._backlog.filter(([frame]) => !isStored(frame));
+  };
+
   const create = (name: string): Topic => {
     const topic: Topic = new Topic(name, graceMs, () => {
       for (const [, acknowledge] of topic._backlog.splice(0)) acknowledge();
+      const wasParked = parked.get(name) === topic;
       for (const topics of [wanted, parked]) if (topics.get(name) === topic) topics.delete(name);
       if (registrations._isLeaving(name)) decisions.delete(name);
+      // A parked topic that the client does not leave goes on without a subscription.
+      if (wasParked ? held.has(name) : !wanted.has(name)) streams._forget(name);
       registrations._update();
     });
     topic._isConfirmed = topic._hasGap = expired.delete(name) || hasLostAll;
@@ -89,10 +104,9 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
   /** Leaves a parked topic, unless the client has it without asking. */
   const unpark = (topic: Topic): void => {
     const { _name: name } = topic;
-    const isGiven = decisions.get(name) === 'subscribed' || owner._isClaimed(name);
-    const backlog = isGiven ? topic._backlog.splice(0) : [];
+    const backlog = isGiven(name) ? topic._backlog.splice(0) : [];
     expired.add(name);
-    if (!isGiven) held.add(name);
+    if (!isGiven(name)) held.add(name);
     topic._end('not subscribed again');
     for (const delivery of backlog) owner._deliver(delivery);
   };
@@ -101,6 +115,7 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     stopParking();
     hasLostAll = false;
     for (const topic of [...parked.values()]) unpark(topic);
+    streams._disinherit((name) => wanted.has(name) || isGiven(name));
   };
 
   const restore = (restored: SavedTopic[] | null): void => {
@@ -145,6 +160,7 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     // A request that is on its way joins the topic again, and has to be taken back.
     const isAsking = topic?._asked?._link === current && topic?._confirmedBy !== current;
     if (!isAsking) held.delete(name);
+    streams._forget(name);
     topic?._end('unsubscribed by a service');
   };
 
@@ -153,6 +169,10 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
       const topic = wanted.get(name) ?? parked.get(name) ?? create(name);
       parked.delete(name);
       wanted.set(name, topic);
+      if (name && streams._open(name, options, topic._handles > 0)) {
+        dropStored(topic);
+        topic._asked = undefined;
+      }
       const handle = topic._open(options, timeoutMs);
       registrations._update();
       soon(() => {
@@ -167,7 +187,8 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     _greeting() {
       covered = new Set(all().filter((topic) => topic._isConfirmed));
       for (const name of wanted.keys()) held.add(name);
-      return [...wanted.values()].filter((topic) => !topic._authorize).map((topic) => topic._name);
+      all().forEach(dropStored);
+      return wanted;
     },
     _welcomed(link, { missed, _isOtherUser: isOtherUser, _restored: restored }, awaitsDecisions) {
       if (isOtherUser) forget();
@@ -194,6 +215,7 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
         if (topic._state === 'subscribed') topic._begin();
       }
     },
+    _isLeaving: (name) => !parked.has(name) && registrations._isLeaving(name),
     _push(delivery) {
       const [{ topic: name = '' }, acknowledge] = delivery;
       const [topic, waiting] = [wanted.get(name), parked.get(name)];
@@ -226,7 +248,7 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     _saved: () =>
       all()
         .filter((topic) => topic._isConfirmed || held.has(topic._name))
-        .map((topic) => [topic._name, topic._hasGap || !topic._isConfirmed, topic._backlog.map(([frame]) => frame)]),
+        .map((topic) => [topic._name, topic._hasGap || !topic._isConfirmed, topic._backlog.flatMap(([frame]) => (isStored(frame) ? [] : frame))]),
     _reset() {
       forget();
       held.clear();

@@ -2,14 +2,16 @@
 
 import { StrictMode, useState } from 'react';
 import { createRoot } from 'react-dom/client';
-import { Switchboard } from 'switchboard-client';
+import { Switchboard, type Transport } from 'switchboard-client';
 import { SwitchboardProvider, useClientEvent, useConnectionState, usePresence, useSubscription } from 'switchboard-client/react';
 
 export interface AppProps {
   urls: string[];
   token: string;
+  transports: Transport[] | undefined;
   /** Topic of each panel, by its ID. */
   panels: Record<string, string | null>;
+  history?: { topic: string; presence: boolean } | undefined;
 }
 
 /** Words on the page, which a reload does not keep. */
@@ -36,6 +38,22 @@ function Panel({ id, topic }: { id: string; topic: string | null }) {
   return <p id={id}>{error?.code ?? state}{words}</p>;
 }
 
+/** Panel of a topic with stored messages. */
+function History({ topic, presence }: { topic: string; presence: boolean }) {
+  const [words, add] = useWords();
+  const { members } = useSubscription(topic, {
+    last: 2,
+    presence,
+    onPush: ({ data }) => {
+      add(data);
+    },
+    onGap: ({ reason }) => {
+      add(reason);
+    },
+  });
+  return <p>{members.length} here{words}</p>;
+}
+
 function Header() {
   const [words, add] = useWords();
   useClientEvent('push', ({ topic, data }) => {
@@ -45,12 +63,13 @@ function Header() {
   return <p id="header">{useConnectionState()} {users.sort().join()}{words}</p>;
 }
 
-function App({ urls, token, panels }: AppProps) {
-  const [client] = useState(() => new Switchboard(urls, { token }));
+function App({ urls, token, transports, panels, history }: AppProps) {
+  const [client] = useState(() => new Switchboard(urls, { token, transports }));
   return (
     <SwitchboardProvider client={client}>
       <Header />
       {Object.entries(panels).map(([id, topic]) => <Panel key={id} id={id} topic={topic} />)}
+      {history && <History {...history} />}
     </SwitchboardProvider>
   );
 }

@@ -14,7 +14,7 @@ test('a lost connection is resumed after the last push, with growing random dela
   const [, events] = await start({ device: 'web', topics: ['room'], meta: { name: 'Alice' } });
   const connect = await latest().welcome();
   const given = { user: 'alice', device: 'web', topics: ['room'], meta: { name: 'Alice' } };
-  const greeting = { type: 'connect', id: 0, ...given, topic_events: true };
+  const greeting = { type: 'connect', id: 0, ...given, topic_events: true, recover: true };
   assert.deepEqual(connect, greeting);
   await latest().receive(push(1), push(2));
   await latest().end(1006);
@@ -241,6 +241,7 @@ test('a page can name its own server', async () => {
 test('an attempt ends with its error, also without a close event', async () => {
   const [, events] = await start();
   latest().onerror?.({});
+  await settled();
   await pass(250);
   assert.deepEqual([sockets.length, events.at(-1)], [2, 'error connection_failed']);
 });

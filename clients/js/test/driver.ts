@@ -13,6 +13,7 @@ import { type Options, Switchboard } from 'switchboard-client';
 import { WebSocket } from 'ws';
 
 import { openPage } from './page.js';
+import { transports } from './transport.js';
 
 interface Settings {
   urls: string[];
@@ -117,6 +118,7 @@ async function followInPage(executablePath: string, settings: Settings): Promise
 
 const [platform = '', text = ''] = process.argv.slice(2);
 const settings = JSON.parse(text) as Settings;
+settings.options.transports ??= transports;
 const report: Report = (line) => {
   console.log(JSON.stringify(line));
 };

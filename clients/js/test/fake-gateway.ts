@@ -4,6 +4,8 @@ import { afterEach, beforeEach, mock } from 'node:test';
 
 import { type Continuity, type Options, type Subscription, Switchboard } from 'switchboard-client';
 
+import { fakeFetch, network } from './fake-fetch.js';
+
 type Frame = Record<string, unknown>;
 type Listener = (event: Frame) => void;
 
@@ -85,6 +87,7 @@ export class FakeSocket {
 export function useFakeTime(): void {
   beforeEach(() => {
     sockets.length = 0;
+    network.reset();
     mock.timers.enable({ apis: ['setTimeout', 'setInterval', 'Date'], now: 1e12 });
     mock.method(Math, 'random', () => 0.5);
   });
@@ -144,7 +147,7 @@ export function latest(): FakeSocket {
 
 /** Starts a client and records its events. */
 export async function start(options: Options = {}, url: string | string[] = 'ws://one/ws'): Promise<[Switchboard, string[]]> {
-  const client = new Switchboard(url, { user: 'alice', WebSocket: FakeSocket, ...options });
+  const client = new Switchboard(url, { user: 'alice', WebSocket: FakeSocket, fetch: fakeFetch, ...options });
   const events: string[] = [];
   client.on('connecting', ({ code }) => events.push(`connecting ${String(code)}`));
   client.on('connected', ({ resumed }) => events.push(resumed ? 'resumed' : 'connected'));
@@ -159,4 +162,9 @@ export async function start(options: Options = {}, url: string | string[] = 'ws:
 /** Builds a push. */
 export function push(seq: number, fields: Frame = {}): Frame {
   return { type: 'push', seq, id: `m-${String(seq)}`, data: seq, ...fields };
+}
+
+/** Builds a stored push, of the inbox or of a topic. */
+export function stored(seq: number, topic?: string): Frame {
+  return push(seq, { topic, position: `p${String(seq)}` });
 }

@@ -11,6 +11,7 @@ import { chromium, type Page } from 'playwright-core';
 import type { AppProps } from './app.js';
 import { ARGS } from './page.js';
 import { call, cluster, mint, until } from './service.js';
+import { transports } from './transport.js';
 
 const define = { 'process.env.NODE_ENV': '"development"' };
 const [script] = buildSync({ entryPoints: ['test/app.tsx'], bundle: true, write: false, define }).outputFiles;
@@ -29,10 +30,10 @@ after(async () => {
   server.close();
 });
 
-const tokens = { gina: mint('gina', 'lobby', 'room:*'), hugo: mint('hugo', 'lobby') };
+const tokens = { gina: mint('gina', 'lobby', 'room:*', 'log'), hugo: mint('hugo', 'lobby') };
 
-function render(page: Page, user: keyof typeof tokens, panels: AppProps['panels'] = {}): Promise<void> {
-  const props = { urls: cluster.urls, token: tokens[user], panels };
+function render(page: Page, user: keyof typeof tokens, panels: AppProps['panels'] = {}, history?: AppProps['history']): Promise<void> {
+  const props = { urls: cluster.urls, token: tokens[user], transports, panels, history };
   return page.evaluate((given) => {
     globalThis.render(given);
   }, props);
@@ -47,6 +48,7 @@ test('components share topics, and follow a reload, a second tab and another log
   const page = await context.newPage();
   let sockets = 0;
   page.on('websocket', () => (sockets += 1));
+  page.on('request', (request) => (sockets += Number(request.url().includes('/sse?'))));
   await page.goto(`http://127.0.0.1:${String((server.address() as AddressInfo).port)}/`);
 
   await render(page, 'gina', { one: 'room:1' });
@@ -82,5 +84,20 @@ test('components share topics, and follow a reload, a second tab and another log
   await call('users/hugo/push', { data: 'g' });
   await shows(copy, 'connected gina,hugo g');
   await shows(page, 'connected gina,hugo e f', 'subscribed d load');
+
+  // A new option repeats nothing, and a component that mounts again gets `last` again.
+  await copy.close();
+  await call('message-rules/log', { topics: ['log'] }, 'PUT');
+  for (const data of [1, 2, 3]) await call('topics/log/push', { data });
+  const showsHistory = (line: string) => until(() => page.locator('p').last().textContent(), line);
+  await render(page, 'gina', {}, { topic: 'log', presence: false });
+  await showsHistory('0 here 2 3');
+  await render(page, 'gina', {}, { topic: 'log', presence: true });
+  await call('topics/log/push', { data: 4 });
+  await showsHistory('1 here 2 3 4');
+  await render(page, 'gina');
+  await until(() => page.locator('p').count(), 1);
+  await render(page, 'gina', {}, { topic: 'log', presence: false });
+  await showsHistory('0 here 3 4');
   assert.deepEqual(complaints, []);
 });

@@ -5,7 +5,7 @@ import { afterEach, beforeEach, mock, test } from 'node:test';
 
 import type { Options, ResumeStorage, Switchboard } from 'switchboard-client';
 
-import { continuity, jwt, latest, pass, push, settled, start, useFakeTime } from './fake-gateway.js';
+import { continuity, jwt, latest, pass, push, settled, start, stored, useFakeTime } from './fake-gateway.js';
 
 useFakeTime();
 
@@ -158,6 +158,41 @@ test('the clients of a page each find their own state, in any order', async () =
   const resumes = [];
   for (const options of all.reverse()) resumes.push((await open(options, { ...RESUMED, user: options.user })).resume);
   assert.deepEqual(resumes, ['2', '1', '0'].map((token) => ({ token, seq: 0 })));
+});
+
+test('a reloaded page continues its streams without a resume, and replays what no listener had', async () => {
+  await open({ topics: ['room', 'hall'] }, {});
+  await latest().receive(stored(1), stored(2, 'room'), stored(3, 'hall'));
+  load('reload');
+  await open();
+  await latest().receive(stored(4, 'room'));
+  load('reload');
+  const { client, events } = await open({}, { missed: true });
+  const { inbox_since: inbox, since } = latest().frames('connect')[0] ?? {};
+  assert.deepEqual([inbox, since], ['p1', { room: 'p2', hall: 'p3' }]);
+  client.subscribe('room');
+  await latest().confirmAll();
+  await latest().receive(stored(4, 'room'));
+  await pass(10_000);
+  client.subscribe('hall');
+  await latest().confirmAll();
+  assert.deepEqual(latest().frames('subscribe').map((frame) => frame.since), [{ room: 'p2' }, undefined]);
+  assert.deepEqual(events.slice(2), ['push 4']);
+});
+
+test('`last` fills a reloaded page anew, and `remember` prefers the position of its own tab', async () => {
+  const options = { inbox: { remember: true }, positionStorage: storage };
+  await open({ ...options, topics: ['room'] }, {});
+  await latest().receive(stored(1), stored(2, 'room'));
+  for (const key of items.keys()) items.set(key, 'of another tab');
+  load('reload');
+  const { client, events } = await open(options);
+  await latest().receive(stored(3, 'room'));
+  client.subscribe('room', { last: 5 });
+  await latest().confirmAll();
+  await latest().receive(stored(2, 'room'), stored(3, 'room'));
+  const [{ inbox_since: inbox } = {}, { since, last } = {}] = [...latest().frames('connect'), ...latest().frames('subscribe')];
+  assert.deepEqual([inbox, since, last, events.slice(2)], ['p1', undefined, 5, ['push 2', 'push 3']]);
 });
 
 test('a page that returns from the back/forward cache resumes, and leaves no state', async () => {

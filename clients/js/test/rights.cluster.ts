@@ -6,7 +6,8 @@ import { afterEach, test } from 'node:test';
 import { type Options, Switchboard } from 'switchboard-client';
 import { WebSocket } from 'ws';
 
-import { call, cluster, mint, until } from './service.js';
+import { call, cluster, drain, mint, until } from './service.js';
+import { transports } from './transport.js';
 
 const clients: Switchboard[] = [];
 
@@ -16,7 +17,7 @@ afterEach(() => {
 
 /** Connects a client, and records its pushes and the decisions of services. */
 async function connect(options: Options) {
-  const client = new Switchboard(cluster.urls, { WebSocket, timeout: cluster.patienceMs, ...options });
+  const client = new Switchboard(cluster.urls, { WebSocket, transports, timeout: cluster.patienceMs, ...options });
   const events: unknown[] = [];
   let gateway = '';
   client.on('connected', (event) => (gateway = event.gateway));
@@ -27,9 +28,7 @@ async function connect(options: Options) {
   await client.ready();
   const move = async (): Promise<void> => {
     const drained = gateway;
-    await call(`gateways/${drained}/drain`, { jitter_ms: 50, deadline_ms: 60_000 });
-    await until(() => gateway === drained, false);
-    await call(`gateways/${drained}/drain`, undefined, 'DELETE');
+    await drain(drained, () => gateway !== drained);
   };
   return { client, events, move };
 }

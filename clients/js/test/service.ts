@@ -23,12 +23,20 @@ export function mint(sub: string, ...subscribe: string[]): string {
   return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
 }
 
-/** Calls the API. A push may find nobody. */
-export async function call(path: string, body?: object, method = 'POST'): Promise<void> {
+/** Calls the API, and returns the body of the response. A push may find nobody. */
+export async function call(path: string, body?: object, method = 'POST'): Promise<string> {
   const headers = { 'content-type': 'application/json' };
   const response = await fetch(`${cluster.api}/v1/${path}`, { method, headers, body: JSON.stringify(body) });
   const text = await response.text();
   assert.ok(response.ok || text.includes('"offline"'), `${path}: ${text}`);
+  return text;
+}
+
+/** Drains a gateway until `hasLeft` says that the clients are elsewhere. */
+export async function drain(gateway: string, hasLeft: () => unknown): Promise<void> {
+  await call(`gateways/${gateway}/drain`, { jitter_ms: 50, deadline_ms: 60_000 });
+  await until(hasLeft, true);
+  await call(`gateways/${gateway}/drain`, undefined, 'DELETE');
 }
 
 /** Waits until `look` returns the expected value. */

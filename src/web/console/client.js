@@ -72,7 +72,9 @@ export function testClient(signal, onConnected) {
     if (id !== '') {
       target.searchParams.set('app', id);
     }
-    client = new Switchboard(target.href, token.value === '' ? { user: user.value } : { token: token.value });
+    const identity = token.value === '' ? { user: user.value } : { token: token.value };
+    // The policy of the page allows only a WebSocket to the gateway.
+    client = new Switchboard(target.href, { ...identity, transports: ['websocket'] });
     client.on('connected', (event) => {
       fill(state, mark('good', `connected to ${plain(event.gateway)} as ${plain(event.user)}`));
       onConnected(event.user);

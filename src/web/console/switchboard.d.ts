@@ -14,7 +14,7 @@ export interface Events {
 }
 
 export class Switchboard {
-  constructor(url: string, options: { user?: string; token?: string });
+  constructor(url: string, options: { user?: string; token?: string; transports: ['websocket'] });
   on<K extends keyof Events>(event: K, listener: (value: Events[K]) => void): unknown;
   connect(): Promise<unknown> | void;
   disconnect(): void;

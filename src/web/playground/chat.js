@@ -26,9 +26,10 @@ const LOBBY = 'lobby';
 
 /**
  * Options of the library. The short heartbeat reveals a frozen gateway also while no messages flow,
- * and a reloaded page is another device.
+ * a reloaded page is another device, and the policy of the page allows only WebSockets.
+ * @type {import('./switchboard.js').Options}
  */
-const OPTIONS = { device: DEVICE, heartbeat: 1000, storage: null };
+const OPTIONS = { device: DEVICE, heartbeat: 1000, storage: null, transports: ['websocket'] };
 
 /** Messages in a window. Older ones are removed. */
 const MESSAGES_MAX = 100;

@@ -2,7 +2,8 @@
 //! Chromium.
 //!
 //! Numbers are pushed to the client all the time. Each must arrive once and in order, unless the
-//! client has told the application that pushes are missing.
+//! client has told the application that pushes are missing. With `SWITCHBOARD_TEST_TRANSPORT=sse`
+//! the clients use server-sent events.
 
 mod applications;
 mod network;

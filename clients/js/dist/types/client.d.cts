@@ -12,6 +12,7 @@ export declare class Switchboard extends Emitter<ClientEvents> {
     private readonly _credentials;
     private readonly _connector;
     private readonly _store;
+    private readonly _streams;
     private readonly _topics;
     private readonly _users;
     /** Handles of the option `topics`. The first `subscribe` of each topic takes its place. */
@@ -60,7 +61,11 @@ export declare class Switchboard extends Emitter<ClientEvents> {
      * documentation for React Native.
      */
     probe(): void;
+    private _emitPush;
     private _push;
+    private _accepts;
+    /** Closes the connection without an event, and resumes after this time. */
+    private _suspend;
     /** The listener is added anew, so that those of the application can still send messages. */
     private _saveAtPageHide;
 }

@@ -2,8 +2,8 @@
 import { type ReactElement, type ReactNode } from 'react';
 import type { Switchboard } from './client.js';
 import type { SwitchboardError } from './errors.js';
-import type { ClientEvents, Continuity, Member, MembersEvent, Push, State } from './types.js';
-import type { SubscribeOptions, SubscriptionState } from './types.js';
+import type { ClientEvents, Continuity, GapEvent, Member, MembersEvent, Push, State } from './types.js';
+import type { SubscribeOptions, SubscriptionState, SyncedEvent } from './types.js';
 export interface ProviderProps {
     client: Switchboard;
     children?: ReactNode;
@@ -21,6 +21,10 @@ export interface UseSubscriptionOptions extends SubscribeOptions {
     /** Pushes arrive from now on. Without `resumed`, the component loads the state of the topic. */
     onSubscribed?: ((event: Continuity) => unknown) | undefined;
     onMembers?: ((event: MembersEvent) => unknown) | undefined;
+    /** The stored messages have arrived, and live ones follow. */
+    onSynced?: ((event: SyncedEvent) => unknown) | undefined;
+    /** Stored messages may be missing at this place. */
+    onGap?: ((event: GapEvent) => unknown) | undefined;
 }
 export interface SubscriptionStatus {
     state: SubscriptionState;

@@ -5,6 +5,8 @@ export type WebSocketConstructor = new (url: string, protocols?: string | string
     send(data: string): void;
     close(code?: number): void;
 };
+/** Way to a gateway: a WebSocket, or server-sent events with POST requests. */
+export type Transport = 'websocket' | 'sse';
 /** Subscriber of a topic. */
 export interface Member {
     user: string;
@@ -29,6 +31,15 @@ export interface ResumeStorage {
     setItem(key: string, value: string): void;
     removeItem(key: string): void;
 }
+/** Start of the inbox or of a topic, if its messages are stored. By default it starts now. */
+export interface StartOptions {
+    /** Position after which the messages begin. It wins over the other options. */
+    since?: string | undefined;
+    /** Number of earlier messages to begin with, if there is no position. */
+    last?: number | undefined;
+    /** Whether the position is kept in `positionStorage`, so that the next visit continues there. */
+    remember?: boolean | undefined;
+}
 export interface Options extends Identity {
     /**
      * Returns a new token: before the first connection without `token`, after `disconnect()`, before
@@ -38,6 +49,10 @@ export interface Options extends Identity {
     device?: string;
     /** Topics of the first subscriptions. */
     topics?: readonly string[];
+    /** Start of the stored messages to the user. */
+    inbox?: StartOptions;
+    /** Place for the positions of `remember`; default `localStorage`. */
+    positionStorage?: ResumeStorage;
     /** Heartbeat to ask the gateway for, in milliseconds, from 1,000; default: the gateway's. */
     heartbeat?: number;
     /** Time for which `members` keeps a user without a connection, in milliseconds; default 5,000. */
@@ -55,8 +70,12 @@ export interface Options extends Identity {
     timeout?: number;
     /** Constructor of WebSockets; default: the global one. */
     WebSocket?: WebSocketConstructor;
+    /** Allowed transports; default both. Then `sse` is used only where WebSockets are blocked. */
+    transports?: readonly Transport[];
+    /** `fetch` for the transport `sse`, with a streamed body; default: the global one. */
+    fetch?: typeof fetch;
 }
-export interface SubscribeOptions {
+export interface SubscribeOptions extends StartOptions {
     /** Whether the subscription shows the subscribers of the topic. */
     presence?: boolean | undefined;
     /** Token of the same user that allows this topic. */
@@ -72,6 +91,8 @@ export interface Push {
     data: unknown;
     topic: string | undefined;
     seq: number;
+    /** Position in the inbox or the topic, if the message is stored. */
+    position?: string | undefined;
     /** Answers the service, if it waits for an acknowledgement. */
     reply: (data: unknown) => void;
 }
@@ -90,13 +111,34 @@ export interface ConnectedEvent extends Continuity {
     user: string;
     gateway: string;
     revision: number;
+    transport?: Transport;
+}
+/** Place in the inbox or, with `topic`, in a topic. */
+export interface StreamEvent {
+    topic: string | undefined;
+    /** Position from which the stream continues; `undefined` if there is none. */
+    position: string | undefined;
+}
+export interface SyncedEvent extends StreamEvent {
+    /** Whether the stream had a start to catch up from, and no gap since. */
+    recovered: boolean;
+}
+export interface GapEvent extends StreamEvent {
+    reason: 'lost' | 'no_position' | 'invalid_position' | 'not_stored';
+}
+/** Events of stored messages. The client has those of all streams. */
+export interface StreamEvents {
+    /** The stored messages have arrived, and live ones follow. */
+    synced: SyncedEvent;
+    /** Stored messages may be missing at this place. */
+    gap: GapEvent;
 }
 export interface ClosedEvent {
     /** Close code; 0 if the application made the call. */
     code: number;
     reason: string;
 }
-export interface ClientEvents {
+export interface ClientEvents extends StreamEvents {
     connecting: ClosedEvent;
     connected: ConnectedEvent;
     disconnected: ClosedEvent;
@@ -130,7 +172,7 @@ export interface MembersEvent {
     joins: Member[];
     leaves: Member[];
 }
-export interface SubscriptionEvents {
+export interface SubscriptionEvents extends StreamEvents {
     /** The subscription is in effect. */
     subscribed: Continuity;
     unsubscribed: {
