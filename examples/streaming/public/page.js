@@ -1,22 +1,27 @@
 /** Page that shows a streamed answer, whole and in order. */
 import { Switchboard } from 'switchboard-client';
 
+/** @import { Transport } from 'switchboard-client' */
 /** @import { Piece } from '../server.js' */
 
-const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
-let shown = { answer: 0, text: '', done: false };
-/** Pieces that begin after the end of the shown text. @type {Piece[]} */
-let early = [];
+/** Number of stored pieces that a new page begins with: more than the longest answer. */
+const PIECES = 12_000;
 
-const client = new Switchboard(await load('urls'), { getToken: () => get('token') });
+const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
+const chosen = /** @type {Transport | null} */ (new URLSearchParams(location.search).get('transport'));
+let shown = 0;
+
+const client = new Switchboard(await get('urls'), {
+  getToken: () => get('token'),
+  inbox: { last: PIECES },
+  transports: chosen ? [chosen] : undefined,
+});
 client.on('push', ({ data }) => add(/** @type {Piece} */ (data)));
+client.on('gap', ({ reason }) => note(`Pieces may be missing: ${reason}`));
 client.on('connecting', () => note('Connecting…'));
 client.on('disconnected', ({ reason }) => note(`Disconnected: ${reason}`));
-client.on('connected', async ({ gateway, resumed, missed }) => {
-  note(`${resumed ? 'Resumed at' : missed ? 'Missed pieces, and connected to' : 'Connected to'} ${gateway}`);
-  if (resumed) return;
-  const soFar = await load('answer');
-  if (soFar) add(soFar);
+client.on('connected', ({ gateway, resumed, transport }) => {
+  note(`${resumed ? 'Resumed at' : 'Connected to'} ${gateway} by ${transport}`);
 });
 client.connect();
 
@@ -30,24 +35,15 @@ element('ask').addEventListener('submit', async (event) => {
 element('start').removeAttribute('disabled');
 
 /**
- * Shows the new part of a piece. Pushed and loaded pieces overlap, and come in any order.
+ * Appends a piece. A newer answer replaces the text.
  * @param {Piece} piece
  */
-function add(piece) {
-  if (piece.answer < shown.answer) return;
-  if (piece.answer > shown.answer) [shown, early] = [{ answer: piece.answer, text: '', done: false }, []];
-  const pieces = [...early, piece].sort((a, b) => a.offset - b.offset);
-  early = [];
-  for (const next of pieces) {
-    if (next.offset > shown.text.length) {
-      early.push(next);
-    } else {
-      shown.text += next.text.slice(shown.text.length - next.offset);
-      shown.done ||= next.done;
-    }
-  }
-  element('answer').textContent = shown.text;
-  element('answer').ariaBusy = String(!shown.done);
+function add({ answer, text, done }) {
+  if (answer < shown) return;
+  if (answer > shown) element('answer').replaceChildren();
+  shown = answer;
+  element('answer').append(text);
+  element('answer').ariaBusy = String(!done);
 }
 
 /** @param {string} text */
@@ -61,19 +57,4 @@ async function get(path) {
   const response = await fetch(`/api/${path}`, { cache: 'no-store', signal: AbortSignal.timeout(10_000) });
   if (!response.ok) throw new Error(`status ${response.status}`);
   return response.json();
-}
-
-/**
- * Repeats `get` until the back end answers, because the client reports each loss only once.
- * @param {string} path
- */
-async function load(path) {
-  for (;;) {
-    try {
-      return await get(path);
-    } catch {
-      note('Waiting for the server…');
-      await new Promise((resolve) => setTimeout(resolve, 1000));
-    }
-  }
 }

@@ -8,7 +8,7 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { Network } from './network.js';
 
-/** @type {{ project: string, program: string, browser: string, leaseMs: number, patienceMs: number }} */
+/** @type {{ project: string, program: string, browser: string, leaseMs: number, patienceMs: number, isLong: boolean }} */
 export const settings = JSON.parse(process.env.SETTINGS ?? '');
 
 /** @typedef {{ id: string, api: string, clients: string }} Gateway */
@@ -25,13 +25,14 @@ const checkout = mkdtempSync(join(tmpdir(), 'checkout-'));
 /**
  * Starts the cluster and the back end. The pages reach the gateways through `network`.
  * @param {string} name of the guide and of its example
+ * @param {Record<string, string>} [variables] further settings of the cluster
  */
-export async function followGuide(name) {
+export async function followGuide(name, variables) {
   const page = readFileSync(join(settings.project, `docs/guides/${name}.md`), 'utf8');
   const [first = '', second = '', ...more] = [...page.matchAll(/^```sh\n(.*?)^```$/gms)].map((block) => block[1] ?? '');
   checkOut(`clients/js clients/node examples/${name}`);
 
-  const dev = terminal(`${CARGO}\n${first}`);
+  const dev = terminal(`${CARGO}\n${first}`, variables);
   /** @type {{ gateways: Gateway[] }} */
   const { gateways } = JSON.parse(await lineOf(dev, /"ready":true/));
   const network = new Network();
@@ -44,6 +45,7 @@ export async function followGuide(name) {
     url,
     urls,
     network,
+    apis: addresses.SWITCHBOARD_API.split(','),
     /** Blocks of commands after the first two. */
     more,
     /** @param {string} commands */

@@ -11,7 +11,7 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::harness::packages::{Packages, chromium, project_file};
-use crate::harness::{LEASE, PROGRAM, patience, scaled};
+use crate::harness::{LEASE, PROGRAM, effort, patience, scaled};
 
 /// Time limit of a script, with its installation of packages.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(240);
@@ -42,6 +42,7 @@ async fn follow_guide(script: &str, example: &Packages) {
         "browser": browser,
         "leaseMs": scaled(LEASE).as_millis(),
         "patienceMs": patience().as_millis(),
+        "isLong": effort(false, true),
     });
     let log = scratch.path().join("output");
     let output = File::create(&log).unwrap();
@@ -50,7 +51,7 @@ async fn follow_guide(script: &str, example: &Packages) {
     node.process_group(0).stdin(Stdio::null()).stdout(output.try_clone().unwrap()).stderr(output);
     let mut node = node.spawn().unwrap();
     let group = Pid::from_raw(node.id().unwrap().try_into().unwrap()).unwrap();
-    let ended = timeout(scaled(SCRIPT_TIMEOUT), node.wait()).await;
+    let ended = timeout(scaled(SCRIPT_TIMEOUT * effort(1, 2)), node.wait()).await;
     // The group has the cluster and the back end, which the script leaves running.
     let _ = kill_process_group(group, Signal::KILL);
     let output = std::fs::read_to_string(log).unwrap();
