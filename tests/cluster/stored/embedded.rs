@@ -39,13 +39,21 @@ async fn store(cluster: &Cluster, api: &str, data: &str) -> String {
     .await
 }
 
-/// Data of the messages, and whether they are complete.
+/// Data of the messages on all pages, and whether no page has a gap.
 async fn read(cluster: &Cluster, query: &str) -> (Value, bool) {
-    let (api, path) = (cluster.gateway("gw-1").api(), format!("/v1/users/ann/messages?{query}"));
-    let get = async || cluster.http.try_get(&api, &path).await.filter(|answer| answer.status == 200);
-    let page = eventually("the store answers", get).await.body;
-    let data = page["messages"].as_array().unwrap().iter().map(|message| message["data"].clone()).collect();
-    (data, page["recovered"] == true)
+    let (api, mut query) = (cluster.gateway("gw-1").api(), query.to_owned());
+    let (mut data, mut is_complete) = (Vec::new(), true);
+    loop {
+        let path = format!("/v1/users/ann/messages?{query}");
+        let get = async || cluster.http.try_get(&api, &path).await.filter(|answer| answer.status == 200);
+        let page = eventually("the store answers", get).await.body;
+        data.extend(page["messages"].as_array().unwrap().iter().map(|message| message["data"].clone()));
+        is_complete &= page["recovered"] == true;
+        if page["more"] != true {
+            return (data.into(), is_complete);
+        }
+        query = format!("since={}", page["position"].as_str().unwrap());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -76,7 +84,8 @@ async fn the_store_survives_a_kill_and_a_freeze_without_a_gap_and_shows_a_rollba
     fs::write(file(&cluster, node), copy).unwrap();
     cluster.start_node(node).await;
     assert_eq!(read(&cluster, &since).await, (json!(["1", "2", "3"]), false));
-    assert_eq!(cluster.metric(&cluster.node(node).api(), "switchboard_store_eras_total").await, 1.0);
+    let eras = async || cluster.metric(&cluster.node(node).api(), "switchboard_store_eras_total").await;
+    eventually("the era is counted", async || (eras().await == 1.0).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
