@@ -256,14 +256,7 @@ impl GeneratedCommand {
                 Command::ForgetGateways { names: vec![pick(&GATEWAYS, *gateway).into()] }
             }
             GeneratedCommand::Undrain { gateway } => Command::Undrain { gateway: pick(&GATEWAYS, *gateway).into() },
-            GeneratedCommand::PutWebhook { key, url, secret } => Command::PutWebhook(Webhook {
-                key: (*key).into(),
-                url: "u".repeat(usize::from(*url) % 5000).into(),
-                secret: Secret::new("s".repeat(usize::from(*secret) % 300)),
-                types: topics_of(*key),
-                user: Some(pick(&USERS, *key).into()),
-                prefix: None,
-            }),
+            GeneratedCommand::PutWebhook { key, url, secret } => Command::PutWebhook(webhook(*key, *url, *secret)),
             // Ids of webhooks are revisions, which are small here.
             GeneratedCommand::RemoveWebhook { nth } => Command::RemoveWebhook { id: (*nth).into() },
             GeneratedCommand::ReportWebhook { nth, next, behind, delivered, letters, length } => {
@@ -312,6 +305,17 @@ impl GeneratedRuleCommand {
                 RuleCommand::ChooseStore { store: choice(store), former: former.map(choice) }
             }
         }
+    }
+}
+
+fn webhook(key: u8, url: u16, secret: u16) -> Webhook {
+    Webhook {
+        key: key.into(),
+        url: "u".repeat(usize::from(url) % 5000).into(),
+        secret: Secret::new("s".repeat(usize::from(secret) % 300)),
+        types: topics_of(key),
+        user: Some(pick(&USERS, key).into()),
+        prefix: None,
     }
 }
 
