@@ -10,7 +10,7 @@ const TRANSPORTS = ['websocket', 'sse'];
 /** Characters of about 25 pieces. */
 const STRETCH = 150;
 /** The long form has the default resume window. */
-const [OUTAGE_MS, WINDOW] = settings.isLong ? [120_000, '30s'] : [2000, '1s'];
+const [OUTAGE_MS, WINDOW] = settings.isLong ? [120_000, '30s'] : [3000, '1s'];
 
 const { url, apis, network, more, run, kill } = await followGuide('streaming', { SWITCHBOARD_RESUME_WINDOW: WINDOW });
 
@@ -22,7 +22,7 @@ const gateway = async (/** @type {Page} */ page) => /gw-\d/.exec(await note(page
 class StoredAnswer {
   user = '';
   #query = 'last=1000';
-  #answer = 0;
+  answer = 0;
   #text = '';
 
   async read() {
@@ -30,8 +30,8 @@ class StoredAnswer {
     const responses = apis.map((api) => fetch(`${api}/${path}`).then((response) => (response.ok ? response.json() : Promise.reject(response))));
     const { messages, position, more: hasMore } = await Promise.any(responses);
     for (const { data } of messages) {
-      if (data.answer > this.#answer) [this.#answer, this.#text] = [data.answer, ''];
-      if (data.answer === this.#answer) this.#text += data.text;
+      if (data.answer > this.answer) [this.answer, this.#text] = [data.answer, ''];
+      if (data.answer === this.answer) this.#text += data.text;
     }
     this.#query = `since=${position}`;
     if (hasMore) await this.read();
@@ -49,10 +49,18 @@ await inBrowser(async (newProfile) => {
   const noted = (/** @type {string} */ words) =>
     each((page, index) => eventually(async () => assert.match(await note(page), RegExp(`^${words} gw-. by ${TRANSPORTS[index]}$`))));
 
-  /** @param {number} sentences */
+  /**
+   * Starts an answer, and waits until it has replaced the former one.
+   * @param {number} sentences
+   */
   async function start(sentences) {
+    const former = stored.answer;
     await first.getByLabel('Sentences').fill(String(sentences));
     await Promise.all([first.waitForResponse(`${url}api/answer`), first.getByRole('button').click()]);
+    await eventually(async () => {
+      const [texts, text] = [await Promise.all(pages.map(shown)), await stored.read()];
+      assert(stored.answer > former && texts.every((begun) => begun && text.startsWith(begun)), 'no new answer');
+    });
   }
 
   /** Waits until the pages have the stored text and more, each word once and in order. */
@@ -87,7 +95,8 @@ await inBrowser(async (newProfile) => {
   await pagesGoOn();
   await noted('Connected to');
 
-  console.log('A drain, and the kill of the gateway that both pages then have');
+  console.log('A new answer, a drain, and the kill of the gateway that both pages then have');
+  await start(1000);
   await run(more.join(''));
   await each((page) => eventually(async () => assert.equal(await gateway(page), 'gw-2')));
   await pagesGoOn();
@@ -95,7 +104,7 @@ await inBrowser(async (newProfile) => {
   await pagesGoOn();
   await noted('Connected to');
 
-  console.log('A new answer replaces the old one, and ends');
+  console.log('An answer that ends');
   await start(3);
   await each((page) => page.locator('#answer[aria-busy=false]').waitFor());
   const text = await stored.read();
