@@ -58,6 +58,10 @@ pub(super) fn of_call(server: &str, error: &RedisError) -> StoreError {
     if error.code() == Some("OOM") {
         return StoreError::Full(about(server, "the server has reached its maxmemory"));
     }
+    if error.is_io_error() {
+        // This process may have closed the connection itself, because the server was silent.
+        return StoreError::Unknown(about(server, "no answer came before the connection ended"));
+    }
     let text = about(server, &explained(error));
     // Other errors, such as a missing right for one command, may come after the first write.
     if refusal(error).is_some() { StoreError::Unavailable(text) } else { StoreError::Unknown(text) }
