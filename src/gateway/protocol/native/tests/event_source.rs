@@ -6,11 +6,11 @@ use switchboard_wire::peer::Ack;
 use super::deliver::delivery;
 use super::*;
 
-/// Opens a stream, and reads up to its first frame.
-async fn open(bench: &Bench, query: &str, headers: &str) -> (RawClient, String) {
+/// Opens a stream, and reads up to the first event with this text.
+async fn open(bench: &Bench, query: &str, headers: &str, text: &str) -> (RawClient, String) {
     let (mut client, head) = RawClient::ask(bench.address, &format!("/sse?{query}"), headers).await;
     assert!(head.starts_with("HTTP/1.1 200 "), "{head}");
-    let first = next(&mut client, "data: ").await;
+    let first = next(&mut client, text).await;
     (client, first)
 }
 
@@ -35,8 +35,8 @@ async fn silence_ends_only_a_client_that_can_post() {
         settings.clients.pong_timeout = Duration::from_millis(200);
     })
     .await;
-    let (mut listener, _) = open(&bench, "user=alice", "").await;
-    let (mut poster, _) = open(&bench, "user=bob&post=true", "").await;
+    let (mut listener, _) = open(&bench, "user=alice", "", "welcome").await;
+    let (mut poster, _) = open(&bench, "user=bob&post=true", "", "opened").await;
     next(&mut poster, r#"{"type":"closed","code":4108,"reason":"no_pong"}"#).await;
     for _ in 0..10 {
         assert_eq!(listener.event().await.unwrap(), "data: {\"type\":\"ping\"}\n\n");
@@ -51,14 +51,14 @@ async fn a_stream_that_only_receives_is_renewed_without_a_loss() {
         settings.clients.one_way_lifetime = Duration::from_secs(2);
     })
     .await;
-    let (mut client, welcome) = open(&bench, "user=alice", "").await;
+    let (mut client, welcome) = open(&bench, "user=alice", "", "welcome").await;
     let statuses = bench.deliver(delivery(&bench, "m-1", "1", Ack::Client, 1)).await;
     assert_eq!(statuses, [TargetStatus::Written], "nobody waits for an acknowledgement");
     let goodbye = next(&mut client, r#""code":4200"#).await;
     assert!(field(&goodbye, "retry: ").parse::<u64>().unwrap() <= 150, "{goodbye}");
     assert_eq!(client.event().await, None);
     let header = format!("Last-Event-ID: {}\r\n", field(&welcome, "id: "));
-    let (mut client, welcome) = open(&bench, "user=alice", &header).await;
+    let (mut client, welcome) = open(&bench, "user=alice", &header, "welcome").await;
     assert!(welcome.contains(r#""resumed":true"#), "{welcome}");
     assert!(field(&next(&mut client, "m-1").await, "id: ").ends_with(".1"));
 }
@@ -66,7 +66,7 @@ async fn a_stream_that_only_receives_is_renewed_without_a_loss() {
 #[tokio::test]
 async fn a_temporary_refusal_is_a_stream_that_keeps_the_id() {
     let bench = Bench::start(|settings| settings.clients.per_address_max = 0).await;
-    let (_, goodbye) = open(&bench, "user=alice", "Last-Event-ID: dG9r.7\r\n").await;
+    let (_, goodbye) = open(&bench, "user=alice", "Last-Event-ID: dG9r.7\r\n", "goodbye").await;
     assert!(goodbye.contains(r#""code":4100"#) && goodbye.contains("this address has reached"), "{goodbye}");
     assert_eq!(field(&goodbye, "id: "), "dG9r.7");
     assert!((1000..=3000).contains(&field(&goodbye, "retry: ").parse::<u64>().unwrap()), "{goodbye}");
