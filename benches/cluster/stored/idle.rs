@@ -34,7 +34,8 @@ async fn bytes_each(
     let (address, last_frame) = (&gateway.clients, if recover { "\"synced\"" } else { "\"welcome\"" });
     let connect = async |group: &str, n: usize| {
         let query = format!("user={group}-{number}-{n:05}&recover={recover}");
-        Client::request(address, n, &request(address, &query), last_frame).await
+        // Source addresses of their own, because the ports of former clients are not free yet.
+        Client::request(address, number * count + n, &request(address, &query), last_frame).await
     };
     // Creates threads, pools and the first pages of all data before the measurement.
     let _warm = gather(count / 20, async |n| connect("warm", n).await).await;

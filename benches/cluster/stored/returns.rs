@@ -1,9 +1,11 @@
 //! Clients of one topic that return at once, from many different positions.
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use serde_json::json;
 use switchboard_test_kit::http::Method;
+use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -14,6 +16,10 @@ use crate::table::{Table, Target};
 
 /// Messages in the topic. Each client has one of their positions.
 const MESSAGES: u64 = 200;
+
+/// Clients that wait for their upgrade. More would overflow the queue of the listener, and the time
+/// would be that of TCP's retransmissions.
+const UPGRADES_MAX: usize = 512;
 
 const READS: &str = "switchboard_gateway_stream_reads_total";
 
@@ -44,8 +50,15 @@ pub(super) async fn run(table: &mut Table, service: &Service, count: usize) {
 /// message if it recovers. Returns the seconds until the last one is done.
 async fn all_at_once(address: &str, clients: Vec<(String, Option<u64>)>) -> f64 {
     let (began, mut tasks) = (Instant::now(), JoinSet::new());
+    let upgrades = Arc::new(Semaphore::new(UPGRADES_MAX));
     for (n, (query, missing)) in clients.into_iter().enumerate() {
-        tasks.spawn(come(address.to_owned(), n, query, missing));
+        let (address, upgrades) = (address.to_owned(), Arc::clone(&upgrades));
+        tasks.spawn(async move {
+            let turn = upgrades.acquire().await;
+            let client = Client::upgraded(&address, n, &query).await;
+            drop(turn);
+            catch_up(client, &query, missing).await
+        });
     }
     let clients = timeout(PATIENCE * 2, tasks.join_all()).await.expect("all clients get their messages in time");
     let seconds = began.elapsed().as_secs_f64();
@@ -56,8 +69,8 @@ async fn all_at_once(address: &str, clients: Vec<(String, Option<u64>)>) -> f64 
 }
 
 /// Asserts that the client gets each missing message once and in order, without a gap.
-async fn come(address: String, n: usize, query: String, missing: Option<u64>) -> Client {
-    let (mut client, mut next) = (Client::upgraded(&address, n, &query).await, missing.unwrap_or(MESSAGES));
+async fn catch_up(mut client: Client, query: &str, missing: Option<u64>) -> Client {
+    let mut next = missing.unwrap_or(MESSAGES);
     let last_frame = if missing.is_some() { r#""recovered":true"# } else { r#""type":"welcome""# };
     let reading = client.read(|text| {
         if let Some(number) = number_after(text, r#""data":{"n":"#) {

@@ -22,16 +22,28 @@ pub(super) const KILL: Fault =
         Box::pin(kill(cluster, rng))
     });
 
-/// Time for the process to send its appends. It is shorter than an election time-out, because the
-/// frozen store may be the leader.
-const APPEND_WITHIN: Duration = Duration::from_millis(200);
+/// Time for the process to send its appends, in ms, for each attempt. The first one causes no
+/// election if the frozen store is the leader, and the others are for a slow machine.
+const APPEND_MS: [u64; 3] = [200, 600, 1_500];
 
 /// Maximum wait until the thawed store shows the messages.
 const STORED_WITHIN: Duration = Duration::from_secs(3);
 
-const ANSWER_WITHIN: Duration = Duration::from_secs(1);
+const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 async fn kill(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
+    let mut outcome = Err(choice::enough());
+    for ms in APPEND_MS {
+        outcome = attempt(cluster, rng, Duration::from_millis(ms)).await;
+        if !matches!(outcome, Err(FaultError::Skipped(_))) {
+            break;
+        }
+        cluster.revive(FAMILY).await?;
+    }
+    outcome
+}
+
+async fn attempt(cluster: &mut Cluster, rng: &mut Rng, append_within: Duration) -> Result<Value, FaultError> {
     let store = host(cluster).await?;
     let mut senders = cluster.free_gateways();
     senders.extend(cluster.free_members().into_iter().filter(|name| *name != store && cluster.spare() > 0));
@@ -39,11 +51,11 @@ async fn kill(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError>
     let [sender, witness, ..] = &senders[..] else { return Err(choice::enough()) };
     let (message, streams) =
         (format!("{ORPHAN}{:08x}", rng.u32(..)), [QUIET_STREAM, BUSY_STREAMS[rng.usize(..BUSY_STREAMS.len())]]);
-    // After a push, the process has a connection to the store and a fresh view of the rules.
+    // After a push, the process has a connection to the store.
     push(cluster, sender, "topics/unheard", &message, ANSWER_WITHIN).await;
     cluster.claims.take(FAMILY, [store.clone(), sender.clone()]);
     cluster.process(&store).freeze().await?;
-    let answered = join_all(streams.map(|stream| push(cluster, sender, stream, &message, APPEND_WITHIN))).await;
+    let answered = join_all(streams.map(|stream| push(cluster, sender, stream, &message, append_within))).await;
     cluster.process(sender).freeze().await?;
     cluster.process(&store).thaw()?;
     cluster.claims.release(FAMILY);
