@@ -103,6 +103,13 @@ for (const transport of ['websocket', 'sse'] as const) {
     first.release();
     client.subscribe(topic, { last: 3 });
     await until(() => got, { inbox: ['invalid_position'], plain: ['not_stored'], [topic]: [5, 6, 4, 5, 6] });
+
+    // The gateway still has its last read in memory, which ends before this message.
+    await store(`topics/${topic}`, 7);
+    await until(() => got[topic]?.splice(0).at(-1), 7);
+    client.unsubscribe(topic);
+    await new Promise((resolve) => client.subscribe(topic, { last: 3 }).once('synced', resolve));
+    assert.deepEqual(got[topic], [5, 6, 7]);
   });
 
   test(`${transport}: replies, presence, new tokens and large frames reach the gateway`, async () => {

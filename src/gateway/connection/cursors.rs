@@ -376,7 +376,8 @@ impl Cursors {
             Finding::Skipped => cursor.need = Some(Need::Fresh),
             Finding::Current => cursor.finish(&mut notices),
             Finding::Messages(messages, head) => {
-                cursor.goal = Some(head);
+                // A segment in memory knows only the head of its time.
+                cursor.goal = cursor.goal.max(Some(head));
                 self.fed += messages.len();
                 pushes.extend(messages.into_iter().map(|(tail, is_meant)| Push::stored(tail, is_meant)));
             }

@@ -7,6 +7,7 @@
 mod reads;
 mod segment;
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -125,32 +126,39 @@ impl Streams {
             Place::At(position) => position,
             Place::Unknown { last, .. } => return Ok(Finding::Gap(self.reads.bounds(&stream, last).await?.start)),
         };
-        let segment = match kind {
-            StreamKind::Inbox => self.reads.own_segment(stream, position.offset).await?,
-            StreamKind::Topic => {
-                if let Some(finding) = self.by_bounds(&stream, position, check.need).await? {
-                    return Ok(finding);
-                }
-                self.reads.shared_segment(&stream, &name, position.offset).await?
-            }
+        let is_meant = |message: &Recovered| self.is_meant(handle, message);
+        if kind == StreamKind::Inbox {
+            return Ok(self.reads.own_segment(stream, position.offset).await?.after(position, is_meant));
+        }
+        let head = match self.by_bounds(&stream, position, check.need).await? {
+            Break(finding) => return Ok(finding),
+            Continue(head) => head,
         };
-        Ok(segment.after(position, |message| self.is_meant(handle, message)))
+        Ok(match self.reads.shared_segment(&stream, &name, position.offset).await?.after(position, is_meant) {
+            Finding::Messages(messages, former_head) => Finding::Messages(messages, head.max(former_head)),
+            other => other,
+        })
     }
 
-    /// Answer that needs no messages. Fresh bounds also keep deleted ones from being served out of
-    /// memory.
-    async fn by_bounds(&self, stream: &Stream, position: Position, need: Need) -> Result<Option<Finding>, NoAnswer> {
+    /// Answer that needs no messages, or else an offset that the head has reached: a segment in
+    /// memory may be older. Fresh bounds also keep deleted messages from being served out of it.
+    async fn by_bounds(
+        &self,
+        stream: &Stream,
+        at: Position,
+        need: Need,
+    ) -> Result<ControlFlow<Finding, u64>, NoAnswer> {
         match need {
-            Need::NextPage => return Ok(None),
-            Need::Routine if self.reads.recent_head(stream) == Some(position) => return Ok(Some(Finding::Current)),
+            Need::NextPage => return Ok(Continue(at.offset)),
+            Need::Routine if self.reads.recent_head(stream) == Some(at) => return Ok(Break(Finding::Current)),
             _ => {}
         }
         let bounds = self.reads.bounds(stream, 0).await?;
-        Ok(match position.offset {
-            _ if position == bounds.head => Some(Finding::Current),
-            offset if offset >= bounds.head.offset => Some(Finding::Gap(bounds.head)),
-            offset if offset < bounds.oldest.offset => Some(Finding::Gap(bounds.oldest)),
-            _ => None,
+        Ok(match at.offset {
+            _ if at == bounds.head => Break(Finding::Current),
+            offset if offset >= bounds.head.offset => Break(Finding::Gap(bounds.head)),
+            offset if offset < bounds.oldest.offset => Break(Finding::Gap(bounds.oldest)),
+            _ => Continue(bounds.head.offset),
         })
     }
 
