@@ -41,7 +41,8 @@ pub struct CommandLine {
     #[arg(long, global = true, value_enum, env = "SWITCHBOARD_LOG_FORMAT", default_value = "text")]
     log_format: LogFormatArg,
 
-    /// Certificates (PEM) of authorities to trust for `https://` URLs, besides those of the system
+    /// Certificates (PEM) of authorities to trust for `https://` and `rediss://` URLs, besides
+    /// those of the system
     #[arg(long, global = true, value_name = "FILE", env = "SWITCHBOARD_CA_FILE")]
     ca_file: Option<PathBuf>,
 
