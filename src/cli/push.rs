@@ -275,6 +275,9 @@ fn show(pushed: &PushAnswer, stored: &StoredFields, output: OutputOptions) -> Re
             format!("gateway {gateway} did not answer; its clients may not have received the message").as_bytes(),
         )?;
     }
+    if stored.position.is_some() && pushed.results.is_empty() {
+        return Ok(());
+    }
     let mut table = output.table(&["connection", "gateway", "status"], &["epoch", "reply"]);
     for target in &pushed.results {
         let status = serde_json::to_value(target.status).expect("a status has a JSON form");
