@@ -40,6 +40,8 @@ pub enum Observation {
         device: String,
         /// Streams that the client follows.
         streams: Vec<String>,
+        /// Start of the request, in nanoseconds since the start of the run.
+        began: u64,
         /// Gateway, transport and the way of the return, for people.
         via: String,
     },

@@ -41,6 +41,7 @@ struct Cursor {
 
 #[derive(Debug, Clone, Copy)]
 struct Start {
+    began: u64,
     has_position: bool,
     gaps_before: usize,
 }
@@ -67,11 +68,12 @@ impl<'a> Readers<'a> {
             let client = event.key.as_deref().unwrap_or_default();
             let cursors = clients.entry(client).or_default();
             match observation {
-                Observation::Connect { device, streams, .. } => {
+                Observation::Connect { device, streams, began, .. } => {
                     for stream in streams {
                         let cursor = cursors.entry(stream).or_default();
                         cursor.device.clone_from(&device);
-                        cursor.start = Some(Start { has_position: cursor.at.is_some(), gaps_before: cursor.gaps });
+                        cursor.start =
+                            Some(Start { began, has_position: cursor.at.is_some(), gaps_before: cursor.gaps });
                     }
                 }
                 Observation::Frame(frame) => match cursors.get_mut(&frame.stream) {
@@ -105,6 +107,7 @@ impl<'a> Readers<'a> {
         }
         cursor.gaps += usize::from(kind == "gap");
         if let Some(start) = cursor.start.take_if(|_| kind == "synced") {
+            self.completeness(cursor, stream, (start.began, offset), event);
             let is_recovered = start.has_position && start.gaps_before == cursor.gaps;
             if frame.recovered != Some(is_recovered) {
                 self.report(
@@ -117,6 +120,17 @@ impl<'a> Readers<'a> {
             }
         }
         cursor.at = Some((offset, event.index));
+    }
+
+    /// Judges a `synced`: it follows all that was acknowledged before the connection began.
+    fn completeness(&mut self, cursor: &Cursor, stream: &str, (began, offset): (u64, u64), event: &Event) {
+        let mut later = self.streams.due(stream, &cursor.device, offset, u64::MAX);
+        let is_kept = !self.losses.between(self.streams.reached_after(stream, offset), event.time);
+        later.retain(|entry| is_kept && entry.acknowledged.is_some_and(|at| at < began));
+        if let Some(first) = later.first() {
+            let what = format!("got `synced` at {offset:x}, before {}", named(&later));
+            self.report("early synced", stream, &what, event, &[first.event]);
+        }
     }
 
     fn arrival(&mut self, cursor: &mut Cursor, stream: &str, name: &str, event: &Event) {

@@ -28,9 +28,10 @@ impl Story {
     }
 
     fn connect(&mut self, client: &str) -> &mut Self {
+        let began = self.0.history().events.last().map_or(0, |event| event.time + 1);
         self.see(
             client,
-            &Observation::Connect { device: "phone".into(), streams: vec![NEWS.into()], via: "gw-1".into() },
+            &Observation::Connect { device: "phone".into(), streams: vec![NEWS.into()], began, via: "gw-1".into() },
         )
     }
 
@@ -226,6 +227,12 @@ fn a_restart_excuses_a_gap_only_with_redis() {
     let mut story = Story::new();
     story.fault("store-kill").gap(50).has(&["gap without a cause"]);
     assert_eq!(redis(&story.0.history()).anomalies, []);
+}
+
+#[test]
+fn synced_follows_all_that_was_acknowledged_before_the_connection() {
+    Story::new().store("a", 11).connect("ann").synced("ann", 10, true).has(&["early synced"]);
+    Story::new().connect("ann").store("a", 11).synced("ann", 10, true).has(&[]);
 }
 
 #[test]

@@ -126,14 +126,14 @@ impl Follower {
 
     async fn connect(&mut self) {
         let gateways = &self.context.addresses.gateways;
-        let gateway = gateways[self.gateway].clone();
+        let (gateway, began) = (gateways[self.gateway].clone(), self.client.now());
         self.gateway = self.rng.usize(..gateways.len());
         let Ok(Some((connection, way))) = timeout(WELCOME_WITHIN, self.open(&gateway.clients)).await else {
             return sleep(Duration::from_millis(self.rng.u64(20..300))).await;
         };
         self.connection = Some(connection);
         let (device, streams) = (self.device.to_owned(), self.streams.clone());
-        self.observe(&Observation::Connect { device, streams, via: format!("{}, {way}", gateway.name) });
+        self.observe(&Observation::Connect { device, streams, began, via: format!("{}, {way}", gateway.name) });
     }
 
     /// Connects in one of the ways that the protocol has, up to the welcome. Returns the way, too.
