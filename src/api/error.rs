@@ -124,7 +124,7 @@ impl Error {
     /// Error for a failure of the message store.
     pub(super) fn of_store(failure: &StoreError) -> Self {
         let applied = if matches!(failure, StoreError::Unknown(_)) { Applied::Unknown } else { Applied::No };
-        Self::new(ErrorCode::Unavailable, failure.to_string()).applied(applied)
+        Self::new(ErrorCode::Unavailable, failure.to_string()).applied(applied).with("cause", "message_store")
     }
 
     /// Error for a refused operation of a batch.

@@ -48,7 +48,7 @@ impl CommandError {
 
     /// Creates the error for a refusal by the API. `what` names the attempted action.
     pub(super) fn of_answer(what: &str, answer: &Answer) -> Self {
-        let Ok(ErrorBody { error, .. }) = serde_json::from_slice(&answer.body) else {
+        let Ok(ErrorBody { error, more }) = serde_json::from_slice(&answer.body) else {
             return Self::of_stranger(what, answer, &format!("answered {}", answer.status));
         };
         let exit = match error.code {
@@ -58,6 +58,9 @@ impl CommandError {
             _ => Exit::Failed,
         };
         let advice = match error.code {
+            ErrorCode::Unavailable if more.get("cause").is_some_and(|cause| cause == "message_store") => {
+                "; try again when the message store runs and has room"
+            }
             ErrorCode::Unavailable => "; see `switchboard status`, or try again when a majority of the nodes runs",
             ErrorCode::Unauthorized => "; give a key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME",
             ErrorCode::Forbidden => "; give another key with --key-file FILE, SWITCHBOARD_KEY or --profile NAME",

@@ -49,17 +49,22 @@ enum RulesVerb {
     },
 }
 
+/// Pattern without the spaces that may stand around a comma.
+fn trimmed(pattern: &str) -> Result<String, std::convert::Infallible> {
+    Ok(pattern.trim().to_owned())
+}
+
 /// Settings of a rule.
 #[derive(Debug, Clone, Args)]
 #[command(group = ArgGroup::new("patterns").args(["topics", "users"]).multiple(true).required(true))]
 struct SetRuleArgs {
     /// Name of the rule
     name: String,
-    /// Topics whose messages are stored: * matches any characters. Repeatable
-    #[arg(long, alias = "topic", value_name = "PATTERN")]
+    /// Topics whose messages are stored: * matches any characters. Repeatable, or with commas
+    #[arg(long, alias = "topic", value_name = "PATTERN", value_delimiter = ',', value_parser = trimmed)]
     topics: Vec<String>,
-    /// Users who have an inbox: * matches any characters. Repeatable
-    #[arg(long, alias = "user", value_name = "PATTERN")]
+    /// Users who have an inbox: * matches any characters. Repeatable, or with commas
+    #[arg(long, alias = "user", value_name = "PATTERN", value_delimiter = ',', value_parser = trimmed)]
     users: Vec<String>,
     /// Maximum number of messages for each user or topic. By default, 1000
     #[arg(long, value_name = "N")]

@@ -60,11 +60,11 @@ impl Streams {
     /// Finds the places at which streams begin: the inbox, or topics as the client names them. Call
     /// this before the client is confirmed, so that no later push lies before its place.
     pub(crate) async fn openings(&self, handle: &Handle, starts: Vec<(Arc<str>, Start)>) -> Vec<Opening> {
-        let (deadline, follows_all) = (Deadline::after(OPEN_WITHIN), handle.follows_all_streams());
+        let deadline = Deadline::after(OPEN_WITHIN);
         let open = |(name, start): (Arc<str>, Start)| {
             let (kind, stored) = stored_name(handle, &name);
             let stream = self.replica.stream(kind, &stored);
-            let is_wanted = start != Start::Now || (follows_all && stream.is_some());
+            let is_wanted = start != Start::Now || stream.is_some();
             is_wanted
                 .then_some(async move { Opening { place: self.place(stream, start, deadline).await, name, start } })
         };

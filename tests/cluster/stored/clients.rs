@@ -152,6 +152,10 @@ async fn a_start_that_the_store_cannot_serve_is_told_before_the_messages() {
         assert_eq!(client.frame("gap").await, json!({ "type": "gap", "topic": "hall", "reason": "not_stored" }));
         assert_eq!(client.frame("synced").await, json!({ "type": "synced", "topic": "hall", "recovered": false }));
     }
+    for nothing in [json!(null), json!(""), json!({ "room:2": positions[0] })] {
+        let synced = follow(&cluster, "gw-2", "bob", json!({ "since": nothing })).await.frame("synced").await;
+        assert_eq!((&synced["recovered"], position(&synced)), (&json!(false), positions[8].clone()), "{nothing}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

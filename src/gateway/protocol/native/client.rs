@@ -187,7 +187,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             Ok(ClientRequest::Ack(seq, reply)) => handle.acked(seq, reply.as_ref()),
             // The other frames are rarer.
             request => {
-                self.has_streams |= matches!(&request, Ok(ClientRequest::Topics(of)) if of.recovery.names_a_start());
+                self.has_streams |= matches!(&request, Ok(ClientRequest::Topics(of)) if of.recovery.names_a_start);
                 return Either::Left(Box::pin(async move { answer(native, connection, request?).await }));
             }
         }

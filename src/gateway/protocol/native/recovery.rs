@@ -100,7 +100,7 @@ pub(super) async fn openings(
     request: &RecoveryRequest,
     topics: &[Arc<str>],
 ) -> Vec<Opening> {
-    let is_plain = !request.names_a_start() && !handle.follows_all_streams();
+    let is_plain = !request.names_a_start && !handle.follows_all_streams();
     if is_plain || topics.len() > handle.subscriptions_max() {
         return Vec::new();
     }

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeMap;
 
-use serde::Deserialize;
 use serde_json::Value;
+use serde_json::value::RawValue;
 use switchboard_wire::stored::Position;
 
 use crate::connection::cursors::Start;
@@ -20,12 +20,15 @@ pub(crate) struct RecoveryRequest {
     /// Positions in topics, by their names as the client has them. The empty name stands for all.
     pub(crate) since: BTreeMap<String, Option<Position>>,
     pub(crate) last: Option<u32>,
+    /// Whether `since` or `last` is there, even without a value: a client has no position at first.
+    pub(crate) names_a_start: bool,
 }
 
 impl RecoveryRequest {
     /// Takes a parameter of a URL.
     pub(crate) fn take(&mut self, name: &str, value: &str) {
         let value = value.trim();
+        self.names_a_start |= matches!(name, "since" | "last");
         match name {
             _ if value.is_empty() => {}
             "recover" => self.recover = Some(value == "1" || value.eq_ignore_ascii_case("true")),
@@ -42,25 +45,19 @@ impl RecoveryRequest {
 
     /// Reads the fields of a `connect` or `subscribe` frame.
     pub(crate) fn of_frame(text: &str) -> Self {
-        #[derive(Default, Deserialize)]
-        #[serde(default)]
-        struct Fields {
-            recover: Value,
-            inbox_since: Value,
-            inbox_last: Value,
-            since: Value,
-            last: Value,
-        }
-        let Fields { recover, inbox_since, inbox_last, since, last } = serde_json::from_str(text).unwrap_or_default();
+        let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).unwrap_or_default();
         let mut request = Self::default();
-        if let Value::Object(positions) = &since {
-            let named = positions.iter().filter(|(_, position)| !text_of(position).is_empty());
-            request.since.extend(named.map(|(topic, position)| (topic.clone(), text_of(position).parse().ok())));
-        } else {
-            request.take("since", &text_of(&since));
+        for name in ["recover", "inbox_since", "inbox_last", "since", "last"] {
+            match fields.get(name).and_then(|value| serde_json::from_str(value.get()).ok()) {
+                Some(Value::Object(positions)) if name == "since" => {
+                    request.names_a_start = true;
+                    let named = positions.iter().filter(|(_, position)| !text_of(position).is_empty());
+                    request.since.extend(named.map(|(topic, at)| (topic.clone(), text_of(at).parse().ok())));
+                }
+                Some(value) => request.take(name, &text_of(&value)),
+                None => {}
+            }
         }
-        let others = [("recover", recover), ("inbox_since", inbox_since), ("inbox_last", inbox_last), ("last", last)];
-        others.iter().for_each(|(name, value)| request.take(name, &text_of(value)));
         request
     }
 
@@ -73,6 +70,7 @@ impl RecoveryRequest {
             inbox_last: self.inbox_last.or(query.inbox_last),
             since: query.since,
             last: self.last.or(query.last),
+            names_a_start: self.names_a_start || query.names_a_start,
         }
     }
 
@@ -80,11 +78,6 @@ impl RecoveryRequest {
     pub(crate) fn is_on(&self) -> bool {
         let has_position = self.since.values().chain(&self.inbox_since).any(Option::is_some);
         self.recover.unwrap_or(has_position || self.last.or(self.inbox_last).is_some())
-    }
-
-    /// Whether a topic is to begin with earlier messages.
-    pub(crate) fn names_a_start(&self) -> bool {
-        !self.since.is_empty() || self.last.is_some()
     }
 
     pub(crate) fn start_of_inbox(&self) -> Start {
