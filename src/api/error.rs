@@ -121,10 +121,15 @@ impl Error {
         error
     }
 
-    /// Error for a failure of the message store.
+    /// Error for a failed write to the message store.
     pub(super) fn of_store(failure: &StoreError) -> Self {
         let applied = if matches!(failure, StoreError::Unknown(_)) { Applied::Unknown } else { Applied::No };
-        Self::new(ErrorCode::Unavailable, failure.to_string()).applied(applied).with("cause", "message_store")
+        Self::of_store_read(failure).applied(applied)
+    }
+
+    /// Error for a failed read of the message store.
+    pub(super) fn of_store_read(failure: &StoreError) -> Self {
+        Self::new(ErrorCode::Unavailable, failure.to_string()).with("cause", "message_store")
     }
 
     /// Error for a refused operation of a batch.

@@ -108,8 +108,8 @@ async fn read(api: &Api, caller: &Caller, kind: StreamKind, name: &str, query: &
         check_payloads(caller)?;
     }
     let stream = stream(api, kind, name).await?;
-    let page = api.backend.store().read(start.read(stream, limit)).await;
-    let page = page.map_err(|error| Error::new(ErrorCode::Unavailable, error.to_string()))?;
+    let page =
+        api.backend.store().read(start.read(stream, limit)).await.map_err(|error| Error::of_store_read(&error))?;
     Ok(answer::json(StatusCode::OK, &start.answer(&page)))
 }
 

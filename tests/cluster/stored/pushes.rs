@@ -77,6 +77,7 @@ async fn without_the_store_a_stored_push_fails_and_clients_wait_for_it() {
     let refused = store(3).await;
     assert_eq!((refused.status, &refused.body["position"]), (503, &Value::Null), "{}", refused.body);
     assert_eq!(refused.body["cause"], "message_store");
+    assert_eq!(http.get(&api, "/v1/users/alice/messages?last=1").await.body["cause"], "message_store");
     assert_eq!(http.post(&api, "/v1/users/alice/push", json!({ "data": "plain" })).await.status, 200);
     assert_eq!(alice.expect_push().await, "plain");
     cluster.nodes.get_mut(&node).unwrap().restart().await;
