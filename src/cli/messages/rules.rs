@@ -56,16 +56,22 @@ fn trimmed(pattern: &str) -> Result<String, std::convert::Infallible> {
 
 /// Settings of a rule.
 #[derive(Debug, Clone, Args)]
-#[command(group = ArgGroup::new("patterns").args(["topics", "users"]).multiple(true).required(true))]
+#[command(group = ArgGroup::new("patterns").args(["topics", "users", "topic", "user"]).multiple(true).required(true))]
 struct SetRuleArgs {
     /// Name of the rule
     name: String,
     /// Topics whose messages are stored: * matches any characters. Repeatable, or with commas
-    #[arg(long, alias = "topic", value_name = "PATTERN", value_delimiter = ',', value_parser = trimmed)]
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = trimmed)]
     topics: Vec<String>,
     /// Users who have an inbox: * matches any characters. Repeatable, or with commas
-    #[arg(long, alias = "user", value_name = "PATTERN", value_delimiter = ',', value_parser = trimmed)]
+    #[arg(long, value_name = "PATTERNS", value_delimiter = ',', value_parser = trimmed)]
     users: Vec<String>,
+    /// One pattern of topics, which may contain commas. Repeatable
+    #[arg(long, value_name = "PATTERN")]
+    topic: Vec<String>,
+    /// One pattern of users, which may contain commas. Repeatable
+    #[arg(long, value_name = "PATTERN")]
+    user: Vec<String>,
     /// Maximum number of messages for each user or topic. By default, 1000
     #[arg(long, value_name = "N")]
     count: Option<u64>,
@@ -134,13 +140,14 @@ fn path_of(name: &str) -> String {
     format!("/v1/message-rules/{}", encoded(name))
 }
 
-async fn set(SetRuleArgs { name, topics, users, count, age, bytes, api }: &SetRuleArgs) -> Result<(), CommandError> {
-    let body =
-        MessageRuleBody { topics: topics.clone(), users: users.clone(), count: *count, age_s: *age, bytes: *bytes };
+async fn set(args: &SetRuleArgs) -> Result<(), CommandError> {
+    let SetRuleArgs { name, topics, users, topic, user, count, age, bytes, api } = args.clone();
+    let (topics, users) = ([topics, topic].concat(), [users, user].concat());
+    let body = MessageRuleBody { topics, users, count, age_s: age, bytes };
     let body = serde_json::to_vec(&body).expect("a body of ours has a JSON form");
-    let answer = ApiClient::new(api)?.send(Method::PUT, &path_of(name), body.into(), None, WITHIN).await?;
+    let answer = ApiClient::new(&api)?.send(Method::PUT, &path_of(&name), body.into(), None, WITHIN).await?;
     api.output.body(&answer.body)?;
-    show(vec![print::body("messages rules set", &answer)?], api)
+    show(vec![print::body("messages rules set", &answer)?], &api)
 }
 
 async fn remove(name: &str, api: &ApiOptions) -> Result<(), CommandError> {

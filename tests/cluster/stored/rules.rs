@@ -204,11 +204,10 @@ async fn the_command_line_manages_rules_and_the_audit_log_names_the_changes() {
         async |line: &str| cluster.verb(&[&line.split(' ').collect::<Vec<_>>()[..], &["--api", &api]].concat()).await;
     assert!(run("messages store").await.out.contains("no message store yet"));
     assert_eq!(run("messages rules set a").await.code, 2);
-    let set = run("messages rules set a/ü --topics a,b:* --topics c --count 5 --age 36h --bytes 2KiB").await;
-    assert!(set.code == 0 && ["a/ü", "a,b:* c", "36h", "2KiB"].iter().all(|cell| set.out.contains(cell)), "{set:?}");
+    let set = run("messages rules set a/ü --topics c,d --topic a,b:* --count 5 --age 36h --bytes 2KiB").await;
+    assert!(set.code == 0 && ["a/ü", "c d a,b:*", "36h", "2KiB"].iter().all(|cell| set.out.contains(cell)), "{set:?}");
     assert_eq!(run("messages rules").await.out, set.out);
-    let rule =
-        json!({ "name": "a/ü", "topics": ["a,b:*", "c"], "users": [], "count": 5, "age_s": 129_600, "bytes": 2048 });
+    let rule = json!({ "name": "a/ü", "topics": ["c", "d", "a,b:*"], "users": [], "count": 5, "age_s": 129_600, "bytes": 2048 });
     assert_eq!(run("messages rules list -o json").await.json()["rules"], json!([rule]));
     assert_eq!(run("messages store --node 1").await.code, 0);
     assert_eq!(run("messages rules remove a/ü").await.code, 0);
