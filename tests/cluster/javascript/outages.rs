@@ -32,7 +32,7 @@ const RUNS_MAX: u32 = 3;
 #[derive(Debug, Default)]
 struct Progress {
     last: u64,
-    /// Pushes whose answer has reported a failure. "Offline" is none.
+    /// Pushes whose answer has reported a failure. An answer of `offline` is no failure.
     failed: BTreeSet<u64>,
 }
 
@@ -187,6 +187,16 @@ impl Table {
     async fn expect_no_loss(&mut self, row: &str) -> Result<(), String> {
         self.judge(row).await.map_or(Ok(()), Err)
     }
+
+    /// Judges a row after which the page must learn of a loss, even if all senders have, too.
+    async fn expect_reported_loss(&mut self, row: &str) {
+        let since = self.judged;
+        self.judge(row).await;
+        let events = self.page.seen(|events| events[since..].to_vec());
+        for stream in Stream::ALL {
+            assert!(events.iter().any(|event| stream.reports_loss(event)), "{row}: {stream:?}: {}", story(&events));
+        }
+    }
 }
 
 /// Lets an outage last.
@@ -248,27 +258,27 @@ async fn a_page_loses_nothing_that_may_wait_within_the_resume_window() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_is_told_of_losses_with_its_gateway_or_beyond_the_resume_window() {
     let Some(mut table) = Table::start(effort(&["--resume-window", "1s"], &[])).await else { return };
-    table.judge("no outage").await;
+    table.expect_no_loss("no outage").await.unwrap();
     let gateway = table.gateway().await;
     let began = Instant::now();
     table.cluster.gateway(&gateway).freeze();
     table.leave(&gateway).await;
     println!("left the frozen gateway after {:?}", began.elapsed());
-    table.judge("frozen gateway").await;
+    table.expect_reported_loss("frozen gateway").await;
     table.cluster.gateway(&gateway).thaw();
     table.cluster.wait_ready().await;
 
     let gateway = table.gateway().await;
     table.cluster.gateways.get_mut(&gateway).unwrap().kill();
     table.leave(&gateway).await;
-    table.judge("killed gateway").await;
+    table.expect_reported_loss("killed gateway").await;
 
     // The socket of a frozen tab stays open until the heartbeat fails, after 35 s.
     if effort(false, true) {
         table.freeze_tab(70).await;
-        table.judge("tab frozen beyond the window").await;
+        table.expect_reported_loss("tab frozen beyond the window").await;
     }
 
     table.fail_network(Condition::Resetting, effort(2, 120)).await;
-    table.judge("offline beyond the window").await;
+    table.expect_reported_loss("offline beyond the window").await;
 }
