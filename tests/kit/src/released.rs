@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use crate::skip;
 
 /// Commits of all releases, oldest first.
-pub const RELEASES: [&str; 2] = ["c11ec70", "15d2877"];
+pub const RELEASES: [&str; 3] = ["c11ec70", "15d2877", "ab09c496"];
 
 /// Variable with a folder that has `COMMIT/switchboard` for each release.
 const FOLDER: &str = "SWITCHBOARD_TEST_RELEASED";
