@@ -1,7 +1,7 @@
 //! Database file of the embedded store, with its incarnations and eras.
 //!
-//! A restart loses nothing, so it begins no era. A rollback shows in one of two ways: a caller has
-//! seen a [`CommitMark`] that the file does not contain, or the file is a copy.
+//! A restart loses nothing, so it begins no era. A rollback shows in one of two ways: a caller or a
+//! [`Receipt`] has a [`CommitMark`] that the file does not contain, or a file is a copy.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -13,6 +13,7 @@ use redb::{Database, Error, ReadOnlyTable, ReadableDatabase};
 use switchboard_runtime::{chance, clock};
 use switchboard_wire::store_stream::CommitMark;
 
+use super::receipt::{self, Receipt};
 use super::records::{FORMAT, FORMAT_KEY, FileState, Raw, Records, STATE_KEY, TABLE, encode, get};
 
 /// Name of the file in its folder.
@@ -39,6 +40,8 @@ pub(super) enum OpenError {
 /// Open database.
 pub(super) struct StoreFile {
     database: Database,
+    /// `None` until the first commit of this incarnation.
+    receipt: Option<Receipt>,
     /// State as of the next commit.
     pub(super) state: FileState,
     /// Whether no head from before this incarnation can look continuous.
@@ -81,13 +84,21 @@ impl StoreFile {
         let (database, created_ns) = open_database(dir)?;
         let stored = stored_state(&database)?;
         let is_fresh = stored.is_none();
-        let mut file = Self { database, state: stored.unwrap_or_default(), is_fresh, new_eras: 0 };
+        let mut file = Self { database, receipt: None, state: stored.unwrap_or_default(), is_fresh, new_eras: 0 };
         let known_ns = std::mem::replace(&mut file.state.created_ns, created_ns);
         if known_ns.is_some() && known_ns != created_ns {
             file.begin_era("the file is a copy");
         }
         file.state.marks.insert(0, CommitMark { incarnation: chance::number(), commit: 0 });
+        let receipts = receipt::all_in(dir).map_err(Error::Io)?;
+        for found in &receipts {
+            if found.is_copy {
+                file.begin_era("the folder of the file is a copy");
+            }
+            file.compare(found.mark);
+        }
         file.write(|mut records| Ok(records.table.insert(FORMAT_KEY, &*encode(&FORMAT)).map(drop)?))?;
+        file.receipt = Some(Receipt::replace(dir, file.mark(), &receipts).map_err(Error::Io)?);
         Ok(file)
     }
 
@@ -102,7 +113,7 @@ impl StoreFile {
         if known.is_some_and(|at| at == 0 || seen.commit <= self.state.marks[at].commit) {
             return false;
         }
-        self.begin_era("another process has seen a later state");
+        self.begin_era("the file lacks a state that it once had");
         // The era covers all that this incarnation has lost, whoever reports it after a restart.
         self.state.marks.retain(|mark| mark.incarnation != seen.incarnation);
         self.state.marks.insert(1, CommitMark { commit: u64::MAX, ..seen });
@@ -131,7 +142,11 @@ impl StoreFile {
         state.marks.truncate(MARKS_MAX);
         state.marks[0].commit += 1;
         transaction.open_table(TABLE)?.insert(STATE_KEY, &*encode(state))?;
-        Ok(transaction.commit()?)
+        transaction.commit()?;
+        if let Some(receipt) = &mut self.receipt {
+            receipt.advance(state.marks[0])?;
+        }
+        Ok(())
     }
 }
 

@@ -5,12 +5,14 @@
 //! - `engine`: bounded queue, and the thread that works on it
 //! - `worker`: work of that thread: opens the file, and commits requests in groups
 //! - `file`: the database, its state and its eras; `room`: limits of its growth
+//! - `receipt`: the latest commit, as the name of a file beside the database
 //! - `streams`: appends, reads, deletes and sweeps; `records`: their stored form
 
 mod client;
 mod connection;
 mod engine;
 mod file;
+mod receipt;
 mod records;
 mod room;
 mod server;

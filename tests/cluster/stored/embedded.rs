@@ -89,6 +89,27 @@ async fn the_store_survives_a_kill_and_a_freeze_without_a_gap_and_shows_a_rollba
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_that_is_overwritten_in_place_shows_a_gap_although_all_processes_have_restarted() {
+    let mut cluster = Cluster::start(1, 1).await;
+    open_store(&cluster).await;
+    let api = cluster.gateway("gw-1").api();
+    let since = format!("since={}", store(&cluster, &api, "kept").await);
+    cluster.node(1).freeze();
+    let copy = fs::read(file(&cluster, 1)).unwrap();
+    cluster.node(1).thaw();
+    store(&cluster, &api, "lost").await;
+
+    for (copy, wanted) in [(None, (json!(["lost"]), true)), (Some(copy), (json!([]), false))] {
+        cluster.gateways.get_mut("gw-1").unwrap().kill();
+        cluster.nodes.get_mut(&1).unwrap().kill();
+        copy.into_iter().for_each(|copy| fs::write(file(&cluster, 1), copy).unwrap());
+        cluster.start_node(1).await;
+        cluster.start_gateway("gw-1").await;
+        assert_eq!(read(&cluster, &since).await, wanted);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_store_and_a_process_with_another_engine_say_what_to_set() {
     let mut cluster = Cluster::start_with(1, 1, &["--message-store-max-size", "64KiB"]).await;
     open_store(&cluster).await;

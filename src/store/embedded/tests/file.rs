@@ -1,7 +1,7 @@
 //! The file without its thread, at times that the tests choose.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use redb::ReadableTableMetadata;
 use switchboard_directory::{Retention, Stream};
@@ -10,6 +10,7 @@ use switchboard_wire::store_stream::CommitMark;
 use switchboard_wire::stored::{Page, ReadFrom};
 
 use crate::embedded::file::{DAMAGED, NAME, OpenError, StoreFile};
+use crate::embedded::receipt;
 use crate::embedded::records::{FORMAT, FORMAT_KEY, encode};
 use crate::embedded::room::{DiskSpace, Room};
 use crate::embedded::streams::{StreamWriter, read_only};
@@ -126,6 +127,45 @@ fn a_copy_of_the_file_begins_an_era_without_a_witness() {
     fs::copy(dir.path().join(NAME), other.path().join(NAME)).unwrap();
     for _ in 0..2 {
         assert_eq!(StoreFile::open(other.path()).unwrap().state.era, 1);
+    }
+}
+
+pub(super) fn receipts(dir: &Path) -> Vec<PathBuf> {
+    let paths = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
+    paths.filter(|path| path.file_name().unwrap().to_string_lossy().starts_with(receipt::PREFIX)).collect()
+}
+
+#[test]
+fn a_file_that_is_overwritten_in_place_begins_an_era_without_a_witness() {
+    let dir = tempfile::tempdir().unwrap();
+    let (open, path) = (|| StoreFile::open(dir.path()).unwrap(), dir.path().join(NAME));
+    let mut file = open();
+    let copy = fs::read(&path).unwrap();
+    after(&mut file, 0, |_| ());
+    drop(file);
+    assert_eq!(open().state.era, 0, "a restart");
+    fs::write(&path, copy).unwrap();
+    for _ in 0..2 {
+        assert_eq!((open().state.era, receipts(dir.path()).len()), (1, 1));
+    }
+}
+
+/// Receipts of other releases must stay readable. A change needs a new number in the name.
+#[test]
+fn golden_receipts_of_format_1_are_read_and_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let open = || StoreFile::open(dir.path()).unwrap();
+    let has_creation_times = open().state.created_ns.is_some();
+    // A receipt may lag. The last number is its creation time, or 0 if that is unknown.
+    for (end, eras) in [("0-0", 0), ("1-0", 0), ("a-0", 1), ("1-1f", 1)] {
+        let file = open();
+        let (era, incarnation) = (file.state.era, file.mark().incarnation);
+        drop(file);
+        let (start, written) = (format!("receipt-1-{incarnation:x}"), receipts(dir.path()).remove(0));
+        let created = written.to_str().unwrap().split_once(&format!("/{start}-1-")).unwrap().1;
+        assert_eq!(created != "0", has_creation_times);
+        fs::rename(&written, dir.path().join(format!("{start}-{end}"))).unwrap();
+        assert_eq!(open().state.era, era + eras, "{end}");
     }
 }
 

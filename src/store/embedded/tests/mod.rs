@@ -159,9 +159,13 @@ impl Fixture for StoreNode {
         self.restart(|node| node.copy = fs::read(node.file()).unwrap()).await;
     }
 
-    /// Overwrites the file in place, so that only the marks of the client show the rollback.
+    /// Leaves no trace, like a disk snapshot: only the marks of the client show the rollback.
     async fn roll_back(&mut self) {
-        self.restart(|node| fs::write(node.file(), &node.copy).unwrap()).await;
+        self.restart(|node| {
+            fs::write(node.file(), &node.copy).unwrap();
+            file::receipts(node.dir.path()).iter().try_for_each(fs::remove_file).unwrap();
+        })
+        .await;
     }
 
     async fn flush(&mut self) {
