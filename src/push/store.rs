@@ -24,7 +24,7 @@ pub const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 ///   once.
 pub trait MessageStore: Debug + Send + Sync + 'static {
     /// Appends messages, with one result for each. Those of one stream keep their order. A repeated
-    /// key returns the link of its first message, unless the store has lost that message.
+    /// key returns the link of its first message, unless the store has lost the key.
     fn append(&self, appends: Vec<Append>) -> BoxFuture<'_, Vec<Result<Link, StoreError>>>;
 
     /// Reads a part of a stream.

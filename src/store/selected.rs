@@ -12,7 +12,8 @@ use switchboard_push::view::View;
 use switchboard_wire::peer::{Answer, Purpose};
 use switchboard_wire::request::DirectoryRequest;
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError};
-use tokio::time::Instant;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
 
 use crate::embedded::{EmbeddedClient, Engine, Placement};
 use crate::meters::OperationMeters;
@@ -20,6 +21,9 @@ use crate::redis::{RedisAddress, RedisStore};
 
 /// Longest wait for the addresses of the directory nodes.
 const MEMBERS_WITHIN: Duration = Duration::from_millis(2500);
+
+/// Interval between two looks at the cluster's choice, until that is Redis.
+const CHOICE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Value of `--message-store`.
 #[derive(Debug, Clone, Default)]
@@ -82,12 +86,13 @@ impl Placement for ClusterChoice {
 /// Store of the cluster, as one process reaches it.
 #[derive(Debug)]
 pub struct SelectedStore {
-    engine: Box<dyn MessageStore>,
+    engine: Arc<dyn MessageStore>,
     is_external: bool,
     choice: Arc<ClusterChoice>,
     appends: OperationMeters,
     reads: OperationMeters,
     deletes: OperationMeters,
+    _connector: JoinSet<()>,
 }
 
 impl SelectedStore {
@@ -96,17 +101,30 @@ impl SelectedStore {
         let StoreUser { process, view, directory, node } = user;
         let (routes, hello) = (directory.routes().clone(), directory.hello(Purpose::Ask));
         let choice = Arc::new(ClusterChoice { view, directory });
-        let engine: Box<dyn MessageStore> = match selected {
-            StoreEngine::Embedded => Box::new(EmbeddedClient::new(Arc::clone(&choice) as _, routes, hello, node)),
-            StoreEngine::Redis(address) => Box::new(RedisStore::new(RedisAddress::clone(address))),
+        let mut connector = JoinSet::new();
+        let engine: Arc<dyn MessageStore> = match selected {
+            StoreEngine::Embedded => Arc::new(EmbeddedClient::new(Arc::clone(&choice) as _, routes, hello, node)),
+            StoreEngine::Redis(address) => {
+                let store = Arc::new(RedisStore::new(RedisAddress::clone(address)));
+                connector.spawn(connect_when_chosen(Arc::clone(&store), Arc::clone(&choice.view)));
+                store
+            }
         };
         let [appends, reads, deletes] = ["append", "read", "delete"].map(|name| OperationMeters::new(&process, name));
-        Self { engine, is_external: selected.is_external(), choice, appends, reads, deletes }
+        Self { engine, is_external: selected.is_external(), choice, appends, reads, deletes, _connector: connector }
     }
 
     fn generation(&self) -> Result<u32, StoreError> {
         generation(self.choice.view.store_choice(), self.is_external)
     }
+}
+
+/// Makes every process a witness of Redis, also an idle one.
+async fn connect_when_chosen(store: Arc<RedisStore>, view: Arc<dyn View>) {
+    while !view.store_choice().is_some_and(|choice| choice.is_external) {
+        sleep(CHOICE_INTERVAL).await;
+    }
+    store.connect();
 }
 
 /// Generation of the cluster's choice, if the setting of this process agrees with the choice.

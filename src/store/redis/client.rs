@@ -12,9 +12,10 @@ use switchboard_redis::{Connection, Dialer, Location};
 use switchboard_wire::stored::StoreError;
 
 use super::cluster::Cluster;
-use super::errors::{self, NO_ANSWER, about, explained};
-use super::master::{Master, Session};
+use super::errors::{self, DEPOSED, NO_ANSWER, about, explained};
+use super::master::Master;
 use super::script::{Call, Operation, Target};
+use super::session::Session;
 
 /// Tries of a call without a pause between them: enough for two redirections and a missing script.
 const PROMPT_TRIES: u32 = 4;
@@ -90,7 +91,7 @@ impl Client {
         match (error.code(), self) {
             (Some("NOSCRIPT"), _) => route.lacks_script = true,
             // The Sentinels, or the name of the host, may lead to the new master.
-            (Some("READONLY"), Self::Single(_)) => session.connection.close(),
+            (Some("READONLY" | DEPOSED), Self::Single(_)) => session.connection.close(),
             (Some("TRYAGAIN"), Self::Cluster(_)) => {}
             (Some(code @ ("MOVED" | "ASK")), Self::Cluster(cluster)) => {
                 let target = error.redirect_node().and_then(|(address, _)| cluster.redirected(&route.master, address));
@@ -105,15 +106,13 @@ impl Client {
 }
 
 async fn send(call: &Call<'_>, route: &Route, session: &Session) -> RedisResult<Value> {
-    if matches!(call.operation, Operation::Append(_)) {
-        session.has_appended.store(true, Ordering::SeqCst);
-    }
     let epoch = session.epoch.as_ref().map(|epoch| epoch.load(Ordering::Relaxed));
-    let command = call.command(Target { run_id: &session.run_id, epoch, lacks_script: route.lacks_script });
-    match route.is_asking {
+    let sighting = session.witness.sighting();
+    let command = call.command(Target { sighting: &sighting, epoch, lacks_script: route.lacks_script });
+    session.witness.observe(match route.is_asking {
         true => Box::pin(send_asking(&session.connection, command)).await,
         false => session.connection.send(&command).await,
-    }
+    })
 }
 
 async fn send_asking(connection: &Connection, command: Cmd) -> RedisResult<Value> {

@@ -14,8 +14,9 @@ use tokio::sync::{Notify, watch};
 use tokio::task::JoinSet;
 
 use super::errors::{NO_ANSWER, about, explained};
-use super::master::{CHECK_TIMEOUT, Master};
+use super::master::Master;
 use super::script::number;
+use super::session::CHECK_TIMEOUT;
 
 /// Interval between two requests for the slots, unless a caller has doubts.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

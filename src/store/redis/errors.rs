@@ -8,13 +8,17 @@ pub(super) const CLUSTER_NODE: &str = "this is a node of a Cluster; name it with
 pub(super) const LOADING: &str = "the server is loading its data";
 pub(super) const NO_ANSWER: &str = "no answer in time";
 
+/// Code with which the scripts refuse a caller at a server that is its master no longer.
+pub(super) const DEPOSED: &str = "DEPOSED";
+
 const CREDENTIALS: &str = "check the user and the password in the URL";
 const RIGHTS: &str = "the user lacks a right; the manual lists the commands and keys of the message store";
 
 /// Codes with which a server refuses a script before its first write, and their usual causes.
-const REFUSALS: [(&str, &str); 12] = [
+const REFUSALS: [(&str, &str); 13] = [
     ("BUSY", "another script blocks the server"),
     ("CLUSTERDOWN", "the Cluster lacks a master, or this node is cut off from the others"),
+    (DEPOSED, "a failover is under way"),
     ("LOADING", LOADING),
     ("MASTERDOWN", REPLICA),
     ("MISCONF", "the server can't write to its disk"),
@@ -35,7 +39,9 @@ fn refusal(error: &RedisError) -> Option<&'static str> {
 pub(super) fn explained(error: &RedisError) -> String {
     let text = match (error.code(), error.detail()) {
         // The rest names a line of the script.
-        (Some(code), Some(detail)) => format!("{code} {}", detail.split(" script: ").next().unwrap_or(detail)),
+        (Some(code), Some(detail)) => {
+            format!("{code} {}", detail.rsplit_once(" script: ").map_or(detail, |parts| parts.0))
+        }
         _ => error.to_string(),
     };
     match refusal(error) {

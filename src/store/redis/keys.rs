@@ -1,6 +1,7 @@
 //! Names of the keys in Redis, and their slots in a Cluster.
 
-/// Start of all keys. The number is the format of the records in `stream.lua`.
+/// Start of all keys. The number is the format of the records. Format 2 only adds to format 1, so
+/// both share this start, and the keys that it adds end with `.2`.
 const PREFIX: &str = "switchboard:messages:1:";
 
 /// Number of slots of a Cluster.
@@ -26,6 +27,11 @@ impl StreamKeys {
         self.named("list", "")
     }
 
+    /// Pages of the index of idempotency keys.
+    pub(super) fn pages(&self) -> String {
+        self.named("keys.2", "")
+    }
+
     pub(super) fn idempotency(&self, id: &str) -> String {
         self.named("key:", id)
     }
@@ -44,6 +50,11 @@ impl StreamKeys {
 /// Key whose value is a part of the era of all streams. A Cluster has none.
 pub(super) fn era_mark() -> String {
     [PREFIX, "era"].concat()
+}
+
+/// Key with the start of the era and its latest append. A Cluster has none.
+pub(super) fn era_state() -> String {
+    [PREFIX, "state.2"].concat()
 }
 
 #[cfg(test)]

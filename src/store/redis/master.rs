@@ -4,39 +4,30 @@
 //! attempts, and fail at once while the master is down.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
-use redis::{RedisResult, Value, cmd};
+use redis::RedisResult;
 use switchboard_deadline::Deadline;
 use switchboard_redis::{Connection, Dialer, Host, Location, SentinelClient};
+use switchboard_runtime::chance;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::attempts::ATTEMPT_INTERVAL;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::errors::{CLUSTER_NODE, LOADING, NO_ANSWER, REPLICA, about, explained};
-use super::script;
-
-/// Interval between two pings, and between two questions to the Sentinels.
-const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-
-/// Longest wait for a connection or the answer to a ping. With [`CHECK_INTERVAL`] it stays below
-/// the time of a call, so a frozen master is known as down when the first call has failed.
-pub(super) const CHECK_TIMEOUT: Duration = Duration::from_millis(2250);
+use super::errors::{NO_ANSWER, about, explained};
+use super::session::{CHECK_INTERVAL, CHECK_TIMEOUT, ServerInfo, Session};
+use super::witness::Testimony;
 
 /// Interval between two log lines about Sentinels that do not answer.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Connection to one process of a server.
-pub(super) struct Session {
-    pub(super) connection: Connection,
-    /// First 8 characters of the run id.
-    pub(super) run_id: String,
-    /// Configuration epoch of a node of a Cluster, as of the last ping.
-    pub(super) epoch: Option<AtomicU32>,
-    pub(super) has_appended: AtomicBool,
-}
+/// Shortest and longest interval between two probes of an address.
+const PROBE_INTERVAL: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
+
+/// Share of that interval for each client of the server. A probe costs the server a handshake, and
+/// one process that finds a successor tells all others by its fence.
+const PROBE_INTERVAL_PER_CLIENT: Duration = Duration::from_millis(50);
 
 enum State {
     Connecting,
@@ -100,8 +91,10 @@ struct Keeper<'a> {
     /// Node of a Cluster, or the master that the Sentinels named last.
     host: Option<Host>,
     sentinels: Option<SentinelClient<'a>>,
-    /// Run id of the master behind Sentinels that this process has appended to.
-    appended_to: Option<String>,
+    /// Knowledge from the former session, for the server of the next one.
+    testimony: Testimony,
+    /// Policy of eviction that the log has warned of.
+    eviction: Option<String>,
 }
 
 async fn keep(dialer: Dialer, host: Option<Host>, shown: String, state: watch::Sender<State>) {
@@ -109,7 +102,7 @@ async fn keep(dialer: Dialer, host: Option<Host>, shown: String, state: watch::S
         Location::Sentinels(sentinels) => Some(SentinelClient::new(&dialer, sentinels)),
         _ => None,
     };
-    let mut keeper = Keeper { dialer: &dialer, host, sentinels, appended_to: None };
+    let mut keeper = Keeper { dialer: &dialer, host, sentinels, testimony: Testimony::none(), eviction: None };
     loop {
         let next_attempt = Deadline::after(ATTEMPT_INTERVAL);
         let failure = match Deadline::after(CHECK_TIMEOUT).limit(keeper.connect()).await {
@@ -122,7 +115,8 @@ async fn keep(dialer: Dialer, host: Option<Host>, shown: String, state: watch::S
         };
         let former = state.send_replace(failure.map_or(State::Connecting, |why| State::Down(about(&shown, &why))));
         if let State::Up(session) = former {
-            keeper.end(&session);
+            session.connection.close();
+            keeper.testimony = session.testimony();
         }
         next_attempt.passed().await;
     }
@@ -140,62 +134,88 @@ impl Keeper<'_> {
         }
         let (connection, info) = self.open().await.map_err(|error| explained(&error))?;
         let is_cluster = matches!(self.dialer.address().location, Location::Cluster(_));
-        let run_id = check(&info, is_cluster)?;
-        let epoch = match is_cluster {
-            true => Some(AtomicU32::new(epoch_at(&connection).await.map_err(|error| explained(&error))?)),
-            false => None,
-        };
-        // The former master may have taken messages after streams had begun their era on this one.
-        if self.appended_to.as_ref().is_some_and(|former| *former != run_id) {
-            connection.send::<Value>(&script::new_era()).await.map_err(|error| explained(&error))?;
-            self.appended_to = None;
-        }
-        Ok(Arc::new(Session { connection, run_id, epoch, has_appended: AtomicBool::new(false) }))
+        let session = Session::begin(connection, &info, is_cluster, &self.testimony).await?;
+        self.warn_of_eviction(&info);
+        Ok(Arc::new(session))
     }
 
-    async fn open(&self) -> RedisResult<(Connection, String)> {
+    async fn open(&self) -> RedisResult<(Connection, ServerInfo)> {
         let transport = match &self.host {
             Some(host) => self.dialer.dial(host).await?,
             None => self.dialer.open().await?,
         };
         let connection = Connection::over(transport, &self.dialer.address().settings, None).await?;
-        let info = connection.send(&cmd("INFO")).await?;
+        let info = ServerInfo::of(&connection).await?;
         Ok((connection, info))
+    }
+
+    fn warn_of_eviction(&mut self, info: &ServerInfo) {
+        let policy = info.eviction();
+        if policy.is_some() && policy != self.eviction.as_deref() {
+            tracing::warn!(
+                server = %self.dialer, policy,
+                "the server of the message store may evict keys, which loses stored messages and shows as gaps; \
+                 set maxmemory-policy to noeviction"
+            );
+        }
+        self.eviction = policy.map(str::to_owned);
     }
 
     /// Waits until a session is of no more use. Returns the cause if the master counts as down.
     async fn watch(&mut self, session: &Session) -> Option<String> {
-        tokio::select! {
-            () = session.connection.closed() => None,
-            () = silence(session) => Some(String::from(NO_ANSWER)),
-            () = self.deposition() => None,
-        }
+        let successor = tokio::select! {
+            () = session.connection.closed() => return None,
+            () = session.silence() => return Some(String::from(NO_ANSWER)),
+            successor = self.succession(session) => successor,
+        };
+        session.leave(&successor).await;
+        None
     }
 
-    /// Waits until the Sentinels name another master. The former one may answer for long after.
-    async fn deposition(&mut self) {
-        let Some(sentinels) = &mut self.sentinels else { return std::future::pending().await };
-        let warnings = LogThrottle::every(WARNING_INTERVAL);
+    /// Waits until another server is the master, and returns its run id if that is known. The
+    /// former one may take messages for long after.
+    async fn succession(&mut self, session: &Session) -> String {
+        if let Some(sentinels) = &mut self.sentinels {
+            let master = other_master(sentinels, self.host.as_ref()).await;
+            tracing::info!(master = master.address(), "the message store has a new master");
+            self.host = Some(master);
+            return String::new();
+        }
+        if session.epoch.is_some() {
+            return std::future::pending().await;
+        }
+        let run_id = self.other_server(&session.run_id).await;
+        tracing::info!(run_id, "the address of the message store leads to a new master");
+        run_id
+    }
+
+    /// Waits until a new connection reaches another master. Open connections stay with the former
+    /// one when a name, a proxy or a Service changes its target.
+    async fn other_server(&mut self, run_id: &str) -> String {
+        let (shortest, longest) = PROBE_INTERVAL;
+        let mut interval = shortest;
         loop {
-            Deadline::after(CHECK_INTERVAL).passed().await;
-            match named_master(sentinels).await {
-                Ok(master) if self.host.as_ref() != Some(&master) => {
-                    tracing::info!(master = master.address(), "the message store has a new master");
-                    self.host = Some(master);
-                    return;
-                }
-                Err(error) if warnings.is_due() => {
-                    tracing::warn!(error, "the message store can't follow a failover");
-                }
-                _ => {}
+            Deadline::after(chance::jittered(interval, 0.2)).passed().await;
+            let Ok(Ok((_, info))) = Deadline::after(CHECK_TIMEOUT).limit(self.open()).await else { continue };
+            match info.run_id(false) {
+                Ok(other) if other != run_id => return other,
+                Ok(_) => self.warn_of_eviction(&info),
+                Err(_) => {}
             }
+            interval = PROBE_INTERVAL_PER_CLIENT.saturating_mul(info.clients()).clamp(shortest, longest);
         }
     }
+}
 
-    fn end(&mut self, session: &Session) {
-        session.connection.close();
-        if self.sentinels.is_some() && session.has_appended.load(Ordering::SeqCst) {
-            self.appended_to = Some(session.run_id.clone());
+/// Waits until the Sentinels name another master than this one.
+async fn other_master(sentinels: &mut SentinelClient<'_>, current: Option<&Host>) -> Host {
+    let warnings = LogThrottle::every(WARNING_INTERVAL);
+    loop {
+        Deadline::after(CHECK_INTERVAL).passed().await;
+        match named_master(sentinels).await {
+            Ok(master) if current != Some(&master) => return master,
+            Err(error) if warnings.is_due() => tracing::warn!(error, "the message store can't follow a failover"),
+            _ => {}
         }
     }
 }
@@ -205,49 +225,4 @@ async fn named_master(sentinels: &mut SentinelClient<'_>) -> Result<Host, String
     let master = Deadline::after(CHECK_TIMEOUT / 2).limit(sentinels.master()).await;
     let master = master.map_or_else(|_| Err(NO_ANSWER.into()), |master| master.map_err(|error| explained(&error)));
     master.map_err(|why| format!("no Sentinel names the master: {why}"))
-}
-
-/// Waits until a ping gets no answer in time. An error is an answer.
-async fn silence(session: &Session) {
-    let ping = async || match &session.epoch {
-        Some(epoch) => epoch_at(&session.connection).await.map(|latest| epoch.store(latest, Ordering::Relaxed)),
-        None => session.connection.send(&cmd("PING")).await,
-    };
-    loop {
-        Deadline::after(CHECK_INTERVAL).passed().await;
-        if Deadline::after(CHECK_TIMEOUT).limit(ping()).await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Configuration epoch of a node, which grows when the node takes over slots. A slot that returns
-/// from another node may have lost messages there, together with the era of that node.
-async fn epoch_at(connection: &Connection) -> RedisResult<u32> {
-    let info: String = connection.send(cmd("CLUSTER").arg("INFO")).await?;
-    Ok(field(&info, "cluster_my_epoch").and_then(|epoch| epoch.parse().ok()).unwrap_or(0))
-}
-
-fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
-    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
-}
-
-/// Short run id from the answer to `INFO`, or the reason why the server is of no use.
-fn check(info: &str, is_cluster: bool) -> Result<String, &'static str> {
-    let field = |name| field(info, name);
-    if field("sentinel_masters").is_some() {
-        return Err("this is a Sentinel; name it with redis+sentinel://HOST:PORT/MASTER");
-    }
-    if field("cluster_enabled") == Some("1") && !is_cluster {
-        return Err(CLUSTER_NODE);
-    }
-    if field("loading") == Some("1") {
-        return Err(LOADING);
-    }
-    // A replica in a Cluster redirects to its master.
-    if field("role") != Some("master") && !is_cluster {
-        return Err(REPLICA);
-    }
-    let run_id = field("run_id").and_then(|id| id.get(..8));
-    run_id.map(str::to_owned).ok_or("INFO shows no run_id, so a restart of the server could hide a loss")
 }

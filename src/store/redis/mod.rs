@@ -1,8 +1,9 @@
 //! Engine for Redis and Valkey: a single server, a master behind Sentinels, or a Cluster.
 //!
-//! - `stream.lua`, `script`, `keys`: the records of a stream, and all operations on them
+//! - `stream.lua`, `index.lua`, `script`, `keys`: records and operations of a stream
+//! - `era.lua`, `session.lua`, `witness`: the detection of lost messages
 //! - `client`, `errors`: redirections, retries and outcomes of a call
-//! - `address`, `master`, `cluster`: connections, and the search for the masters
+//! - `address`, `session`, `master`, `cluster`: connections, and the search for the masters
 
 mod address;
 mod client;
@@ -11,8 +12,10 @@ mod errors;
 mod keys;
 mod master;
 mod script;
+mod session;
 #[cfg(test)]
 mod tests;
+mod witness;
 
 use std::fmt;
 use std::sync::OnceLock;
@@ -50,8 +53,17 @@ impl RedisStore {
         Self { address, client: OnceLock::new() }
     }
 
+    /// Connects without a call, so that this process is a witness of the server from now on.
+    pub(crate) fn connect(&self) {
+        self.client();
+    }
+
+    fn client(&self) -> &Client {
+        self.client.get_or_init(|| Client::start(&self.address.0))
+    }
+
     async fn run(&self, stream: &Stream, operation: Operation<'_>, deadline: Deadline) -> Result<Value, StoreError> {
-        self.client.get_or_init(|| Client::start(&self.address.0)).run(&Call::new(stream, operation), deadline).await
+        self.client().run(&Call::new(stream, operation), deadline).await
     }
 
     fn unreadable(&self) -> StoreError {

@@ -1,6 +1,7 @@
-//! Calls of `stream.lua`, and its answers.
+//! Calls of the scripts, and their answers.
 
 use std::sync::LazyLock;
+use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 use redis::{Cmd, Value};
@@ -9,20 +10,40 @@ use switchboard_directory::Stream;
 use switchboard_runtime::chance;
 use switchboard_wire::stored::{Append, Entry, Link, Page, Position, Read, ReadFrom, StoreError};
 
-use super::keys::{StreamKeys, era_mark};
+use super::keys::{StreamKeys, era_mark, era_state};
 
-const SOURCE: &str = include_str!("stream.lua");
-
-/// Name of the script in the cache of a server.
-static SHA1: LazyLock<String> = LazyLock::new(|| {
-    digest(&SHA1_FOR_LEGACY_USE_ONLY, SOURCE.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+/// Script for a stream.
+static STREAM: LazyLock<Script> = LazyLock::new(|| {
+    Script::new(concat!(include_str!("era.lua"), include_str!("index.lua"), include_str!("stream.lua")))
 });
+
+/// Script for a connection.
+static SESSION: LazyLock<Script> =
+    LazyLock::new(|| Script::new(concat!(include_str!("era.lua"), include_str!("session.lua"))));
+
+struct Script {
+    source: &'static str,
+    /// Name in the cache of a server.
+    sha1: String,
+}
+
+impl Script {
+    fn new(source: &'static str) -> Self {
+        let sha1 = digest(&SHA1_FOR_LEGACY_USE_ONLY, source.as_bytes());
+        Self { source, sha1: sha1.as_ref().iter().map(|byte| format!("{byte:02x}")).collect() }
+    }
+
+    /// First words of a call.
+    fn invocation(&self, lacks_script: bool) -> [&str; 2] {
+        if lacks_script { ["EVAL", self.source] } else { ["EVALSHA", &self.sha1] }
+    }
+}
 
 /// Length of the record before each body, in bytes.
 const HEADER_BYTES: usize = 36;
 
 /// Capacity of a command without its bodies, in bytes.
-const COMMAND_BYTES: usize = 512;
+const COMMAND_BYTES: usize = 768;
 
 /// Work of one call.
 #[derive(Clone, Copy)]
@@ -43,8 +64,8 @@ pub(super) struct Call<'a> {
 /// Facts about the server that a command goes to.
 #[derive(Clone, Copy)]
 pub(super) struct Target<'a> {
-    /// First 8 characters of the run id.
-    pub(super) run_id: &'a str,
+    /// Latest state that the caller has seen there; empty in a Cluster.
+    pub(super) sighting: &'a [u8],
     /// Configuration epoch of a node of a Cluster.
     pub(super) epoch: Option<u32>,
     pub(super) lacks_script: bool,
@@ -67,23 +88,24 @@ impl<'a> Call<'a> {
             Operation::Delete => ("delete", &[][..]),
         };
         let bodies: usize = appends.iter().map(|append| append.body.len()).sum();
-        let mut command = Cmd::with_capacity(17 + 5 * appends.len(), COMMAND_BYTES + bodies);
-        match target.lacks_script {
-            true => command.arg("EVAL").arg(SOURCE),
-            false => command.arg("EVALSHA").arg(SHA1.as_str()),
-        };
+        let mut command = Cmd::with_capacity(19 + 5 * appends.len(), COMMAND_BYTES + bodies);
+        command.arg(&STREAM.invocation(target.lacks_script));
         let keys = appends.iter().filter_map(|append| append.key.as_ref());
-        command.arg(3 + keys.clone().count()).arg(self.keys.head()).arg(self.keys.list());
-        command.arg(if target.epoch.is_some() { self.keys.head() } else { era_mark() });
+        let (head, key_count) = (self.keys.head(), keys.clone().count());
+        command.arg(5 + key_count);
+        match target.epoch {
+            Some(_) => command.arg(&head).arg(&head),
+            None => command.arg(era_mark()).arg(era_state()),
+        };
+        command.arg(&head).arg(self.keys.list());
+        // A slot that is being moved refuses a call with a key that does not exist.
+        command.arg(if target.epoch.is_some() && key_count == 0 { head } else { self.keys.pages() });
         for key in keys {
             command.arg(self.keys.idempotency(&key.id));
         }
-        let limits = self.stream.retention;
-        match target.epoch {
-            Some(epoch) => command.arg(name).arg(format!("{}{epoch:08x}", target.run_id)),
-            None => command.arg(name).arg(target.run_id),
-        };
-        command.arg(tag()).arg(limits.count).arg(limits.age_s).arg(limits.bytes);
+        let (limits, epoch) = (self.stream.retention, target.epoch.map(|epoch| format!("{epoch:08x}")));
+        command.arg(name).arg(epoch.unwrap_or_default()).arg(tag()).arg(target.sighting);
+        command.arg(limits.count).arg(limits.age_s).arg(limits.bytes);
         for Append { body, key, .. } in appends {
             command.arg(&body[..]).arg(tag());
             match key {
@@ -102,13 +124,45 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Command that begins a new era for all streams of a server. The deletion lets it pass on a full
-/// server.
-pub(super) fn new_era() -> Cmd {
-    let mut command = redis::cmd("EVAL");
-    command.arg("redis.call('DEL', KEYS[1]) redis.call('SET', KEYS[1], ARGV[1])");
-    command.arg(1).arg(era_mark()).arg(format!("{:08x}", tag()));
-    command
+/// Call of `session.lua`.
+#[derive(Clone, Copy)]
+pub(super) enum SessionCall<'a> {
+    /// First call of a connection, with the time since the end of the former one.
+    Join {
+        absence: Duration,
+        is_former_deposed: bool,
+    },
+    Check,
+    /// Last call at a server that another one has replaced, with that one's run id if known.
+    Leave {
+        successor: &'a str,
+    },
+}
+
+impl SessionCall<'_> {
+    pub(super) fn command(self, sighting: &[u8], lacks_script: bool) -> Cmd {
+        let start = |name| {
+            let mut command = Cmd::new();
+            command.arg(&SESSION.invocation(lacks_script)).arg(2).arg(era_mark()).arg(era_state());
+            command.arg(name).arg("").arg(tag()).arg(sighting);
+            command
+        };
+        match self {
+            Self::Join { absence, is_former_deposed } => {
+                start("join").arg(absence.as_micros().to_string()).arg(u8::from(is_former_deposed)).take()
+            }
+            Self::Check => start("check"),
+            Self::Leave { successor } => start("leave").arg(successor).take(),
+        }
+    }
+}
+
+/// Sighting and result in the answer of a script.
+pub(super) fn parts(answer: Value) -> Option<(Bytes, Value)> {
+    match <[Value; 2]>::try_from(answer.into_sequence().ok()?).ok()? {
+        [Value::BulkString(sighting), result] => Some((sighting.into(), result)),
+        _ => None,
+    }
 }
 
 fn position(offset: &Value, tag: &Value) -> Option<Position> {

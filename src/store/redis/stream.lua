@@ -1,37 +1,19 @@
--- All operations on one stream. docs/internals/storage.md describes the records.
+-- All operations on one stream. era.lua and index.lua precede this file.
 --
--- KEYS: head; list; era mark, or the head again in a Cluster; then idempotency keys.
--- ARGV: operation; run id of the server, followed by its epoch in a Cluster; spare tag; limits of
--- count, age in s and bytes; then the arguments of the operation.
+-- KEYS, from 3 on: head; list; pages of the index, or the head again; then idempotency keys.
+-- ARGV, from 5 on: limits of count, age in s and bytes; then the arguments of the operation.
 --
 -- Offsets stay in packed records and integer replies, because Lua prints only 14 digits.
 local HEAD = '>dI4dBc24' -- offset, tag, offset up to which messages may be lost, has list, era
+local HEAD_BYTES = 45 -- the index follows
 local HEADER = '>dI4I4ddI4' -- offset, tag, previous tag, time in ms, bytes before it, size
 local KEY = '>dI4I4dc16' -- offset, tag, previous tag, time in ms, digest
 local DAY_MS = 86400000
 
-local call, head_key, list_key = redis.call, KEYS[1], KEYS[2]
-local count_max, age_ms, bytes_max = tonumber(ARGV[4]), ARGV[5] * 1000, tonumber(ARGV[6])
+local head_key, list_key = KEYS[3], KEYS[4]
+local count_max, age_ms, bytes_max = tonumber(ARGV[5]), ARGV[6] * 1000, tonumber(ARGV[7])
 
--- The era changes with each start (run id), with each promotion of the same process (former
--- replication id), when a sender finds that it wrote to a deposed master (mark), and when a node of
--- a Cluster takes over slots (epoch). Each part has 8 hexadecimal digits.
-local replication = call('INFO', 'replication')
-if not string.find(replication, 'role:master', 1, true) then
-  return redis.error_reply('READONLY this server is a replica')
-end
-local _, id_at = string.find(replication, 'master_replid2:', 1, true)
-local process = string.sub(ARGV[2], 1, 8) .. (id_at and string.sub(replication, id_at + 1, id_at + 8) or '00000000')
-local is_cluster = KEYS[3] == head_key
-local era = process .. (is_cluster and string.sub(ARGV[2], 9) or call('GET', KEYS[3]) or '00000000')
-
-local time = call('TIME')
-local now_us = time[1] * 1000000 + time[2]
-local now_ms = math.floor(now_us / 1000)
-
-local function integer(number)
-  return string.format('%d', number)
-end
+settle_era(now_us)
 
 -- A message is two elements of the list, so that a search copies no bodies.
 local function header(index)
@@ -65,54 +47,62 @@ local function oldest()
   end)
 end
 
+-- `lost` and `has_list` serve processes of 0.3.0, which store a lost message again.
 local offset, tag, lost, has_list, head_era = 0, 0, 0, 0, nil
 local stored_head = call('GET', head_key)
 if stored_head then
   offset, tag, lost, has_list, head_era = struct.unpack(HEAD, stored_head)
 end
+local keys = open_index(string.sub(stored_head or '', HEAD_BYTES + 1), KEYS[5] ~= head_key and KEYS[5] or nil)
 -- Another caller may know a later epoch.
-if is_cluster and head_era and head_era ~= era and string.sub(head_era, 1, 16) == process
+if is_cluster and head_era and head_era ~= era and is_of_this_server(head_era)
   and tonumber(string.sub(head_era, 17), 16) > tonumber(string.sub(era, 17), 16) then
   era = head_era
 end
-local has_jumped = head_era ~= era or (last and last.offset > offset)
 if has_list == 1 and not last then
   lost = offset
 end
-if has_jumped then
-  offset, tag = math.max(offset + 1, now_us, last and last.offset + 1 or 0), tonumber(ARGV[3])
+
+-- Makes every reader see a gap here.
+local has_jumped = false
+local function jump()
+  offset, tag, has_jumped = math.max(offset + 1, now_us, last and last.offset + 1 or 0), spare_tag, true
   lost = stored_head and lost or offset
+end
+
+if head_era ~= era or (last and last.offset > offset) then
+  jump()
 end
 
 -- The extra day lets reads renew the head once a day only.
 local head_life_ms = math.max(age_ms, 7 * DAY_MS)
 local function write_head()
   local head = struct.pack(HEAD, offset, tag, lost, length > 0 and 1 or 0, era)
-  call('SET', head_key, head, 'PX', integer(head_life_ms + DAY_MS))
-end
-
--- A full server refuses only the first write of a script, and never a deletion.
-local function write_head_even_if_full()
-  call('DEL', head_key)
-  write_head()
+  call('SET', head_key, head .. index_bytes(keys), 'PX', integer(head_life_ms + DAY_MS))
 end
 
 local function keep_head()
   if has_jumped or call('PTTL', head_key) < head_life_ms then
-    write_head_even_if_full()
+    allow_writes_if_full(head_key)
+    write_head()
   end
 end
 
--- Link and digest of the first message with a key, unless that message was lost.
+-- Link and digest of the first message with a key. That message may be trimmed or evicted by now,
+-- and clients may have got it before.
 local function remembered(key)
   local record = call('GET', key)
-  if not record then
-    return
-  end
-  local own, own_tag, previous_tag, at, digest = struct.unpack(KEY, record)
-  if own > lost or now_ms - at > age_ms or (last and own >= header(0).offset) then
+  if record then
+    local own, own_tag, previous_tag, _, digest = struct.unpack(KEY, record)
     return { own, own_tag, previous_tag }, digest
   end
+  local link, digest = look_up(keys, key)
+  -- The message may be a repetition, which only a gap may precede.
+  if not link and has_lost_pages(keys) then
+    keys.needed_ms = 0
+    jump()
+  end
+  return link, digest
 end
 
 local function push(body, new_tag)
@@ -126,8 +116,8 @@ end
 -- Arguments for each message: body; tag; digest, or nothing without a key; memory of the key in s.
 -- Returns a link for each message, or an empty array if its key had another digest.
 local function append()
-  local links, key_index, length_before = {}, 3, length
-  for at = 7, #ARGV, 4 do
+  local links, key_index, length_before = {}, 5, length
+  for at = 8, #ARGV, 4 do
     local digest, key, link, first_digest = ARGV[at + 2], nil, nil, nil
     if digest ~= '' then
       key_index = key_index + 1
@@ -138,6 +128,7 @@ local function append()
       link = push(ARGV[at], tonumber(ARGV[at + 1]))
       if key then
         call('SET', key, struct.pack(KEY, offset, tag, link[3], last.at, digest), 'EX', ARGV[at + 3])
+        add_entry(keys, key, link, digest, ARGV[at + 3], age_ms)
       end
     elseif first_digest ~= digest then
       link = {}
@@ -155,6 +146,7 @@ local function append()
   end
   call('PEXPIRE', list_key, integer(age_ms + 1))
   write_head()
+  count_append(tag)
   return links
 end
 
@@ -186,10 +178,10 @@ local function read()
   if call('PTTL', list_key) < left_ms - 1000 then
     call('PEXPIRE', list_key, integer(left_ms + 1))
   end
-  local start, count = tonumber(ARGV[8]), tonumber(ARGV[9])
-  if count == 0 or (ARGV[7] == 'after' and start >= last.offset) then
+  local start, count = tonumber(ARGV[9]), tonumber(ARGV[10])
+  if count == 0 or (ARGV[8] == 'after' and start >= last.offset) then
     from = length
-  elseif ARGV[7] == 'last' then
+  elseif ARGV[8] == 'last' then
     from = math.max(from, length - start)
   else
     -- Offsets grow by at least 1, so the wanted message is not before this index.
@@ -197,7 +189,7 @@ local function read()
       return message.offset > start
     end)
   end
-  return { first.offset - 1, first.previous_tag, offset, tag, page(from, count, tonumber(ARGV[10])) }
+  return { first.offset - 1, first.previous_tag, offset, tag, page(from, count, tonumber(ARGV[11])) }
 end
 
 -- Returns the number of messages that were within the limits.
@@ -210,8 +202,8 @@ local function delete()
 end
 
 if ARGV[1] == 'append' then
-  return append()
+  return answer(append())
 elseif ARGV[1] == 'read' then
-  return read()
+  return answer(read())
 end
-return delete()
+return answer(delete())

@@ -2,6 +2,9 @@
 
 mod clients;
 mod embedded;
+mod eviction;
+mod failover;
 mod pushes;
+pub mod redis;
 mod rules;
 pub mod services;

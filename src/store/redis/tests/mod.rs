@@ -2,6 +2,8 @@
 
 mod access;
 mod cluster;
+mod eras;
+mod eviction;
 mod fixture;
 mod records;
 mod sentinel;

@@ -1,4 +1,4 @@
-//! Keys of a stream: their format, their lifetimes, and the loss of one of them.
+//! Keys of a stream: their format and their lifetimes.
 
 use switchboard_directory::{Retention, Stream};
 use switchboard_push::store::MessageStore;
@@ -8,13 +8,16 @@ use super::server::{Network, Server};
 use crate::redis::RedisStore;
 use crate::suite::{WIDE, append, bodies, keyed, message, read_all, request, stream, try_append, wait_until_up};
 
-const HEAD: &str = "switchboard:messages:1:{s}:head";
-const LIST: &str = "switchboard:messages:1:{s}:list";
-const KEY: &str = "switchboard:messages:1:{s}:key:k";
+pub(super) const HEAD: &str = "switchboard:messages:1:{s}:head";
+pub(super) const LIST: &str = "switchboard:messages:1:{s}:list";
+pub(super) const KEY: &str = "switchboard:messages:1:{s}:key:k";
+pub(super) const PAGES: &str = "switchboard:messages:1:{s}:keys.2";
+pub(super) const MARK: &str = "switchboard:messages:1:era";
+pub(super) const STATE: &str = "switchboard:messages:1:state.2";
 
 const DAY_S: i64 = 86_400;
 
-async fn start() -> Option<(Network, Server, RedisStore)> {
+pub(super) async fn start() -> Option<(Network, Server, RedisStore)> {
     let mut network = Network::reserve()?;
     let server = network.server("").await;
     let store = server.store();
@@ -50,6 +53,36 @@ async fn golden_records_of_format_1_are_read_and_written() {
     assert_eq!((&written[..21], written.len()), (&[&offset[..], &tag, &head[12..21]].concat()[..], head.len()));
 }
 
+/// Format 2 adds the index of idempotency keys, and the state of the era.
+#[tokio::test]
+async fn golden_records_of_format_2_are_read_and_written() {
+    let Some((_network, server, store)) = start().await else { return };
+    // An entry begins with the SHA-1 of the name of its record: of the keys `k` and `p`.
+    let rest = b"\x42\x90\0\0\0\0\0\0\x43\x30\0\0\0\0\0\0\0\0\0\x07\xff\0\0\x0600000000000000ff";
+    let (recent, paged) = (
+        [&b"\x4a\x5a\x7d\x3e\xe7\x90\x2d\xbe"[..], rest].concat(),
+        [&b"\x7b\x0b\xfb\x6c\x33\x17\xe0\x3e"[..], rest].concat(),
+    );
+    let index = [&b"\x02\x42\x90\0\0\0\0\0\0"[..], &recent].concat();
+    let head = b"\x43\x30\0\0\0\0\0\0\0\0\0\x07\0\0\0\0\0\0\0\0\0an era of 24 characters.";
+    server.send::<()>(&[b"SET", HEAD.as_bytes(), &[&head[..], &index].concat()]).await;
+    server.send::<()>(&[b"RPUSH", PAGES.as_bytes(), &[&rest[..8], &paged].concat()]).await;
+    let (stream, link) =
+        (stream("s"), Link { position: Position { offset: 1 << 52, tag: 7 }, previous_tag: 0xff00_0006 });
+    for key in ["k", "p"] {
+        assert_eq!(try_append(&store, keyed(&stream, "hi", key, 255)).await, Ok(link));
+    }
+    let written: Vec<u8> = server.ask(&format!("GET {HEAD}")).await;
+    let era = &written[21..head.len()];
+    assert_eq!(written[head.len()..], index);
+
+    let rest = b"\x42\x90\0\0\0\0\0\0\0a deposed era, 24 bytes.";
+    server.send::<()>(&[b"SET", STATE.as_bytes(), &[era, b"\x43\x30\0\0\0\0\0\0\0\0\0\x07", rest].concat()]).await;
+    let tag = try_append(&store, message(&stream, "you")).await.unwrap().position.tag.to_be_bytes();
+    let state: Vec<u8> = server.ask(&format!("GET {STATE}")).await;
+    assert_eq!(state, [era, b"\x43\x30\0\0\0\0\0\x01", &tag, rest].concat());
+}
+
 #[tokio::test]
 async fn all_keys_expire_and_a_read_writes_only_to_renew_them() {
     let Some((_network, server, store)) = start().await else { return };
@@ -66,42 +99,6 @@ async fn all_keys_expire_and_a_read_writes_only_to_renew_them() {
     let longer = Stream { retention: Retention { age_s: u32::MAX, ..WIDE }, ..stream };
     read_all(&store, &longer).await;
     assert!(life(HEAD).await > i64::from(u32::MAX) && life(LIST).await > i64::from(u32::MAX) - 3600);
-}
-
-#[tokio::test]
-async fn an_evicted_list_is_a_gap_and_frees_its_bytes_and_keys() {
-    let Some((_network, server, store)) = start().await else { return };
-    let stream = Stream { retention: Retention { bytes: 8, ..WIDE }, ..stream("s") };
-    let lost = try_append(&store, keyed(&stream, "lost", "k", 1)).await.unwrap();
-    server.run(&format!("DEL {LIST}")).await;
-    let page = read_all(&store, &stream).await;
-    assert_eq!((page.oldest, page.head, page.entries.len()), (lost.position, lost.position, 0));
-
-    let next = append(&store, &stream, "next").await[0];
-    let again = try_append(&store, keyed(&stream, "lost", "k", 1)).await.unwrap();
-    assert_eq!((next.previous(), again.previous()), (lost.position, next.position));
-    assert_eq!(bodies(&read_all(&store, &stream).await), ["next", "lost"]);
-    // A message that gave way to the limits is not lost.
-    append(&store, &stream, "12345678").await;
-    assert_eq!(try_append(&store, keyed(&stream, "lost", "k", 1)).await, Ok(again));
-}
-
-#[tokio::test]
-async fn an_evicted_head_is_a_gap_after_the_retained_messages() {
-    let Some((_network, server, store)) = start().await else { return };
-    let stream = Stream { retention: Retention { bytes: 2, ..WIDE }, ..stream("s") };
-    let first = try_append(&store, keyed(&stream, "a", "k", 1)).await.unwrap();
-    server.run(&format!("DEL {HEAD}")).await;
-    assert_eq!(try_append(&store, keyed(&stream, "a", "k", 1)).await, Ok(first));
-    let next = append(&store, &stream, "b").await[0];
-    assert!(next.previous().offset > first.position.offset);
-    assert_eq!(bodies(&read_all(&store, &stream).await), ["a", "b"]);
-    append(&store, &stream, "c").await;
-    assert_eq!(bodies(&read_all(&store, &stream).await), ["b", "c"]);
-
-    server.run(&format!("DEL {HEAD} {LIST}")).await;
-    let again = try_append(&store, keyed(&stream, "a", "k", 1)).await.unwrap();
-    assert!(again.previous().offset > next.position.offset + 1);
 }
 
 #[tokio::test]

@@ -34,6 +34,23 @@ async fn writes_to_a_deposed_master_show_as_a_gap_at_the_new_one() {
 }
 
 #[tokio::test]
+async fn an_idle_process_reports_for_a_sender_that_died_at_the_deposed_master() {
+    let Some(mut network) = Network::reserve() else { return };
+    let (former, next) = (network.server("").await, network.server("").await);
+    let sentinel = network.sentinel(&former, "").await;
+    let idle = store_at(&format!("redis+sentinel://{}/main", sentinel.address()));
+    let (sender, reader, stream) = (former.store(), next.store(), stream("s"));
+    for store in [&idle, &sender, &reader] {
+        wait_until_up(store).await;
+    }
+    let position = read_all(&reader, &stream).await.head;
+    append(&sender, &stream, "lost").await;
+    drop(sender);
+    repoint(&sentinel, &next).await;
+    wait_until("the head jumps", async || read_all(&reader, &stream).await.head != position).await;
+}
+
+#[tokio::test]
 #[ignore = "waits for a failover"]
 async fn the_store_follows_a_failover_and_outlasts_its_sentinels() {
     let Some(mut network) = Network::reserve() else { return };

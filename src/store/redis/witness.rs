@@ -1,0 +1,78 @@
+//! Memory of a process about the state of its server, which lets a server detect lost messages.
+//!
+//! `era.lua` makes and judges the sightings. A process only keeps the latest one.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use redis::{RedisResult, Value};
+use switchboard_runtime::lock::Lock;
+use tokio::time::Instant;
+
+use super::errors::DEPOSED;
+use super::script::{self, SessionCall};
+
+/// Bytes of a sighting that name the server.
+const SERVER: std::ops::Range<usize> = 0..16;
+
+/// Bytes of a sighting with the number of the latest append. They sort like that number.
+const NUMBER: std::ops::Range<usize> = 24..32;
+
+/// Knowledge of a process about one server.
+#[derive(Clone)]
+pub(super) struct Testimony {
+    /// Empty before the first answer, and in a Cluster.
+    pub(super) sighting: Bytes,
+    /// Time until which the server may have taken messages, as far as this process knows.
+    until: Instant,
+    /// Whether the server has said that it takes no more messages.
+    is_deposed: bool,
+}
+
+impl Testimony {
+    /// Knowledge of a process that has used no server yet.
+    pub(super) fn none() -> Self {
+        Self { sighting: Bytes::new(), until: Instant::now(), is_deposed: false }
+    }
+
+    /// First call at the next server, which may be the same one.
+    pub(super) fn join(&self) -> SessionCall<'static> {
+        SessionCall::Join { absence: self.until.elapsed(), is_former_deposed: self.is_deposed }
+    }
+}
+
+/// Reader of all answers of one connection.
+pub(super) struct Witness(Lock<Testimony>);
+
+impl Witness {
+    pub(super) fn new() -> Self {
+        Self(Lock::new(Testimony::none()))
+    }
+
+    /// Sighting for the next call.
+    pub(super) fn sighting(&self) -> Bytes {
+        self.0.lock().sighting.clone()
+    }
+
+    /// Takes note of the answer of a script, and returns its result: nil if it has an unknown form.
+    pub(super) fn observe(&self, answer: RedisResult<Value>) -> RedisResult<Value> {
+        let mut known = self.0.lock();
+        if answer.as_ref().err().is_none_or(|error| error.code().is_some()) {
+            known.until = Instant::now();
+        }
+        let answer = answer.inspect_err(|error| known.is_deposed |= error.code() == Some(DEPOSED))?;
+        let Some((sighting, result)) = script::parts(answer) else { return Ok(Value::Nil) };
+        // Callers take their answers in any order.
+        if sighting.get(SERVER) != known.sighting.get(SERVER) || sighting.get(NUMBER) > known.sighting.get(NUMBER) {
+            (known.sighting, known.is_deposed) = (sighting, false);
+        }
+        Ok(result)
+    }
+
+    /// Testimony at the end of the connection. A process that notices the end later than `silence`
+    /// after the last answer has stood still, and says nothing about that time.
+    pub(super) fn testimony(&self, silence: Duration) -> Testimony {
+        let known = self.0.lock().clone();
+        Testimony { until: Instant::now().min(known.until + silence), ..known }
+    }
+}

@@ -1,0 +1,116 @@
+//! Redis servers for the message store of a cluster, and requests to its streams.
+
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use axum::http::Method;
+use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, RedisResult};
+use serde_json::{Value, json};
+use switchboard_test_kit::installed;
+use tokio::process::{Child, Command};
+
+use crate::harness::{Cluster, Http, eventually, patience};
+
+/// Port of the address that the processes know.
+pub const PORT: u16 = 6391;
+
+/// Rights that the manual of 0.3.0 names. They must stay enough.
+const RIGHTS: &str = "~switchboard:messages:* +eval +evalsha +info +time +ping +select +get +set +del +unlink +pttl \
+                      +pexpire +llen +lindex +lrange +ltrim +rpush";
+
+/// Server with the users `sender` and `reader`. All servers of a cluster share their IP address.
+pub struct Redis {
+    pub ip: String,
+    socket: PathBuf,
+    _process: Child,
+}
+
+impl Redis {
+    /// Starts a server with these lines of configuration, and with the data of a file; `None` if
+    /// Redis is not installed.
+    pub async fn start(cluster: &Cluster, port: u16, lines: &str, data: Option<&Path>) -> Option<Self> {
+        let (program, ip) = (installed("redis-server")?, cluster.gateway_ip("redis-102"));
+        let folder = cluster.file(&format!("redis-{port}"));
+        std::fs::create_dir(&folder).unwrap();
+        if let Some(data) = data {
+            std::fs::write(folder.join("dump.rdb"), std::fs::read(data).unwrap()).unwrap();
+        }
+        let common = format!(
+            "bind {ip}\nport {port}\nunixsocket socket\nprotected-mode no\nsave \"\"\nrepl-diskless-sync-delay 0\n\
+             user sender on >hush {RIGHTS}\nuser reader on >hush {RIGHTS}"
+        );
+        std::fs::write(folder.join("conf"), format!("{common}\n{lines}\n")).unwrap();
+        let mut command = Command::new(program);
+        let process = command.arg("conf").current_dir(&folder).stdout(Stdio::null()).kill_on_drop(true).spawn();
+        let redis = Self { ip, socket: folder.join("socket"), _process: process.unwrap() };
+        eventually("Redis answers", async || redis.try_send::<()>(&[b"PING"]).await.ok()).await;
+        Some(redis)
+    }
+
+    /// Variable that makes a process use the address as this user.
+    pub fn setting(&self, user: &str) -> (String, String) {
+        ("SWITCHBOARD_MESSAGE_STORE".to_owned(), format!("redis://{user}:hush@{}:{PORT}", self.ip))
+    }
+
+    async fn try_send<T: FromRedisValue>(&self, words: &[&[u8]]) -> RedisResult<T> {
+        let limit = Some(patience());
+        let limits = AsyncConnectionConfig::new().set_connection_timeout(limit).set_response_timeout(limit);
+        let client = redis::Client::open(format!("unix://{}", self.socket.display()))?;
+        let mut connection = client.get_multiplexed_async_connection_with_config(&limits).await?;
+        Cmd::new().arg(words).query_async(&mut connection).await
+    }
+
+    pub async fn send<T: FromRedisValue>(&self, words: &[&[u8]]) -> T {
+        self.try_send(words).await.unwrap()
+    }
+
+    /// Sends a command whose words are separated by spaces.
+    pub async fn ask<T: FromRedisValue>(&self, command: &str) -> T {
+        self.send(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>()).await
+    }
+
+    /// Number of keys that match a pattern; `None` while the server loads its data.
+    pub async fn try_count(&self, pattern: &str) -> Option<usize> {
+        self.try_send::<Vec<String>>(&[b"KEYS", pattern.as_bytes()]).await.ok().map(|keys| keys.len())
+    }
+
+    /// Number in the answer to `INFO`.
+    pub async fn figure(&self, name: &str) -> Option<u64> {
+        let info: String = self.ask("INFO").await;
+        info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')?.parse().ok())
+    }
+}
+
+/// Stores a rule for all users, and waits until the store answers at each gateway.
+pub async fn open_store(cluster: &Cluster) {
+    let (api, rule) = (cluster.node(1).api(), json!({ "users": ["*"], "count": 10_000 }));
+    let put = async || cluster.http.send(Method::PUT, &api, "/v1/message-rules/all", &[], Some(&rule)).await.ok();
+    eventually("the rule is stored", async || put().await.filter(|answer| answer.status < 300)).await;
+    for gateway in cluster.gateways.values() {
+        read(cluster, &gateway.api(), "last=0").await;
+    }
+}
+
+/// Pushes a message for a user, with its text as its key. Returns its position if it is stored.
+pub async fn try_store(http: &Http, api: &str, user: &str, text: &str) -> Option<String> {
+    let (path, body) = (format!("/v1/users/{user}/push"), json!({ "data": text, "store": true }));
+    let answer = http.send(Method::POST, api, &path, &[("idempotency-key", text)], Some(&body)).await.ok()?;
+    answer.body["position"].as_str().map(str::to_owned)
+}
+
+/// Repeats that push until the message is stored.
+pub async fn store(cluster: &Cluster, api: &str, user: &str, text: &str) -> String {
+    eventually("the message is stored", async || try_store(&cluster.http, api, user, text).await).await
+}
+
+/// Page of the inbox of `ann`.
+pub async fn read(cluster: &Cluster, api: &str, query: &str) -> Value {
+    let path = format!("/v1/users/ann/messages?{query}");
+    let get = async || cluster.http.try_get(api, &path).await.filter(|answer| answer.status == 200);
+    eventually("the store answers", get).await.body
+}
+
+/// Data of the messages on a page.
+pub fn texts(page: &Value) -> Vec<&str> {
+    page["messages"].as_array().unwrap().iter().map(|message| message["data"].as_str().unwrap()).collect()
+}
