@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `raft-log`, `sled` | data directory of node 1, with the addresses below |
 //! | `raft-log.json`, `sled.json` | state as the release showed it |
+//! | `redis.rdb`, `redis.json` | messages of `raft-log` in Redis, and as the release showed them |
 //! | `backup.snapshot` | backup of `raft-log` |
 //! | `cluster-secret.txt`, `first-key.txt` | credentials of the node, if the release has any |
 
@@ -19,7 +20,7 @@ use super::{Program, state};
 use crate::harness::{Cluster, Process, within};
 
 const PEER: &str = "127.0.0.1:47201";
-const API: &str = "127.0.0.1:47101";
+pub(super) const API: &str = "127.0.0.1:47101";
 const RECEIVER: &str = "127.0.0.1:47301";
 
 /// Address that one run of this test on a machine holds while it uses the others.
@@ -29,7 +30,7 @@ const LOCK: &str = "127.0.0.2:47301";
 const AUDIT_KEPT: jiff::SignedDuration = jiff::SignedDuration::from_hours(29 * 24);
 
 /// Copies a folder. The copy can be written, also if the original can't.
-fn copy(from: &Path, to: &Path) {
+pub(super) fn copy(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
         let (from, to) = (entry.path(), to.join(entry.file_name()));
@@ -38,7 +39,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 /// Waits until the fixed addresses are free, and opens the receiver. Returns it with the lock.
-async fn reserve_addresses() -> (StandIn, TcpListener) {
+pub(super) async fn reserve_addresses() -> (StandIn, TcpListener) {
     let lock = within(Duration::from_secs(120), "the addresses of the archived data are free", async || {
         let lock = TcpListener::bind(LOCK).await.ok()?;
         for address in [PEER, API, RECEIVER] {
@@ -52,7 +53,7 @@ async fn reserve_addresses() -> (StandIn, TcpListener) {
 }
 
 /// Starts today's program on the data directory of node 1, as the archived node was started.
-async fn start(cluster: &mut Cluster, archive: &Path, engine: &str) {
+pub(super) async fn start(cluster: &mut Cluster, archive: &Path, engine: &str) {
     let (folder, peers) = (cluster.data_dir(1).display().to_string(), format!("--peers=1={PEER}"));
     let words = ["directory", "--id=1", &peers, "--listen-peer", PEER, "--listen-api", API, "--data-dir", &folder];
     let mut arguments =
@@ -62,7 +63,7 @@ async fn start(cluster: &mut Cluster, archive: &Path, engine: &str) {
         let flag = |name| format!("--{name}-file={}", archive.join(name).with_extension("txt").display());
         arguments.extend(["cluster-secret", "first-key"].map(flag));
     }
-    cluster.nodes.insert(1, Process::start(&arguments, &cluster.file("node-1.log")).await);
+    cluster.nodes.insert(1, Process::start_in(&arguments, &cluster.file("node-1.log"), &cluster.environment).await);
 }
 
 /// State that the release has shown, without an audit log that may have expired.
