@@ -22,7 +22,14 @@ pub(crate) struct Word {
 /// The failure tests act from outside, on real time and real sockets.
 const JEPSEN: &str = "jepsen/";
 
-pub(crate) const WORDS: [Word; 12] = [
+pub(crate) const WORDS: [Word; 13] = [
+    Word {
+        words: &["DefaultHasher", "to_ne_bytes", "from_ne_bytes"],
+        code: Where::Shipped,
+        // These two indexes stay in memory, and no output depends on their order.
+        homes: &["src/directory/users.rs", "src/node/changes/user_index.rs", JEPSEN],
+        why: "a value that is stored or sent must not depend on the version of Rust, or on the processor",
+    },
     Word {
         words: &["std::time::Instant", "SystemTime", "UNIX_EPOCH"],
         code: Where::Shipped,
