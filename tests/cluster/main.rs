@@ -3,6 +3,7 @@
 #![expect(unreachable_pub, reason = "a test exports nothing; pub says what the harness offers")]
 #![expect(clippy::unwrap_used, reason = "in a test, a panic is the verdict")]
 
+mod accept_queue;
 mod applications;
 mod apps;
 mod backups;

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use socket2::SockRef;
 use switchboard_deadline::Deadline;
 use tokio::net::{TcpListener, UdpSocket, lookup_host};
 use tokio::sync::watch;
@@ -119,6 +120,8 @@ impl WorkerBuilder {
         };
         let refused = |error: io::Error| format!("can't listen on {listen}: {error}");
         let listener = TcpListener::bind(&listen).await.map_err(refused)?;
+        // The longest accept queue of the system in place of tokio's 128. Some systems keep that.
+        let _ = SockRef::from(&listener).listen(i32::MAX);
         let mut address = listener.local_addr().map_err(refused)?;
         if address.ip().is_unspecified() && self.reachable_at.is_none() {
             address.set_ip(own_address(&self.client).await.map_err(own)?);

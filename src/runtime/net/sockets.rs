@@ -12,6 +12,10 @@ use tokio::net::{TcpListener, TcpStream};
 /// the backpressure late.
 const UNSENT_BYTES: u32 = 64 << 10;
 
+/// Length of the accept queue. The system shortens it to its maximum, `net.core.somaxconn`. Beyond
+/// the queue a client waits for a second or more, until its system repeats the SYN.
+const BACKLOG: i32 = i32::MAX;
+
 /// TCP connection.
 pub type Stream = TcpStream;
 /// Receiving half of a connection.
@@ -23,6 +27,8 @@ pub(super) type BoundListener = TcpListener;
 
 pub(super) async fn bind(address: &str) -> io::Result<(BoundListener, SocketAddr)> {
     let bound = TcpListener::bind(address).await?;
+    // tokio has asked for 128. Another `listen` only changes the length.
+    SockRef::from(&bound).listen(BACKLOG)?;
     // Accepted connections inherit this option. Systems without it buffer more.
     let _ = SockRef::from(&bound).set_tcp_notsent_lowat(UNSENT_BYTES);
     let address = bound.local_addr()?;
