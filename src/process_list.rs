@@ -10,6 +10,7 @@ use std::os::unix::process::CommandExt;
 use clap::{Command, CommandFactory};
 
 use crate::command_line::CommandLine;
+use crate::config::is_flag_after;
 
 /// Path of the running program.
 const OWN_PROGRAM: &str = "/proc/self/exe";
@@ -46,7 +47,7 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
         let value = match (variable, parts.next()) {
             (None, _) => None,
             (Some(_), Some(value)) => Some(OsString::from_vec(value.to_vec())),
-            (Some(_), None) => given.clone().next().filter(|next| !is_flag(next)).cloned(),
+            (Some(_), None) => given.clone().next().filter(|next| !is_flag(command, next)).cloned(),
         };
         match (variable, value) {
             // An empty flag is an error, and an empty variable is not.
@@ -62,10 +63,11 @@ fn relaunch(command: &Command, arguments: &[OsString]) -> Option<Relaunch> {
     (!variables.is_empty()).then_some(Relaunch { arguments: rest, variables })
 }
 
-/// Whether an argument has the form of a flag. It follows a secret flag if the shell has dropped an
-/// empty value, and the parser refuses that. A random secret may begin with a hyphen, too.
-fn is_flag(argument: &OsStr) -> bool {
+/// Whether the argument after a secret flag may be a flag, so that the parser has to judge it. A
+/// random secret may begin with a hyphen, too.
+fn is_flag(command: &Command, argument: &OsStr) -> bool {
     match argument.as_bytes().split(|byte| *byte == b'=').next().unwrap_or_default() {
+        _ if is_flag_after(command, true, argument) => true,
         [b'-', b'-', name @ ..] => name.iter().all(|byte| byte.is_ascii_lowercase() || *byte == b'-'),
         [b'-', rest @ ..] => rest.len() == 1 || rest.iter().all(u8::is_ascii_lowercase),
         _ => false,

@@ -1,6 +1,6 @@
 //! Flags of a role as containers pass them: `--id="gw-1"` keeps its quotation marks there.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 
 use clap::{Arg, Command};
 
@@ -11,7 +11,7 @@ use super::{ConfigError, ROLES};
 /// unchanged, because a message may begin with a quotation mark.
 ///
 /// # Errors
-/// When a value is empty, as after a shell has expanded an unset variable.
+/// When a value is empty or missing, as after a shell has expanded an unset variable.
 pub fn clean_arguments(command: &Command, arguments: Vec<OsString>) -> Result<Vec<OsString>, ConfigError> {
     let role = arguments.get(1..).into_iter().flatten().find_map(|word| command.find_subcommand(word));
     let Some(role) = role.filter(|role| ROLES.contains(&role.get_name())) else { return Ok(arguments) };
@@ -29,6 +29,12 @@ pub fn clean_arguments(command: &Command, arguments: Vec<OsString>) -> Result<Ve
         let value = match value {
             Some(value) => OsString::from(value),
             None => match rest.next() {
+                Some(next) if is_flag_after(command, arg.is_hide_env_values_set(), &next) => {
+                    let value = placeholder(arg);
+                    let why =
+                        format!("--{flag} has no value, because a flag follows it; give {value}, or leave it out");
+                    return Err(ConfigError(why));
+                }
                 Some(value) => value,
                 None => {
                     clean.push(argument);
@@ -46,6 +52,25 @@ pub fn clean_arguments(command: &Command, arguments: Vec<OsString>) -> Result<Ve
         clean.push(word);
     }
     Ok(clean)
+}
+
+/// Whether the word after a flag is the next flag, and not the value: the shell drops an unset
+/// variable without quotes. After a secret flag, a misspelt `--name=value` counts too, because
+/// almost any text passes for a secret. Other values may begin with dashes.
+pub(crate) fn is_flag_after(command: &Command, is_secret: bool, word: &OsStr) -> bool {
+    let word = word.to_string_lossy();
+    let Some(flag) = word.strip_prefix("--") else { return word == "-h" };
+    let (name, value) = flag.split_once('=').unwrap_or((flag, ""));
+    let is_name = name.starts_with(|c: char| c.is_ascii_lowercase())
+        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "-_".contains(c));
+    name == "help" || has_flag(command, name) || is_secret && is_name && value.contains(|c| c != '=')
+}
+
+/// Whether a command or one of its verbs has this flag.
+fn has_flag(command: &Command, name: &str) -> bool {
+    let is_named =
+        |arg: &Arg| arg.get_long() == Some(name) || arg.get_all_aliases().is_some_and(|all| all.contains(&name));
+    command.get_arguments().any(is_named) || command.get_subcommands().any(|verb| has_flag(verb, name))
 }
 
 fn placeholder(arg: &Arg) -> String {

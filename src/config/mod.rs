@@ -37,6 +37,7 @@ pub(crate) mod units;
 mod upstream;
 
 pub use arguments::clean_arguments;
+pub(crate) use arguments::is_flag_after;
 pub use backups::BackupArgs;
 pub use dev::{DevArgs, Ports};
 pub use directory::DirectoryArgs;

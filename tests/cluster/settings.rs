@@ -1,8 +1,10 @@
 //! Settings in the forms of shells, compose files and Kubernetes.
 
+use clap::CommandFactory;
+use switchboard::command_line::CommandLine;
 use tokio::process::Command;
 
-use crate::harness::in_time;
+use crate::harness::{in_time, verb};
 
 /// Required settings of a gateway, as environment variables.
 const GATEWAY: [(&str, &str); 5] = [
@@ -96,4 +98,49 @@ async fn a_node_does_not_advertise_the_address_of_another() {
     let words = ["config", "check"].into_iter().chain(arguments.iter().map(String::as_str));
     let done = cluster.verb(&words.chain(["--advertise-peer", &other]).collect::<Vec<_>>()).await;
     assert!(done.code == 2 && done.err.contains("the address of node 2"), "{done:?}");
+}
+
+/// Words of every command with each of its flags that takes a secret, or a file with one.
+fn secret_flags(command: &clap::Command, words: &[&str]) -> Vec<(Vec<String>, String)> {
+    let is_secret = |arg: &&clap::Arg| {
+        let has_word = |word| arg.get_long().is_some_and(|name| name.contains(word));
+        let is_named_so = ["secret", "key", "password", "token", "url"].into_iter().any(has_word);
+        arg.get_action().takes_values() && !arg.is_require_equals_set() && (arg.is_hide_env_values_set() || is_named_so)
+    };
+    let flags = command.get_arguments().filter(is_secret).filter_map(clap::Arg::get_long);
+    let own = flags.map(|flag| (words.iter().map(|word| (*word).to_owned()).collect(), format!("--{flag}")));
+    let of_verbs = command.get_subcommands().flat_map(|verb| secret_flags(verb, &[words, &[verb.get_name()]].concat()));
+    own.chain(of_verbs).collect()
+}
+
+/// A shell drops `$UNSET` in `--flag $UNSET --next=value`.
+#[tokio::test]
+async fn the_next_flag_never_becomes_a_secret() {
+    let flags = secret_flags(&CommandLine::command(), &[]);
+    assert!(flags.len() > 100, "{flags:?}");
+    // A command that takes the flag for its value is still refused, and so starts or calls nothing.
+    let refused = async |words: &[&str], flag: &str, next: &str| {
+        let done = verb(&[words, &[flag, next, "--no-such-flag"]].concat(), &[]).await;
+        let is_named = [format!("{flag} has no value"), format!("a value is required for '{flag} ")];
+        let is_refused = done.code == 2 && is_named.iter().any(|text| done.err.contains(text));
+        assert!(is_refused, "{words:?} {flag} {next}: {done:?}");
+    };
+    for (words, flag) in &flags {
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        refused(&words, flag, "--ca-file=/etc/ssl/my-production-chat-app.pem").await;
+    }
+    let (secret, audience) = ("--client-token-hmac-secret-key", "--client-token-audience=my-production-chat-app");
+    for role in ["gateway", "standalone", "dev"] {
+        for next in [audience, "--client_token_audiance=my-production-chat-app", "--client-token-audience", "-h"] {
+            for words in [&[role][..], &["config", "check", role], &["config", "print", role]] {
+                refused(words, secret, next).await;
+            }
+        }
+    }
+    let (code, said) = checked(&["gateway", secret, audience], &GATEWAY).await;
+    assert!(code == 2 && said.contains("has no value, because a flag follows it"), "{said}");
+    for value in ["--7fK2pQ0123456789abcdef0123456789abcdef==", "--my-secret-that-begins-with-two-dashes"] {
+        assert_eq!(checked(&["gateway", secret, value], &GATEWAY).await.0, 0, "{value}");
+    }
+    assert_eq!(checked(&["gateway", &format!("{secret}={audience}")], &GATEWAY).await.0, 0, "as one word it is meant");
 }

@@ -16,7 +16,7 @@ const ARROWS: [(&str, &[&str]); 9] = [
     ("command_line", &["cli", "config", "roles"]),
     // For jepsen/fuzz and for tests.
     ("fuzz", &["command_line", "config"]),
-    ("process_list", &["command_line"]),
+    ("process_list", &["command_line", "config"]),
     ("main", &["command_line", "process_list"]),
 ];
 
