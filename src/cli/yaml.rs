@@ -9,7 +9,6 @@ use std::fmt::Write;
 
 use serde::Deserialize;
 use serde::de::{Deserializer, MapAccess, Visitor};
-use serde_json::Value;
 use serde_json::value::RawValue;
 
 /// Words that a reader takes for something else than a text, in lower case.
@@ -21,20 +20,50 @@ const KEY_CHARACTERS_MAX: usize = 1000;
 /// Spaces of each level.
 const INDENT: usize = 2;
 
+/// Maximum depth of objects and lists. Readers of YAML have such limits too, so a deeper part
+/// becomes a text with its JSON.
+const DEPTH_MAX: usize = 128;
+
+/// First byte of a UTF-16 surrogate, as serde_json encodes one that lacks its other half.
+const SURROGATE: u8 = 0xed;
+
 /// Converts a JSON text. The result has no line end.
 ///
 /// # Errors
-/// When the text is not JSON, or too deeply nested.
+/// When the text is not JSON.
 pub(super) fn of_json(json: &[u8]) -> Result<String, serde_json::Error> {
-    // Unlike a raw value, a parsed one has a limited depth.
-    serde_json::from_slice::<Value>(json)?;
     let mut yaml = String::new();
     write(&mut yaml, serde_json::from_slice(json)?, 0)?;
     Ok(yaml)
 }
 
+/// JSON string. Half of a surrogate pair, as a client leaves it when it cuts an emoji, is no
+/// character of YAML and becomes U+FFFD.
+struct Text(String);
+
+impl<'de> Deserialize<'de> for Text {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        struct Lossy;
+        impl Visitor<'_> for Lossy {
+            type Value = Text;
+
+            fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str("a string")
+            }
+
+            fn visit_bytes<E>(self, bytes: &[u8]) -> Result<Text, E> {
+                let parts = bytes.utf8_chunks().flat_map(|chunk| {
+                    [chunk.valid(), if chunk.invalid().starts_with(&[SURROGATE]) { "\u{fffd}" } else { "" }]
+                });
+                Ok(Text(parts.collect()))
+            }
+        }
+        from.deserialize_bytes(Lossy)
+    }
+}
+
 /// Fields of an object, in order.
-struct Fields<'a>(Vec<(String, &'a RawValue)>);
+struct Fields<'a>(Vec<(Text, &'a RawValue)>);
 
 impl<'de> Deserialize<'de> for Fields<'de> {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
@@ -62,9 +91,11 @@ impl<'de> Deserialize<'de> for Fields<'de> {
 /// spaces.
 fn write(yaml: &mut String, value: &RawValue, indent: usize) -> Result<(), serde_json::Error> {
     let json = value.get();
-    if json.starts_with('{') {
+    if is_block(value) && indent >= DEPTH_MAX * INDENT {
+        yaml.push_str(&text(json));
+    } else if json.starts_with('{') {
         let Fields(fields) = serde_json::from_str(json)?;
-        for (at, (key, value)) in fields.into_iter().enumerate() {
+        for (at, (Text(key), value)) in fields.into_iter().enumerate() {
             begin_line(yaml, at, indent);
             let key = text(&key);
             if key.chars().count() > KEY_CHARACTERS_MAX {
@@ -72,7 +103,7 @@ fn write(yaml: &mut String, value: &RawValue, indent: usize) -> Result<(), serde
             } else {
                 let _ = write!(yaml, "{key}:");
             }
-            let is_block = value.get().starts_with(['{', '[']) && !is_empty(value);
+            let is_block = is_block(value);
             yaml.push_str(if is_block { "\n" } else { " " });
             let inner = indent + INDENT;
             if is_block {
@@ -88,7 +119,7 @@ fn write(yaml: &mut String, value: &RawValue, indent: usize) -> Result<(), serde
             write(yaml, item, indent + INDENT)?;
         }
     } else if json.starts_with('"') {
-        yaml.push_str(&text(&serde_json::from_str::<String>(json)?));
+        yaml.push_str(&text(&serde_json::from_str::<Text>(json)?.0));
     } else {
         yaml.push_str(&number(json));
     }
@@ -103,6 +134,11 @@ fn begin_line(yaml: &mut String, at: usize, indent: usize) {
     if at > 0 {
         let _ = write!(yaml, "\n{:indent$}", "");
     }
+}
+
+/// Whether the value is an object or a list with contents.
+fn is_block(value: &RawValue) -> bool {
+    value.get().starts_with(['{', '[']) && !is_empty(value)
 }
 
 /// Whether the value is an object or a list without contents.
@@ -185,6 +221,14 @@ mod tests {
         }
         assert!(of_json(b"<html>").is_err());
         assert!(of_json("[".repeat(100_000).as_bytes()).is_err());
+    }
+
+    #[test]
+    fn a_value_that_yaml_lacks_changes_no_other_one() {
+        assert_eq!(yaml(r#"{"a\ude00":["b\ud83d","\ud83d\ud83d\ude00\n"]}"#), "\"a�\":\n  - \"b�\"\n  - \"�😀\\n\"");
+        assert_eq!(yaml(r#"{"a":1e999}"#), "a: 1.0e+999");
+        let deep = "[".repeat(DEPTH_MAX + 2) + &"]".repeat(DEPTH_MAX + 2);
+        assert_eq!(yaml(&deep), "- ".repeat(DEPTH_MAX) + "\"[[]]\"");
     }
 
     #[test]

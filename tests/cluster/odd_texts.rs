@@ -35,8 +35,12 @@ const CONTROLS: &str = "a\r\n\u{1b}[2J\u{9b}0m\tb";
 
 const FORMATS: [&str; 4] = ["table", "wide", "json", "yaml"];
 
-/// Prints the documents of a YAML stream as one JSON list.
-const WITH_PYYAML: &str = "import json, sys, yaml; print(json.dumps(list(yaml.safe_load_all(sys.stdin))))";
+/// Prints a JSON list with the texts in the fields of each document of a YAML stream.
+const WITH_PYYAML: &str = "import json, sys, yaml
+def texts(value):
+    items = value.values() if isinstance(value, dict) else value if isinstance(value, list) else None
+    return [value] * isinstance(value, str) if items is None else [text for item in items for text in texts(item)]
+print(json.dumps([texts(document) for document in yaml.safe_load_all(sys.stdin)]))";
 
 /// Outputs that only a reader of YAML can check, each with the texts that it must have.
 #[derive(Default)]
@@ -159,5 +163,31 @@ async fn odd_texts_stay_texts_in_every_output_format() {
         documents.run(&cluster, format, (&["audit"], &[]), &NAMES).await;
         documents.run(&cluster, format, (&["keys"], &[]), &NAMES).await;
     }
+    documents.read_all().await;
+}
+
+/// JavaScript leaves half of a surrogate pair when it cuts a text in an emoji.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn metadata_that_not_every_reader_of_json_takes_spoils_no_output() {
+    let cluster = Cluster::start(1, 1).await;
+    let deep = format!(r#"{{"a":{}{}}}"#, "[".repeat(300), "]".repeat(300));
+    let metas = [("ann", r#"{"name":"Ann \ud83d","\ude00":1}"#), ("bob", r#"{"n":1e999}"#), ("carl", &deep)];
+    let (mut sockets, mut documents) = (Vec::new(), Documents::default());
+    for (user, meta) in metas {
+        let mut socket = Socket::open(cluster.gateway("gw-1"), "/ws").await;
+        socket.frame("hello").await;
+        socket.send_message(format!(r#"{{"type":"connect","user":"{user}","meta":{meta}}}"#).into()).await;
+        socket.welcome().await;
+        sockets.push(socket);
+    }
+    let users = metas.map(|(user, _)| (user, user));
+    for format in ["table", "wide", "yaml"] {
+        documents.run(&cluster, format, (&["connections"], &[]), &users).await;
+        for user in users {
+            documents.run(&cluster, format, (&["whereis"], &[user.0]), &[user]).await;
+            documents.run(&cluster, format, (&["history"], &[user.0]), &[]).await;
+        }
+    }
+    documents.run(&cluster, "yaml", (&["connections", "--user", "ann"], &[]), &[("Ann \u{fffd}", "")]).await;
     documents.read_all().await;
 }

@@ -47,6 +47,14 @@ test('two tabs at two gateways are one member', async () => {
   assert.deepEqual(room.events[0], ['member_added', { id: 'bob', info: { name: 'BOB' } }]);
 });
 
+test('a service gets the info of a member whose name was cut in an emoji', async () => {
+  const [app, name] = [await createApp(), 'Ann 😀'.slice(0, -1)];
+  const ann = await Raw.connect(app, one);
+  await ann.subscribe(app, 'presence-room', { user_id: 'ann', user_info: { name } }).next();
+  const { users } = await query(service(app), '/channels/presence-room/users', { with_user_info: 1 });
+  assert.deepEqual(users, [{ id: 'ann', user_info: { name } }]);
+});
+
 test('frames have the forms that the mobile libraries need', async () => {
   const [app, channel] = [await createApp(), 'presence-room'];
   const [ten, bob] = [await Raw.connect(app, one), await Raw.connect(app, two)];

@@ -8,6 +8,8 @@ use axum::extract::{MatchedPath, State};
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::on;
+use serde::Serialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::is_user;
@@ -181,18 +183,27 @@ fn cached(event: &CachedEvent) -> Value {
 }
 
 /// `GET /apps/{app}/channels/{name}/users`
-async fn users(State(api): State<Api>, request: SignedRequest) -> Answer {
+async fn users(State(api): State<Api>, request: SignedRequest) -> Result<Response, Refusal> {
     if ChannelKind::of(&request.name)? != ChannelKind::Presence {
         return Err("Users can only be retrieved for presence channels".into());
     }
     api.backend.view().linearize().await?;
     let has_info = matches!(request.query.get("with_user_info"), "1" | "true");
     let members = api.backend.members();
-    let users = members.of_channel(&request.app.id, &request.name).map(|member| match has_info {
-        true => json!({ "id": member.user, "user_info": serde_json::from_str::<Value>(member.info).ok() }),
-        false => json!({ "id": member.user }),
+    let users = members.of_channel(&request.app.id, &request.name).map(|member| ChannelUser {
+        id: member.user,
+        user_info: has_info.then(|| serde_json::from_str(member.info).ok()),
     });
-    Ok(Json(json!({ "users": users.collect::<Vec<_>>() })))
+    Ok(Json(BTreeMap::from([("users", users.collect::<Vec<_>>())])).into_response())
+}
+
+/// User of a presence channel.
+#[derive(Serialize)]
+struct ChannelUser<'a> {
+    id: &'a str,
+    /// Text as the client gave it. A parsed value can't hold all JSON, such as half of an emoji.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user_info: Option<Option<&'a RawValue>>,
 }
 
 /// `GET /apps/{app}/connections`
