@@ -73,8 +73,8 @@ impl Credentials {
             Ok(true) => tracing::info!(process = %self.process, "the {what} have changed and are used from now on"),
             Ok(false) => {}
             Err(error) => {
-                let goes_on = "the former ones stay in use";
-                errors.push(format!("the {what} can't be read again, and {goes_on}: {error}"));
+                let goes_on = "the former contents of that file stay in use";
+                errors.push(format!("a file with {what} can't be read again, and {goes_on}: {error}"));
                 failed.push(label);
             }
         };

@@ -282,17 +282,13 @@ async fn replaced_certificates_are_used_and_no_connection_is_dropped() {
     eventually("all listeners present the second certificate", async || presents(&second).await).await;
     served.push(&mut alice, "alice", "second").await;
 
-    // On a busy machine, a process may miss the time once.
-    let mut were_late = Vec::new();
     for authority in [&third, &second, &third] {
         authority.issue(&hosts).write(chain, key).unwrap();
         let signalled = gateway.reload() & served.cluster.node(1).reload();
         let began = Instant::now();
         eventually("all listeners present the new certificate", async || presents(authority).await).await;
-        were_late.push(signalled && began.elapsed() > scaled(AFTER_SIGHUP));
+        assert!(!signalled || began.elapsed() <= scaled(AFTER_SIGHUP), "processes read new files soon after SIGHUP");
     }
-    let late = were_late.iter().filter(|was_late| **was_late).count();
-    assert!(late <= 1, "processes read new files soon after SIGHUP: {were_late:?}");
     served.push(&mut alice, "alice", "third").await;
 
     let name = chain.file_name().unwrap().to_str().unwrap();
@@ -339,4 +335,23 @@ async fn the_end_of_a_certificate_is_a_metric_and_a_warning() {
     root.issue_for(&hosts, now - DAY..now + 300 * DAY).write(&chain, &key).unwrap();
     node.reload();
     ends(now + 300 * DAY).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_file_does_not_block_the_renewal_of_another_certificate() {
+    let [first, second] = ["first", "second"].map(Authority::new);
+    let served = TlsCluster::start([&first, &first], &first.pem()).await;
+    let [chain, key] = ["pem", "key"].map(|kind| served.cluster.file(&format!("{}.{kind}", NAMES[1])));
+    std::fs::remove_file(&served.files[0]).unwrap();
+    second.issue(&hosts(&served.cluster, NAMES[1])).write(&chain, &key).unwrap();
+    let gateway = served.cluster.gateway("gw-1");
+    gateway.reload();
+    served.cluster.node(1).reload();
+    for address in served.listeners() {
+        let renewed = TlsClient::trusting(&second.pem());
+        eventually("the other name is renewed", async || health(&renewed, &address, NAMES[1]).await.ok()).await;
+        health(&TlsClient::trusting(&first.pem()), &address, NAMES[0]).await.expect("the former one stays in use");
+    }
+    let is_warning = |line: &str| line.contains("WARN") && line.contains("chat.test.pem");
+    eventually("the log names the file", async || gateway.log().lines().any(is_warning).then_some(())).await;
 }

@@ -53,8 +53,10 @@ impl ListenerTls {
     /// If a file can't be used, or no client could connect. An expired certificate beside a valid
     /// one, or beside plain connections, is no error.
     pub fn load(files: Vec<(PathBuf, PathBuf)>, accepts_plain: bool) -> Result<Self, CertificateError> {
-        let certificates = read(&files)?;
-        let mut invalid: Vec<_> = outside_period(&certificates, &files).map(|(_, error)| error).collect();
+        let certificates = files.iter().map(|(chain, key)| Certificate::read(chain, key));
+        let certificates = certificates.collect::<Result<Vec<_>, _>>()?;
+        let periods = certificates.iter().zip(&files).map(|(certificate, (chain, _))| certificate.check_period(chain));
+        let mut invalid: Vec<_> = periods.filter_map(Result::err).collect();
         if !accepts_plain && !invalid.is_empty() && invalid.len() == files.len() {
             return Err(invalid.swap_remove(0));
         }
@@ -64,23 +66,29 @@ impl ListenerTls {
     }
 
     /// Reads the files again. Returns whether a certificate has changed. A certificate that can't
-    /// be used leaves the former one in place. Open connections are not affected.
+    /// be used leaves the former one in place, and the others are renewed all the same. Open
+    /// connections are not affected.
     ///
     /// # Errors
     /// If a file can't be used, or a certificate is not valid now.
     pub fn reload(&self) -> Result<bool, CertificateError> {
-        let mut fresh = read(&self.files)?;
-        let invalid: Vec<_> = outside_period(&fresh, &self.files).collect();
-        let chains = |certificates: &[Certificate]| -> Vec<_> {
-            certificates.iter().map(|certificate| certificate.certified.cert.clone()).collect()
+        let read = |(chain, key): &(PathBuf, PathBuf)| {
+            Certificate::read(chain, key).and_then(|fresh| fresh.check_period(chain).map(|_| fresh))
         };
-        let mut certificates = self.store.0.lock();
-        for (at, _) in &invalid {
-            fresh[*at] = certificates[*at].clone();
+        let fresh: Vec<_> = self.files.iter().map(read).collect();
+        let (mut certificates, mut first_error) = (self.store.0.lock(), None);
+        let (mut next, mut has_changed) = (certificates.to_vec(), false);
+        for (certificate, fresh) in next.iter_mut().zip(fresh) {
+            match fresh {
+                Ok(fresh) => {
+                    has_changed |= fresh.certified.cert != certificate.certified.cert;
+                    *certificate = fresh;
+                }
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
         }
-        let has_changed = chains(&certificates) != chains(&fresh);
-        *certificates = fresh.into();
-        invalid.into_iter().next().map_or(Ok(has_changed), |(_, error)| Err(error))
+        *certificates = next.into();
+        first_error.map_or(Ok(has_changed), Err)
     }
 
     /// Names and validity of all certificates.
@@ -117,19 +125,6 @@ impl ListenerTls {
     pub async fn accept(&self, stream: Stream, first: u8) -> io::Result<Stream> {
         CompactTls::accept(Arc::clone(&self.config), stream, &[first]).await.map(Stream::compact)
     }
-}
-
-fn read(files: &[(PathBuf, PathBuf)]) -> Result<Vec<Certificate>, CertificateError> {
-    files.iter().map(|(certificate, key)| Certificate::read(certificate, key)).collect()
-}
-
-/// Positions of the certificates that are not valid now, each with the reason.
-fn outside_period(
-    certificates: &[Certificate],
-    files: &[(PathBuf, PathBuf)],
-) -> impl Iterator<Item = (usize, CertificateError)> {
-    let checked = certificates.iter().zip(files).map(|(certificate, (path, _))| certificate.check_period(path));
-    checked.enumerate().filter_map(|(at, checked)| Some((at, checked.err()?)))
 }
 
 fn configure(store: Arc<CertificateStore>) -> Result<ServerConfig, Error> {
