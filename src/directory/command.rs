@@ -38,6 +38,10 @@ pub const FORM_8: u8 = 8;
 /// Format with message rules and the choice of a message store. Used like [`FORM_4`].
 pub const FORM_9: u8 = 9;
 
+/// Format in which a takeover needs no room in its app. Nodes must decide each entry alike, also
+/// old entries that they apply again, so the log says where this rule begins.
+pub const FORM_10: u8 = 10;
+
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -193,6 +197,8 @@ pub enum Command {
     },
     /// Changes a message rule or the store. Marks the state as one of format 9.
     Rule(RuleCommand),
+    /// Marks the state as one of format 10.
+    AdoptForm10,
 }
 
 /// Owner of a URL that may have credentials.
@@ -235,6 +241,7 @@ impl Command {
             Self::App(_) => FORM_6,
             Self::ForgetGateways { .. } => FORM_7,
             Self::Rule(_) => FORM_9,
+            Self::AdoptForm10 => FORM_10,
             _ => FORM_3,
         }
     }
@@ -271,6 +278,7 @@ impl Command {
             | Self::ForgetAudit { .. }
             | Self::SealWebhook { .. }
             | Self::AdoptForm8
+            | Self::AdoptForm10
             | Self::SealUrl { .. }
             | Self::Rule(_)
             | Self::App(_) => 1,

@@ -61,7 +61,7 @@ pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
 pub use audit::AuditRecord;
 pub use command::{
     Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8, FORM_9,
-    GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
+    FORM_10, GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};

@@ -102,6 +102,8 @@ pub enum Outcome {
     UrlSealed(bool),
     /// Of a `Rule`: whether the command changed anything.
     Rule(Result<bool, RuleRefused>),
+    /// Of an `AdoptForm10`.
+    Form10Adopted,
 }
 
 /// Outcomes of a batch that was applied, now or on the arrival of its first copy.

@@ -37,12 +37,12 @@ impl Directory {
         if let Some(banned) = self.bans.get(&register.user) {
             return Err(OpRefused::Banned(Box::new(banned.ban.clone())));
         }
-        self.check_quota(register)?;
         let claim = register.policy.claim();
         let mut rivals = match claim {
             Some(per) => self.rivals(&register.user, (per, &register.device)),
             None => Vec::new(),
         };
+        self.check_quota(register, &rivals)?;
         let hash = hash_of(&register.user);
         let place = self.place(work, register, hash, &mut rivals)?;
         let connection = Arc::new(Connection {

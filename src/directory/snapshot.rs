@@ -31,7 +31,7 @@ use super::apps::app::{App, AppChange};
 use super::apps::outbox::{AppOutbox, ReceiverProgress};
 use super::audit::AuditRecord;
 use super::bans::BanEntry;
-use super::command::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_8, FORM_9, Reason};
+use super::command::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_8, FORM_9, FORM_10, Reason};
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
 use super::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
@@ -52,7 +52,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORM_9 as u32;
+pub(super) const FORMAT: u32 = FORM_10 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORM_3 as u32;

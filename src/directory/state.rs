@@ -140,6 +140,7 @@ impl Directory {
                 Command::App(command) => Outcome::App(self.change_app(command, &mut applied.events)),
                 Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
                 Command::AdoptForm8 => Outcome::Form8Adopted,
+                Command::AdoptForm10 => Outcome::Form10Adopted,
                 Command::SealUrl { of, url } => Outcome::UrlSealed(self.seal_url(*of, url)),
                 Command::Rule(command) => Outcome::Rule(self.change_rules(command)),
             };

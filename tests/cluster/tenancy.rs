@@ -4,6 +4,7 @@ mod removal;
 mod routes;
 mod shares;
 mod sockets;
+mod takeovers;
 
 use serde_json::{Value, json};
 

@@ -117,6 +117,7 @@ impl Model {
                 Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
                 Command::Rule(command) => Outcome::Rule(self.rules.apply(command)),
                 Command::AdoptForm8 => Outcome::Form8Adopted,
+                Command::AdoptForm10 => Outcome::Form10Adopted,
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),
                 Command::FirstKey(key) => Outcome::KeyPut(Ok(self.put_first_key(key))),

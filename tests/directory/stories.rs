@@ -394,6 +394,7 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
             Outcome::App(changed) => writeln!(text, "app: {changed:?}"),
             Outcome::Rule(changed) => writeln!(text, "rule: {changed:?}"),
             Outcome::Form8Adopted => writeln!(text, "form 8"),
+            Outcome::Form10Adopted => writeln!(text, "form 10"),
             Outcome::WebhookSealed(sealed) | Outcome::UrlSealed(sealed) => writeln!(text, "sealed: {sealed}"),
             Outcome::Reclaimed { left } => writeln!(text, "{left} left"),
             Outcome::Batch(Err(error)) => writeln!(text, "refused: {error}"),

@@ -12,10 +12,11 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{FORM_6, Register};
+use super::command::{FORM_6, FORM_10, Register};
 use super::ids::{Epoch, Revision};
 use super::limits::{APPS_MAX, OP_TOPICS_MAX};
 use super::outcome::{Event, Invalid, OpRefused};
+use super::ownership::{Rival, RivalState};
 use super::scope::{self, Membership};
 use super::state::Directory;
 use app::{App, AppChange, AppEvent, Apps};
@@ -225,13 +226,25 @@ impl Directory {
         is_change
     }
 
+    /// Whether the limit of an app may refuse this registration only because the state is older
+    /// than format 10.
+    pub fn needs_form_10(&self, register: &Register) -> bool {
+        let app = || scope::app_of(&register.user).and_then(|id| self.apps.get(id));
+        self.form() < FORM_10
+            && register.policy.claim().is_some()
+            && app().is_some_and(|app| app.settings.connections_max > 0)
+    }
+
     /// Checks that the app of a new connection exists and has room. An open socket keeps its place.
-    pub(super) fn check_quota(&self, register: &Register) -> Result<(), OpRefused> {
+    /// A newcomer with a live rival adds no connection: its policy lets only one of the two stay.
+    pub(super) fn check_quota(&self, register: &Register, rivals: &[Rival]) -> Result<(), OpRefused> {
         let Some(id) = scope::split(&register.user).0 else { return Ok(()) };
         let max = self.apps.get(id).ok_or(OpRefused::Invalid(Invalid::User))?.settings.connections_max;
         // Clients of a drained gateway connect elsewhere before they leave.
         let is_counted = |epoch| self.sessions.contains_key(&epoch) && !self.is_drained(epoch);
-        let is_full = max > 0 && register.since.is_none() && self.app_counts.connections(id, is_counted) >= max.into();
+        let is_replaced = |rival: &Rival| rival.standing == RivalState::Live && is_counted(rival.id.epoch);
+        let has_place = register.since.is_some() || self.form() >= FORM_10 && rivals.iter().any(is_replaced);
+        let is_full = max > 0 && !has_place && self.app_counts.connections(id, is_counted) >= max.into();
         if is_full { Err(OpRefused::ConnectionLimit { max }) } else { Ok(()) }
     }
 

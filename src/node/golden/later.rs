@@ -6,9 +6,9 @@ use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
     ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, AuditRecord, Batch, Command, ConnectionId,
-    DeadLetter, Directory, Entry, Failing, FeedPlace, KeyHash, MessageRule, MessageRules, Op, Reason, ReceiverProgress,
-    ReceiverReport, Retention, Revocation, Role, RuleChange, RuleCommand, Secret, StoreChoice, StreamKind, UrlOwner,
-    WebhookReport,
+    DeadLetter, Directory, Entry, Failing, FeedPlace, Handover, KeyHash, MessageRule, MessageRules, Op, Per, Policy,
+    Reason, ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange, RuleCommand, Secret,
+    StoreChoice, StreamKind, UrlOwner, WebhookReport,
 };
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats};
 use switchboard_wire::later::{
@@ -203,6 +203,32 @@ fn form_9_keeps_its_form_and_is_written_only_where_it_is_needed() {
     let key = |kind| read.message_rules().stream(kind, "room:7").unwrap().key;
     assert_eq!(&*key(StreamKind::Inbox), "0123456789abcdef:u:room:7");
     assert_eq!(&*key(StreamKind::Topic), "0123456789abcdef:t:room:7");
+}
+
+/// The same takeover in a full app, before and after the adoption.
+#[test]
+fn form_10_keeps_its_form_and_leaves_earlier_entries_their_outcome() {
+    let policy = Policy::NewestWins { per: Per::User, handover: Handover::Immediate };
+    let claim = |serial, user| {
+        let ops = vec![Op::Register(Register { policy, ..register(serial, &scoped("shop", user)) })];
+        vec![Command::Batch(Batch { epoch: 1, seq: None, ops })]
+    };
+    let full =
+        App { settings: AppSettings { connections_max: 1, ..AppSettings::default() }, ..App::clone(&app("shop")) };
+    let (entries, directory) = applied(vec![
+        vec![Command::OpenSession(open("gw-1"))],
+        vec![Command::App(AppCommand::Put(Arc::new(full)))],
+        claim(1, "ann"),
+        claim(2, "ann"),
+        vec![Command::AdoptForm10],
+        claim(3, "ann"),
+        claim(4, "bob"),
+    ]);
+    let serials = |directory: &Directory| -> Vec<u64> {
+        (1..=4).filter(|serial| directory.connection(ConnectionId { epoch: 1, serial: *serial }).is_some()).collect()
+    };
+    assert_eq!(serials(&applied(entries[..4].iter().map(|entry| entry.commands.clone()).collect()).1), [1]);
+    assert_eq!(serials(&check_form(10, &entries, &[3, 6, 3, 3, 10, 3, 3], &directory)), [3]);
 }
 
 #[test]

@@ -203,6 +203,7 @@ Command::App(AppCommand::Put(app)) => (false, app.bytes()),
             | Command::ForgetRevocation { .. }
             | Command::AdoptForm5
             | Command::AdoptForm8
+| Command::AdoptForm10
             | Command::RemoveKey { .. }
             | Command::ForgetAudit { .. }
             | Command::SealWebhook { .. }
@@ -252,6 +253,7 @@ fn is_essential(command: &Command) -> bool {
         | Command::RevokeTokens { .. }
         | Command::AdoptForm5
         | Command::AdoptForm8
+| Command::AdoptForm10
         | Command::SealUrl { .. }
         | Command::Rule(RuleCommand::Put { .. })
         | Command::PutKey(_)

@@ -12,8 +12,8 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{BATCH_OPS_MAX, NAME_BYTES_MAX};
 use switchboard_directory::{
-    AppCommand, AppRefused, AuditRecord, Command, Epoch, FORM_4, FORM_5, KeyRefused, Op, OpenRefused, OpenSession,
-    Outcome, Reason, Revision, Webhook,
+    AppCommand, AppRefused, AuditRecord, Batch, Command, Epoch, FORM_4, FORM_5, FORM_10, KeyRefused, Op, OpenRefused,
+    OpenSession, Outcome, Reason, Revision, Webhook,
 };
 use switchboard_peer::Directory;
 use switchboard_peer::lease;
@@ -100,6 +100,7 @@ impl Requests {
                 why: format!("a batch of {} operations and topics; the limit is {BATCH_OPS_MAX}", batch.size()),
             }),
             DirectoryRequest::Batch(batch) => {
+                self.adopt_form_for_takeovers(&batch)?;
                 let names = NewNames::of_custom_gateway(&self.state.read(), &batch);
                 Ok(StartedRequest::Batch(self.proposals.submit(Command::Batch(batch))?, names))
             }
@@ -138,6 +139,20 @@ impl Requests {
             DirectoryRequest::Batch(_) if !self.raft.cannot_read(FORM_4).is_empty() => Ok(()),
             _ => self.adopt_form(FORM_4),
         }
+    }
+
+    /// Proposes format 10 of the log ahead of an exclusive connection of an app with a limit. This
+    /// does not wait until the app is full, because a member may be out of reach then. While a
+    /// member can't read that format, all members refuse takeovers in a full app.
+    fn adopt_form_for_takeovers(&self, batch: &Batch) -> Result<(), Failure> {
+        let is_needed = {
+            let state = self.state.read();
+            batch.ops.iter().any(|op| matches!(op, Op::Register(register) if state.needs_form_10(register)))
+        };
+        if is_needed && self.raft.cannot_read(FORM_10).is_empty() {
+            self.proposals.submit(Command::AdoptForm10)?;
+        }
+        Ok(())
     }
 
     /// Proposes format 5 of the log ahead of a webhook with an encrypted secret. An earlier release
