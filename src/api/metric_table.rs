@@ -222,6 +222,8 @@ pub(crate) const METRICS: &[Metric] = &[
     gauge("switchboard_gateway_kept_bytes", "Messages in replay buffers."),
     counter(GATEWAY, "switchboard_gateway_resumes_total", "Returning clients: resumed, or started without replay.")
         .by(&["result=resumed|begun_anew"]),
+    counter(GATEWAY, "switchboard_gateway_resume_failures_total", "Returning clients that started without replay.")
+        .by(&["reason=bad_token|gateway_gone|no_answer|refused|no_directory|incomplete"]),
     gauge("switchboard_gateway_draining", "1 while the gateway is draining."),
     counter(GATEWAY, "switchboard_gateway_sent_away_total", "Clients told to leave."),
     gauge("switchboard_gateway_topics", "Topics with a subscriber at this gateway."),

@@ -488,6 +488,7 @@ pub(super) async fn look_after(driver: Arc<Driver>, stop: CancellationToken) {
     while stop.run_until_cancelled(ticks.tick()).await.is_some() {
         driver.wheel.turn(driver.now_ms());
         driver.table().expire_detached(driver.now_ms());
+        driver.peers.hand_overs.expire(driver.now_ms());
         if shown.elapsed() >= SHOW_EVERY {
             shown = Instant::now();
             let (settings, is_ready) = (&driver.peers.settings, driver.entrance.readiness.wants_clients().is_ok());

@@ -127,9 +127,16 @@ impl GatewayMetrics {
         self.0.kept_bytes.set(kept_bytes as f64);
     }
 
-    /// Counts a client that came back with a resume token: resumed, or started without replay.
-    pub(super) fn came_back(&self, resumed: bool) {
-        if resumed { &self.0.resumed } else { &self.0.begun_anew }.increment(1);
+    /// Counts a client that has resumed.
+    pub(super) fn resumed(&self) {
+        self.0.resumed.increment(1);
+    }
+
+    /// Counts a client that came back with a resume token, and started without replay.
+    pub(super) fn resume_failed(&self, reason: &'static str) {
+        self.0.begun_anew.increment(1);
+        let labels = [("process", Arc::clone(&self.0.process)), ("reason", reason.into())];
+        counter!("switchboard_gateway_resume_failures_total", &labels).increment(1);
     }
 
     /// Sets whether the gateway is draining.

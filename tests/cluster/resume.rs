@@ -1,5 +1,8 @@
 //! Clients that lose their sockets and resume at any gateway.
 
+mod broken_streams;
+mod stalls;
+
 use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Socket, eventually};

@@ -46,6 +46,8 @@ pub(crate) struct ReplayBuffer {
     has_gap: bool,
     /// Whether a push for the client was not kept.
     has_miss: bool,
+    /// Whether a gateway has begun to resume the client.
+    pub(super) is_awaited: bool,
 }
 
 /// Size of the messages in a buffer.

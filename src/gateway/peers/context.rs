@@ -10,7 +10,7 @@ use switchboard_store::{SelectedStore, StoreUser};
 use tokio::sync::mpsc;
 
 use super::event_cache::EventCache;
-use super::resume::ResumeTokenKey;
+use super::resume::{HandOvers, ResumeTokenKey, SilentGateways};
 use crate::connection::handle::ConnectionContext;
 use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;
@@ -34,6 +34,8 @@ pub(crate) struct PeerContext {
     pub(crate) presence: Arc<Presence>,
     /// Issues and checks resume tokens.
     pub(crate) resume_key: ResumeTokenKey,
+    pub(crate) hand_overs: HandOvers,
+    pub(crate) silent_gateways: SilentGateways,
     pub(crate) event_cache: Lock<EventCache>,
     /// Frames that clients with event streams have posted.
     pub(crate) mailboxes: Arc<Mailboxes>,
@@ -77,6 +79,8 @@ impl PeerContext {
             replica,
             presence,
             resume_key,
+            hand_overs: HandOvers::default(),
+            silent_gateways: SilentGateways::default(),
             event_cache,
             mailboxes: Arc::default(),
             pushes,

@@ -108,7 +108,9 @@ impl DetachedClients {
         let mut leaving = Vec::new();
         while let Some((_, serial)) = topics_due.pop_front_if(|(due_ms, _)| *due_ms <= now_ms) {
             // The subscriptions of a client that was removed have ended already.
-            leaving.extend(clients.get(&serial).map(|_| serial));
+            let is_awaited =
+                |at: &&ClientLocation| matches!(at, ClientLocation::Away(handle) if handle.awaits_hand_over());
+            leaving.extend(clients.get(&serial).filter(|at| !is_awaited(at)).map(|_| serial));
         }
         by_app.retain(|_, entries| {
             while let Some((_, serial)) = entries.pop_front_if(|(until_ms, _)| *until_ms <= now_ms) {

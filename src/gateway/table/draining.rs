@@ -55,8 +55,6 @@ struct DrainingClient {
     handle: Arc<Handle>,
     /// Time at which the client should reconnect elsewhere.
     returns_at: Instant,
-    /// Whether the new gateway has asked for the client, and will fetch its replay buffer.
-    resumes: bool,
     /// Time from which nobody waits for the client, because it has started over.
     over_at: Option<Instant>,
 }
@@ -101,7 +99,7 @@ impl DrainingClients {
     pub(crate) fn told(&self, handle: &Arc<Handle>, returns_at: Instant) {
         let serial = handle.serial();
         let mut state = self.state();
-        let departure = DrainingClient { handle: Arc::clone(handle), returns_at, resumes: false, over_at: None };
+        let departure = DrainingClient { handle: Arc::clone(handle), returns_at, over_at: None };
         state.clients.insert(serial, departure);
         state.order.push_back(serial);
         state.groups.entry(key(handle)).or_default().clients.push(serial);
@@ -119,13 +117,6 @@ impl DrainingClients {
             }
         }
         self.count(&state);
-    }
-
-    /// Records that another gateway asks for this client, to register it there.
-    pub(crate) fn resumes(&self, handle: &Handle) {
-        if let Some(departure) = self.state().clients.get_mut(&handle.serial()) {
-            departure.resumes = true;
-        }
     }
 
     /// Records a connection that was opened elsewhere. Returns the clients that have arrived, whose
@@ -148,7 +139,7 @@ impl DrainingClients {
         for serial in group.remove().clients {
             let Some(departure) = clients.get_mut(&serial) else { continue };
             arrived.push(Arc::clone(&departure.handle));
-            if !departure.resumes {
+            if !departure.handle.awaits_hand_over() {
                 // A connection that opens before `returns_at` may belong to another client with
                 // this user and device.
                 let is_early = now < departure.returns_at;

@@ -24,10 +24,6 @@ const PACE: Duration = Duration::from_millis(20);
 /// Pushes of each stream before and after an outage.
 const MARGIN: u64 = 10;
 
-/// Runs of the table without losses, of which one must pass. A resume fails, and the page is told,
-/// if a busy machine stalls a gateway or the disk for a second.
-const RUNS_MAX: u32 = 3;
-
 /// State of one sender.
 #[derive(Debug, Default)]
 struct Progress {
@@ -184,8 +180,8 @@ impl Table {
         (lost[1..] != [0, 0]).then(|| format!("{row}: lost {lost:?}: {}", story(events)))
     }
 
-    async fn expect_no_loss(&mut self, row: &str) -> Result<(), String> {
-        self.judge(row).await.map_or(Ok(()), Err)
+    async fn expect_no_loss(&mut self, row: &str) {
+        assert_eq!(self.judge(row).await, None);
     }
 
     /// Judges a row after which the page must learn of a loss, even if all senders have, too.
@@ -207,58 +203,48 @@ async fn last_for(seconds: u64) {
     }
 }
 
-/// Runs the rows that lose nothing, up to the first loss.
-async fn outages_within_the_window(mut table: Table) -> Result<(), String> {
-    table.expect_no_loss("no outage").await?;
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_page_loses_nothing_that_may_wait_within_the_resume_window() {
+    let Some(mut table) = Table::start(&[]).await else { return };
+    table.expect_no_loss("no outage").await;
     for seconds in effort(&[3][..], &[2, 10]) {
         table.fail_network(Condition::Resetting, *seconds).await;
-        table.expect_no_loss(&format!("reset for {seconds} s")).await?;
+        table.expect_no_loss(&format!("reset for {seconds} s")).await;
     }
 
     table.fail_network(Condition::Dropping, effort(5, 8)).await;
-    table.expect_no_loss("dropped packets").await?;
+    table.expect_no_loss("dropped packets").await;
 
     let since = table.page.count();
     table.page.command("reload").await;
     table.page.gateway_after(since).await;
-    table.expect_no_loss("reload").await?;
+    table.expect_no_loss("reload").await;
 
     table.network.cut();
     table.fail_network(Condition::Dropping, effort(1, 8)).await;
-    table.expect_no_loss("dropped packets, and the old connection stays dead").await?;
+    table.expect_no_loss("dropped packets, and the old connection stays dead").await;
 
     table.freeze_tab(effort(2, 10)).await;
-    table.expect_no_loss("frozen tab").await?;
+    table.expect_no_loss("frozen tab").await;
 
     // A redirect leads past the proxies, so these rows come last.
     let gateway = table.gateway().await;
     drain(&table.cluster, &gateway, Method::POST).await;
     table.leave(&gateway).await;
     drain(&table.cluster, &gateway, Method::DELETE).await;
-    table.expect_no_loss("drain").await?;
+    table.expect_no_loss("drain").await;
 
     table.cluster.wait_ready().await;
     let gateway = table.gateway().await;
     table.cluster.gateway(&gateway).terminate();
     table.leave(&gateway).await;
-    table.expect_no_loss("SIGTERM").await
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_page_loses_nothing_that_may_wait_within_the_resume_window() {
-    let mut losses = Vec::new();
-    for _ in 0..RUNS_MAX {
-        let Some(table) = Table::start(&[]).await else { return };
-        let Err(loss) = outages_within_the_window(table).await else { return };
-        losses.push(loss);
-    }
-    panic!("each run has a loss: {losses:#?}");
+    table.expect_no_loss("SIGTERM").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_page_is_told_of_losses_with_its_gateway_or_beyond_the_resume_window() {
     let Some(mut table) = Table::start(effort(&["--resume-window", "1s"], &[])).await else { return };
-    table.expect_no_loss("no outage").await.unwrap();
+    table.expect_no_loss("no outage").await;
     let gateway = table.gateway().await;
     let began = Instant::now();
     table.cluster.gateway(&gateway).freeze();

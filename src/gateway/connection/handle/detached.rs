@@ -101,6 +101,17 @@ impl Handle {
         self.change(|outbox| outbox.store_broadcast(tail, until_ms, self.replay_limits()))
     }
 
+    /// Records that a gateway has begun to resume the client. Its topics then stay for the whole
+    /// resume window, however its socket ends.
+    pub(crate) fn await_hand_over(&self) {
+        self.change(Outbox::await_hand_over);
+    }
+
+    /// Whether a gateway has begun to resume the client.
+    pub(crate) fn awaits_hand_over(&self) -> bool {
+        self.outbox().awaits_hand_over()
+    }
+
     /// Returns the messages after `seq` and the state of a client that is back on another socket,
     /// and closes this connection.
     pub(crate) fn hand_over(&self, seq: u64) -> (Missed, ClientState) {

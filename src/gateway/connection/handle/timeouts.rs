@@ -29,7 +29,7 @@ impl Handle {
             return None;
         }
         let is_served = self.serves(&outbox);
-        if !is_served || (!self.kind.is_native() && outbox.grant().is_none()) {
+        if !is_served || outbox.is_resuming() || (!self.kind.is_native() && outbox.grant().is_none()) {
             // Nothing is read from the client, so its silence does not count.
             self.heard(now_ms);
         }

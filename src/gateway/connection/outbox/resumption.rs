@@ -235,6 +235,16 @@ impl Outbox {
         self.replay.buffer_or_new().map(ReplayBuffer::record_miss).is_some()
     }
 
+    /// Records that a gateway has begun to resume the client.
+    pub(crate) fn await_hand_over(&mut self) {
+        self.replay.buffer_or_new().into_iter().for_each(|buffer| buffer.is_awaited = true);
+    }
+
+    /// Whether a gateway has begun to resume the client.
+    pub(crate) fn awaits_hand_over(&self) -> bool {
+        self.replay.buffer().is_some_and(|buffer| buffer.is_awaited)
+    }
+
     /// State that follows the client to its next connection.
     pub(crate) fn client_state(&self, now_ms: u64) -> ClientState {
         let has_missed = self.replay.buffer().is_some_and(|buffer| buffer.has_miss(now_ms));

@@ -8,8 +8,8 @@
 //! messages. The old connection stops for good then, and the client gets the missed messages before
 //! any push to the new connection. So at every moment one gateway takes the pushes to the user.
 //!
-//! *Once.* The old gateway hands over the missed messages once. If its answer is lost, the client
-//! starts without replay. Message ids reveal pushes that both gateways took. For a broadcast, the
+//! *Once.* The old gateway hands over the missed messages to one connection, and repeats its answer
+//! only for that one. Message ids reveal pushes that both gateways took. For a broadcast, the
 //! revision that its sender knew decides: if that is older than the revision that shows the client
 //! at its new gateway, the broadcast belongs to the old gateway, however late it reaches the new
 //! one.
@@ -22,6 +22,9 @@
 //! client resumes from there only if the session has lasted all the time, or if the client has
 //! heard of the new session.
 
+mod failure;
+mod hand_overs;
+mod old_gateway;
 mod token;
 
 use std::collections::HashSet;
@@ -30,11 +33,13 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Epoch, Policy, Revision, Serial, Session};
+use switchboard_directory::{ConnectionId, Epoch, Policy, Revision, Serial};
 use switchboard_push::view::View;
+use switchboard_runtime::chance;
+use switchboard_runtime::clock::millis;
 use switchboard_wire::client::ResumeFrom;
 use switchboard_wire::peer::{ClientState, GatewayAnswer, GatewayAsk, Missed, Onward, Pick, Proof, TopicDecisions};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::context::PeerContext;
@@ -47,36 +52,23 @@ use crate::replica::Replica;
 use crate::table::ConnectionTable;
 use crate::table::detached::ClientLocation;
 use crate::table::late_broadcasts::{LateBroadcastReport, MovedClient};
+pub(crate) use failure::ResumeFailure;
+use hand_overs::HandOver;
+pub(crate) use hand_overs::HandOvers;
+pub(crate) use old_gateway::SilentGateways;
+use old_gateway::{ANSWER_MARGIN, OldGateway, RETRY_PAUSE};
 use token::ResumeToken;
 pub(crate) use token::ResumeTokenKey;
 
-/// Longest wait for each answer of the old gateway. It answers within a millisecond, or is gone.
-const ASK_WITHIN: Duration = Duration::from_secs(1);
-
-/// Longest time to detect that an old connection is dead, and to unregister it if the user may not
-/// have both connections.
-const MAKE_ROOM_WITHIN: Duration = Duration::from_millis(800);
-
-/// Longest wait for a sign of life from the client that has the token if another client shows it. A
-/// client that has lost its network resumes this much later, unless its gateway has noticed the
-/// loss.
-const ANSWERS_WITHIN: Duration = Duration::from_millis(500);
+/// Silence after which the client that has the token counts as gone, if another client shows the
+/// token. A client that has lost its network resumes this much later, unless its gateway has
+/// noticed the loss.
+const CLIENT_SILENCE: Duration = Duration::from_millis(500);
 
 /// Time that the old gateway waits for broadcasts whose senders do not know yet that the client has
 /// moved. They know it as soon as their replicas show it, usually a millisecond after the new
 /// gateway.
 const STRAGGLERS: Duration = Duration::from_millis(50);
-
-/// Longest wait of the old gateway for its lease. It renews the lease all the time, unless it was
-/// frozen or there is no quorum.
-const HELD_WITHIN: Duration = Duration::from_millis(400);
-
-/// Longest wait until all processes can know that this gateway has subscribers of the client's
-/// topics.
-const KNOWN_WITHIN: Duration = Duration::from_secs(1);
-
-/// First and longest pause between two reports of late broadcasts to a gateway.
-const TELL_PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
 /// Client that may resume.
 #[derive(Debug)]
@@ -84,9 +76,7 @@ pub(crate) struct ResumableClient {
     token: ResumeToken,
     /// `seq` of the last push that the client has.
     pub(crate) seq: u64,
-    /// Session of the old gateway.
-    epoch: Epoch,
-    session: Arc<Session>,
+    gateway: OldGateway,
     /// Topics of the old connection.
     pub(crate) topics: Vec<Arc<str>>,
     /// Topics whose subscribers are shown to the client.
@@ -113,20 +103,19 @@ pub(crate) async fn look(
     from: &ResumeFrom,
     user: &Arc<str>,
     policy: Policy,
-) -> Option<ResumableClient> {
-    let token = ResumeToken::read(&from.token)?;
-    let sessions = context.replica.sessions().value.into_iter();
-    let (epoch, session, _) = sessions.into_iter().find(|(_, session, _)| *session.gateway == *token.gateway)?;
+) -> Result<ResumableClient, ResumeFailure> {
+    let token = ResumeToken::read(&from.token).ok_or(ResumeFailure::BadToken)?;
+    let gateway = OldGateway::named(context, &token.gateway).ok_or(ResumeFailure::GatewayGone)?;
     let (serial, proof) = (token.serial, token.proof);
     let stops = !has_room_beside(&context.replica, user, policy).await;
     let ask = GatewayAsk::Resumable { serial, proof, user: Arc::clone(user), stops };
-    let (named, decisions) = match queries::ask(context, epoch, &session, ask, ASK_WITHIN).await? {
+    let (named, decisions) = match gateway.ask(context, &ask, gateway.deadline(context)).await? {
         GatewayAnswer::ResumableWith(named, decisions) => (named, decisions),
         GatewayAnswer::Resumable(Some(named)) => (named, TopicDecisions::new()),
-        _ => return None,
+        _ => return Err(ResumeFailure::Refused),
     };
     let (topics, seen) = split_topics(named);
-    Some(ResumableClient { token, seq: from.seq, epoch, session, topics, seen, decisions })
+    Ok(ResumableClient { token, seq: from.seq, gateway, topics, seen, decisions })
 }
 
 /// Separates the topics from those whose subscribers are shown to the client. The old gateway names
@@ -162,35 +151,37 @@ pub(crate) async fn fetch(
     user: &Arc<str>,
     connection: ConnectionId,
     granted: Revision,
-) -> (ResumePosition, Missed, ClientState) {
-    let ResumableClient { token: ResumeToken { gateway: _, serial, proof }, seq, epoch, session, .. } = back;
+) -> (Result<ResumePosition, ResumeFailure>, Missed, ClientState) {
+    let ResumableClient { token: ResumeToken { gateway: _, serial, proof }, seq, gateway: old, .. } = back;
+    let deadline = old.deadline(context);
     // A broadcast whose sender knew of the grant was sent after the client came. So the client
     // can't have it already, however old this replica is.
-    let known_at = if is_here(&context.lease, epoch) {
+    let known_at = if is_here(&context.lease, old.epoch) {
         Some(0)
     } else {
-        known_at(&context.table, &context.replica, connection).await.map(|at| at.max(granted))
+        known_at(&context.table, &context.replica, connection, deadline).await.map(|at| at.max(granted))
     };
     let gateway = context.settings.id.as_str().into();
     let onward = Onward { connection, gateway, known_at: known_at.unwrap_or_default() };
     let ask = GatewayAsk::Resume { serial, proof, user: Arc::clone(user), seq, onward };
     // An earlier release does not know whether a push is missing.
     let unknown = ClientState { has_missed: true, ..ClientState::default() };
-    let (mut missed, state) = match queries::ask(context, epoch, &session, ask, ASK_WITHIN).await {
-        Some(GatewayAnswer::ResumedWith(missed, state)) => (missed, state),
-        Some(GatewayAnswer::Resumed(missed)) => (missed, unknown),
-        _ => (Missed::default(), unknown),
+    let (mut missed, state, failure) = match old.ask(context, &ask, deadline).await {
+        Ok(GatewayAnswer::ResumedWith(missed, state)) => (missed, state, ResumeFailure::Incomplete),
+        Ok(GatewayAnswer::Resumed(missed)) => (missed, unknown, ResumeFailure::Incomplete),
+        Ok(_) => (Missed::default(), unknown, ResumeFailure::Refused),
+        Err(failure) => (Missed::default(), unknown, failure),
     };
-    match known_at.filter(|_| missed.complete) {
-        Some(known_at) => {
+    match if missed.complete { known_at.ok_or(ResumeFailure::NoDirectory) } else { Err(failure) } {
+        Ok(known_at) => {
             // A move between connections of the same gateway does not change this revision.
             let known_at = known_at.max(missed.known_at);
-            (ResumePosition { seq, since: missed.since, known_at }, missed, state)
+            (Ok(ResumePosition { seq, since: missed.since, known_at }), missed, state)
         }
-        None => {
+        Err(failure) => {
             missed.complete = false;
             missed.tails.retain(|tail| !tail.is_shared());
-            (ResumePosition::default(), missed, ClientState { has_missed: true, ..state })
+            (Err(failure), missed, ClientState { has_missed: true, ..state })
         }
     }
 }
@@ -200,9 +191,13 @@ fn is_here(lease: &Lease, epoch: Epoch) -> bool {
 }
 
 /// Revision from which on senders know that this gateway has subscribers of the connection's
-/// topics. `None` if that takes too long.
-async fn known_at(table: &ConnectionTable, replica: &Replica, connection: ConnectionId) -> Option<Revision> {
-    let deadline = Deadline::after(KNOWN_WITHIN);
+/// topics. `None` if the deadline passes first.
+async fn known_at(
+    table: &ConnectionTable,
+    replica: &Replica,
+    connection: ConnectionId,
+    deadline: Deadline,
+) -> Option<Revision> {
     loop {
         let revision = replica.revision();
         let is_known =
@@ -218,34 +213,52 @@ async fn known_at(table: &ConnectionTable, replica: &Replica, connection: Connec
 /// token. Browsers copy the storage of a tab together with the tab; each tab gets its own
 /// connection then. A connection that is about to leave, or that gives way to the newcomer, is not
 /// probed.
-async fn is_in_use(handle: &Handle, usual: Policy) -> bool {
+async fn is_in_use(handle: &Handle, usual: Policy, deadline: Deadline) -> bool {
     let gives_way = matches!(handle.policy(usual), Policy::NewestWins { .. });
     if handle.is_stopped() || handle.is_drained() || gives_way {
         return false;
     }
-    handle.responds(Deadline::after(ANSWERS_WITHIN)).await
+    tokio::select! {
+        biased;
+        responds = handle.responds(deadline) => responds,
+        () = listen_for(CLIENT_SILENCE) => false,
+    }
+}
+
+/// Lets this process read its sockets for some time. After a stall the timer may fire before the
+/// sockets are read, so a late wait begins again, twice at most.
+async fn listen_for(time: Duration) {
+    for _ in 0..3 {
+        let began = Instant::now();
+        sleep(time).await;
+        if began.elapsed() < time + STRAGGLERS {
+            return;
+        }
+    }
 }
 
 /// Answers `Resumable`: the topics of a connection, and the decisions about them. With `stops`,
-/// also closes that connection, and waits for a while until the directory has forgotten it.
+/// also closes that connection, and waits until the directory has forgotten it.
 pub(crate) async fn resumable(
     context: &PeerContext,
     (serial, proof): (u64, &Proof),
     user: &str,
     stops: bool,
 ) -> Option<(Vec<Arc<str>>, TopicDecisions)> {
-    let deadline = Deadline::after(MAKE_ROOM_WITHIN);
+    let deadline = Deadline::after(context.settings.lease);
     let handle = connection_of(context, (serial, proof), user)?;
-    if is_in_use(&handle, context.settings.policy).await {
+    if is_in_use(&handle, context.settings.policy, deadline).await {
         return None;
     }
-    context.table.draining.resumes(&handle);
+    handle.await_hand_over();
     let mut topics = context.table.subscriptions().of_connection(serial);
     if !handle.rejects_notices() {
         topics.extend(context.presence.seen_by(serial, &topics));
     }
-    if let Some(bound) = handle.grant().filter(|_| stops && !handle.is_stopped()) {
-        handle.close_resumed();
+    if let Some(bound) = handle.grant().filter(|_| stops) {
+        if !handle.is_stopped() {
+            handle.close_resumed();
+        }
         // If there still is no room, the registration of the new connection fails.
         let _ = context.replica.is_forgotten(ConnectionId { epoch: bound.epoch, serial }, deadline).await;
     }
@@ -260,14 +273,31 @@ pub(crate) async fn hand_over(
     user: &str,
     seq: u64,
     onward: Onward,
-) -> (Missed, ClientState) {
-    let (to, stays) = (onward.connection, is_here(&context.lease, onward.connection.epoch));
+) -> HandOver {
+    let (lease, stays) = (context.settings.lease, is_here(&context.lease, onward.connection.epoch));
+    let deadline = Deadline::after(lease);
     if !stays {
-        sleep(STRAGGLERS).await;
+        listen_for(STRAGGLERS).await;
     }
     // A gateway that was frozen has to learn first whether it still has its session.
-    let _ = Deadline::after(HELD_WITHIN).limit(context.lease.held()).await;
-    let Some(handle) = connection_of(context, token, user) else { return Default::default() };
+    let _ = deadline.limit(context.lease.held()).await;
+    let key = (token.0, *token.1, onward.connection);
+    let limits = (context.common.now_ms() + millis(lease + ANSWER_MARGIN), context.settings.clients.connections_max);
+    let end = || end_connection(context, token, user, seq, onward);
+    // An answer to this gateway itself can't be lost.
+    if stays { end() } else { context.hand_overs.once(key, limits, end) }.unwrap_or_default()
+}
+
+/// Ends the old connection of a client, and returns its messages after `seq`.
+fn end_connection(
+    context: &PeerContext,
+    token: (u64, &Proof),
+    user: &str,
+    seq: u64,
+    onward: Onward,
+) -> Option<HandOver> {
+    let (to, stays) = (onward.connection, is_here(&context.lease, onward.connection.epoch));
+    let handle = connection_of(context, token, user)?;
     if !handle.grant().is_some_and(|bound| context.lease.serves(bound.epoch)) {
         handle.record_gap();
     }
@@ -286,8 +316,8 @@ pub(crate) async fn hand_over(
     // Messages that do not fit into one answer are dropped together, and the client starts without
     // replay.
     match missed.tails.iter().map(|tail| tail.bytes()).sum::<usize>() <= MISSED_BYTES_MAX {
-        true => (missed, state),
-        false => (Missed::default(), state),
+        true => Some((missed, state)),
+        false => Some((Missed::default(), state)),
     }
 }
 
@@ -314,12 +344,11 @@ async fn send(context: &PeerContext, LateBroadcastReport { user, onward, message
     let deadline = Deadline::after(context.settings.clients.resume_window);
     let serial = onward.connection.serial;
     let ask = GatewayAsk::LateBroadcasts { serial, user, known_at: onward.known_at, messages };
-    let mut pause = TELL_PAUSE.0;
     loop {
         let sessions = context.replica.sessions().value.into_iter();
         let found = sessions.into_iter().find(|(_, session, _)| session.gateway == onward.gateway);
         if let Some((epoch, session, _)) = found
-            && queries::ask(context, epoch, &session, ask.clone(), ASK_WITHIN).await.is_some()
+            && queries::ask(context, epoch, &session, ask.clone(), deadline.left()).await.is_some()
         {
             return;
         }
@@ -328,8 +357,7 @@ async fn send(context: &PeerContext, LateBroadcastReport { user, onward, message
             tracing::warn!(%gateway, %connection, "a client may have missed a broadcast, and its gateway could not be told");
             return;
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(TELL_PAUSE.1);
+        sleep(chance::jittered(RETRY_PAUSE, 0.3)).await;
     }
 }
 

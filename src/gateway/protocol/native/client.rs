@@ -102,19 +102,20 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         (self.is_returning, self.wants_topic_events) = (connect.resume.is_some(), connect.options.topic_events);
         if let Some(from) = &connect.resume {
             let policy = handle.policy(driver.peers.settings.policy);
-            self.resumed = resume::look(&driver.peers, from, &handle.client.user, policy).await.map(Box::new);
+            match resume::look(&driver.peers, from, &handle.client.user, policy).await {
+                Ok(earlier) => self.resumed = Some(Box::new(earlier)),
+                Err(failure) => driver.meters().resume_failed(failure.word()),
+            }
+            // The wait for the old gateway does not count for the timeouts of the client.
+            handle = handle.for_retry(driver.now_ms());
         }
         for (topic, decision) in self.resumed.iter().flat_map(|earlier| &earlier.decisions) {
             handle.decide(std::slice::from_ref(topic), Some(*decision));
         }
         let mut topics = subscribe::initial_topics(&handle, connect.id, connect.topics);
-        match &self.resumed {
-            Some(earlier) => {
-                handle.await_resumption();
-                topics = subscribe::restore_topics(&handle, topics, earlier);
-            }
-            None if connect.resume.is_some() => driver.meters().came_back(false),
-            None => {}
+        if let Some(earlier) = &self.resumed {
+            handle.await_resumption();
+            topics = subscribe::restore_topics(&handle, topics, earlier);
         }
         if let Some(id) = newcomer.socket.event_id() {
             let names = (&*handle.client.user, &topics[..]);
@@ -259,8 +260,11 @@ async fn resume_here(
     let to = ConnectionId { epoch: grant.epoch, serial: handle.serial() };
     let (start, missed, state) = resume::fetch(peers, earlier, &handle.client.user, to, grant.granted).await;
     let resumed = missed.complete;
-    peers.common.meters.came_back(resumed);
-    handle.resume(start, missed);
+    match start {
+        Ok(_) => peers.common.meters.resumed(),
+        Err(failure) => peers.common.meters.resume_failed(failure.word()),
+    }
+    handle.resume(start.unwrap_or_default(), missed);
     let lacks_pushes = service_topics::catch_up(peers, handle, &known, state.decisions).await;
     for topic in seen.iter().filter(|topic| peers.presence.has_room(topic)) {
         peers.presence.show(topic, handle.serial());
