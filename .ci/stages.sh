@@ -13,7 +13,7 @@ test_command="cargo test --workspace --locked"
 
 # Clippy compiles the packages of the workspace, and so lints them on the way. A pass of its own
 # would take half as long as the build.
-RUSTC_WORKSPACE_WRAPPER=clippy-driver
+export RUSTC_WORKSPACE_WRAPPER=clippy-driver
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 scratch=$(mktemp -d)
@@ -128,13 +128,10 @@ cluster_tests() {
     $test_command --test cluster -- "$@"
 }
 
-# jepsen ARGUMENTS...: a failure test. Exit code 2 means that a slow machine let too little happen.
+# jepsen ARGUMENTS...: a failure test. The verdict unknown fails, too.
 jepsen() {
-    local status=0
     build
-    "$target/debug/jepsen" "$@" || status=$?
-    [[ $status -eq 2 ]] || return "$status"
-    echo "SKIPPED the verdict of jepsen $*: too little happened"
+    "$target/debug/jepsen" "$@"
 }
 
 # failures WORKLOADS SECONDS [FAULTS]: each workload under crashes, freezes, partitions and FAULTS.

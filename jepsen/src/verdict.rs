@@ -43,6 +43,9 @@ pub struct CheckResult {
     pub figures: BTreeMap<String, Value>,
     /// Broken promises, at most [`ANOMALIES_MAX`].
     pub anomalies: Vec<Anomaly>,
+    /// Whether the clients have not reached a minimum number of operations.
+    #[serde(skip)]
+    pub lacks_operations: bool,
 }
 
 /// A broken promise.
@@ -70,6 +73,7 @@ impl CheckResult {
             summary,
             figures: BTreeMap::new(),
             anomalies,
+            lacks_operations: false,
         };
         checked.figures.insert("anomalies".to_owned(), checked.anomalies.len().into());
         checked.anomalies.truncate(ANOMALIES_MAX);
@@ -87,6 +91,13 @@ impl CheckResult {
     /// operations proves nothing.
     #[must_use]
     pub fn at_least(mut self, what: &str, wanted: usize, had: usize) -> Self {
+        self.lacks_operations |= had < wanted;
+        self.at_end(what, wanted, had)
+    }
+
+    /// Like [`Self::at_least`], for the final reads. More time under faults does not add to them.
+    #[must_use]
+    pub fn at_end(mut self, what: &str, wanted: usize, had: usize) -> Self {
         if had < wanted {
             self.verdict = self.verdict.max(Verdict::Unknown);
             self.summary = format!("{} Only {had} {what}, {wanted} are wanted.", self.summary);

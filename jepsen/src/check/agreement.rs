@@ -76,7 +76,7 @@ pub fn members(history: &History) -> CheckResult {
     let summary = format!("{} answers about the group showed {} configurations.", views.len(), configurations.len());
     CheckResult::new("members", &["I11"], summary, anomalies)
         .at_least("answers about the group", 20, views.len())
-        .at_least("last answers about the group", 3, finals)
+        .at_end("last answers about the group", 3, finals)
         .figure("configurations", configurations.len())
 }
 

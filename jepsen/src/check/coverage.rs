@@ -10,8 +10,7 @@ pub const INTERRUPTED: &str = "interrupted";
 
 /// Checks that every requested fault was injected, and that the run was not interrupted.
 pub fn check(history: &History, asked: &[String]) -> CheckResult {
-    let faults = history.faults();
-    let injected = |name: &String| faults.iter().filter(|fault| fault.f() == name && fault.kind() == Kind::Ok).count();
+    let injected = |name: &String| injections(history, name);
     let missing: Vec<&String> = asked.iter().filter(|name| injected(name) == 0).collect();
     let interrupted = history.events.iter().any(|event| event.f == INTERRUPTED);
     let mut summary = match (asked.len(), missing.as_slice()) {
@@ -33,6 +32,11 @@ pub fn check(history: &History, asked: &[String]) -> CheckResult {
         checked = checked.figure(name, injected(name));
     }
     checked
+}
+
+/// Number of times that a fault was injected.
+pub fn injections(history: &History, name: &str) -> usize {
+    history.faults().iter().filter(|fault| fault.f() == name && fault.kind() == Kind::Ok).count()
 }
 
 /// Reason why the fault was not injected.

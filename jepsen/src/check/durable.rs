@@ -33,7 +33,7 @@ pub fn check(history: &History) -> CheckResult {
     );
     CheckResult::new("durable", &["I10"], summary, judge.anomalies)
         .at_least("acknowledged", 500, judged)
-        .at_least("lists", 2, complete)
+        .at_end("lists", 2, complete)
         .figure("sessions_over", over.len())
         .figure("unknown", unknown)
 }

@@ -41,7 +41,7 @@ pub fn check(history: &History) -> CheckResult {
         .at_least("changes", 300, log.changes.len())
         .at_least("resumptions", 10, resumed)
         .at_least("acknowledged writes", 200, writes)
-        .at_least("lists", 1, lists)
+        .at_end("lists", 1, lists)
         .figure("lines", lines)
         .figure("complete_to_revision", log.complete_to());
     if log.covered.len() != 1 {

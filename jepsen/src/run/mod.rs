@@ -38,6 +38,9 @@ const RECOVERY: Duration = Duration::from_secs(5);
 /// Maximum time for the clients to stop, and for the final reads.
 const SETTLE_WITHIN: Duration = Duration::from_secs(60);
 
+/// Times that a run goes on for half of its time, while too little has happened for a verdict.
+const EXTENSIONS_MAX: usize = 6;
+
 /// Settings of a run.
 #[derive(Debug, Clone)]
 pub struct Settings {
@@ -193,10 +196,7 @@ async fn act_under_faults(
     let mut clients = JoinSet::new();
     clients.spawn(act(context.clone()));
     tokio::time::sleep(CALM).await;
-    let mut rng = Rng::with_seed(settings.seed);
-    let until = Instant::now() + settings.time;
-    nemesis::haunt(cluster, &settings.faults, &mut rng, recorder, until).await?;
-    tokio::time::sleep_until(until).await;
+    haunt_until_enough(cluster, settings, recorder).await?;
     let recovered = nemesis::heal_all(cluster, &settings.faults, recorder).await?;
     tokio::time::sleep(RECOVERY).await;
     nemesis::note_violations(cluster, recorder);
@@ -213,6 +213,31 @@ async fn act_under_faults(
         let settled = tokio::time::timeout(SETTLE_WITHIN, settle(context)).await;
         settled.map_err(|_| HarnessError(format!("the last look took longer than {SETTLE_WITHIN:?}")))?;
         nemesis::note_violations(cluster, recorder);
+    }
+    Ok(())
+}
+
+/// Injects faults for the time of the run. On a slow machine the same run goes on until every fault
+/// and the minimum of operations have happened; the checkers judge all of it.
+async fn haunt_until_enough(
+    cluster: &mut Cluster,
+    settings: &Settings,
+    recorder: &Recorder,
+) -> Result<(), HarnessError> {
+    let (mut rng, mut faults, mut time) = (Rng::with_seed(settings.seed), settings.faults.clone(), settings.time);
+    for extensions in 0.. {
+        let until = Instant::now() + time;
+        nemesis::haunt(cluster, &faults, &mut rng, recorder, until).await?;
+        tokio::time::sleep_until(until).await;
+        let history = recorder.history();
+        let is_missing = |fault: &&Fault| coverage::injections(&history, fault.name) == 0;
+        let missing: Vec<Fault> = settings.faults.iter().filter(is_missing).copied().collect();
+        let lacks_operations = || settings.workload.checkers.iter().any(|check| check(&history).lacks_operations);
+        if extensions == EXTENSIONS_MAX || missing.is_empty() && !lacks_operations() {
+            break;
+        }
+        (faults, time) = (if missing.is_empty() { settings.faults.clone() } else { missing }, settings.time / 2);
+        println!("  too little has happened; the run goes on for {time:?}");
     }
     Ok(())
 }

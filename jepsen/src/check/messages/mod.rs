@@ -111,7 +111,7 @@ fn check(history: &History, losses: &Losses) -> CheckResult {
         .at_least("acknowledged", 50, acknowledged)
         .at_least("arrivals", 200, counts.arrivals)
         .at_least("recovered", 20, counts.recovered)
-        .at_least("ended_clients", counts.clients.max(2), counts.ended)
+        .at_end("ended_clients", counts.clients.max(2), counts.ended)
         .at_least("orphans_on_open_connections", usize::from(has(&[KILL_SENDER])), counts.live_orphans)
         .at_least("gaps", usize::from(has(&losses::CERTAIN)), counts.gaps)
 }

@@ -49,7 +49,7 @@ pub fn check(history: &History) -> CheckResult {
     CheckResult::new("presence", &["I3", "I6", "I12"], summary, anomalies)
         .at_least("changes compared between sockets", 200, agreed)
         .at_least("returns within the grace", 1, returns)
-        .at_least("final lists", 2, final_lists)
+        .at_end("final lists", 2, final_lists)
         .figure("net differences", net_differences)
 }
 
