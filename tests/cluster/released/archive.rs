@@ -66,7 +66,8 @@ pub(super) async fn start(cluster: &mut Cluster, archive: &Path, engine: &str) {
     cluster.nodes.insert(1, Process::start_in(&arguments, &cluster.file("node-1.log"), &cluster.environment).await);
 }
 
-/// State that the release has shown, without an audit log that may have expired.
+/// State that the release has shown, without an audit log that may have expired. Stored messages
+/// have a test of their own.
 fn shown(archive: &Path, engine: &str) -> Value {
     let mut shown: Value =
         serde_json::from_slice(&std::fs::read(archive.join(format!("{engine}.json"))).unwrap()).unwrap();
@@ -74,6 +75,7 @@ fn shown(archive: &Path, engine: &str) -> Value {
     if newest.is_some_and(|at| jiff::Timestamp::now().duration_since(at) > AUDIT_KEPT) {
         shown.as_object_mut().unwrap().remove("audit");
     }
+    shown.as_object_mut().unwrap().remove("messages");
     shown
 }
 

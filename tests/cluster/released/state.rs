@@ -68,7 +68,9 @@ pub async fn read(http: &Http, api: &str) -> Value {
 /// Asserts that a node shows all that a release has shown.
 pub async fn assert_kept(what: &str, released: &Value, http: &Http, api: &str) {
     let same = |field: &str, released: &Value, today: &Value| released == today || VOLATILE.contains(&field);
-    assert_none(&losses(what, released, &read(http, api).await, &same));
+    let mut today = read(http, api).await;
+    today["rules"] = http.get(api, "/v1/message-rules").await.body["rules"].take();
+    assert_none(&losses(what, released, &today, &same));
 }
 
 /// Asserts that a restored cluster has no connection, and all else that a release has shown.
