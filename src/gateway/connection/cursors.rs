@@ -15,6 +15,7 @@ use switchboard_wire::peer::TargetStatus;
 use switchboard_wire::stored::{Link, Position};
 
 use super::outbox::{Origin, Push, settle};
+use crate::transport::marks::StreamKey;
 
 /// Early messages that wait for their predecessors, for each stream. Further ones are read from the
 /// store.
@@ -38,6 +39,25 @@ pub(crate) enum Start {
     Since(Position),
     /// The client has sent text that is no position.
     Invalid,
+    /// The client may have had the stream, and has no position. A gap comes first, and then this
+    /// many of the newest messages if the client has asked for some.
+    AfterGap(Option<u32>),
+}
+
+impl Start {
+    /// Start for a client that may have had the stream before.
+    pub(crate) fn on_return(self) -> Self {
+        match self {
+            Self::Now => Self::AfterGap(None),
+            Self::Last(count) => Self::AfterGap(Some(count)),
+            Self::Since(_) | Self::Invalid | Self::AfterGap(_) => self,
+        }
+    }
+
+    /// Whether the client has named this start, and so expects an answer also without a rule.
+    pub(crate) fn is_named(self) -> bool {
+        !matches!(self, Self::Now | Self::AfterGap(None))
+    }
 }
 
 /// Reason why a client may lack messages.
@@ -202,6 +222,8 @@ pub(super) struct Cursors {
     early_bytes: usize,
     /// Messages that a notice has replaced, because the client can't process them.
     rejected: Vec<Position>,
+    /// Positions that the client has brought for topics that it does not have yet.
+    spare: Vec<(StreamKey, Position)>,
 }
 
 /// Result of a message that is next in the outbox.
@@ -224,7 +246,7 @@ impl Cursors {
 
     /// Begins a stream as part of a request.
     pub(super) fn open(&mut self, Opening { name, start, place }: Opening, request: Request) {
-        self.close(&name);
+        self.remove(&name);
         let (phase, floor) = match (start, place) {
             (Start::Now, Place::At(position)) => (Phase::Starting, position.offset),
             (Start::Last(_), Place::At(position)) => (Phase::CatchingUp { recovered: true }, position.offset),
@@ -240,8 +262,43 @@ impl Cursors {
         );
     }
 
-    /// Ends a stream.
+    /// Begins a stream whose rule is newer than the subscription, unless it has a cursor.
+    pub(super) fn open_late(&mut self, name: &str) {
+        if self.has(name) {
+            return;
+        }
+        let place = Place::Unknown { reason: GapReason::NoPosition, last: 0 };
+        self.open_all(vec![Opening { name: name.into(), start: Start::AfterGap(None), place }]);
+        let at = self.find(name).expect("it was just opened");
+        self.cursors[at].is_joined = true;
+        self.want(at, Need::Fresh);
+    }
+
+    /// Keeps positions until their topics begin or the client leaves them.
+    pub(super) fn keep_spare(&mut self, positions: Vec<(StreamKey, Position)>) {
+        self.spare = positions;
+    }
+
+    pub(super) fn spare(&self, topic: &str) -> Option<Position> {
+        let wanted = StreamKey::of(Some(topic));
+        self.spare.iter().find(|(key, _)| *key == wanted).map(|(_, position)| *position)
+    }
+
+    fn drop_spare(&mut self, topic: &str) {
+        if !self.spare.is_empty() {
+            let used = StreamKey::of(Some(topic));
+            self.spare.retain(|(key, _)| *key != used);
+            self.spare.shrink_to_fit();
+        }
+    }
+
+    /// Ends a stream that the client has left.
     pub(super) fn close(&mut self, name: &str) {
+        self.drop_spare(name);
+        self.remove(name);
+    }
+
+    fn remove(&mut self, name: &str) {
         if let Ok(at) = self.find(name) {
             self.early_bytes -= self.cursors.remove(at).drop_early(u64::MAX);
         }
@@ -290,11 +347,8 @@ impl Cursors {
             return Passage { due: Some(push), successor: None };
         };
         let name = topic.unwrap_or(INBOX);
-        if follows_all && push.origin == Origin::Live && !self.has(name) {
-            let place = Place::Unknown { reason: GapReason::NoPosition, last: 0 };
-            self.open_all(vec![Opening { name: name.into(), start: Start::Now, place }]);
-            let at = self.find(name).expect("it was just opened");
-            (self.cursors[at].is_joined, self.cursors[at].need) = (true, Some(Need::Fresh));
+        if follows_all && push.origin == Origin::Live {
+            self.open_late(name);
         }
         let Ok(at) = self.find(name) else {
             return Passage { due: (push.origin == Origin::Live).then_some(push), successor: None };
@@ -368,6 +422,10 @@ impl Cursors {
         let Some(at) = self.find(&check.name).ok().filter(|at| self.cursors[*at].request == check.request) else {
             return (notices, pushes);
         };
+        // The next attempt of a refused subscription needs the position again.
+        if !matches!(finding, Finding::Left) {
+            self.drop_spare(&check.name);
+        }
         let cursor = &mut self.cursors[at];
         (cursor.is_checking, self.is_due) = (false, true);
         match finding {
@@ -395,7 +453,7 @@ impl Cursors {
                 if matches!(finding, Finding::NotStored) {
                     cursor.end(&mut notices);
                 }
-                self.close(&check.name);
+                self.remove(&check.name);
                 return (notices, pushes);
             }
         }

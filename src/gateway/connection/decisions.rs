@@ -4,6 +4,22 @@ use std::sync::Arc;
 
 use switchboard_wire::peer::{TopicDecision, TopicDecisions};
 
+/// Name that no topic has. Between gateways, a decision about it says that the connection knows all
+/// topics of its client. Gateways of 0.3.0 and 0.2.0 pass it on at a resume, and never make it.
+const ALL_TOPICS_KNOWN: &str = "";
+
+/// Form of decisions for the next gateway of a client.
+pub(super) fn for_next_gateway(mut decisions: TopicDecisions, has_unknown_topics: bool) -> TopicDecisions {
+    decisions.remove(ALL_TOPICS_KNOWN);
+    decisions.extend((!has_unknown_topics).then(|| (ALL_TOPICS_KNOWN.into(), TopicDecision::Authorized)));
+    decisions
+}
+
+/// Reverses [`for_next_gateway`], and returns whether the client may have had unknown topics.
+pub(crate) fn take_unknown_topics(decisions: &mut TopicDecisions) -> bool {
+    decisions.remove(ALL_TOPICS_KNOWN).is_none()
+}
+
 /// Decisions of one client. Boxed, because most clients have none.
 #[derive(Debug, Default)]
 pub(super) struct Decisions(Option<Box<TopicDecisions>>);

@@ -2,7 +2,7 @@
 
 pub(super) mod close_reason;
 pub(super) mod cursors;
-mod decisions;
+pub(super) mod decisions;
 pub(super) mod handle;
 pub(super) mod heartbeat;
 pub(super) mod outbox;

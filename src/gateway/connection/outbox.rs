@@ -164,6 +164,8 @@ pub(super) struct Outbox {
     pub(super) cursors: Option<Box<Cursors>>,
     /// Whether the client follows every stream that it has or gets.
     pub(super) follows_all: bool,
+    /// Whether the client may have had topics that neither this connection nor its decisions name.
+    pub(super) has_unknown_topics: bool,
     /// Senders that knew this revision sent every broadcast for the client here or to its old
     /// gateway.
     since: Revision,

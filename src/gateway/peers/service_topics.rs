@@ -1,6 +1,7 @@
 //! Subscriptions that a service begins or ends for a client. Each is a decision that follows the
 //! client to its next connection, and the client is told of it.
 
+use std::convert::identity;
 use std::sync::Arc;
 
 use switchboard_deadline::Deadline;
@@ -30,11 +31,13 @@ pub(super) async fn change(
     let decision = if begins { TopicDecision::Subscribed } else { TopicDecision::Unsubscribed };
     let is_subscribed = |topic: &Arc<str>| context.table.subscriptions().has(id.serial, topic);
     if !begins {
-        changed.retain(|topic| is_subscribed(topic) || handle.decision(topic).is_some());
+        changed.retain(|topic| {
+            is_subscribed(topic) || handle.decision(topic).is_some() || handle.spare_position(topic).is_some()
+        });
     }
     let result = match begins {
         true if handle.is_ending() => Ok(0),
-        true => subscribe(context, &handle, topics, deadline).await,
+        true => subscribe(context, &handle, topics, identity, deadline).await,
         false => Ok(context.replica.revision()),
     };
     let revision = match result {
@@ -60,14 +63,16 @@ pub(super) async fn change(
     Subscribed::At(revision)
 }
 
-/// Subscribes a connection, and waits until every push finds it.
+/// Subscribes a connection, and waits until every push finds it. `adapt` changes the usual start of
+/// each stream.
 async fn subscribe(
     context: &PeerContext,
     handle: &Arc<Handle>,
     topics: &[Arc<str>],
+    adapt: fn(Start) -> Start,
     deadline: Deadline,
 ) -> Result<Revision, SubscriptionError> {
-    let streams = open_streams(context, handle, topics).await;
+    let streams = open_streams(context, handle, topics, adapt).await;
     let (mut subscription, commit) =
         UnconfirmedSubscription::asked(&context.table, Arc::clone(handle), topics.to_vec())
             .inspect_err(|_| handle.confirm_streams(streams))?;
@@ -93,13 +98,19 @@ async fn subscribe(
 }
 
 /// Begins the streams of topics that are new to a client, if it follows all.
-async fn open_streams(context: &PeerContext, handle: &Handle, topics: &[Arc<str>]) -> Option<Request> {
+async fn open_streams(
+    context: &PeerContext,
+    handle: &Handle,
+    topics: &[Arc<str>],
+    adapt: fn(Start) -> Start,
+) -> Option<Request> {
     if !handle.follows_all_streams() || topics.len() > handle.subscriptions_max() {
         return None;
     }
     let is_new = |name: &str| !context.streams.is_subscribed(handle, name);
-    let names = topics.iter().map(|topic| scope::bare(topic)).filter(|name| is_new(name));
-    let mut openings = context.streams.openings(handle, names.map(|name| (name.into(), Start::Now)).collect()).await;
+    let new = topics.iter().filter(|topic| is_new(scope::bare(topic)));
+    let starts = new.map(|topic| (scope::bare(topic).into(), adapt(handle.usual_start(topic)))).collect();
+    let mut openings = context.streams.openings(handle, starts).await;
     // The client may have subscribed itself meanwhile.
     openings.retain(|opening| is_new(&opening.name));
     handle.open_streams(openings)
@@ -127,7 +138,8 @@ pub(crate) async fn catch_up(
         handle.decide(&topics, Some(decision));
     }
     let deadline = Deadline::after(context.settings.registrar.register_wait);
-    if !added.is_empty() && subscribe(context, handle, &added, deadline).await.is_err() {
+    if !added.is_empty() && subscribe(context, handle, &added, Start::on_return, deadline).await.is_err() {
+        handle.record_unknown_topics();
         tracing::warn!(serial = handle.serial(), "a client that has resumed lacks topics of a service");
     }
     !added.is_empty()

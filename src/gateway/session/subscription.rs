@@ -72,9 +72,7 @@ impl UnconfirmedSubscription {
     /// Subscribes a new client to its first topics. If that fails, the client receives the error
     /// and stays connected without topics.
     pub(crate) fn first(table: &ConnectionTable, handle: &Arc<Handle>, topics: Vec<Arc<str>>) -> Option<Self> {
-        Self::enter(table, Arc::clone(handle), topics, Requester::First)
-            .map_err(|why| handle.reply(Reply::Refusal(None, why)))
-            .ok()
+        Self::enter(table, Arc::clone(handle), topics, Requester::First).map_err(|why| refuse_first(handle, why)).ok()
     }
 
     /// Subscribes a connection for a service. The receiver yields the result.
@@ -92,7 +90,7 @@ impl UnconfirmedSubscription {
         let on_success = self.on_success.filter(|_| result.is_ok());
         match (self.asker, result) {
             (Requester::Client(re), Err(why)) => self.handle.reply(Reply::Refusal(re, why)),
-            (Requester::First, Err(why)) => self.handle.reply(Reply::Refusal(None, why)),
+            (Requester::First, Err(why)) => refuse_first(&self.handle, why),
             (Requester::First, Ok(_)) => {}
             (Requester::Client(re), Ok(revision)) => {
                 self.handle.reply(Reply::Subscribed(re, revision, self.topics.as_slice().into()));
@@ -105,4 +103,10 @@ impl UnconfirmedSubscription {
             call(&self.handle, &self.topics);
         }
     }
+}
+
+/// Refuses the first topics of a client, which it may have had before.
+fn refuse_first(handle: &Handle, why: SubscriptionError) {
+    handle.record_unknown_topics();
+    handle.reply(Reply::Refusal(None, why));
 }

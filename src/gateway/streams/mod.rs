@@ -64,24 +64,36 @@ impl Streams {
         let open = |(name, start): (Arc<str>, Start)| {
             let (kind, stored) = stored_name(handle, &name);
             let stream = self.replica.stream(kind, &stored);
-            let is_wanted = start != Start::Now || stream.is_some();
+            let is_wanted = start.is_named() || stream.is_some();
             is_wanted
                 .then_some(async move { Opening { place: self.place(stream, start, deadline).await, name, start } })
         };
         join_all(starts.into_iter().filter_map(open).collect::<Vec<_>>()).await
     }
 
-    /// Opening of a stream whose client has lost its position, unless no rule covers the stream.
-    pub(crate) fn opening_with_gap(&self, handle: &Handle, name: Arc<str>) -> Option<Opening> {
-        let (kind, stored) = stored_name(handle, &name);
-        let place = Place::Unknown { reason: GapReason::NoPosition, last: 0 };
-        self.replica.stream(kind, &stored).map(|_| Opening { name, start: Start::Now, place })
+    /// Begins the streams that have got a rule since their subscription, for a client that follows
+    /// all. Nothing else reveals a first message whose sender has died.
+    pub(crate) fn follow_new_rules(&self, handle: &Handle) {
+        let rules = self.replica.message_rules();
+        if rules.of_app(scope::app_of(&handle.client.user)).is_none() || !handle.follows_all_streams() {
+            return;
+        }
+        if rules.stream(StreamKind::Inbox, &handle.client.user).is_some() {
+            handle.open_late_stream(INBOX);
+        }
+        for topic in self.table.subscriptions().of_connection(handle.serial()) {
+            let name = scope::bare(&topic);
+            if !handle.follows_stream(name) && rules.stream(StreamKind::Topic, &topic).is_some() {
+                handle.open_late_stream(name);
+            }
+        }
     }
 
     async fn place(&self, stream: Option<Stream>, start: Start, deadline: Deadline) -> Place {
         let last = match start {
             Start::Since(position) => return Place::At(position),
             Start::Invalid => return Place::Unknown { reason: GapReason::InvalidPosition, last: 0 },
+            Start::AfterGap(last) => return Place::Unknown { reason: GapReason::NoPosition, last: last.unwrap_or(0) },
             Start::Last(last) => last,
             Start::Now => 0,
         };

@@ -9,8 +9,15 @@ use super::{enter, push, start};
 use crate::harness::{Cluster, Events, eventually};
 
 /// Starts a cluster that stores for all users and the topics `room:*`.
-async fn start_storing() -> Cluster {
-    let (cluster, rule) = (start(&[]).await, json!({ "users": ["*"], "topics": ["room:*"] }));
+pub(super) async fn start_storing() -> Cluster {
+    let cluster = start(&[]).await;
+    add_rule(&cluster).await;
+    cluster
+}
+
+/// Makes a cluster store for all users and the topics `room:*`.
+pub(super) async fn add_rule(cluster: &Cluster) {
+    let rule = json!({ "users": ["*"], "topics": ["room:*"] });
     eventually("the rule is accepted", async || {
         let api = cluster.node(1).api();
         let put = cluster.http.send(Method::PUT, &api, "/v1/message-rules/all", &[], Some(&rule)).await.unwrap();
@@ -22,15 +29,14 @@ async fn start_storing() -> Cluster {
         (cluster.http.post(&api, "/v1/users/nobody/push", body).await.status == 202).then_some(())
     })
     .await;
-    cluster
 }
 
-async fn store(cluster: &Cluster, target: &str, number: u64) {
+pub(super) async fn store(cluster: &Cluster, target: &str, number: u64) {
     push(cluster, target, json!({ "data": number, "store": true })).await;
 }
 
 /// Reads until this many streams are synced. Returns the payloads and the reasons of gaps by topic.
-async fn catch_up(events: &mut Events, streams: usize) -> BTreeMap<String, Vec<Value>> {
+pub(super) async fn catch_up(events: &mut Events, streams: usize) -> BTreeMap<String, Vec<Value>> {
     let (mut got, mut synced) = (BTreeMap::<_, Vec<_>>::new(), 0);
     while synced < streams {
         let frame = events.next().await.unwrap();

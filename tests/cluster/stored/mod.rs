@@ -6,5 +6,6 @@ mod eviction;
 mod failover;
 mod pushes;
 pub mod redis;
+mod returns;
 mod rules;
 pub mod services;

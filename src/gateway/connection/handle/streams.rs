@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use switchboard_directory::scope;
 use switchboard_wire::client::PushTail;
+use switchboard_wire::peer::TopicDecision;
+use switchboard_wire::stored::Position;
 
 use super::Handle;
-use crate::connection::cursors::{Check, Cursors, Finding, Need, Opening, Request, StreamNotice};
+use crate::connection::cursors::{Check, Cursors, Finding, Need, Opening, Request, Start, StreamNotice};
+use crate::transport::marks::StreamKey;
 
 impl Handle {
     /// Makes a new client follow its inbox and every stored topic that it has or gets.
@@ -16,6 +19,51 @@ impl Handle {
 
     pub(crate) fn follows_all_streams(&self) -> bool {
         self.outbox().follows_all
+    }
+
+    /// Records that the client may have had topics that this connection does not know.
+    pub(crate) fn record_unknown_topics(&self) {
+        self.outbox().has_unknown_topics = true;
+    }
+
+    /// Keeps positions for topics that the client may get later. Beyond as many as it can have
+    /// topics, these begin with a gap.
+    pub(crate) fn keep_spare_positions(&self, mut positions: Vec<(StreamKey, Position)>) {
+        if positions.len() > self.subscriptions_max() {
+            positions.truncate(self.subscriptions_max());
+            self.record_unknown_topics();
+        }
+        self.outbox().cursors().keep_spare(positions);
+    }
+
+    /// Position that the client has brought for the topic with this stored name, and not used yet.
+    pub(crate) fn spare_position(&self, topic: &str) -> Option<Position> {
+        self.with_cursors(|cursors| cursors.spare(scope::bare(topic)))?
+    }
+
+    /// Start of a topic, by its stored name, that the client gets without naming a start.
+    pub(crate) fn usual_start(&self, topic: &str) -> Start {
+        let has_unknown_topics = self.outbox().has_unknown_topics;
+        match self.spare_position(topic) {
+            Some(position) => Start::Since(position),
+            None if has_unknown_topics && self.decision(topic) != Some(TopicDecision::Unsubscribed) => {
+                Start::AfterGap(None)
+            }
+            None => Start::Now,
+        }
+    }
+
+    /// Whether the stream with this name has a cursor.
+    pub(crate) fn follows_stream(&self, name: &str) -> bool {
+        self.with_cursors(|cursors| cursors.has(name)) == Some(true)
+    }
+
+    /// Begins a stream that has got a rule, if the client has its `welcome` and no cursor there.
+    pub(crate) fn open_late_stream(&self, name: &str) {
+        let mut outbox = self.outbox();
+        if outbox.is_welcomed() {
+            outbox.cursors().open_late(name);
+        }
     }
 
     /// Begins the first streams. They go on with the first answers, after the `welcome`.
@@ -76,6 +124,7 @@ impl Handle {
     pub(super) fn inherit_streams(&self, refused: &Self) {
         let (mut from, mut to) = (refused.outbox(), self.outbox());
         (to.follows_all, to.cursors) = (from.follows_all, from.cursors.take());
+        to.has_unknown_topics = from.has_unknown_topics;
     }
 
     fn with_cursors<T>(&self, change: impl FnOnce(&mut Cursors) -> T) -> Option<T> {

@@ -6,6 +6,7 @@ use switchboard_directory::scope;
 use switchboard_wire::peer::{TopicDecision, TopicDecisions};
 
 use super::Handle;
+use crate::connection::decisions;
 
 impl Handle {
     /// Whether the client may subscribe to the topic with this stored name.
@@ -20,6 +21,12 @@ impl Handle {
 
     pub(crate) fn decisions(&self) -> TopicDecisions {
         self.outbox().decisions.all()
+    }
+
+    /// Decisions in the form in which they follow a client that resumes.
+    pub(crate) fn decisions_for_next_gateway(&self) -> TopicDecisions {
+        let outbox = self.outbox();
+        decisions::for_next_gateway(outbox.decisions.all(), outbox.has_unknown_topics)
     }
 
     /// Replaces the decisions about topics. Returns `false` if the client has gone on without them.

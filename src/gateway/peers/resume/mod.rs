@@ -262,7 +262,7 @@ pub(crate) async fn resumable(
         // If there still is no room, the registration of the new connection fails.
         let _ = context.replica.is_forgotten(ConnectionId { epoch: bound.epoch, serial }, deadline).await;
     }
-    Some((topics, handle.decisions()))
+    Some((topics, handle.decisions_for_next_gateway()))
 }
 
 /// Answers `Resume`: the messages that a client missed after `seq`. The client now has another

@@ -13,7 +13,7 @@ use switchboard_wire::close::CloseCode;
 
 use super::hello::{identify, introduce};
 use super::json_frames::{self, ClientRequest, ConnectRequest, Continuity};
-use super::recovery::{self, Answered, Checks};
+use super::recovery::{self, Answered, Checks, Past};
 use super::{Native, credentials, event_source, follow, subscribe};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::cursors::StreamNotice;
@@ -50,6 +50,8 @@ struct NativeClient<'a> {
     wants_topic_events: bool,
     /// Whether the client has asked for stored messages. Others never pay for a look at cursors.
     has_streams: bool,
+    /// Whether a heartbeat has passed since the last look for new rules.
+    are_rules_due: bool,
     checks: Checks,
     is_one_way: bool,
 }
@@ -68,6 +70,7 @@ pub(super) fn serve(
             is_returning: false,
             wants_topic_events: false,
             has_streams: false,
+            are_rules_due: false,
             checks: Checks::default(),
             is_one_way: false,
         };
@@ -109,22 +112,30 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             // The wait for the old gateway does not count for the timeouts of the client.
             handle = handle.for_retry(driver.now_ms());
         }
+        let past = match &mut self.resumed {
+            Some(earlier) => Past::of(earlier),
+            None if self.is_returning || connect.options.recovery.returning == Some(true) => Past::Unknown,
+            None => Past::Nothing,
+        };
         for (topic, decision) in self.resumed.iter().flat_map(|earlier| &earlier.decisions) {
             handle.decide(std::slice::from_ref(topic), Some(*decision));
         }
-        let mut topics = subscribe::initial_topics(&handle, connect.id, connect.topics);
+        let mut topics = subscribe::initial_topics(&handle, connect.id, connect.topics.clone());
         if let Some(earlier) = &self.resumed {
             handle.await_resumption();
             topics = subscribe::restore_topics(&handle, topics, earlier);
         }
+        connect.options.recovery.drop_refused(&connect.topics, &topics);
+        if past.exceeds(&topics) {
+            handle.record_unknown_topics();
+        }
         if let Some(id) = newcomer.socket.event_id() {
-            let names = (&*handle.client.user, &topics[..]);
-            event_source::restore_positions(id, driver.replica(), names, &mut connect.options.recovery);
+            event_source::restore_positions(id, driver.replica(), (&handle, &topics), &mut connect.options.recovery);
         }
         if connect.options.recovery.is_on() {
             self.has_streams = true;
-            let (request, earlier) = (&connect.options.recovery, self.resumed.as_deref());
-            recovery::begin(&driver.peers.streams, &handle, request, &topics, earlier).await;
+            let (request, id) = (&connect.options.recovery, newcomer.socket.event_id());
+            recovery::begin(&driver.peers.streams, &handle, request, (&topics, &past), id).await;
         }
         Ok((handle, topics))
     }
@@ -136,6 +147,9 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             Some(earlier) => resume_here(peers, handle, *earlier, notice.grant).await,
             None => Continuity { resumed: false, missed: self.is_returning },
         };
+        if seq.is_some() && !continuity.resumed {
+            handle.record_unknown_topics();
+        }
         frames.text(&json_frames::announce(peers, handle, notice, continuity));
         if T::TAKES_MARKS && notice.is_welcome() {
             frames.mark(Mark::Token(resume::token_for(peers, handle).unwrap_or_default().into()));
@@ -164,6 +178,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         burst.replies.drain(..).for_each(|reply| add_reply::<T>(frames, reply, self.wants_topic_events));
         frames.append(burst.frames.take());
         if burst.pings.frame {
+            self.are_rules_due = true;
             frames.text(&ServerFrame::Ping.to_json());
         }
         if burst.pings.control {
@@ -196,11 +211,14 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
     }
 
     fn poll_work(&mut self, handle: &Arc<Handle>, context: &mut Context<'_>) -> Poll<Answered> {
-        if self.has_streams {
-            self.checks.poll(&self.native.driver.peers.streams, handle, context)
-        } else {
-            Poll::Pending
+        if !self.has_streams {
+            return Poll::Pending;
         }
+        let streams = &self.native.driver.peers.streams;
+        if std::mem::take(&mut self.are_rules_due) {
+            streams.follow_new_rules(handle);
+        }
+        self.checks.poll(streams, handle, context)
     }
 
     async fn complete(&mut self, connection: &mut Connection<'_, T>, answered: Answered) -> Step {

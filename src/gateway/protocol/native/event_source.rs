@@ -10,12 +10,14 @@ use switchboard_directory::{StreamKind, scope};
 use switchboard_push::view::View;
 use switchboard_runtime::net::http::taking_over;
 use switchboard_wire::http::ErrorCode;
+use switchboard_wire::peer::TopicDecision;
 
 use super::json_frames::ConnectRequest;
 use super::opening::{self, UpgradeQuery};
 use super::recovery_request::RecoveryRequest;
 use super::{Native, client, posts};
 use crate::admission::refusal::Refusal;
+use crate::connection::handle::Handle;
 use crate::transport::marks::StreamKey;
 use crate::transport::sse::event_id::{EventId, FINAL_PREFIX};
 use crate::transport::sse::{self, EventStream, mailbox};
@@ -150,25 +152,27 @@ async fn admit(native: &Arc<Native>, request: Request, options: StreamOptions) -
 fn prefer(id: &EventId, connect: &mut ConnectRequest) {
     connect.resume = Some(id.resume_from());
     let recovery = &mut connect.options.recovery;
+    recovery.returning = Some(true);
     recovery.since.retain(|topic, _| topic.is_empty() || id.position(StreamKey::of(Some(topic))).is_none());
     recovery.inbox_since.take_if(|_| id.position(StreamKey::INBOX).is_some());
 }
 
-/// Starts the streams of a client at the positions in its event id, and removes the positions of
-/// topics that it no longer has. `user` and `topics` are stored names.
+/// Starts the first streams of a client at the positions in its event id. The id keeps those of
+/// other topics, which a service may subscribe again, unless it has unsubscribed them.
 pub(super) fn restore_positions(
     id: &mut EventId,
     view: &impl View,
-    (user, topics): (&str, &[Arc<str>]),
+    (handle, topics): (&Handle, &[Arc<str>]),
     recovery: &mut RecoveryRequest,
 ) {
-    let keys: Vec<_> = topics.iter().map(|topic| StreamKey::of(Some(scope::bare(topic)))).collect();
-    id.retain_topics(&keys);
+    let key_of = |topic: &str| StreamKey::of(Some(scope::bare(topic)));
+    let ended = handle.decisions().into_iter().filter(|(_, decision)| *decision == TopicDecision::Unsubscribed);
+    ended.for_each(|(topic, _)| id.set_position(key_of(&topic), None));
     // A stream without a rule has had no position to lose.
     let since = |key, kind, name| id.position(key).filter(|found| found.is_some() || view.stream(kind, name).is_some());
-    recovery.inbox_since = recovery.inbox_since.or(since(StreamKey::INBOX, StreamKind::Inbox, user));
-    for (topic, key) in topics.iter().zip(keys) {
-        if let Some(position) = since(key, StreamKind::Topic, topic) {
+    recovery.inbox_since = recovery.inbox_since.or(since(StreamKey::INBOX, StreamKind::Inbox, &*handle.client.user));
+    for topic in topics {
+        if let Some(position) = since(key_of(topic), StreamKind::Topic, topic) {
             recovery.since.entry(scope::bare(topic).to_owned()).or_insert(position);
         }
     }

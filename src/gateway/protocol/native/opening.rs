@@ -110,7 +110,9 @@ impl UpgradeQuery {
     /// Converts the parameters into a connect request. Without a user and a token the gateway waits
     /// for a `connect` frame.
     pub(crate) fn connect(self) -> ConnectRequest {
-        let Self { app: claimed_app, user, device, token, topics, resume, seq, options } = self;
+        let Self { app: claimed_app, user, device, token, topics, resume, seq, mut options } = self;
+        // A client repeats the rest of its URL, so `last` there is no new wish.
+        options.recovery.returning = options.recovery.returning.or(resume.is_some().then_some(true));
         let resume = resume.map(|token| ResumeFrom { token, seq });
         ConnectRequest { user, device, claimed_app, token, topics, resume, options, ..ConnectRequest::default() }
     }

@@ -1,6 +1,7 @@
 //! Recovery of stored messages for one client: the start of its streams, and the checks of its
 //! cursors, which run beside the socket.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -8,13 +9,17 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde::Serialize;
 use switchboard_directory::scope;
+use switchboard_wire::peer::TopicDecision;
 
 use super::recovery_request::RecoveryRequest;
-use crate::connection::cursors::{Check, Finding, INBOX, NoticeKind, Opening, Start, StreamNotice};
+use crate::connection::cursors::{Check, Finding, INBOX, NoticeKind, Opening, Place, Start, StreamNotice};
+use crate::connection::decisions::take_unknown_topics;
 use crate::connection::handle::Handle;
 use crate::peers::context::PeerContext;
 use crate::peers::resume::ResumableClient;
 use crate::streams::Streams;
+use crate::transport::marks::StreamKey;
+use crate::transport::sse::event_id::EventId;
 
 /// Streams of one client that ask the store at the same time.
 const CHECKS_MAX: usize = 16;
@@ -67,33 +72,98 @@ pub(super) fn apply(peers: &PeerContext, handle: &Handle, (check, finding): (Che
     notices
 }
 
-/// Begins the streams of a new connection. A client that resumes without a position may lack
-/// messages, so such a stream begins with a gap.
+/// Streams that a client has had before this connection.
+#[derive(Debug)]
+pub(super) enum Past {
+    /// The client is new.
+    Nothing,
+    /// The inbox, and the topics with these stored names.
+    Known(BTreeSet<Arc<str>>),
+    /// Any stream: a resume has failed, now or before.
+    Unknown,
+}
+
+impl Past {
+    /// Past of a client that resumes a connection.
+    pub(super) fn of(earlier: &mut ResumableClient) -> Self {
+        if take_unknown_topics(&mut earlier.decisions) {
+            return Self::Unknown;
+        }
+        let decided = |wanted| earlier.decisions.iter().filter(move |(_, decision)| **decision == wanted);
+        let of_services = decided(TopicDecision::Subscribed).map(|(topic, _)| topic);
+        let mut topics: BTreeSet<_> = earlier.topics.iter().chain(of_services).cloned().collect();
+        for (topic, _) in decided(TopicDecision::Unsubscribed) {
+            topics.remove(topic);
+        }
+        Self::Known(topics)
+    }
+
+    fn may_have(&self, topic: &str) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Known(topics) => topics.contains(topic),
+            Self::Unknown => true,
+        }
+    }
+
+    /// Whether the client may have had other topics than these.
+    pub(super) fn exceeds(&self, topics: &[Arc<str>]) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Known(former) => former.iter().any(|topic| !topics.contains(topic)),
+            Self::Unknown => true,
+        }
+    }
+}
+
+/// Begins the streams of a new connection. A stream that the client may have had begins at its
+/// position, or with a gap.
 pub(super) async fn begin(
     streams: &Streams,
     handle: &Handle,
     request: &RecoveryRequest,
-    topics: &[Arc<str>],
-    earlier: Option<&ResumableClient>,
+    (topics, past): (&[Arc<str>], &Past),
+    id: Option<&mut EventId>,
 ) {
     handle.follow_all_streams();
-    let topics = topics.iter().map(|topic| {
-        let had_it = earlier.is_some_and(|earlier| earlier.topics.contains(topic));
-        (scope::bare(topic), request.start_of_topic(scope::bare(topic)), had_it)
+    let start = |start, had_it| if had_it { request.on_return(start) } else { start };
+    let of_topics = topics.iter().map(|topic| {
+        let name = scope::bare(topic);
+        (name.into(), start(request.start_of_topic(name), past.may_have(topic)))
     });
-    let (mut starts, mut openings) = (Vec::new(), Vec::new());
-    for (name, start, had_it) in topics.chain([(INBOX, request.start_of_inbox(), earlier.is_some())]) {
-        match start {
-            Start::Now if had_it => openings.extend(streams.opening_with_gap(handle, name.into())),
-            start => starts.push((name.into(), start)),
+    let of_inbox = (INBOX.into(), start(request.start_of_inbox(), !matches!(past, Past::Nothing)));
+    let openings = streams.openings(handle, of_topics.chain([of_inbox]).collect()).await;
+    keep_spare_positions(handle, request, topics, id.as_deref());
+    // With these places in the id of its `welcome`, a client that leaves at once needs no gap.
+    if let Some(id) = id {
+        for Opening { name, place, .. } in &openings {
+            if let Place::At(position) = place {
+                id.set_position(StreamKey::of(Some(&**name).filter(|name| *name != INBOX)), Some(*position));
+            }
         }
     }
-    openings.extend(streams.openings(handle, starts).await);
     handle.open_first_streams(openings);
 }
 
-/// Finds the places at which the topics of a `subscribe` frame begin. A topic that the client has
-/// already goes on, unless the frame names a start.
+/// Keeps the positions that a client has brought for other topics than its first ones.
+fn keep_spare_positions(handle: &Handle, request: &RecoveryRequest, topics: &[Arc<str>], id: Option<&EventId>) {
+    let named = request.since.iter().filter(|(name, _)| !name.is_empty());
+    let named = named.filter_map(|(name, position)| Some((StreamKey::of(Some(name)), (*position)?)));
+    let mut spare: Vec<_> = named.chain(id.into_iter().flat_map(EventId::positions).copied()).collect();
+    let decisions = handle.decisions();
+    let ended = decisions.iter().filter(|(_, decision)| **decision == TopicDecision::Unsubscribed);
+    let settled =
+        topics.iter().chain(ended.map(|(topic, _)| topic)).map(|topic| StreamKey::of(Some(scope::bare(topic))));
+    let settled: Vec<_> = settled.chain([StreamKey::INBOX]).collect();
+    spare.retain(|(key, _)| !settled.contains(key));
+    if !spare.is_empty() {
+        spare.shrink_to_fit();
+        handle.keep_spare_positions(spare);
+    }
+}
+
+/// Finds the places at which the topics of a `subscribe` frame begin. A stream that the client
+/// follows already goes on, unless the frame names a start.
 pub(super) async fn openings(
     streams: &Streams,
     handle: &Handle,
@@ -104,9 +174,20 @@ pub(super) async fn openings(
     if is_plain || topics.len() > handle.subscriptions_max() {
         return Vec::new();
     }
-    let starts = topics.iter().map(|topic| scope::bare(topic)).map(|name| (name, request.start_of_topic(name)));
-    let starts = starts.filter(|(name, start)| *start != Start::Now || !streams.is_subscribed(handle, name));
-    streams.openings(handle, starts.map(|(name, start)| (name.into(), start)).collect()).await
+    let start = |topic: &Arc<str>| {
+        let name = scope::bare(topic);
+        let start = match (request.start_of_topic(name), request.returning) {
+            (Start::Now, _) if streams.is_subscribed(handle, name) => {
+                (!handle.follows_stream(name)).then_some(Start::AfterGap(None))?
+            }
+            (Start::Now, None) => handle.usual_start(topic),
+            (Start::Now, Some(true)) => handle.usual_start(topic).on_return(),
+            (start, Some(true)) => start.on_return(),
+            (start, _) => start,
+        };
+        Some((name.into(), start))
+    };
+    streams.openings(handle, topics.iter().filter_map(start).collect()).await
 }
 
 /// Encodes the frame `synced`, `gap` or `position`.

@@ -2,9 +2,11 @@
 //! released gateways ignore these names.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde_json::Value;
 use serde_json::value::RawValue;
+use switchboard_directory::scope;
 use switchboard_wire::stored::Position;
 
 use crate::connection::cursors::Start;
@@ -22,6 +24,8 @@ pub(crate) struct RecoveryRequest {
     pub(crate) last: Option<u32>,
     /// Whether `since` or `last` is there, even without a value: a client has no position at first.
     pub(crate) names_a_start: bool,
+    /// Value of `returning`: whether the client has had these streams before.
+    pub(crate) returning: Option<bool>,
 }
 
 impl RecoveryRequest {
@@ -31,7 +35,8 @@ impl RecoveryRequest {
         self.names_a_start |= matches!(name, "since" | "last");
         match name {
             _ if value.is_empty() => {}
-            "recover" => self.recover = Some(value == "1" || value.eq_ignore_ascii_case("true")),
+            "recover" => self.recover = Some(is_true(value)),
+            "returning" => self.returning = Some(is_true(value)),
             "inbox_since" => self.inbox_since = Some(value.parse().ok()),
             "inbox_last" => self.inbox_last = count(value),
             "last" => self.last = count(value),
@@ -47,7 +52,7 @@ impl RecoveryRequest {
     pub(crate) fn of_frame(text: &str) -> Self {
         let fields: BTreeMap<String, &RawValue> = serde_json::from_str(text).unwrap_or_default();
         let mut request = Self::default();
-        for name in ["recover", "inbox_since", "inbox_last", "since", "last"] {
+        for name in ["recover", "returning", "inbox_since", "inbox_last", "since", "last"] {
             match fields.get(name).and_then(|value| serde_json::from_str(value.get()).ok()) {
                 Some(Value::Object(positions)) if name == "since" => {
                     request.names_a_start = true;
@@ -71,6 +76,7 @@ impl RecoveryRequest {
             since: query.since,
             last: self.last.or(query.last),
             names_a_start: self.names_a_start || query.names_a_start,
+            returning: self.returning.or(query.returning),
         }
     }
 
@@ -78,6 +84,22 @@ impl RecoveryRequest {
     pub(crate) fn is_on(&self) -> bool {
         let has_position = self.since.values().chain(&self.inbox_since).any(Option::is_some);
         self.recover.unwrap_or(has_position || self.last.or(self.inbox_last).is_some())
+    }
+
+    /// Drops the positions of topics that the client has asked for and does not get. `granted` has
+    /// stored names.
+    pub(crate) fn drop_refused(&mut self, asked: &[String], granted: &[Arc<str>]) {
+        for name in asked {
+            if self.since.contains_key(name) && !granted.iter().any(|topic| scope::bare(topic) == name) {
+                self.since.remove(name);
+            }
+        }
+    }
+
+    /// Start of a stream that the client may have had. A client that asks for `last` may be a new
+    /// page, so only its own word makes that a return.
+    pub(crate) fn on_return(&self, start: Start) -> Start {
+        if start == Start::Now || self.returning == Some(true) { start.on_return() } else { start }
     }
 
     pub(crate) fn start_of_inbox(&self) -> Start {
@@ -96,6 +118,10 @@ fn start(since: Option<Option<Position>>, last: Option<u32>) -> Start {
         (None, Some(count)) => Start::Last(count),
         (None, None) => Start::Now,
     }
+}
+
+fn is_true(text: &str) -> bool {
+    text == "1" || text.eq_ignore_ascii_case("true")
 }
 
 fn count(text: &str) -> Option<u32> {

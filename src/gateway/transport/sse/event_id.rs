@@ -65,9 +65,8 @@ impl EventId {
         (found.is_some() || self.is_partial).then_some(found)
     }
 
-    /// Forgets the positions of all other topics.
-    pub(crate) fn retain_topics(&mut self, topics: &[StreamKey]) {
-        self.positions.retain(|(key, _)| *key == StreamKey::INBOX || topics.contains(key));
+    pub(crate) fn positions(&self) -> &[(StreamKey, Position)] {
+        &self.positions
     }
 
     pub(super) fn set_token(&mut self, token: &str) {
@@ -79,7 +78,7 @@ impl EventId {
     }
 
     /// Sets or removes a position. The topic that was quiet for the longest time makes room.
-    pub(super) fn set_position(&mut self, stream: StreamKey, position: Option<Position>) {
+    pub(crate) fn set_position(&mut self, stream: StreamKey, position: Option<Position>) {
         self.positions.retain(|(key, _)| *key != stream);
         self.positions.reserve_exact(usize::from(position.is_some()));
         self.positions.extend(position.map(|position| (stream, position)));
