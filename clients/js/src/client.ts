@@ -191,7 +191,7 @@ export class Switchboard extends Emitter<ClientEvents> {
     const subject = user ?? this._credentials._claims().sub;
     const wanted = this._topics._greeting();
     const resume = this._session._position(subject, [...wanted.keys()]);
-    const starts = this._streams._greeting(subject, this._session._inherited());
+    const starts = this._streams._greeting(subject, this._session._inherited(), !!resume);
     const topics = [...wanted].filter(([name, topic]) => !topic._authorize && !this._streams._hasStart(name)).map(([name]) => name);
     this._isResuming = !!resume;
     return { user, device, meta, resume, topics, heartbeat_ms: heartbeat && Math.ceil(heartbeat), topic_events: true, ...starts };

@@ -93,7 +93,7 @@ export function createRegistrations<Item extends Registration>(
       if (isRefused && !authorize) await renew?.();
       const token = authorize && (await authorize(isRefused));
       const names = pending(asked, batch).map(([name]) => name);
-      const [start, confirmed] = streams?._ask(names) ?? [];
+      const [start, confirmed] = streams?._ask(names, items) ?? [];
       if (names.length) await asked._link._request({ type: verb, [field]: names, presence, token, ...start }, timeoutMs, confirmed);
       return undefined;
     } catch (thrown) {

@@ -21,7 +21,7 @@ interface Stream {
   /** Position after the last frame that the listeners have had. */
   _position?: string | undefined;
   /** Start that the application has asked for, until the first frame after it. */
-  _start?: StartOptions | undefined;
+  _start?: (StartOptions & { _isConfirmed?: boolean }) | undefined;
   _isRemembered?: boolean | undefined;
   /** Whether the position is that of the page before the reload. */
   _isInherited?: boolean;
@@ -40,10 +40,13 @@ export interface Streams {
   /** Whether a topic needs a `subscribe` frame with `since` or `last`. */
   _hasStart(name: string): boolean;
   _last(name: string): number | undefined;
-  /** Returns fields of a `subscribe` frame, and the function to call at its `ok`. */
-  _ask(names: string[]): [fields: object, confirmed: () => void];
+  /**
+   * Returns fields of a `subscribe` frame, and the function to call at its `ok`. `topics` tell which
+   * subscriptions a gateway has confirmed before.
+   */
+  _ask(names: string[], topics?: ReadonlyMap<string, { _isConfirmed?: boolean }>): [fields: object, confirmed: () => void];
   /** Returns fields of the `connect` frame. The user is a guess until `welcome`. */
-  _greeting(subject: unknown, saved: Saved | undefined): object;
+  _greeting(subject: unknown, saved: Saved | undefined, isResuming: boolean): object;
   /** Returns `false` if the greeting had positions of another user, or lacked those of this one. */
   _welcomed(link: Link, user: string): boolean;
   /** Returns whether a frame continues its stream. */
@@ -64,6 +67,8 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
   let user: unknown;
   let subject: unknown;
   let isKnown = false;
+  /** Whether a connection of this user has begun the streams. */
+  let returning: true | undefined;
   /** Positions in the last `connect` frame. */
   let greeted = '';
 
@@ -102,6 +107,7 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
       all.set(name, { _start: isKnown ? again : start, _isRemembered: remember });
     }
     user = next;
+    returning = undefined;
   };
 
   /** Asks for the messages before a start from now, as that of a subscription by a service. */
@@ -134,19 +140,25 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
     },
     _hasStart: (name) => !!name && !!(all.get(name)?._start ?? all.get(name)?._position),
     _last: (name) => all.get(name)?._start?.last,
-    _ask(names) {
+    _ask(names, topics) {
       const pause = {};
       const asked = names.filter((name) => streams._hasStart(name) && !all.get(name)?._isFlowing);
       const positions = asked.map((name) => [name, since(name)] as const).filter(([, position]) => position !== undefined);
       const paused = asked.map(touch);
       for (const stream of paused) stream._pause = pause;
       const confirmed = (): void => {
-        for (const stream of paused) if (stream._pause === pause) [stream._pause, stream._isFlowing] = [undefined, true];
+        for (const stream of paused) {
+          if (stream._pause !== pause) continue;
+          [stream._pause, stream._isFlowing] = [undefined, true];
+          if (stream._start) stream._start._isConfirmed = true;
+        }
       };
+      // A stream that has begun before and has got no position since then needs a gap.
+      const needsGap = (name: string): unknown => !since(name) && (all.get(name)?._start ?? topics?.get(name))?._isConfirmed;
       const last = asked[0] ? streams._last(asked[0]) : undefined;
-      return [{ since: positions.length ? Object.fromEntries(positions) : undefined, last }, confirmed];
+      return [{ since: positions.length ? Object.fromEntries(positions) : undefined, last, returning: names.some(needsGap) }, confirmed];
     },
-    _greeting(claimed, saved) {
+    _greeting(claimed, saved, isResuming) {
       if (!isKnown) {
         changeUser(saved?.user ?? claimed);
         for (const [name, position] of saved?.positions ?? []) Object.assign(touch(name), { _position: position, _isInherited: true });
@@ -157,14 +169,15 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
       source = undefined;
       const greeting = fields();
       greeted = JSON.stringify(greeting);
-      return greeting;
+      // A resume token says the same, except about `last`, which a reloaded page asks for, too.
+      return isResuming && streams._last(INBOX) === undefined ? greeting : { ...greeting, returning };
     },
     _welcomed(link, welcomed) {
       const isGuessed = user === welcomed;
       if (!isGuessed) changeUser(welcomed);
       isKnown = true;
       for (const [name, stream] of all) [stream._isFlowing, stream._pause] = [false, name ? stream._start : undefined];
-      if (isGuessed || JSON.stringify(fields()) === greeted) source = link;
+      if (isGuessed || JSON.stringify(fields()) === greeted) [source, returning] = [link, true];
       return !!source;
     },
     _accepts(link, frame) {

@@ -73,6 +73,30 @@ for (const transport of ['websocket', 'sse'] as const) {
     await isWhole();
   });
 
+  test(`${transport}: streams whose rule came while the client was away begin with a gap, and new ones without`, async () => {
+    const user = `dan-${transport}`;
+    const named = (kind: string): string => `late-${user}:${kind}`;
+    const [first, own, newest, given, added] = [named('first'), named('own'), named('newest'), named('given'), `kept:new-${user}`];
+    const { client, got, seen } = create(transport, user, { topics: [first], token: mint(user, first, 'kept:*') });
+    const room = client.subscribe(own, { token: mint(user, own) });
+    await client.ready();
+    await call(`users/${user}/subscribe`, { topics: [given] });
+    await until(() => room.state, 'subscribed');
+    // A close by a service ends the resume state.
+    const lost = new Promise((resolve) => client.once('disconnected', resolve));
+    await call(`users/${user}/disconnect`, {});
+    await lost;
+    await call(`message-rules/${user}`, { topics: [named('*')] }, 'PUT');
+    await Promise.all([first, own, newest, given].map((topic) => store(`topics/${topic}`, 1)));
+    client.connect();
+    await client.ready();
+    await call(`users/${user}/subscribe`, { topics: [given] });
+    client.subscribe(added);
+    client.subscribe(newest, { last: 1, token: mint(user, newest) });
+    await until(() => [first, own, given, added, newest].every((topic) => seen.synced.has(topic)), true);
+    assert.deepEqual(got, { [first]: ['no_position'], [own]: ['no_position'], [given]: ['no_position'], [newest]: [1] });
+  });
+
   test(`${transport}: a visit starts with \`last\`, at \`since\`, or where the one before has ended`, async () => {
     const [user, topic] = [`ben-${transport}`, `kept:ben-${transport}`];
     const items = new Map<string, string>();

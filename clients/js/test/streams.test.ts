@@ -135,6 +135,36 @@ test('a topic that a service subscribes anew is rewound, or has a gap', async ()
   assert.deepEqual(events.slice(-4), ['gone no_position', 'push 3', 'push 4', 'push 10']);
 });
 
+test('the gateway learns which streams without a position have begun before', async () => {
+  const [client] = await start({ inbox: { last: 5 } });
+  const returning = () => latest().frames('subscribe').map((frame) => [frame.topics, frame.returning]);
+  const newest = client.subscribe('newest', { last: 5 });
+  client.subscribe('quiet');
+  client.subscribe('busy', { presence: true });
+  assert.equal((await latest().welcome())?.returning, undefined);
+  await latest().confirmAll();
+  assert.deepEqual(returning(), [[['newest'], false], [['quiet'], false], [['busy'], false]]);
+  await latest().receive(stored(1, 'busy'));
+  await reconnect();
+  assert.equal((await latest().welcome())?.returning, true);
+  await latest().confirmAll();
+  assert.deepEqual(returning(), [[['newest'], true], [['quiet'], true], [['busy'], false]]);
+  newest.release();
+  client.subscribe('newest', { last: 5 });
+  client.subscribe('new');
+  await latest().confirmAll();
+  assert.deepEqual(returning().slice(3), [[['newest'], false], [['new'], false]]);
+  await latest().receive(stored(2));
+  await reconnect();
+  assert.equal((await latest().welcome({ resume: null }))?.returning, undefined, 'the resume token says it');
+  await reconnect();
+  assert.equal((await latest().welcome())?.returning, true);
+  client.reset({ user: 'carol' });
+  client.connect();
+  await pass(0);
+  assert.equal((await latest().welcome({ user: 'carol' }))?.returning, undefined);
+});
+
 test('positions beyond the size of a frame do not prevent the connection', async () => {
   const [client] = await start();
   await latest().welcome();
