@@ -45,10 +45,20 @@ pub enum Observation {
         /// Gateway, transport and the way of the return, for people.
         via: String,
     },
+    /// Confirmation of streams, by a gateway or by the answer to a service. From the first one on,
+    /// the client is owed each new message of a stream, or a gap.
+    Confirmed {
+        /// Streams that the connection has now.
+        streams: Vec<String>,
+        /// Whether a service has subscribed them.
+        by_service: bool,
+    },
     /// Frame about a stream.
     Frame(Frame),
     /// End of the client, after it has had time to catch up without faults.
     End,
+    /// End of a guest, which does not wait for the last messages.
+    Leave,
 }
 
 /// Frame `push`, `synced`, `gap` or `position`.
@@ -111,6 +121,9 @@ fn check(history: &History, losses: &Losses) -> CheckResult {
         .at_least("acknowledged", 50, acknowledged)
         .at_least("arrivals", 200, counts.arrivals)
         .at_least("recovered", 20, counts.recovered)
+        .figure("starts_with_a_gap", counts.starts_with_gap)
+        .at_least("returns_without_a_position", 3, counts.returns_without_position)
+        .at_least("recovered_after_a_service", 1, counts.recovered_after_service)
         .at_end("ended_clients", counts.clients.max(2), counts.ended)
         .at_least("orphans_on_open_connections", usize::from(has(&[KILL_SENDER])), counts.live_orphans)
         .at_least("gaps", usize::from(has(&losses::CERTAIN)), counts.gaps)

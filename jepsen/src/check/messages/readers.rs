@@ -23,6 +23,13 @@ pub(super) struct Counts {
     pub(super) live_orphans: usize,
     pub(super) gaps: usize,
     pub(super) in_gaps: usize,
+    /// Streams whose first frame came on a later connection than their confirmation, after messages
+    /// that the client was owed.
+    pub(super) returns_without_position: usize,
+    /// Those of them that began with a gap.
+    pub(super) starts_with_gap: usize,
+    /// Messages from the time before a service subscribed a topic again.
+    pub(super) recovered_after_service: usize,
 }
 
 /// One client in one stream.
@@ -31,6 +38,8 @@ struct Cursor {
     device: String,
     /// Offset of the last position, and the index of its event.
     at: Option<(u64, usize)>,
+    /// Time and index of the first confirmation.
+    confirmed: Option<(u64, usize)>,
     /// Number of gaps so far.
     gaps: usize,
     /// Number of gaps before each message that has arrived.
@@ -43,6 +52,10 @@ struct Cursor {
 struct Start {
     began: u64,
     has_position: bool,
+    /// Whether the client has had a connection before. An event id may have a position then that no
+    /// frame has shown.
+    is_return: bool,
+    by_service: bool,
     gaps_before: usize,
 }
 
@@ -63,7 +76,7 @@ impl<'a> Readers<'a> {
     ) -> Counts {
         let mut readers = Self { streams, losses, anomalies, counts: Counts::default() };
         let mut clients: BTreeMap<&str, BTreeMap<String, Cursor>> = BTreeMap::new();
-        let mut ended = BTreeSet::new();
+        let (mut ended, mut guests) = (BTreeSet::new(), 0);
         for (event, observation) in observations(history) {
             let client = event.key.as_deref().unwrap_or_default();
             let cursors = clients.entry(client).or_default();
@@ -71,11 +84,20 @@ impl<'a> Readers<'a> {
                 Observation::Connect { device, streams, began, .. } => {
                     for stream in streams {
                         let cursor = cursors.entry(stream).or_default();
+                        let (has_position, is_return) = (cursor.at.is_some(), !cursor.device.is_empty());
                         cursor.device.clone_from(&device);
                         cursor.start =
-                            Some(Start { began, has_position: cursor.at.is_some(), gaps_before: cursor.gaps });
+                            Some(Start { began, has_position, is_return, by_service: false, gaps_before: cursor.gaps });
                     }
                 }
+                Observation::Confirmed { streams, by_service } => {
+                    for stream in streams {
+                        let cursor = cursors.entry(stream).or_default();
+                        cursor.confirmed.get_or_insert((event.time, event.index));
+                        cursor.start.iter_mut().for_each(|start| start.by_service = by_service);
+                    }
+                }
+                Observation::Leave => guests += 1,
                 Observation::Frame(frame) => match cursors.get_mut(&frame.stream) {
                     Some(cursor) => readers.step(cursor, &frame, event),
                     None => readers.report("stray message", &frame.stream, "has not asked for this stream", event, &[]),
@@ -86,7 +108,7 @@ impl<'a> Readers<'a> {
                 }
             }
         }
-        Counts { clients: clients.len(), ended: ended.len(), ..readers.counts }
+        Counts { clients: clients.len() - guests, ended: ended.len(), ..readers.counts }
     }
 
     fn report(&mut self, name: &str, stream: &str, what: &str, event: &Event, others: &[usize]) {
@@ -102,14 +124,16 @@ impl<'a> Readers<'a> {
         if let Some(name) = &frame.message {
             self.arrival(cursor, stream, name, event);
         }
-        if let Some(before) = cursor.at {
-            self.advance(cursor, frame, (before, offset), event);
+        match cursor.at {
+            Some(before) => self.advance(cursor, frame, (before, offset), event),
+            None => self.begin(cursor, frame, offset, event),
         }
         cursor.gaps += usize::from(kind == "gap");
         if let Some(start) = cursor.start.take_if(|_| kind == "synced") {
             self.completeness(cursor, stream, (start.began, offset), event);
             let is_recovered = start.has_position && start.gaps_before == cursor.gaps;
-            if frame.recovered != Some(is_recovered) {
+            let is_open = start.is_return && !start.has_position && start.gaps_before == cursor.gaps;
+            if frame.recovered != Some(is_recovered) && !is_open {
                 self.report(
                     "wrong recovered",
                     stream,
@@ -138,6 +162,8 @@ impl<'a> Readers<'a> {
         let is_orphan = message.is_some_and(|message| message.is_orphan);
         self.counts.arrivals += 1;
         self.counts.recovered += usize::from(cursor.start.is_some_and(|start| start.has_position));
+        self.counts.recovered_after_service +=
+            usize::from(cursor.start.is_some_and(|start| start.has_position && start.by_service));
         self.counts.orphans += usize::from(is_orphan);
         self.counts.live_orphans += usize::from(is_orphan && cursor.start.is_none());
         // A store that lost a message and its key takes the repetition for a new message.
@@ -146,6 +172,22 @@ impl<'a> Readers<'a> {
         }
         if message.is_some_and(|message| !message.is_for(&cursor.device)) {
             self.report("stray message", stream, &format!("got {name}, which is for another device"), event, &[]);
+        }
+    }
+
+    /// Judges the first frame of a stream: only a gap passes messages that were sent after the
+    /// first confirmation, on whichever connection that was.
+    fn begin(&mut self, cursor: &Cursor, Frame { kind, stream, message, .. }: &Frame, to: u64, event: &Event) {
+        let Some((time, confirmation)) = cursor.confirmed else { return };
+        let owed = |upto| self.streams.sent_after(stream, &cursor.device, time, upto);
+        if cursor.start.is_some_and(|start| start.began > time) && !owed(to).is_empty() {
+            self.counts.returns_without_position += 1;
+            self.counts.starts_with_gap += usize::from(kind == "gap");
+        }
+        let passed = owed(to.saturating_sub(u64::from(message.is_some())));
+        if let Some(first) = passed.first().filter(|_| kind != "gap") {
+            let what = format!("began at {to:x} by `{kind}`, without a gap and without {}", named(&passed));
+            self.report("silent start", stream, &what, event, &[confirmation, first.event]);
         }
     }
 

@@ -129,6 +129,13 @@ impl Streams {
         entries.filter(|entry| stream.messages[&entry.name].is_for(device)).collect()
     }
 
+    /// Entries for this device up to an offset whose first attempt began after this time.
+    pub(super) fn sent_after(&self, stream: &str, device: &str, time: u64, upto: u64) -> Vec<&Entry> {
+        let mut entries = self.due(stream, device, 0, upto);
+        entries.retain(|entry| self.message(stream, &entry.name).is_some_and(|message| message.began > time));
+        entries
+    }
+
     /// Time at which the stream had not passed this offset yet.
     pub(super) fn reached_after(&self, stream: &str, offset: u64) -> u64 {
         let Some(stream) = self.0.get(stream) else { return 0 };

@@ -35,6 +35,10 @@ impl Story {
         )
     }
 
+    fn confirmed(&mut self, client: &str, by_service: bool) -> &mut Self {
+        self.see(client, &Observation::Confirmed { streams: vec![NEWS.into()], by_service })
+    }
+
     fn frame(&mut self, client: &str, kind: &str, offset: u64, more: Frame) -> &mut Self {
         let frame = Frame { kind: kind.into(), stream: NEWS.into(), position: Some(position(offset)), ..more };
         self.see(client, &Observation::Frame(frame))
@@ -99,14 +103,22 @@ impl Story {
     }
 }
 
-/// Two clients, one of which gets its messages after a return.
+/// Two clients, one of which gets its messages after a return, and guests that return without a
+/// position.
 fn busy() -> Story {
     let mut story = Story::new();
     story.connect("bob").synced("bob", 10, false);
+    let guests = ["guest-1", "guest-2", "guest-3"];
+    for guest in guests {
+        story.connect(guest).confirmed(guest, false);
+    }
     for offset in 11..=110 {
         story.store(&offset.to_string(), offset).push("ann", &offset.to_string(), offset);
     }
-    story.connect("bob");
+    for guest in guests {
+        story.connect(guest).frame(guest, "gap", 110, Frame::default()).see(guest, &Observation::Leave);
+    }
+    story.connect("bob").confirmed("bob", true);
     for offset in 11..=110 {
         story.push("bob", &offset.to_string(), offset);
     }
@@ -172,6 +184,22 @@ fn no_frame_passes_a_message_in_silence() {
     Story::new().store("a", 11).frame("ann", "position", 11, Frame::default()).has(&["silent gap"]);
     Story::new().store("a", 11).fault("store-rollback").store("b", 51).push("ann", "b", 51).has(&["silent gap"]);
     Story::new().store("before its start", 9).end("ann").has(&[]);
+}
+
+#[test]
+fn a_client_that_returns_without_a_position_does_not_begin_anew() {
+    let returned = || {
+        let mut story = Story::new();
+        story.store("before", 11).connect("bob").confirmed("bob", false).store("a", 12).store("b", 13);
+        story.connect("bob").confirmed("bob", false);
+        story
+    };
+    returned().synced("bob", 13, false).has(&["silent start"]);
+    returned().push("bob", "b", 13).has(&["silent start"]);
+    returned().frame("bob", "gap", 13, Frame::default()).synced("bob", 13, false).has(&[]);
+    returned().frame("bob", "gap", 13, Frame::default()).synced("bob", 13, true).has(&["wrong recovered"]);
+    returned().push("bob", "a", 12).push("bob", "b", 13).synced("bob", 13, true).has(&[]);
+    Story::new().connect("bob").store("a", 11).confirmed("bob", true).synced("bob", 11, false).has(&[]);
 }
 
 #[test]

@@ -116,7 +116,8 @@ impl Cluster {
     /// Creates the rule, and waits until every process reads from the store.
     pub(super) async fn open_store(&self) -> Result<(), HarnessError> {
         // No client stays away for long enough to meet these limits.
-        let rule = json!({ "topics": ["*"], "users": ["*"], "count": 10_000, "bytes": 8 << 20 });
+        let (topics, users) = (["news-*", "quiet", "unheard"], ["ann", "bob", "eve", "ida", "joe", "guest-*"]);
+        let rule = json!({ "topics": topics, "users": users, "count": 10_000, "bytes": 8 << 20 });
         self.insist(Method::PUT, "node-1", "/v1/message-rules/all", &rule).await?;
         for name in self.names() {
             self.insist(Method::GET, &name, &format!("/v1/{QUIET_STREAM}/messages"), &Value::Null).await?;

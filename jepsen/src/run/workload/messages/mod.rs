@@ -3,6 +3,7 @@
 
 mod connection;
 mod follower;
+mod guests;
 
 use std::time::Duration;
 
@@ -18,7 +19,7 @@ use crate::history::{Client, Outcome};
 use crate::run::client::{Service, pause};
 use crate::run::cluster::{BUSY_STREAMS, Engine, QUIET_STREAM};
 use crate::run::context::Context;
-use follower::{Follower, Habit};
+use follower::{Follower, Habit, Profile};
 
 /// Stored messages arrive once and in one order, or the client is told of the gap.
 pub(super) const EMBEDDED: Workload = Workload {
@@ -41,7 +42,7 @@ pub(super) const REDIS: Workload = Workload {
 
 const SENDERS: u64 = 2;
 
-/// User, device and habit of each client.
+/// User, device and habit of each client that lasts.
 const FOLLOWERS: [(&str, &str, Habit); 9] = [
     ("ann", "desk", Habit::Steady),
     ("bob", "desk", Habit::Steady),
@@ -54,6 +55,9 @@ const FOLLOWERS: [(&str, &str, Habit); 9] = [
     ("bob", "tablet", Habit::Absent),
 ];
 
+/// The same for clients whose topics come from their service.
+const SERVED: [(&str, &str, Habit); 2] = [("ida", "web", Habit::EventSource), ("joe", "phone", Habit::Roaming)];
+
 /// Mean delay between two messages of a sender to one stream.
 const EVERY: Duration = Duration::from_millis(100);
 
@@ -65,14 +69,14 @@ const ATTEMPTS_MAX: usize = 5;
 async fn act(context: Context) {
     let (mut senders, mut followers) = (JoinSet::new(), JoinSet::new());
     let (finish, finished) = watch::channel(false);
-    for (nth, (user, device, habit)) in FOLLOWERS.into_iter().enumerate() {
-        let streams =
-            BUSY_STREAMS.iter().filter(|stream| stream.starts_with("topics/")).map(|topic| (*topic).to_owned());
+    for (nth, (user, device, habit)) in FOLLOWERS.into_iter().chain(SERVED).enumerate() {
         // A client that returns makes its gateway read, which would find an orphan for the others.
         let quiet = (habit == Habit::Steady).then(|| QUIET_STREAM.to_owned());
-        let streams = streams.chain(quiet).chain([format!("users/{user}")]).collect();
-        followers.spawn(Follower::new(&context, nth, (user, device, habit), streams).follow(finished.clone()));
+        let profile = Profile { user: user.to_owned(), device, habit, is_served: nth >= FOLLOWERS.len() };
+        followers.spawn(Follower::new(&context, nth, profile, busy_topics().chain(quiet)).follow(finished.clone()));
     }
+    senders.spawn(guests::come_and_go(context.clone()));
+    senders.spawn(guests::meet_late_rules(context.clone()));
     for sender in 0..SENDERS {
         for (nth, stream) in (0..).zip(BUSY_STREAMS) {
             let rng = Rng::with_seed(context.seed ^ (sender + 1) << 40 ^ nth << 32);
@@ -82,6 +86,10 @@ async fn act(context: Context) {
     senders.join_all().await;
     finish.send_replace(true);
     followers.join_all().await;
+}
+
+fn busy_topics() -> impl Iterator<Item = String> {
+    BUSY_STREAMS.into_iter().filter(|stream| stream.starts_with("topics/")).map(str::to_owned)
 }
 
 /// Stores one message after the other in a stream, and repeats some of them. A frozen process so
