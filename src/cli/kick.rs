@@ -20,7 +20,7 @@ pub struct KickArgs {
     /// User whose connections are closed
     #[arg(required_unless_present = "connection", conflicts_with = "connection")]
     pub user: Option<String>,
-    /// Only connections of this device; repeatable
+    /// Only connections of this device; without the flag, every device. Repeatable
     #[arg(long, value_name = "D", conflicts_with = "connection")]
     pub device: Vec<String>,
     /// Only this connection

@@ -13,7 +13,7 @@ use switchboard_runtime::clock;
 use switchboard_runtime::net::decode_text;
 use switchboard_wire::http::storing::PushBody;
 use switchboard_wire::http::{PushAnswer, PushOutcome};
-use switchboard_wire::peer::Ack;
+use switchboard_wire::peer::{Ack, ReplyError};
 
 use super::http::{ApiClient, WITHIN, encoded};
 use super::print::{self, or_none};
@@ -96,11 +96,20 @@ pub struct StoreArgs {
     pub store: Option<bool>,
 }
 
-/// Fields of the answer to a stored push.
+/// Fields of an answer that [`PushAnswer`] has no place for.
 #[derive(Debug, Deserialize)]
-struct StoredFields {
+struct LaterFields {
     position: Option<String>,
     offline: Option<bool>,
+    #[serde(default)]
+    reply_errors: u64,
+    results: Vec<LaterResultFields>,
+}
+
+#[derive(Debug, Deserialize)]
+struct LaterResultFields {
+    connection: String,
+    reply_error: Option<ReplyError>,
 }
 
 /// Default of the maximum wait for the condition of a push.
@@ -129,7 +138,7 @@ pub struct MessageArgs {
     /// Choice about storing.
     #[command(flatten)]
     pub storing: StoreArgs,
-    /// Only connections of these devices. Repeatable
+    /// Only connections of these devices; without the flag, every device. Repeatable
     #[arg(long = "device", value_name = "NAME,…", value_delimiter = ',')]
     pub devices: Vec<String>,
     /// Not these connections. Repeatable
@@ -190,11 +199,11 @@ pub(super) async fn run(args: &PushArgs) -> Result<(), CommandError> {
         .await?;
     message.api.output.body(&answer.body)?;
     let pushed: PushAnswer = print::body(&what, &answer)?;
-    let stored: StoredFields = print::body(&what, &answer)?;
+    let later: LaterFields = print::body(&what, &answer)?;
     if message.api.output.is_text() {
-        show(&pushed, &stored, message.api.output)?;
+        show(&pushed, &later, message.api.output)?;
     }
-    let problem = match (stored.position, message.storing.store, pushed.outcome) {
+    let problem = match (later.position, message.storing.store, pushed.outcome) {
         (None, Some(true), _) => "the message was not stored, because the API is of an earlier release",
         (None, _, PushOutcome::Failed) => "no target was reached; try again",
         _ => return Ok(()),
@@ -253,7 +262,7 @@ fn read(file: &Path) -> Result<String, CommandError> {
     decode_text(&bytes).ok_or_else(|| failed("it is no text in UTF-8 or UTF-16"))
 }
 
-fn show(pushed: &PushAnswer, stored: &StoredFields, output: OutputOptions) -> Result<(), CommandError> {
+fn show(pushed: &PushAnswer, later: &LaterFields, output: OutputOptions) -> Result<(), CommandError> {
     let outcome = match pushed.outcome {
         PushOutcome::Delivered => "delivered",
         PushOutcome::Partial => "partly delivered",
@@ -262,8 +271,8 @@ fn show(pushed: &PushAnswer, stored: &StoredFields, output: OutputOptions) -> Re
     };
     let PushAnswer { id, delivered, failed, revision, .. } = pushed;
     print::line(format!("{id}   {outcome}: {delivered} reached, {failed} not   revision {revision}").as_bytes())?;
-    if let Some(position) = &stored.position {
-        let presence = match stored.offline {
+    if let Some(position) = &later.position {
+        let presence = match later.offline {
             Some(true) => "offline",
             Some(false) => "online",
             None => "not known whether anybody is online",
@@ -275,7 +284,8 @@ fn show(pushed: &PushAnswer, stored: &StoredFields, output: OutputOptions) -> Re
             format!("gateway {gateway} did not answer; its clients may not have received the message").as_bytes(),
         )?;
     }
-    if stored.position.is_some() && pushed.results.is_empty() {
+    show_reply_errors(later)?;
+    if later.position.is_some() && pushed.results.is_empty() {
         return Ok(());
     }
     let mut table = output.table(&["connection", "gateway", "status"], &["epoch", "reply"]);
@@ -287,4 +297,24 @@ fn show(pushed: &PushAnswer, stored: &StoredFields, output: OutputOptions) -> Re
         table.row([target.connection.clone(), target.gateway.clone(), status], wide);
     }
     table.show()
+}
+
+fn show_reply_errors(later: &LaterFields) -> Result<(), CommandError> {
+    let mut unlisted = later.reply_errors;
+    for LaterResultFields { connection, reply_error } in &later.results {
+        let why = match reply_error {
+            None => continue,
+            Some(ReplyError::ListenerFailed) => "its listener failed",
+            Some(ReplyError::TooLarge) => "its reply is too large",
+            Some(ReplyError::Invalid) => "its reply has no JSON form",
+            Some(ReplyError::Dropped) => "this answer has no place for its reply",
+            Some(_) => "its reply is missing",
+        };
+        print::sentence(&format!("{connection} acknowledged the message, but {why}"))?;
+        unlisted = unlisted.saturating_sub(1);
+    }
+    match unlisted {
+        0 => Ok(()),
+        _ => print::sentence(&format!("further acknowledgements that lack their reply: {unlisted}")),
+    }
 }

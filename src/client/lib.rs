@@ -31,7 +31,7 @@ mod worker;
 
 pub use http_api::{
     Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter, ConnectionPages, Error, MessagePages, Push,
-    Stored, StoredForUser, To, Watch, WatchItem,
+    ReplyErrors, Stored, StoredForUser, To, Watch, WatchItem,
 };
 #[cfg(feature = "directory")]
 pub use switchboard_peer::{
@@ -41,7 +41,7 @@ pub use switchboard_peer::{
 pub use switchboard_wire as wire;
 pub use wire::http::{
     ConnectionBody as Connection, DisconnectAnswer, DisconnectBody as Disconnect, ErrorCode, MessagePage, MetaAnswer,
-    OwnerBody as Owner, PushAnswer, PushOutcome, PushTarget as PushResult, StoredMessageBody as StoredMessage,
-    TargetStatus, UserBody as User, UserPushed, UsersPushAnswer,
+    OwnerBody as Owner, PushAnswer, PushOutcome, PushTarget as PushResult, ReplyError,
+    StoredMessageBody as StoredMessage, TargetStatus, UserBody as User, UserPushed, UsersPushAnswer,
 };
 pub use worker::{Claim, ClaimError, Loss, Message, OwnedName, Worker, WorkerBuilder};

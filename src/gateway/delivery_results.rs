@@ -6,11 +6,16 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_wire::peer::{Ack, TargetStatus};
+use switchboard_push::ClientReply;
+use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 use tokio::sync::Notify;
 
 /// Repetitions that wait for one message at one connection. Further ones time out at once.
 const FOLLOWERS_MAX: usize = 64;
+
+/// Longest reply that is remembered for later repetitions of its message, in bytes. A gateway
+/// remembers tens of thousands of messages.
+const REMEMBERED_REPLY_BYTES_MAX: usize = 512;
 
 /// All statuses, in the order of their declaration.
 const STATUSES: [TargetStatus; TargetStatus::Refused as usize + 1] = {
@@ -28,7 +33,7 @@ pub(super) struct DeliveryResults {
     statuses: Box<[AtomicU8]>,
     open: AtomicUsize,
     /// Replies of clients, by target. Few clients send one.
-    replies: Mutex<Vec<(usize, Arc<str>)>>,
+    replies: Mutex<Vec<(usize, ClientReply)>>,
     /// Whether nobody waits any more.
     over: AtomicBool,
     complete: Notify,
@@ -60,7 +65,7 @@ impl DeliveryResults {
     }
 
     /// Takes the replies of clients that have arrived by now, by target.
-    pub(super) fn replies(&self) -> Vec<(usize, Arc<str>)> {
+    pub(super) fn replies(&self) -> Vec<(usize, ClientReply)> {
         std::mem::take(&mut *self.replies.lock().expect("no code panics while holding this lock"))
     }
 
@@ -101,12 +106,15 @@ impl Ticket {
         self.otherwise = status;
     }
 
-    /// Settles the target as acknowledged, with the reply of the client.
-    pub(super) fn reply(self, reply: Arc<str>) {
-        let mut replies = self.answers.replies.lock().expect("no code panics while holding this lock");
-        replies.push((self.target, reply));
-        drop(replies);
-        self.settle(TargetStatus::Acked);
+    /// Settles the target, with the reply of the client if there is one.
+    pub(super) fn conclude(self, status: TargetStatus, reply: Option<ClientReply>) {
+        if let Some(reply) = reply {
+            if let Some(progress) = &self.progress {
+                progress.replied(reply.clone());
+            }
+            self.answers.replies.lock().expect("no code panics while holding this lock").push((self.target, reply));
+        }
+        self.settle(status);
     }
 
     /// Records that the message was written. A ticket that is dropped from now on means that no
@@ -151,6 +159,8 @@ struct Stage {
     is_written: bool,
     /// Final status.
     status: Option<TargetStatus>,
+    /// Reply that came with the status `Acked`. Boxed, because it is rare.
+    reply: Option<Box<ClientReply>>,
     /// Repetitions that wait for a status.
     followers: Vec<(Ticket, Ack)>,
 }
@@ -165,6 +175,11 @@ impl Stage {
             (None, Ack::Written) if self.is_written => Some(TargetStatus::Written),
             (status, _) => status,
         }
+    }
+
+    /// Reply for a repetition that asks for `ack`.
+    fn reply(&self, ack: Ack) -> Option<ClientReply> {
+        self.reply.as_deref().filter(|_| ack == Ack::Client).cloned()
     }
 }
 
@@ -186,6 +201,19 @@ impl Progress {
         });
     }
 
+    /// Settles the message as acknowledged. A long reply reaches only the waiting repetitions.
+    fn replied(&self, reply: ClientReply) {
+        let is_long = reply.as_ref().is_ok_and(|text| text.len() > REMEMBERED_REPLY_BYTES_MAX);
+        self.change(|stage| {
+            if stage.status.is_none() {
+                (stage.status, stage.reply) = (Some(TargetStatus::Acked), Some(Box::new(reply)));
+            }
+        });
+        if is_long && let Some(reply) = &mut self.stage().reply {
+            **reply = Err(ReplyError::Dropped);
+        }
+    }
+
     /// Settles the ticket of a repetition as soon as there is a status for it.
     pub(crate) fn follow(&self, ticket: Ticket, ack: Ack) {
         let mut stage = self.stage();
@@ -197,8 +225,9 @@ impl Progress {
                 return;
             }
         }
+        let reply = stage.reply(ack);
         drop(stage);
-        ticket.settle(answer.unwrap_or(TargetStatus::Timeout));
+        ticket.conclude(answer.unwrap_or(TargetStatus::Timeout), reply);
     }
 
     fn change(&self, change: impl FnOnce(&mut Stage)) {
@@ -207,11 +236,12 @@ impl Progress {
         let followers = std::mem::take(&mut stage.followers);
         let (answered, waiting): (Vec<_>, _) = followers.into_iter().partition(|(_, ack)| stage.answer(*ack).is_some());
         stage.followers = waiting;
-        let answered: Vec<_> = answered.into_iter().map(|(ticket, ack)| (ticket, stage.answer(ack))).collect();
+        let answered: Vec<_> =
+            answered.into_iter().map(|(ticket, ack)| (ticket, stage.answer(ack), stage.reply(ack))).collect();
         // Waiting tickets are settled without the lock.
         drop(stage);
-        for (ticket, answer) in answered {
-            ticket.settle(answer.expect("only those with an answer"));
+        for (ticket, answer, reply) in answered {
+            ticket.conclude(answer.expect("only those with an answer"), reply);
         }
     }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use futures_util::future::{join_all, join3};
 use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
-use switchboard_wire::peer::{Deliver, Delivery, Pick, RESULTS_MAX, Reached, Targets};
+use switchboard_wire::peer::{Deliver, Delivery, DeliveryReport, Pick, RESULTS_MAX, Reached, ReplyErrors, Targets};
 
 use crate::deliver_url::NoAnswer;
 use crate::hops::HopLog;
@@ -36,7 +36,7 @@ struct Gateway {
 /// Answer of a gateway.
 #[derive(Debug)]
 enum GatewayReply {
-    Reached(Reached),
+    Reached(Reached, ReplyErrors),
     /// The gateway already writes its maximum number of broadcasts with a rate.
     Busy,
     /// The `Idempotency-Key` was used with another body.
@@ -158,9 +158,9 @@ impl<V: View, L: Local> Router<V, L> {
     async fn enter_all(&self, lane: Lane<'_>) -> Vec<(usize, Gateway, GatewayReply)> {
         let entered = self.local.enter(lane.iter().map(|(_, order, gateway)| deliver(order, gateway)).collect()).await;
         let outcomes = lane.into_iter().zip(entered).map(|((position, order, gateway), entered)| async move {
-            let delivery = self.local.outcome(entered).await;
-            HopLog::of(order).handled(None, &delivery);
-            (position, gateway, told(Some(delivery)))
+            let report = self.local.outcome(entered).await;
+            HopLog::of(order).handled(None, &report.delivery);
+            (position, gateway, told(Some(report)))
         });
         join_all(outcomes).await
     }
@@ -212,7 +212,7 @@ impl<V: View, L: Local> Router<V, L> {
                     GatewayReply::Unreachable
                 }
             };
-            is_lost |= !matches!(told, GatewayReply::Reached(_));
+            is_lost |= !matches!(told, GatewayReply::Reached(..));
             answers.push((position, gateway, told));
         }
         answers
@@ -238,20 +238,34 @@ fn pick(order: &Order, gateway: &Gateway) -> Pick {
     Pick { devices: order.devices.clone(), except: order.except.clone(), rate_per_s: gateway.rate_per_s }
 }
 
-fn told(delivery: Option<Delivery>) -> GatewayReply {
+fn told(report: Option<DeliveryReport>) -> GatewayReply {
+    let Some(DeliveryReport { delivery, reply_errors }) = report else { return GatewayReply::Silent };
     match delivery {
-        Some(Delivery::Many(reached)) => GatewayReply::Reached(reached),
-        Some(Delivery::Busy) => GatewayReply::Busy,
-        Some(delivery) if key::is_refusal(&delivery) => GatewayReply::KeyReused,
+        Delivery::Many(reached) => GatewayReply::Reached(reached, reply_errors),
+        Delivery::Busy => GatewayReply::Busy,
+        delivery if key::is_refusal(&delivery) => GatewayReply::KeyReused,
         // An answer to another request counts as none.
-        Some(Delivery::Each(_) | Delivery::Replied { .. } | Delivery::Away(_)) | None => GatewayReply::Silent,
+        Delivery::Each(_) | Delivery::Replied { .. } | Delivery::Away(_) => GatewayReply::Silent,
     }
 }
 
-impl From<Result<Reached, NoAnswer>> for GatewayReply {
-    fn from(answer: Result<Reached, NoAnswer>) -> Self {
+/// Results of the connections that a gateway lists.
+fn listed_results(gateway: &Arc<str>, reached: &Reached, reply_errors: &ReplyErrors) -> Vec<TargetResult> {
+    let result =
+        |&(id, status): &(ConnectionId, _)| TargetResult { id, gateway: Arc::clone(gateway), status, reply: None };
+    let mut results: Vec<_> = reached.results.iter().map(result).collect();
+    for (index, error) in &reply_errors.listed {
+        if let Some(result) = results.get_mut(*index as usize) {
+            result.reply = Some(Err(*error));
+        }
+    }
+    results
+}
+
+impl From<Result<(Reached, ReplyErrors), NoAnswer>> for GatewayReply {
+    fn from(answer: Result<(Reached, ReplyErrors), NoAnswer>) -> Self {
         match answer {
-            Ok(reached) => Self::Reached(reached),
+            Ok((reached, reply_errors)) => Self::Reached(reached, reply_errors),
             Err(NoAnswer::NotSent) => Self::Unreachable,
             Err(NoAnswer::Unknown) => Self::Silent,
         }
@@ -272,7 +286,7 @@ impl BroadcastReplies {
     fn reached(&self) -> impl Iterator<Item = &Reached> {
         self.told
             .iter()
-            .filter_map(|(_, told)| if let GatewayReply::Reached(reached) = told { Some(reached) } else { None })
+            .filter_map(|(_, told)| if let GatewayReply::Reached(reached, _) = told { Some(reached) } else { None })
     }
 
     /// Whether a newer read could not change the result.
@@ -326,19 +340,15 @@ impl BroadcastReplies {
         for (gateway, told) in self.told {
             let name = Arc::clone(&gateway.session.gateway);
             match told {
-                GatewayReply::Reached(reached) => {
+                GatewayReply::Reached(reached, reply_errors) => {
                     spread.delivered += reached.delivered;
                     spread.failed += reached.failed;
+                    spread.reply_errors += reply_errors.count;
                     // Connections that did not get the message come first.
                     let of_failed = usize::try_from(reached.failed).unwrap_or(usize::MAX).min(reached.results.len());
-                    let result = |(id, status): &(ConnectionId, _)| TargetResult {
-                        id: *id,
-                        gateway: Arc::clone(&name),
-                        status: *status,
-                        reply: None,
-                    };
-                    results.extend(reached.results[..of_failed].iter().map(result));
-                    well.extend(reached.results[of_failed..].iter().map(result));
+                    let mut listed = listed_results(&name, &reached, &reply_errors);
+                    well.extend(listed.split_off(of_failed));
+                    results.extend(listed);
                 }
                 GatewayReply::Busy => busy = Some(name),
                 GatewayReply::KeyReused => {}
@@ -364,6 +374,7 @@ impl BroadcastReplies {
         spread.unanswered.sort();
         // An unreachable gateway counts as one connection that did not get the message.
         spread.failed += spread.unanswered.len() as u64;
+        well.sort_by_key(|result| result.reply.is_none());
         results.extend(well);
         results.truncate(RESULTS_MAX);
         tracing::trace!(target = ?order.target, delivered = spread.delivered, failed = spread.failed, "a push was spread");

@@ -15,11 +15,11 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::Epoch;
 use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::http::{DeliverAnswer, DeliverBody};
-use switchboard_wire::peer::{Ack, Message, Payload, Pick, Reached, TargetStatus};
+use switchboard_wire::http::{DeliverAnswer, DeliverBody, DeliverResult};
+use switchboard_wire::peer::{Ack, Message, Payload, Pick, Reached, ReplyError, ReplyErrors, TargetStatus};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
-use crate::order::Order;
+use crate::order::{ClientReply, Order};
 use crate::trace::{self, Trace, log_traced};
 use crate::view::{LocatedConnection, View};
 use backlog::Backlogs;
@@ -85,6 +85,8 @@ struct BroadcastAnswer {
     failed: u64,
     #[serde(default)]
     excepted: u64,
+    #[serde(default)]
+    reply_errors: u64,
 }
 
 /// Client of all custom gateways.
@@ -116,8 +118,8 @@ impl CustomGateways {
         let results: HashMap<_, _> = answer.results.iter().map(|result| (&*result.connection, result)).collect();
         let outcome = |found: &LocatedConnection| {
             let Some(result) = results.get(&*found.id.to_string()) else { return Outcome::Status(TargetStatus::Gone) };
-            if let Some(reply) = result.more.get("reply") {
-                order.replies.add(found.id, reply.to_string().into());
+            if let Some(reply) = reply_of(result) {
+                order.replies.add(found.id, reply);
             }
             Outcome::Status(result.status)
         };
@@ -130,7 +132,7 @@ impl CustomGateways {
         to: Destination<'_>,
         order: &Order,
         Pick { devices, except, rate_per_s }: Pick,
-    ) -> Result<Reached, NoAnswer> {
+    ) -> Result<(Reached, ReplyErrors), NoAnswer> {
         let message = &order.message;
         let body = DeliverBody {
             devices: devices.iter().map(ToString::to_string).collect(),
@@ -138,10 +140,11 @@ impl CustomGateways {
             rate_per_s: Some(rate_per_s).filter(|rate| *rate > 0),
             ..broadcast(message, body(message))
         };
-        let BroadcastAnswer { delivered, acked, failed, excepted } = self.post(to, order, &body).await?;
+        let BroadcastAnswer { delivered, acked, failed, excepted, reply_errors } = self.post(to, order, &body).await?;
         let [written, failed, excepted] = [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
         let delivered = if message.ack == Ack::Client { acked.min(written) } else { written };
-        Ok(Reached { delivered, failed: failed + written - delivered, excepted, ..Reached::default() })
+        let reached = Reached { delivered, failed: failed + written - delivered, excepted, ..Reached::default() };
+        Ok((reached, ReplyErrors { count: reply_errors.min(acked).min(delivered), listed: Vec::new() }))
     }
 
     /// Records a broadcast that is not posted.
@@ -176,6 +179,18 @@ impl CustomGateways {
                 Err(if is_unsent { NoAnswer::NotSent } else { NoAnswer::Unknown })
             }
         }
+    }
+}
+
+/// Reply in the result for one connection, or the reason why an acknowledgement lacks it.
+fn reply_of(result: &DeliverResult) -> Option<ClientReply> {
+    let reply = result.more.get("reply");
+    let error = result.more.get("reply_error").filter(|error| !error.is_null() && result.status == TargetStatus::Acked);
+    match error {
+        Some(error) if reply.is_none_or(serde_json::Value::is_null) => {
+            Some(Err(ReplyError::deserialize(error).unwrap_or(ReplyError::Missing)))
+        }
+        _ => reply.map(|reply| Ok(reply.to_string().into())),
     }
 }
 

@@ -194,13 +194,13 @@ impl<V: View, L: Local> Router<V, L> {
 
     async fn kept_here(&self, delivery: Deliver, order: &Order) -> Delivery {
         let log = HopLog::new(order.trace.as_ref(), &delivery.message);
-        let kept = self.local.outcome(self.local.enter_one(delivery).await).await;
+        let kept = self.local.outcome(self.local.enter_one(delivery).await).await.delivery;
         log.handled(None, &kept);
         kept
     }
 
     async fn kept_by(&self, session: &Session, delivery: Deliver, order: &Order) -> Option<Delivery> {
-        self.send_to(session, delivery, order).await?.outcome().await
+        Some(self.send_to(session, delivery, order).await?.outcome().await?.delivery)
     }
 
     /// Pushes to the new connections of clients that have moved. Returns those that are gone again,

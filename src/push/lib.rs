@@ -37,7 +37,8 @@ pub mod view;
 pub use hops::HopLog;
 pub use links::{Links, QueryLinks};
 pub use order::{
-    BroadcastTotals, NotStored, Order, PushRefused, PushReport, Replies, Storage, StoredPush, Target, TargetResult,
+    BroadcastTotals, ClientReply, NotStored, Order, PushRefused, PushReport, Replies, Storage, StoredPush, Target,
+    TargetResult,
 };
 pub use router::{Local, Router};
 pub use tally::PushTally;

@@ -8,9 +8,9 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_peer::streams::{BrokenStream, PendingRequest, PersistentStream, RequestStream, Routes, TaggedAnswer};
 use switchboard_runtime::chance::Hashing;
-use switchboard_wire::frames::DeliverFrame;
+use switchboard_wire::frames::{DeliverFrame, DeliveredFrame};
 use switchboard_wire::peer::{
-    Deliver, Delivered, Delivery, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Hello, Purpose,
+    Deliver, DeliveryReport, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Hello, Purpose,
 };
 use switchboard_wire::versions::TRACES;
 use tokio::time::Instant;
@@ -30,7 +30,7 @@ const FAILURE_REMEMBERED: Duration = Duration::from_millis(100);
 const ANSWER_GRACE: Duration = Duration::from_millis(500);
 
 /// Streams for messages.
-pub type Links = Streams<Delivered>;
+pub type Links = Streams<DeliveredFrame>;
 
 /// Streams for queries.
 pub type QueryLinks = Streams<GatewayResponse>;
@@ -67,8 +67,8 @@ enum State<A: TaggedAnswer> {
 /// Message that was sent and has no result yet.
 #[derive(Debug)]
 pub struct SentMessage {
-    link: Arc<RequestStream<Delivered>>,
-    sent: PendingRequest<Delivered>,
+    link: Arc<RequestStream<DeliveredFrame>>,
+    sent: PendingRequest<DeliveredFrame>,
     within: Duration,
 }
 
@@ -163,9 +163,9 @@ impl<A: TaggedAnswer> Streams<A> {
 
 impl SentMessage {
     /// Waits for the result. `None` if it is unknown: the gateway may have written the message.
-    pub async fn outcome(self) -> Option<Delivery> {
+    pub async fn outcome(self) -> Option<DeliveryReport> {
         match self.link.answer(self.sent, self.within).await {
-            Ok(delivered) => Some(delivered.delivery),
+            Ok(delivered) => Some(delivered.report),
             Err(BrokenStream) => None,
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use switchboard_directory::{ConnectionId, Epoch, Revision};
-use switchboard_wire::peer::{Ack, Message, TargetStatus};
+use switchboard_wire::peer::{Ack, Message, ReplyError, TargetStatus};
 use switchboard_wire::stored::{Position, StoreError};
 use switchboard_wire::trace::Trace;
 
@@ -166,6 +166,8 @@ pub struct BroadcastTotals {
     pub failed: u64,
     /// Detached clients that get the message if they come back in time.
     pub queued: u64,
+    /// Connections that have acknowledged the message, and whose reply is lacking.
+    pub reply_errors: u64,
     /// Names of the gateways that gave no answer, sorted.
     pub unanswered: Vec<Arc<str>>,
 }
@@ -174,11 +176,13 @@ pub struct BroadcastTotals {
 #[derive(Debug, Clone, Default)]
 pub struct Replies(Arc<Mutex<ByConnection>>);
 
-/// Answers as JSON text, by connection.
-type ByConnection = BTreeMap<ConnectionId, Arc<str>>;
+type ByConnection = BTreeMap<ConnectionId, ClientReply>;
+
+/// Answer of a client as JSON text, or the reason why it is lacking.
+pub type ClientReply = Result<Arc<str>, ReplyError>;
 
 impl Replies {
-    pub(super) fn add(&self, connection: ConnectionId, reply: Arc<str>) {
+    pub(super) fn add(&self, connection: ConnectionId, reply: ClientReply) {
         self.0.lock().expect("no code panics while holding this lock").insert(connection, reply);
     }
 
@@ -200,8 +204,8 @@ pub struct TargetResult {
     pub gateway: Arc<str>,
     /// Status of the delivery.
     pub status: TargetStatus,
-    /// Answer of the client, as JSON text.
-    pub reply: Option<Arc<str>>,
+    /// Answer of the client; `None` if it has none to give.
+    pub reply: Option<ClientReply>,
 }
 
 /// Reason why nothing was pushed.

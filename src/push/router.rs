@@ -23,7 +23,7 @@ use futures_util::{FutureExt, StreamExt, stream};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
 use switchboard_runtime::net::http::Client;
-use switchboard_wire::peer::{Deliver, Delivery, TargetStatus, Targets};
+use switchboard_wire::peer::{Deliver, Delivery, DeliveryReport, TargetStatus, Targets};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
 use crate::deliver_url::CustomGateways;
@@ -56,7 +56,7 @@ pub trait Local: Send + Sync + 'static {
     fn enter(&self, deliveries: Vec<Deliver>) -> impl Future<Output = Vec<Self::PendingDelivery>> + Send;
 
     /// Waits for the result of a message.
-    fn outcome(&self, entered: Self::PendingDelivery) -> impl Future<Output = Delivery> + Send;
+    fn outcome(&self, entered: Self::PendingDelivery) -> impl Future<Output = DeliveryReport> + Send;
 
     /// As `enter`, for one message.
     fn enter_one(&self, delivery: Deliver) -> impl Future<Output = Self::PendingDelivery> + Send {
@@ -416,9 +416,9 @@ impl<V: View, L: Local> Router<V, L> {
         if here {
             let (entered, log) = (self.local.enter_one(delivery).await, HopLog::of(order));
             return Box::pin(async move {
-                let delivery = self.local.outcome(entered).await;
-                log.handled(None, &delivery);
-                known_or_not(group, Some(delivery), &answers)
+                let report = self.local.outcome(entered).await;
+                log.handled(None, &report.delivery);
+                known_or_not(group, Some(report), &answers)
             });
         }
         if let (None, Some(url)) = (&session.addresses.peer, &session.addresses.deliver_url) {
@@ -477,16 +477,22 @@ fn is_list(orders: &[Order]) -> bool {
     orders.len() > 1 && orders.iter().all(is_part)
 }
 
-fn known_or_not(group: Vec<LocatedConnection>, delivery: Option<Delivery>, answers: &Replies) -> Vec<TargetAttempt> {
-    if let Some(Delivery::Replied { replies, .. }) = &delivery {
-        for (target, reply) in replies {
-            if let Some(found) = group.get(*target as usize) {
-                answers.add(found.id, Arc::clone(reply));
+fn known_or_not(
+    group: Vec<LocatedConnection>,
+    report: Option<DeliveryReport>,
+    answers: &Replies,
+) -> Vec<TargetAttempt> {
+    if let Some(DeliveryReport { delivery, reply_errors }) = &report {
+        let replies = if let Delivery::Replied { replies, .. } = delivery { &replies[..] } else { &[] };
+        let replies = replies.iter().map(|(target, reply)| (*target, Ok(Arc::clone(reply))));
+        for (target, reply) in replies.chain(reply_errors.listed.iter().map(|(target, error)| (*target, Err(*error)))) {
+            if let Some(found) = group.get(target as usize) {
+                answers.add(found.id, reply);
             }
         }
     }
     let all = |outcome| move |found| (found, outcome);
-    match delivery.map(Delivery::without_replies) {
+    match report.map(|report| report.delivery.without_replies()) {
         Some(delivery) if key::is_refusal(&delivery) => group.into_iter().map(all(Outcome::KeyReused)).collect(),
         Some(Delivery::Each(statuses)) if statuses.len() == group.len() => {
             group.into_iter().zip(statuses.into_iter().map(Outcome::Status)).collect()

@@ -18,7 +18,9 @@ use switchboard_directory::{
 };
 use switchboard_peer::streams::Routes;
 use switchboard_runtime::net::http::Client;
-use switchboard_wire::peer::{Ack, Deliver, Delivery, Message, Payload, Reached, TargetStatus, Targets, Whereabouts};
+use switchboard_wire::peer::{
+    Ack, Deliver, Delivery, DeliveryReport, Message, Payload, Reached, TargetStatus, Targets, Whereabouts,
+};
 
 use super::*;
 use crate::view::{
@@ -248,8 +250,8 @@ impl Local for Sockets {
         deliveries.iter().map(|delivery| self.take(delivery)).collect()
     }
 
-    async fn outcome(&self, delivery: Delivery) -> Delivery {
-        delivery
+    async fn outcome(&self, delivery: Delivery) -> DeliveryReport {
+        delivery.into()
     }
 }
 

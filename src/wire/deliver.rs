@@ -6,7 +6,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{ConnectionId, Revision};
 
-use super::receipt::{Ack, TargetStatus};
+use super::receipt::{Ack, ReplyError, TargetStatus};
 
 /// Message for connections of one gateway.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -123,6 +123,39 @@ impl Delivery {
             Self::Replied { statuses, .. } => Self::Each(statuses),
             other => other,
         }
+    }
+}
+
+/// Result of a message at one gateway, with the facts that the released [`Delivery`] has no place
+/// for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeliveryReport {
+    /// Statuses and replies.
+    pub delivery: Delivery,
+    /// Acknowledgements that lack their reply.
+    pub reply_errors: ReplyErrors,
+}
+
+impl From<Delivery> for DeliveryReport {
+    fn from(delivery: Delivery) -> Self {
+        Self { delivery, reply_errors: ReplyErrors::default() }
+    }
+}
+
+/// Acknowledgements of one message that lack their reply.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplyErrors {
+    /// Number of connections. A broadcast lists only some of them.
+    pub count: u64,
+    /// Reasons, each with the index of its status in the [`Delivery`].
+    pub listed: Vec<(u32, ReplyError)>,
+}
+
+impl ReplyErrors {
+    /// Adds the connection whose status has this index.
+    pub fn add(&mut self, index: u32, error: ReplyError) {
+        self.count += 1;
+        self.listed.push((index, error));
     }
 }
 

@@ -5,7 +5,7 @@
 //! | start of every stream | [`Hello`] | [`HelloAnswer`] |
 //! | control, leases | [`RequestFrame`](super::request::RequestFrame) | [`Reply`] |
 //! | watch | [`WatchRequest`], before version 11 [`Stamp`] | [`WatchMessage`] |
-//! | link | [`DeliverFrame`] | [`Delivered`] |
+//! | link | [`DeliverFrame`] | [`DeliveredFrame`] |
 //! | queries | [`GatewayRequest`] | [`GatewayResponse`] |
 //! | store | [`StoreRequest`] | [`StoreResponse`] |
 
@@ -16,8 +16,8 @@ use serde::de::DeserializeOwned;
 use switchboard_runtime::net::framed::Frame;
 
 use super::peer::{
-    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader, Response, Stamp,
-    Term, WatchFrame,
+    Deliver, Delivered, DeliveryReport, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader,
+    ReplyErrors, Response, Stamp, Term, WatchFrame,
 };
 use super::store_stream::{StoreRequest, StoreResponse};
 use super::trace::Trace;
@@ -107,6 +107,32 @@ impl Frame for DeliverFrame {
         let (deliver, rest) = Deliver::take_from(bytes)?;
         let (trace, rest) = if rest.is_empty() { (None, rest) } else { take_as(Some, rest)? };
         Ok((Self { deliver, trace }, rest))
+    }
+}
+
+/// Answer of a gateway to the [`DeliverFrame`] with the same id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeliveredFrame {
+    /// Number of the delivery.
+    pub id: u64,
+    /// The result. Versions before 14 refuse a frame with errors of replies.
+    pub report: DeliveryReport,
+}
+
+impl Frame for DeliveredFrame {
+    const STREAM: &'static str = Delivered::STREAM;
+
+    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
+        let DeliveryReport { delivery, reply_errors } = &self.report;
+        let bytes = to_extend(&(self.id, delivery), bytes)?;
+        if *reply_errors == ReplyErrors::default() { Ok(bytes) } else { to_extend(reply_errors, bytes) }
+    }
+
+    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+        let (Delivered { id, delivery }, rest) = Delivered::take_from(bytes)?;
+        let (reply_errors, rest) =
+            if rest.is_empty() { (ReplyErrors::default(), rest) } else { take_from_bytes(rest)? };
+        Ok((Self { id, report: DeliveryReport { delivery, reply_errors } }, rest))
     }
 }
 

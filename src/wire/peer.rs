@@ -15,12 +15,13 @@ pub use super::ask::{
     TopicDecisions,
 };
 pub use super::deliver::{
-    Deliver, Delivered, Delivery, KEYED_PREFIX, Message, Payload, Pick, RESULTS_MAX, Reached, Targets, Whereabouts,
+    Deliver, Delivered, Delivery, DeliveryReport, KEYED_PREFIX, Message, Payload, Pick, RESULTS_MAX, Reached,
+    ReplyErrors, Targets, Whereabouts,
 };
 pub use super::hello::{
     ClusterMark, DEFAULT_CLUSTER, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, Versions, common_version,
 };
-pub use super::receipt::{Ack, TargetStatus};
+pub use super::receipt::{Ack, ReplyError, TargetStatus};
 pub use super::released::{Request, RequestBody};
 use switchboard_directory::{
     BatchDone, BatchRefused, Connection, ConnectionId, DrainMark, DrainRefused, Epoch, Event, Release, Revision,

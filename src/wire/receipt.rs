@@ -40,3 +40,23 @@ pub enum TargetStatus {
     /// The client rejected the message by closing the connection over it. Since version 5.
     Refused,
 }
+
+/// Reason why the result of an acknowledged message lacks the reply of its client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ReplyError {
+    /// A listener of the client has failed.
+    ListenerFailed,
+    /// The reply is too large for a frame.
+    TooLarge,
+    /// The reply has no JSON form.
+    Invalid,
+    /// The client has replied, but a broadcast carries no replies, and a repeated push only short
+    /// ones.
+    Dropped,
+    /// The client has acknowledged the message without waiting for its listeners, or only together
+    /// with a later one.
+    #[serde(other)]
+    Missing,
+}

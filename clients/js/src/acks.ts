@@ -1,8 +1,18 @@
 /** Acknowledgement of pushes. */
 
-import { ACK_PAUSE_MS, RECEIPT_PAUSE_MS, RECEIPT_PUSHES, REPLY_WAIT_MS } from './limits.js';
+import { SwitchboardError } from './errors.js';
+import { ACK_ERRORS_MAX, ACK_PAUSE_MS, RECEIPT_PAUSE_MS, RECEIPT_PUSHES, REPLY_WAIT_MS } from './limits.js';
 import type { Link } from './link.js';
 import { after } from './timers.js';
+
+/** Reason why a push lacks its reply; empty if its listeners have ended well. */
+type ReplyError = '' | 'missing' | 'listener_failed' | 'too_large' | 'invalid';
+
+/**
+ * Acknowledges a push, by default as one that no listener has handled. Only the first call counts.
+ * A later one returns `false` if the first had no reply.
+ */
+export type Acknowledge = (error?: ReplyError, reply?: unknown) => unknown;
 
 /**
  * Pushes with one continuous numbering: those of a connection, and of the connections that resume
@@ -13,8 +23,10 @@ export interface PushStream {
   _seq: number;
   /** Connection that takes the acknowledgements. */
   _link: Link;
-  /** Expects an acknowledgement. The returned function gives it, with a reply or without. */
-  _expectAck(seq: number): (reply?: unknown) => void;
+  /** Expects an acknowledgement, which the returned function gives. */
+  _expectAck(seq: number): Acknowledge;
+  /** Notes an ignored push, which the acknowledgement of a later one is going to cover. */
+  _skip(seq: number): void;
   /** Acknowledges a stream now and then, so that the gateway can free its replay buffer. */
   _received(link: Link, seq: number): void;
 }
@@ -22,7 +34,12 @@ export interface PushStream {
 interface Unacked {
   _seq: number;
   _isDone?: boolean;
+  /** Whether the push gets no acknowledgement of its own. */
+  _isSkipped?: boolean;
   _reply?: unknown;
+  _error?: ReplyError;
+  /** Reason why the reply could not be sent. */
+  _thrown?: Error;
 }
 
 /** Starts a numbering. An acknowledgement covers all earlier pushes, so each waits for these. */
@@ -31,33 +48,46 @@ export function createPushStream(link: Link): PushStream {
   /** Push that is acknowledged when the pause is over. */
   let due = 0;
   let isPausing = false;
+  /** Pushes since the last acknowledgement that lack their reply. */
+  let errors: [seq: number, error: ReplyError][] = [];
   /** Number of pushes since the last receipt, and its time. */
   let unconfirmed = 0;
   let confirmedAt = Date.now();
 
-  const settle = (push: Unacked, reply?: unknown): void => {
-    if (push._isDone) return;
+  const send = (seq: number, data?: unknown): void => {
+    // Even an empty list tells the gateway that the other pushes have no reply to give.
+    stream._link._write({ type: 'ack', seq, data, errors: Object.fromEntries(errors) });
+    errors = [];
+    due = 0;
+  };
+
+  const settle = (push: Unacked, error: ReplyError = 'missing', reply?: unknown): boolean => {
+    if (push._isDone) return push._reply !== undefined;
     push._isDone = true;
+    push._error = error;
     push._reply = reply;
     flush();
     const [first] = unacked;
-    if (first) {
-      after(REPLY_WAIT_MS, () => {
-        settle(first);
-      });
-    }
+    if (first && unacked.some((later) => later._isDone && !later._isSkipped)) after(REPLY_WAIT_MS, () => settle(first));
+    if (push._thrown) throw push._thrown;
+    return true;
   };
 
   const flush = (): void => {
-    while (unacked[0]?._isDone) {
-      const { _seq: seq, _reply: data } = unacked[0];
+    for (let push; (push = unacked[0])?._isDone; ) {
       unacked.shift();
-      due = data === undefined ? seq : 0;
-      if (!due) stream._link._write({ type: 'ack', seq, data });
+      if (!push._isSkipped) due = push._seq;
+      try {
+        // JSON leaves a function out, and the parser then throws.
+        if (push._reply !== undefined) send(due, JSON.parse(JSON.stringify(push._reply)));
+      } catch (error) {
+        push._thrown = error as Error;
+        push._error = error instanceof SwitchboardError ? 'too_large' : 'invalid';
+      }
+      if (push._error && errors.push([push._seq, push._error]) >= ACK_ERRORS_MAX) send(push._seq);
     }
     if (due && !isPausing) {
-      stream._link._write({ type: 'ack', seq: due });
-      due = 0;
+      send(due);
       isPausing = true;
       after(ACK_PAUSE_MS, () => {
         isPausing = false;
@@ -72,15 +102,17 @@ export function createPushStream(link: Link): PushStream {
     _expectAck(seq) {
       const push = { _seq: seq };
       unacked.push(push);
-      return (reply) => {
-        settle(push, reply);
-      };
+      return (error, reply) => settle(push, error, reply);
+    },
+    _skip(seq) {
+      unacked.push({ _seq: seq, _isDone: true, _isSkipped: true, _error: 'missing' });
+      flush();
     },
     _received(from, seq) {
       unconfirmed += 1;
       const isDue = unconfirmed >= RECEIPT_PUSHES && Math.abs(Date.now() - confirmedAt) >= RECEIPT_PAUSE_MS;
       // A draining gateway has to keep all pushes after the number that the next gateway was given.
-      if (!isDue || unacked.length || from._goodbye) return;
+      if (!isDue || due || unacked.length || from._goodbye) return;
       from._write({ type: 'ack', seq });
       unconfirmed = 0;
       confirmedAt = Date.now();

@@ -2,7 +2,7 @@
 
 import { type Connector, createConnector } from './connector.js';
 import { createCredentials, type Credentials } from './credentials.js';
-import { Emitter } from './emitter.js';
+import { Emitter, FAILED } from './emitter.js';
 import { appOf, checkUrl, onPageHide, onWake } from './environment.js';
 import { connectionLost, disconnected, SwitchboardError } from './errors.js';
 import { HIDDEN_MS } from './limits.js';
@@ -292,23 +292,27 @@ export class Switchboard extends Emitter<ClientEvents> {
       seq,
       position,
       reply: (answer) => {
-        acknowledge(answer ?? null);
+        if (acknowledge('', answer ?? null) === false) this._failed(new SwitchboardError('too_late', 'reply after the ack'));
       },
     };
     const results = [...this._emit('push', push), ...(subscribed?._emit('push', push) ?? [])];
-    // A listener that returns a promise may reply later.
-    void Promise.all(results).finally(() => {
-      acknowledge();
-    });
+    // The rejection of a listener stays unhandled, as an error of the application.
+    void Promise.all(results);
+    // A listener that returns a promise may reply later, also after another one has failed.
+    const ended = Promise.all(results.map((result) => Promise.resolve(result).catch(() => FAILED)));
+    void ended.then((all) => acknowledge(all.includes(FAILED) ? 'listener_failed' : ''));
   }
 
   private _push(link: Link, frame: PushFrame): void {
     const isNew = this._session._isNew(link, frame);
-    // An ignored stored push comes again, and is acknowledged then.
     if (!frame.position || this._accepts(link, frame)) {
       const acknowledge = frame.ack ? link._pushes._expectAck(frame.seq) : nothing;
       if (isNew) this._topics._push([frame, acknowledge]);
       else acknowledge();
+    } else if (frame.ack) {
+      // An ignored stored push comes again. A receipt for it would look like its acknowledgement.
+      link._pushes._skip(frame.seq);
+      return;
     }
     link._pushes._received(link, frame.seq);
   }

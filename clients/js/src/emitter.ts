@@ -4,6 +4,12 @@ import { after } from './timers.js';
 
 export type Listener<Value> = (value: Value) => unknown;
 
+/**
+ * Result of a listener that has thrown.
+ * @internal
+ */
+export const FAILED = {};
+
 /** Source of events with one value each. */
 export class Emitter<Events extends object> {
   /** Listeners of each event, and whether they are called only once. */
@@ -48,7 +54,7 @@ export class Emitter<Events extends object> {
         after(0, () => {
           throw error;
         });
-        return undefined;
+        return FAILED;
       }
     });
   }

@@ -54,6 +54,9 @@ export const ASLEEP_MS = 3000;
 /** Minimum pause between acknowledgements. A gateway limits the frames of a client. */
 export const ACK_PAUSE_MS = 25;
 
+/** Most errors of replies in one acknowledgement. They fit into the smallest limit of a frame. */
+export const ACK_ERRORS_MAX = 256;
+
 /** Number of pushes, and shortest time, between acknowledgements that no service waits for. */
 export const RECEIPT_PUSHES = 16;
 export const RECEIPT_PAUSE_MS = 1000;

@@ -1,5 +1,6 @@
 /** Subscription to one topic, which all its handles share. */
 
+import type { Acknowledge } from './acks.js';
 import { fetchToken } from './credentials.js';
 import type { Link } from './link.js';
 import { createPresence, type Presence } from './presence.js';
@@ -10,7 +11,7 @@ import { soon } from './timers.js';
 import type { SubscribeOptions, SubscriptionEvents, SubscriptionState } from './types.js';
 
 /** Push or news of a stream on its way to the listeners. */
-export type Delivery = [frame: StreamFrame, acknowledge: (reply?: unknown) => void];
+export type Delivery = [frame: StreamFrame, acknowledge: Acknowledge];
 
 export class Topic implements Registration {
   readonly _name: string;

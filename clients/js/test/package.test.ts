@@ -13,8 +13,8 @@ import * as esModule from 'switchboard-client';
 import * as esHooks from 'switchboard-client/react';
 
 /** Largest size of the minified client. */
-const BYTES_MAX = 27_648;
-const GZIP_BYTES_MAX = 12_288;
+const BYTES_MAX = 28_672;
+const GZIP_BYTES_MAX = 12_800;
 
 /** Names and texts of all files in a folder. */
 function files(folder: string): [string, string][] {

@@ -26,7 +26,7 @@ pub use change::{Change, ChangeKind};
 pub use error::Error;
 pub use lookups::{ConnectionFilter, ConnectionPages};
 pub use messages::MessagePages;
-pub use push::{Checked, Push, Stored, StoredForUser, To};
+pub use push::{Checked, Push, ReplyErrors, Stored, StoredForUser, To};
 pub use watch::{Watch, WatchItem};
 
 pub(crate) use requests::Call;

@@ -1,5 +1,6 @@
 //! Pushes to users, connections, topics and everybody.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use base64::Engine;
@@ -12,7 +13,7 @@ use serde_json::value::to_raw_value;
 use super::{Call, Client, Error, Response, encoded, header, json, query, read};
 use crate::chance;
 use switchboard_wire::http::storing::{PushBody, UsersPushBody};
-use switchboard_wire::http::{Ack, PushAnswer, UserPushed, UsersPushAnswer};
+use switchboard_wire::http::{Ack, PushAnswer, ReplyError, UserPushed, UsersPushAnswer};
 
 /// Path of a push to a list of users.
 const TO_USERS: &str = "/v1/users:push";
@@ -32,13 +33,16 @@ pub enum To<'a> {
 }
 
 impl To<'_> {
-    fn path(self) -> String {
-        match self {
+    fn path(self, push: &Push) -> Result<String, Error> {
+        if !matches!(self, Self::Connection(_)) {
+            push.refuse_epoch()?;
+        }
+        Ok(match self {
             Self::User(user) => format!("/v1/users/{}/push", encoded(user)),
             Self::Connection(id) => format!("/v1/connections/{}/push", encoded(id)),
             Self::Topic(topic) => format!("/v1/topics/{}/push", encoded(topic)),
             Self::Everybody => "/v1/broadcast".to_owned(),
-        }
+        })
     }
 }
 
@@ -84,7 +88,7 @@ impl Push {
     }
 
     /// Waits until the receivers have acknowledged the message. [`PushAnswer::results`] has their
-    /// replies.
+    /// replies, and [`Client::push_checked`] says which replies are lacking.
     #[must_use]
     pub fn wait_for_reply(mut self) -> Self {
         self.body.ack = Ack::Client;
@@ -123,7 +127,8 @@ impl Push {
         self
     }
 
-    /// Sends only to this device. Further calls add devices.
+    /// Sends only to this device. Further calls add devices. Without a call, as after a loop over
+    /// an empty list, the message goes to every device.
     #[must_use]
     pub fn device(mut self, device: impl Into<String>) -> Self {
         self.body.devices.push(device.into());
@@ -153,7 +158,8 @@ impl Push {
         self
     }
 
-    /// Refuses a connection of another epoch. Only for [`To::Connection`].
+    /// Refuses a connection of another epoch. Only for [`To::Connection`]: a push to other
+    /// receivers is an error.
     #[must_use]
     pub fn epoch(mut self, epoch: u64) -> Self {
         self.epoch = Some(epoch);
@@ -171,10 +177,16 @@ impl Push {
         Ok(headers)
     }
 
+    /// Check for routes that know no epoch, and so would reach the connections of any epoch.
+    fn refuse_epoch(&self) -> Result<(), Error> {
+        self.epoch.map_or(Ok(()), |_| Err(Error::argument("epoch: only for messages to a connection")))
+    }
+
     /// Body for a list of users.
     fn for_users<U: AsRef<str>>(&self, users: &[U]) -> Result<UsersPushBody, Error> {
         let PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s, store } =
             self.body.clone();
+        self.refuse_epoch()?;
         if rate_per_s > 0 {
             return Err(Error::argument("rate: only for messages to a topic or to everybody"));
         }
@@ -191,6 +203,20 @@ pub struct Checked<A> {
     pub answer: A,
     /// The cluster had no majority, so the push may have missed new clients.
     pub is_stale: bool,
+    /// Acknowledgements that lack their reply.
+    pub reply_errors: ReplyErrors,
+}
+
+/// Receivers that have acknowledged a message, and whose reply is lacking.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReplyErrors {
+    /// Number of such connections.
+    pub count: u64,
+    /// Reasons, by the id of the connection. A broadcast names at most 100 connections.
+    pub connections: BTreeMap<String, ReplyError>,
+    /// For a list of users: number of such connections, by user.
+    pub users: BTreeMap<String, u64>,
 }
 
 /// Answer to a push that was stored.
@@ -203,6 +229,8 @@ pub struct Stored {
     pub offline: Option<bool>,
     /// Results for the connected receivers.
     pub answer: PushAnswer,
+    /// Acknowledgements that lack their reply.
+    pub reply_errors: ReplyErrors,
 }
 
 /// Result of a stored push for one of many users.
@@ -213,6 +241,9 @@ pub struct StoredForUser {
     pub position: Option<String>,
     /// Whether the user was offline, which is exact; `None` if that is unknown.
     pub offline: Option<bool>,
+    /// Number of connections that have acknowledged the message, and whose reply is lacking.
+    #[serde(default)]
+    pub reply_errors: u64,
     /// User and outcome.
     #[serde(flatten)]
     pub result: UserPushed,
@@ -230,6 +261,31 @@ struct Marks {
     stale: bool,
     position: Option<String>,
     offline: Option<bool>,
+    #[serde(default)]
+    reply_errors: u64,
+    results: Vec<ResultMarks>,
+}
+
+/// Such fields of the result for one connection or user.
+#[derive(Deserialize)]
+struct ResultMarks {
+    #[serde(alias = "user")]
+    connection: String,
+    reply_error: Option<ReplyError>,
+    #[serde(default)]
+    reply_errors: u64,
+}
+
+impl Marks {
+    fn reply_errors(&self) -> ReplyErrors {
+        let mut errors = ReplyErrors { count: self.reply_errors, ..ReplyErrors::default() };
+        for ResultMarks { connection: name, reply_error, reply_errors } in &self.results {
+            errors.connections.extend(reply_error.map(|error| (name.clone(), error)));
+            errors.users.extend((*reply_errors > 0).then(|| (name.clone(), *reply_errors)));
+            errors.count += reply_errors;
+        }
+        errors
+    }
 }
 
 impl Client {
@@ -243,12 +299,13 @@ impl Client {
         Ok(self.push_checked(to, push).await?.answer)
     }
 
-    /// Like [`push`](Self::push), and tells whether new clients may have been missed.
+    /// Like [`push`](Self::push), and tells whether new clients may have been missed, and which
+    /// replies are lacking.
     ///
     /// # Errors
     /// Those of [`push`](Self::push).
     pub async fn push_checked(&self, to: To<'_>, push: &Push) -> Result<Checked<PushAnswer>, Error> {
-        self.post_checked(&to.path(), push, &push.body).await
+        self.post_checked(&to.path(push)?, push, &push.body).await
     }
 
     /// Stores a message for a user or a topic, and pushes it. An offline user is no error here.
@@ -258,11 +315,12 @@ impl Client {
     /// for the others.
     pub async fn push_stored(&self, to: To<'_>, push: &Push) -> Result<Stored, Error> {
         let push = push.clone().store(true);
-        let (call, response) = self.post(&to.path(), &push, &push.body).await?;
-        let Marks { position, offline, .. } = read(&call, &response)?;
+        let (call, response) = self.post(&to.path(&push)?, &push, &push.body).await?;
+        let marks: Marks = read(&call, &response)?;
+        let (reply_errors, Marks { position, offline, .. }) = (marks.reply_errors(), marks);
         let why = || String::from("the message was pushed but not stored: the API is of an earlier release");
         let position = position.ok_or_else(|| Error::Unknown { why: why() })?;
-        Ok(Stored { position, offline, answer: read(&call, &response)? })
+        Ok(Stored { position, offline, answer: read(&call, &response)?, reply_errors })
     }
 
     /// Stores one message for up to 10,000 users, and pushes it. Each of them has a result.
@@ -307,7 +365,8 @@ impl Client {
         body: &impl Serialize,
     ) -> Result<Checked<A>, Error> {
         let (call, response) = self.post(path, push, body).await?;
-        Ok(Checked { answer: read(&call, &response)?, is_stale: read::<Marks>(&call, &response)?.stale })
+        let marks: Marks = read(&call, &response)?;
+        Ok(Checked { answer: read(&call, &response)?, is_stale: marks.stale, reply_errors: marks.reply_errors() })
     }
 
     async fn post(&self, path: &str, push: &Push, body: &impl Serialize) -> Result<(Call, Response), Error> {

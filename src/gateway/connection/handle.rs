@@ -11,6 +11,7 @@ use switchboard_wire::trace::Trace;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
+use super::acknowledgement::Acknowledgement;
 use super::close_reason::CloseReason;
 use super::heartbeat::{ClientHeartbeat, HeartbeatTiming, Liveness};
 use super::outbox::{BufferLimits, Burst, ConnectionGrant, GrantNotice, InFlightPushes, Outbox, OutgoingPush};
@@ -528,9 +529,9 @@ impl Handle {
         self.change(|outbox| outbox.unsent(sent));
     }
 
-    /// Records that the client has everything up to `seq`, and its answer to that message.
-    pub(crate) fn acked(&self, seq: u64, reply: Option<&Arc<str>>) {
-        self.change(|outbox| outbox.acked(seq, reply));
+    /// Settles the messages that an acknowledgement covers.
+    pub(crate) fn acked(&self, ack: &Acknowledgement) {
+        self.change(|outbox| outbox.acked(ack));
     }
 
     fn change<T>(&self, change: impl FnOnce(&mut Outbox) -> T) -> T {

@@ -1,5 +1,6 @@
 //! One connected client: its outbox, heartbeat, timeouts and replay buffer.
 
+pub(super) mod acknowledgement;
 pub(super) mod close_reason;
 pub(super) mod cursors;
 pub(super) mod decisions;

@@ -31,6 +31,7 @@ use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::{Ack, TargetStatus};
 use tokio::sync::oneshot;
 
+use super::acknowledgement::Acknowledgement;
 use super::close_reason::CloseReason;
 use super::cursors::{Cursors, Need};
 use super::decisions::Decisions;
@@ -544,15 +545,13 @@ impl Outbox {
         }
     }
 
-    /// Records that the client has everything up to `seq`, and its answer to that message.
-    pub(super) fn acked(&mut self, seq: u64, reply: Option<&Arc<str>>) {
-        self.received(seq);
-        while self.unacked.front().is_some_and(|(oldest, _)| *oldest <= seq) {
-            match (self.unacked.pop_front(), reply) {
-                (Some((of, ticket)), Some(reply)) if of == seq => ticket.reply(Arc::clone(reply)),
-                (Some((_, ticket)), _) => ticket.settle(TargetStatus::Acked),
-                (None, _) => break,
-            }
+    /// Settles the messages that an acknowledgement covers.
+    pub(super) fn acked(&mut self, ack: &Acknowledgement) {
+        self.received(ack.seq);
+        while self.unacked.front().is_some_and(|(oldest, _)| *oldest <= ack.seq)
+            && let Some((seq, ticket)) = self.unacked.pop_front()
+        {
+            ticket.conclude(TargetStatus::Acked, ack.reply_to(seq));
         }
         if self.unacked.is_empty() && self.unacked.capacity() > IDLE_CAPACITY {
             self.unacked = VecDeque::new();

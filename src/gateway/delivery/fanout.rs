@@ -9,6 +9,7 @@
 //! returns afterwards gets the message nevertheless, at this gateway. If a client has moved to
 //! another gateway, that gateway is told, unless the sender knew of the move.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -17,7 +18,9 @@ use std::time::Duration;
 use switchboard_api::shares::{SharePermit, Shares};
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::peer::{Delivery, KEYED_PREFIX, Message, Pick, RESULTS_MAX, Reached, TargetStatus};
+use switchboard_wire::peer::{
+    Delivery, DeliveryReport, KEYED_PREFIX, Message, Pick, RESULTS_MAX, Reached, ReplyError, ReplyErrors, TargetStatus,
+};
 use tokio::time::{MissedTickBehavior, interval};
 
 use super::{OutgoingMessage, Sockets, tail_of};
@@ -292,13 +295,17 @@ pub(crate) async fn enter(sockets: &Sockets, messages: Vec<Arc<Message>>, audien
 }
 
 /// Waits until all results are known, or until the timeout of the message.
-pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Reached {
+pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> DeliveryReport {
     let PendingBroadcast { answers, ids, message, excepted, queued } = many;
     let statuses = answers.wait(Duration::from_millis(message.timeout_ms.into())).await;
     let mut reached = Reached { excepted, queued, ..Reached::default() };
-    let (mut well, mut written) = (Vec::new(), 0);
+    // The answer to a broadcast has no place for replies.
+    let lacking =
+        answers.replies().into_iter().map(|(target, reply)| (target, reply.err().unwrap_or(ReplyError::Dropped)));
+    let lacking: BTreeMap<_, _> = lacking.collect();
+    let (mut well, mut without_reply, mut written) = (Vec::new(), Vec::new(), 0);
     let mut turn = YieldCounter::default();
-    for (status, id) in statuses.into_iter().zip(ids.iter()) {
+    for (target, (status, id)) in statuses.into_iter().zip(ids.iter()).enumerate() {
         let Some(id) = *id else { continue };
         match status {
             TargetStatus::Written => written += 1,
@@ -314,7 +321,9 @@ pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Reache
             TargetStatus::Queued => reached.excepted += 1,
             TargetStatus::Acked | TargetStatus::Written => {
                 reached.delivered += 1;
-                if well.len() < RESULTS_MAX {
+                if let Some(error) = lacking.get(&target) {
+                    without_reply.push((id, *error));
+                } else if well.len() < RESULTS_MAX {
                     well.push((id, status));
                 }
             }
@@ -331,10 +340,16 @@ pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Reache
         }
     }
     sockets.common.meters.targets(TargetStatus::Written, written);
+    let mut reply_errors = ReplyErrors { count: without_reply.len() as u64, listed: Vec::new() };
+    for (id, error) in without_reply.into_iter().take(RESULTS_MAX - reached.results.len()) {
+        let index = u32::try_from(reached.results.len()).expect("there are at most RESULTS_MAX results");
+        reply_errors.listed.push((index, error));
+        reached.results.push((id, TargetStatus::Acked));
+    }
     well.truncate(RESULTS_MAX - reached.results.len());
     reached.results.extend(well);
     reached.results.iter_mut().for_each(|(id, _)| id.serial = sockets.table.listed(id.serial));
-    reached
+    DeliveryReport { delivery: Delivery::Many(reached), reply_errors }
 }
 
 impl RateLimitedBroadcasts {

@@ -2,6 +2,7 @@
 
 pub(super) mod fanout;
 pub(super) mod idempotency;
+pub(super) mod report;
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -12,9 +13,9 @@ use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
 use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::{
-    Ack, Deliver, Delivery, KEYED_PREFIX, Message, Payload, Pick, Reached, TargetStatus, Targets, Whereabouts,
+    Ack, Deliver, Delivery, DeliveryReport, KEYED_PREFIX, Message, Payload, Pick, Reached, TargetStatus, Targets,
+    Whereabouts,
 };
-use switchboard_wire::versions::REPLIES;
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
@@ -340,42 +341,17 @@ impl Local for Deliveries {
     }
 
     /// Waits until every target is settled, or until the timeout of the message.
-    async fn outcome(&self, entered: PendingDelivery) -> Delivery {
+    async fn outcome(&self, entered: PendingDelivery) -> DeliveryReport {
         let PendingPush { answers, message, targets } = match entered {
             PendingDelivery::Each(each) => each,
-            PendingDelivery::Many(many) => return Delivery::Many(fanout::reached(&self.sockets, many).await),
-            PendingDelivery::Known(delivery) => return delivery,
+            PendingDelivery::Many(many) => return fanout::reached(&self.sockets, many).await,
+            PendingDelivery::Known(delivery) => return delivery.into(),
         };
         let statuses = answers.wait(Duration::from_millis(message.timeout_ms.into())).await;
         for (status, target) in statuses.iter().zip(targets) {
             self.sockets.settled(&message, target, *status);
         }
-        match answers.replies() {
-            replies if replies.is_empty() => Delivery::Each(statuses),
-            replies => {
-                let narrow = |target| u32::try_from(target).expect("a message has far less than 2^32 targets");
-                let replies = replies.into_iter().map(|(target, reply)| (narrow(target), reply)).collect();
-                Delivery::Replied { statuses, replies }
-            }
-        }
-    }
-}
-
-/// Adapts a result to the protocol version of the other side. Older versions know no answers of
-/// clients, and get `Timeout` for a message that the client rejects.
-pub(super) fn in_version(version: u8, delivery: Delivery) -> Delivery {
-    let known = |status| match status {
-        TargetStatus::Refused if version < REPLIES => TargetStatus::Timeout,
-        status => status,
-    };
-    let delivery = if version < REPLIES { delivery.without_replies() } else { delivery };
-    match delivery {
-        Delivery::Each(statuses) => Delivery::Each(statuses.into_iter().map(known).collect()),
-        Delivery::Many(reached) => {
-            let results = reached.results.into_iter().map(|(id, status)| (id, known(status))).collect();
-            Delivery::Many(Reached { results, ..reached })
-        }
-        other => other,
+        report::of_named(statuses, answers.replies())
     }
 }
 
@@ -398,20 +374,4 @@ pub(super) fn tail_of(message: &Message) -> PushTail {
     };
     let (topic, event) = (topic_of(message), message.event.as_deref());
     PushTail::new(&message.id, topic, event, (data.0, &data.1), message.ack == Ack::Client)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_older_process_gets_a_timeout_for_a_refused_message() {
-        let id = ConnectionId { epoch: 1, serial: 1 };
-        let many = |status| Delivery::Many(Reached { failed: 1, results: vec![(id, status)], ..Reached::default() });
-        for (version, status) in [(4, TargetStatus::Timeout), (5, TargetStatus::Refused)] {
-            let each = in_version(version, Delivery::Each(vec![TargetStatus::Refused, TargetStatus::Written]));
-            assert_eq!(each, Delivery::Each(vec![status, TargetStatus::Written]));
-            assert_eq!(in_version(version, many(TargetStatus::Refused)), many(status));
-        }
-    }
 }

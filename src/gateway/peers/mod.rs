@@ -16,8 +16,8 @@ use switchboard_peer::streams::{CallerLimit, CallerPermit, Identity, IncomingStr
 use switchboard_push::{HopLog, Local};
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{Listener, ReadHalf, Stream, WriteHalf};
-use switchboard_wire::frames::DeliverFrame;
-use switchboard_wire::peer::{Delivered, Purpose};
+use switchboard_wire::frames::{DeliverFrame, DeliveredFrame};
+use switchboard_wire::peer::Purpose;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -113,9 +113,9 @@ async fn serve_link(
         tags.into_iter().zip(deliveries.enter(arrived.into_iter().map(|frame| frame.deliver).collect()).await)
     };
     let finish = |((id, log), entered): ((u64, HopLog), _)| async move {
-        let delivery = deliveries.outcome(entered).await;
-        log.handled(Some(from), &delivery);
-        Delivered { id, delivery: delivery::in_version(version, delivery) }
+        let report = deliveries.outcome(entered).await;
+        log.handled(Some(from), &report.delivery);
+        DeliveredFrame { id, report: delivery::report::for_link(version, report) }
     };
     answer_each(reader, writer, deliveries_max, begin, finish).await
 }

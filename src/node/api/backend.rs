@@ -17,7 +17,8 @@ use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
 use switchboard_wire::peer::{
-    Answer, Deliver, Delivery, Failure, GatewayAnswer, GatewayAsk, Reached, TargetStatus, Targets, Whereabouts,
+    Answer, Deliver, Delivery, DeliveryReport, Failure, GatewayAnswer, GatewayAsk, Reached, TargetStatus, Targets,
+    Whereabouts,
 };
 use switchboard_wire::request::DirectoryRequest;
 use tokio::time::Instant;
@@ -69,12 +70,12 @@ impl Local for NoSockets {
         deliveries
     }
 
-    async fn outcome(&self, delivery: Deliver) -> Delivery {
-        match delivery.targets {
+    async fn outcome(&self, delivery: Deliver) -> DeliveryReport {
+        DeliveryReport::from(match delivery.targets {
             Targets::Each(targets) => Delivery::Each(vec![TargetStatus::Gone; targets.len()]),
             Targets::Away(_, targets) => Delivery::Away(vec![Whereabouts::Unknown; targets.len()]),
             Targets::Many(_) => Delivery::Many(Reached::default()),
-        }
+        })
     }
 }
 

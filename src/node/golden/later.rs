@@ -10,19 +10,20 @@ use switchboard_directory::{
     Reason, ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange, RuleCommand, Secret,
     StoreChoice, StreamKind, UrlOwner, WebhookReport,
 };
+use switchboard_wire::frames::DeliveredFrame;
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats};
 use switchboard_wire::later::{
     APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest, REVOCATIONS_FRAME,
     Revocations,
 };
 use switchboard_wire::peer::{
-    Ack, CachedEvent, ClientState, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Missed, Payload, Request,
-    RequestBody, TargetStatus, TopicDecision, TopicDecisions,
+    Ack, CachedEvent, ClientState, Delivered, Delivery, DeliveryReport, GatewayAnswer, GatewayAsk, Message, Missed,
+    Payload, ReplyError, ReplyErrors, Request, RequestBody, TargetStatus, TopicDecision, TopicDecisions,
 };
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use switchboard_wire::watch::{RULES_FRAME, RuleChanges};
 
-use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
+use super::{at, check, check_frame, decode_entry, encode_entry, fixture, open, register, webhook};
 
 /// Entries with everything that format 4 added, and the state after them.
 fn applied_of_form_4() -> (Vec<Entry>, Directory) {
@@ -357,6 +358,14 @@ fn what_version_5_adds_keeps_its_form() {
     assert_eq!((postcard::to_allocvec(&first).unwrap(), NumberedRequest::read(&former).unwrap()), (former, first));
     let revocations = Revocations { anew: true, users: vec![("alice".into(), revocation)] };
     check("revocations-5.hex", &[(REVOCATIONS_FRAME, revocations)]);
+}
+
+#[test]
+fn errors_of_replies_keep_their_form() {
+    use ReplyError::{Dropped, Invalid, ListenerFailed, Missing, TooLarge};
+    let listed = (0..).zip([ListenerFailed, TooLarge, Invalid, Dropped, Missing]).collect();
+    let (delivery, reply_errors) = (Delivery::Each(vec![TargetStatus::Acked; 5]), ReplyErrors { count: 5, listed });
+    check_frame("reply-errors-14.hex", &DeliveredFrame { id: 1, report: DeliveryReport { delivery, reply_errors } });
 }
 
 #[test]

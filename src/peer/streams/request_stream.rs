@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
 use super::{OutgoingStream, Routes};
-use switchboard_wire::frames::{DeliverFrame, Reply};
+use switchboard_wire::frames::{DeliverFrame, DeliveredFrame, Reply};
 use switchboard_wire::peer::{ClusterMark, Delivered, GatewayRequest, GatewayResponse, Hello};
 use switchboard_wire::request::RequestFrame;
 use switchboard_wire::store_stream::{StoreRequest, StoreResponse};
@@ -43,6 +43,15 @@ impl TaggedAnswer for Reply {
     }
 }
 
+impl TaggedAnswer for DeliveredFrame {
+    type Request = DeliverFrame;
+
+    fn id(&self) -> u64 {
+        self.id
+    }
+}
+
+/// Form of the answer before version 14.
 impl TaggedAnswer for Delivered {
     type Request = DeliverFrame;
 

@@ -87,7 +87,10 @@ async fn a_gateway_that_can_not_be_asked_is_named_and_never_offline() {
     bench.view.join(bench.here, "room");
     let spread = |pushed: PushReport| pushed.spread.unwrap();
     let partial = spread(bench.router.push(to_topic("m")).await.unwrap());
-    assert_eq!(partial, BroadcastTotals { delivered: 1, failed: 1, queued: 0, unanswered: vec!["dead".into()] });
+    assert_eq!(
+        partial,
+        BroadcastTotals { delivered: 1, failed: 1, queued: 0, reply_errors: 0, unanswered: vec!["dead".into()] }
+    );
     let everybody = spread(bench.router.push(order(Target::All, "m")).await.unwrap());
     assert_eq!(everybody, partial);
     // The end of its session ends its subscriptions, and so the uncertainty.
@@ -172,7 +175,10 @@ async fn a_gateway_of_ones_own_is_posted_what_is_for_many_and_says_how_many_it_r
     let answers = bench.router.push_many(vec![named("m-1"), named("m-2")]).await;
     for (answer, id) in answers.into_iter().zip(["m-1", "m-2"]) {
         let spread = answer.unwrap().spread.unwrap();
-        assert_eq!(spread, BroadcastTotals { delivered: 4, failed: 1, queued: 0, unanswered: Vec::new() });
+        assert_eq!(
+            spread,
+            BroadcastTotals { delivered: 4, failed: 1, queued: 0, reply_errors: 0, unanswered: Vec::new() }
+        );
         let expected = json!({"id": id, "topic": "room", "event": "e", "data": 1, "devices": ["web"]});
         assert_eq!(own.sent.recv().await.unwrap(), expected, "in order");
     }
@@ -195,5 +201,8 @@ async fn one_of_ones_own_that_does_not_say_how_many_counts_as_unanswered() {
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
     let spread = bench.router.push(to_topic("m")).await.unwrap().spread.unwrap();
-    assert_eq!(spread, BroadcastTotals { delivered: 1, failed: 1, queued: 0, unanswered: vec!["own".into()] });
+    assert_eq!(
+        spread,
+        BroadcastTotals { delivered: 1, failed: 1, queued: 0, reply_errors: 0, unanswered: vec!["own".into()] }
+    );
 }

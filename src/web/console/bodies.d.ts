@@ -195,6 +195,7 @@ export interface PushResult {
   connection: string;
   gateway: string;
   status: string;
+  reply_error?: string;
 }
 
 /** Answer to a push. */

@@ -74,6 +74,10 @@ fn watches_read_back() {
 fn deliveries_and_queries_read_back() {
     round_trips(|values| DeliverFrame { deliver: values.value(), trace: values.value() });
     round_trips(RandomValues::value::<Delivered>);
+    round_trips(|values| {
+        let report = DeliveryReport { delivery: values.value(), reply_errors: values.value() };
+        DeliveredFrame { id: values.value(), report }
+    });
     round_trips(RandomValues::value::<GatewayRequest>);
     round_trips(RandomValues::value::<GatewayResponse>);
 }

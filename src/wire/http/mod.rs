@@ -31,7 +31,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 
 pub use super::raw_value::RawValueEq;
-pub use super::receipt::{Ack, TargetStatus};
+pub use super::receipt::{Ack, ReplyError, TargetStatus};
 #[cfg(feature = "directory")]
 pub use apps::{AppBody, AppDetails, AppId, AppList, AppWebhookBody, RotateBody};
 pub use audit::{AuditEntry, AuditList};

@@ -25,7 +25,7 @@ pub struct UsersPushAnswer {
 
 /// Result of a push for one of many users.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stored))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stored, transform = describe_reply_errors))]
 pub struct UserPushed {
     /// The user.
     pub user: String,
@@ -67,7 +67,7 @@ pub enum PushResult {
 
 /// Answer to a push.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stale, transform = describe_stored))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_stale, transform = describe_stored, transform = describe_reply_errors))]
 pub struct PushAnswer {
     /// Id of the message.
     pub id: String,
@@ -90,7 +90,8 @@ pub struct PushAnswer {
 }
 
 impl PushAnswer {
-    /// Reads the replies of the receivers, in the order of `results`.
+    /// Reads the replies of the receivers, in the order of `results`. A receiver without a reply is
+    /// left out, also one whose reply was lost.
     ///
     /// # Errors
     /// If a reply has another form.
@@ -120,6 +121,26 @@ fn describe_stored(schema: &mut schemars::Schema) {
     }
 }
 
+/// Adds the number of acknowledgements that lack their reply, likewise.
+#[cfg(feature = "schema")]
+fn describe_reply_errors(schema: &mut schemars::Schema) {
+    let description = "Number of connections that have acknowledged the message, and whose reply is lacking.";
+    if let Some(properties) = schema.get_mut("properties") {
+        properties["reply_errors"] = serde_json::json!({ "type": "integer", "minimum": 0, "description": description });
+    }
+}
+
+/// Adds the reason why one acknowledgement lacks its reply, likewise.
+#[cfg(feature = "schema")]
+fn describe_reply_error(schema: &mut schemars::Schema) {
+    let description = "With the status `acked`: reason why the reply of the client is lacking.";
+    let reasons = ["missing", "listener_failed", "too_large", "invalid", "dropped"];
+    if let Some(properties) = schema.get_mut("properties") {
+        properties["reply_error"] =
+            serde_json::json!({ "type": "string", "enum": reasons, "description": description });
+    }
+}
+
 fn is_none(count: &u64) -> bool {
     *count == 0
 }
@@ -141,7 +162,7 @@ pub enum PushOutcome {
 
 /// Result of a push for one connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = describe_reply_error))]
 pub struct PushTarget {
     /// Id of the connection.
     pub connection: String,

@@ -304,7 +304,8 @@ pub struct DeliverResult {
     pub connection: String,
     /// Status of the message.
     pub status: TargetStatus,
-    /// The field `reply`, any JSON, goes to the service that pushes. Other fields are ignored.
+    /// The fields `reply`, any JSON, and `reply_error` go to the service that pushes. Other fields
+    /// are ignored.
     #[serde(flatten)]
     pub more: serde_json::Map<String, Value>,
 }

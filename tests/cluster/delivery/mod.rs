@@ -2,6 +2,7 @@
 
 mod custom_gateways;
 mod replay;
+mod replies;
 mod rights;
 
 use serde_json::{Value, json};

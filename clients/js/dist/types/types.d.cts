@@ -93,7 +93,10 @@ export interface Push {
     seq: number;
     /** Position in the inbox or the topic, if the message is stored. */
     position?: string | undefined;
-    /** Answers the service, if it waits for an acknowledgement. */
+    /**
+     * Answers the service, if it waits for an acknowledgement. Call it before the listener returns,
+     * or before its promise ends.
+     */
     reply: (data: unknown) => void;
 }
 /** Relation of a connection or subscription to the pushes before it. */

@@ -1,11 +1,13 @@
 //! Answers to pushes. The released structs have no place for further fields, so these wrap them.
 
+use std::sync::Arc;
+
 use serde::Serialize;
 use serde_json::value::RawValue;
 use switchboard_push::{Order, PushRefused, PushReport, StoredPush, TargetResult};
 use switchboard_wire::client::RawValueEq;
-use switchboard_wire::http::{ErrorBody, PushAnswer, PushOutcome, PushTarget};
-use switchboard_wire::peer::{Ack, TargetStatus};
+use switchboard_wire::http::{ErrorBody, PushOutcome, PushTarget};
+use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 
 /// Result of one push, with the fields of a stored one.
 #[derive(Serialize)]
@@ -26,6 +28,48 @@ impl<T> WithPosition<T> {
     }
 }
 
+/// A `PushAnswer` with the errors of replies.
+#[derive(Serialize)]
+pub(super) struct Pushed {
+    id: String,
+    pub(super) outcome: PushOutcome,
+    delivered: u64,
+    failed: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    queued: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    reply_errors: u64,
+    pub(super) revision: u64,
+    results: Vec<Receipt>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unanswered: Vec<String>,
+}
+
+/// Result for one connection, with the error of its reply.
+#[derive(Serialize)]
+struct Receipt {
+    #[serde(flatten)]
+    target: PushTarget,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    reply_error: Option<ReplyError>,
+}
+
+impl From<TargetResult> for Receipt {
+    fn from(TargetResult { id, gateway, status, reply }: TargetResult) -> Self {
+        let json = |text: Arc<str>| RawValue::from_string(text.to_string()).map_err(|_| ReplyError::Invalid);
+        let (reply, reply_error) = match reply.map(|reply| reply.and_then(json)).transpose() {
+            Ok(reply) => (reply.map(RawValueEq), None),
+            Err(error) => (None, Some(error)),
+        };
+        let (connection, gateway) = (id.to_string(), gateway.to_string());
+        Self { target: PushTarget { connection, gateway, epoch: id.epoch, status, reply }, reply_error }
+    }
+}
+
+pub(super) fn is_zero(count: &u64) -> bool {
+    *count == 0
+}
+
 /// Answer to a batch.
 #[derive(Serialize)]
 pub(super) struct BatchResults {
@@ -36,7 +80,7 @@ pub(super) struct BatchResults {
 #[derive(Serialize)]
 #[serde(untagged)]
 pub(super) enum BatchResult {
-    Done(WithPosition<PushAnswer>),
+    Done(WithPosition<Pushed>),
     Failed(ErrorBody),
 }
 
@@ -107,25 +151,23 @@ pub(super) fn outcome_label(pushed: &Result<PushReport, PushRefused>) -> &'stati
 }
 
 /// Creates the answer. `accepted` replaces the outcome, unless no target accepted the message.
-pub(super) fn answer(id: &str, mut pushed: PushReport, accepted: bool) -> WithPosition<PushAnswer> {
+pub(super) fn answer(id: &str, mut pushed: PushReport, accepted: bool) -> WithPosition<Pushed> {
     let Outcome { delivered, failed, queued, word } = Outcome::of(&pushed);
     let outcome = if accepted && word != PushOutcome::Failed { PushOutcome::Accepted } else { word };
-    let unanswered = pushed.spread.take().map(|spread| spread.unanswered).unwrap_or_default();
-    let target = |result: TargetResult| PushTarget {
-        connection: result.id.to_string(),
-        gateway: result.gateway.to_string(),
-        epoch: result.id.epoch,
-        status: result.status,
-        reply: result.reply.and_then(|reply| RawValue::from_string(reply.to_string()).ok()).map(RawValueEq),
+    let results: Vec<_> = std::mem::take(&mut pushed.results).into_iter().map(Receipt::from).collect();
+    let (reply_errors, unanswered) = match pushed.spread.take() {
+        Some(spread) => (spread.reply_errors, spread.unanswered),
+        None => (results.iter().filter(|result| result.reply_error.is_some()).count() as u64, Vec::new()),
     };
-    let answer = PushAnswer {
+    let answer = Pushed {
         id: pushed.stored.as_ref().map_or(id, |stored| &stored.id).to_owned(),
         outcome,
         delivered,
         failed,
         queued,
+        reply_errors,
         revision: pushed.revision,
-        results: std::mem::take(&mut pushed.results).into_iter().map(target).collect(),
+        results,
         unanswered: unanswered.iter().map(ToString::to_string).collect(),
     };
     WithPosition::new(answer, Some(&pushed))

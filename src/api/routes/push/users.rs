@@ -17,7 +17,7 @@ use switchboard_wire::http::storing::{PushBody, UsersPushBody};
 use switchboard_wire::http::{UserPushed, UsersPushAnswer};
 use switchboard_wire::stored::StoreError;
 
-use super::answers::{Outcome, WithAge, WithPosition, is_stale, outcome_label};
+use super::answers::{Outcome, WithAge, WithPosition, is_stale, is_zero, outcome_label};
 use super::{RESOLVE, check_data, message_id, order, within_or_timeout};
 use crate::answer::RevisionHeaders;
 use crate::extract::caller::Caller;
@@ -49,8 +49,17 @@ pub(crate) const ROUTES: &[Route] = &[Route {
 struct UserResults {
     id: String,
     outcomes: BTreeMap<String, u64>,
-    results: Vec<WithPosition<UserPushed>>,
+    results: Vec<WithPosition<UserResult>>,
     revision: u64,
+}
+
+/// Result for one user. It has no place for replies, so each of them counts as lacking.
+#[derive(Serialize)]
+struct UserResult {
+    #[serde(flatten)]
+    told: UserPushed,
+    #[serde(skip_serializing_if = "is_zero")]
+    reply_errors: u64,
 }
 
 /// `POST /v1/users:push`
@@ -145,7 +154,10 @@ fn answer(
             Some(Err(PushRefused::Offline { as_of, .. })) => UserPushed { as_of_revision: Some(*as_of), ..told },
             Some(Err(_)) | None => told,
         };
-        WithPosition::new(told, pushed.and_then(Result::ok).as_ref())
+        let pushed = pushed.and_then(Result::ok);
+        let replies = pushed.iter().flat_map(|pushed| &pushed.results).filter_map(|result| result.reply.as_ref());
+        let reply_errors = replies.filter(|reply| !matches!(reply, Ok(text) if &**text == "null")).count() as u64;
+        WithPosition::new(UserResult { told, reply_errors }, pushed.as_ref())
     };
     let results = users.iter().map(result).collect();
     Ok(UserResults { id, outcomes, results, revision })

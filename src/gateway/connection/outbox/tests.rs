@@ -100,7 +100,7 @@ async fn each_kind_of_acknowledgement_has_its_moment() {
     let burst = outbox.take(3 * (MESSAGE_OVERHEAD + 20), REPLAY);
     assert_eq!(seqs(&burst), [1, 2, 3]);
     outbox.written(burst.sent, 10);
-    outbox.acked(2, None);
+    outbox.acked(&Acknowledgement { seq: 2, ..Acknowledgement::default() });
     outbox.stop(None, REPLAY);
     let got = answers.wait(Duration::from_secs(1)).await;
     assert_eq!(got, [TargetStatus::Written, TargetStatus::Acked, TargetStatus::Timeout, TargetStatus::Gone]);
@@ -286,7 +286,7 @@ fn a_pong_acknowledges_earlier_pushes() {
     let mut outbox = granted_in(5);
     outbox.add(5, &named("a"), None, LIMITS);
     outbox.take(1 << 20, REPLAY);
-    outbox.acked(9, None);
+    outbox.acked(&Acknowledgement { seq: 9, ..Acknowledgement::default() });
     outbox.add(5, &named("b"), None, LIMITS);
     outbox.take(1 << 20, REPLAY);
     assert!(outbox.replay_bytes() > 0);
@@ -395,6 +395,6 @@ fn a_drained_client_may_acknowledge_what_it_then_asks_for_again() {
     outbox.add(5, &named("a"), None, LIMITS);
     let burst = outbox.take(1 << 20, REPLAY);
     outbox.written(burst.sent, 10);
-    outbox.acked(1, None);
+    outbox.acked(&Acknowledgement { seq: 1, ..Acknowledgement::default() });
     assert_eq!(ids(&outbox.hand_over(0, 0)), Some(vec![String::from("a")]));
 }

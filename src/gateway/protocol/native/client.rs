@@ -200,7 +200,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         let (native, handle) = (self.native, &connection.handle);
         match text_of(message, native.driver.limits()).map(|text| json_frames::read(&text)) {
             Ok(ClientRequest::Pong) => handle.ponged(),
-            Ok(ClientRequest::Ack(seq, reply)) => handle.acked(seq, reply.as_ref()),
+            Ok(ClientRequest::Ack(ack)) => handle.acked(&ack),
             // The other frames are rarer.
             request => {
                 self.has_streams |= matches!(&request, Ok(ClientRequest::Topics(of)) if of.recovery.names_a_start);

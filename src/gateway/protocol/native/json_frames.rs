@@ -1,5 +1,6 @@
 //! JSON frames of client sockets, in both directions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -9,12 +10,14 @@ use switchboard_directory::{App, ConnectionId, scope};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame, push_frame};
 use switchboard_wire::close;
+use switchboard_wire::peer::ReplyError;
 use switchboard_wire::trace::Trace;
 
 use super::credentials::RefreshRequest;
 use super::follow::FollowRequest;
 use super::recovery_request::RecoveryRequest;
 use super::subscribe::SubscriptionRequest;
+use crate::connection::acknowledgement::Acknowledgement;
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
 use crate::connection::outbox::{GrantNotice, OutgoingPush};
@@ -110,8 +113,8 @@ pub(crate) fn refusal(re: Option<&RawValue>, code: &str, message: impl Into<Stri
 pub(super) enum ClientRequest {
     /// Acknowledges all pushes before the last ping.
     Pong,
-    /// Acknowledges all pushes up to this `seq`. May carry a reply to the last one.
-    Ack(u64, Option<Arc<str>>),
+    /// Acknowledges all pushes up to a `seq`. May carry a reply to the last one.
+    Ack(Acknowledgement),
     /// Replaces the token.
     Refresh(Box<RefreshRequest>),
     /// The frame is invalid; this is the answer.
@@ -135,7 +138,10 @@ pub(super) fn read(text: &str) -> ClientRequest {
     let refuse = |code, why: String| ClientRequest::Answer(Box::new(error(frame.id, code, why)));
     match (frame.kind.as_ref(), frame.seq) {
         ("pong", _) => ClientRequest::Pong,
-        ("ack", Some(seq)) => ClientRequest::Ack(seq, frame.data.map(|data| data.get().into())),
+        ("ack", Some(seq)) => {
+            let reply = frame.data.map(|data| data.get().into());
+            ClientRequest::Ack(Acknowledgement { seq, reply, errors: errors_of(text) })
+        }
         ("ack", None) => {
             let why = "an ack names the \"seq\" up to which everything was received";
             refuse("bad_request", format!("{why}{}", meant(text, "seq")))
@@ -195,6 +201,15 @@ fn trace_of(frame: &str) -> Option<Trace> {
         frame.contains("traceparent").then(|| serde_json::from_str(frame))?.ok()?;
     let text = |value: Option<&RawValue>| serde_json::from_str::<String>(value?.get()).ok();
     Trace::read(None, text(traceparent).as_deref(), text(tracestate).as_deref())
+}
+
+/// Field `errors` of an `ack` frame, which is read as [`trace_of`] reads its fields.
+fn errors_of(frame: &str) -> Option<BTreeMap<u64, ReplyError>> {
+    #[derive(Deserialize)]
+    struct Fields {
+        errors: Option<BTreeMap<u64, ReplyError>>,
+    }
+    frame.contains("errors").then(|| serde_json::from_str::<Fields>(frame))?.ok()?.errors
 }
 
 /// Parses a frame, which has to be an object. The deserializer alone would also accept an array of
@@ -331,11 +346,9 @@ mod tests {
             assert_eq!((&answer["code"], &answer["re"]), (&code.into(), &asked["id"]), "{frame}");
         }
         assert_eq!(read(r#"{"type":"pong"}"#), ClientRequest::Pong);
-        assert_eq!(read(r#"{"type":"ack","seq":7}"#), ClientRequest::Ack(7, None));
-        assert_eq!(
-            read(r#"{"type":"ack","seq":7,"data":{"a": 1}}"#),
-            ClientRequest::Ack(7, Some(r#"{"a": 1}"#.into()))
-        );
+        let ack = |reply, errors| ClientRequest::Ack(Acknowledgement { seq: 7, reply, errors });
+        assert_eq!(read(r#"{"type":"ack","seq":7}"#), ack(None, None));
+        assert_eq!(read(r#"{"type":"ack","seq":7,"data":{"a": 1}}"#), ack(Some(r#"{"a": 1}"#.into()), None));
         let ClientRequest::Refresh(refresh) = read(r#"{"type":"refresh","id":"x","token":"t"}"#) else {
             panic!("no refresh")
         };

@@ -120,7 +120,7 @@ impl Bench {
 
     /// Delivers a message to its targets and returns their statuses.
     async fn deliver(&self, delivery: Deliver) -> Vec<TargetStatus> {
-        match self.deliveries.outcome(self.deliveries.enter_one(delivery).await).await {
+        match self.deliveries.outcome(self.deliveries.enter_one(delivery).await).await.delivery {
             Delivery::Each(statuses) => statuses,
             other => panic!("{other:?}"),
         }

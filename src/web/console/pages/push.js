@@ -171,7 +171,10 @@ function outcome({ outcome: all, delivered, failed, queued = 0, results = [], po
       {
         title: 'Result',
         kind: 'wide',
-        cell: ({ status }) => mark(['acked', 'written', 'queued'].includes(status) ? 'good' : 'bad', meaning(status)),
+        cell: ({ status, reply_error: error }) =>
+          error
+            ? mark('warn', `${meaning(status)}, but its reply is lacking: ${error.replaceAll('_', ' ')}`)
+            : mark(['acked', 'written', 'queued'].includes(status) ? 'good' : 'bad', meaning(status)),
       },
     ],
   });

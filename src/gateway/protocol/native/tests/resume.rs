@@ -54,7 +54,7 @@ impl Bench {
         let message = Arc::new(Message { keep_ms: 60_000, ..Message::clone(&message) });
         let targets = Targets::Away(Vec::new(), vec![ConnectionId { epoch: self.epoch, serial }]);
         let entered = self.deliveries.enter_one(Deliver { id: 0, message, targets, resolved: 0 }).await;
-        match self.deliveries.outcome(entered).await {
+        match self.deliveries.outcome(entered).await.delivery {
             Delivery::Away(whereabouts) => whereabouts[0],
             other => panic!("{other:?}"),
         }

@@ -161,7 +161,7 @@ fn to_many(topic: Option<&str>, data: u64, ack: Ack, pick: Pick) -> Deliver {
 
 impl Bench {
     async fn spread(&self, deliver: Deliver) -> Delivery {
-        self.deliveries.outcome(self.deliveries.enter_one(deliver).await).await
+        self.deliveries.outcome(self.deliveries.enter_one(deliver).await).await.delivery
     }
 
     /// Connects a client with these topics and returns it with its connection id.
@@ -228,7 +228,7 @@ async fn messages_of_one_batch_arrive_in_order_and_each_has_its_own_answer() {
     ];
     let mut reached = Vec::new();
     for entered in bench.deliveries.enter(together).await {
-        reached.push(match bench.deliveries.outcome(entered).await {
+        reached.push(match bench.deliveries.outcome(entered).await.delivery {
             Delivery::Many(reached) => reached.delivered,
             Delivery::Each(statuses) => statuses.len() as u64,
             other => panic!("{other:?}"),
@@ -258,7 +258,7 @@ async fn a_batch_may_be_larger_than_the_outbox_of_a_client_that_reads() {
         async {
             let mut answers = Vec::new();
             for entered in bench.deliveries.enter(batch).await {
-                answers.push(bench.deliveries.outcome(entered).await);
+                answers.push(bench.deliveries.outcome(entered).await.delivery);
             }
             answers
         },
