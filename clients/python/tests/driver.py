@@ -65,10 +65,12 @@ async def run(call: str, args: list[Any], options: dict[str, Any]) -> object:
             return await anext(objects["watch"]) if IS_ASYNC else next(objects["watch"])
         case ["registry", "calls"]:
             return [calls.pop(0) for _ in range(len(calls))]
-        case ["registry", "connect"]:
+        case ["registry", "connect" | "connect_strictly" as how]:
             user, kind = args
             client = {"plain": PlainClient, "acks": AckingClient, "silent": SilentClient}[kind](user)
-            return await objects["registry"].may_serve(objects["registry"].register(user, client, **named))
+            registry = objects["registry"]
+            wait = registry.may_serve if how == "connect" else registry.registered
+            return await wait(registry.register(user, client, **named))
         case [name, method]:
             return await settled(getattr(objects[name], method)(*args, **named))
     return None

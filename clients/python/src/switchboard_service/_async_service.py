@@ -24,7 +24,8 @@ from ._watch import AsyncWatch
 
 
 class AsyncService:
-    """Client of one cluster and app. Keep one for each event loop."""
+    """Client of one cluster and app. It opens connections for each process and event loop that
+    uses it."""
 
     def __init__(
         self,
@@ -127,8 +128,8 @@ class AsyncService:
         return AsyncWatch(self._transport, after, options)
 
     async def close(self) -> None:
-        """Closes the connections to the cluster."""
-        await self._transport.http.aclose()
+        """Closes the connections of the running event loop to the cluster."""
+        await self._transport.close()
 
     async def _read(self, reader: _messages.Reader) -> Messages:
         while (found := await self._transport.run(reader.next_page())) is None:

@@ -31,7 +31,7 @@ class MessageOptions(TypedDict, total=False):
     store: bool
     """True stores a push to a user; False skips the rule of a topic."""
     devices: Iterable[str]
-    """Only these devices."""
+    """Only these devices. An empty list means every device."""
     exclude: Iterable[str]
     """Not these connections."""
     rate_per_s: int
@@ -72,7 +72,7 @@ class DisconnectOptions(CallOptions, total=False):
     """Close code, 4000 to 4999; default 4003."""
     reason: str
     devices: Iterable[str]
-    """Only these devices."""
+    """Only these devices. An empty list means every device."""
     exclude: Iterable[str]
     """Not these connections."""
     timeout: float

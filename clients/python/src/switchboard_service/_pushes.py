@@ -25,6 +25,8 @@ class Receipt:
     status: Literal["acked", "written", "queued", "gone", "fenced", "slow", "refused", "unreachable", "timeout"]
     reply: object = None
     """Answer of the client, with `ack` `client`."""
+    reply_error: Literal["missing", "listener_failed", "too_large", "invalid", "dropped"] | None = None
+    """With the status `acked`: reason why the answer is lacking."""
 
 
 @dataclass(frozen=True)
@@ -48,6 +50,8 @@ class Sent:
     """Place of a stored message in its stream."""
     offline: bool | None = None
     """Whether a stored message found nobody; `None` if unknown."""
+    reply_errors: int = 0
+    """Connections that acknowledged the message, and whose reply is lacking."""
 
 
 @dataclass(frozen=True)

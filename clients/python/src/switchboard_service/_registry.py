@@ -10,7 +10,7 @@ import itertools
 import json
 import time
 import uuid
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
@@ -18,10 +18,14 @@ from ._deliveries import Background, Client, Deliveries, log
 from ._encoding import Json, encode, milliseconds, present
 from ._errors import SwitchboardError, error_of
 from ._failover import Call, Cluster
+from ._pools import this_process
 from ._transport import AsyncTransport
 
 RETRY = 0.1
 """Pause after an error, and while a user waits for another server, in seconds."""
+
+OUTAGE = 3.0
+"""Seconds without results after which users with the policy `multi` are served unregistered."""
 
 CHANGES_MAX = 500
 """Maximum number of changes in one request."""
@@ -40,6 +44,8 @@ class Registration:
     since: int | None = None
     """Revision of the latest grant. Each new owner of a user has a higher one."""
     _granted: bool = False
+    _served: bool = False
+    """Whether the application may have confirmed the connection to its client."""
 
     def _operation(self) -> Json:
         # With `since`, a later session does not take the user from a newer socket.
@@ -47,7 +53,8 @@ class Registration:
 
 
 class Registry:
-    """Session of one server in the directory. It starts at once, and lasts until `close`."""
+    """Session of one server in the directory. It starts at once, and lasts until `close`. It
+    belongs to the process that has created it, and ends with its event loop."""
 
     def __init__(
         self,
@@ -74,6 +81,10 @@ class Registry:
         self._serials = itertools.count(1)
         self._serve_until = 0.0
         self._closing = False
+        self._process, self._loop = this_process(), asyncio.get_running_loop()
+        self._is_outage = False
+        """Whether requests have had no results for `OUTAGE`."""
+        self._outage_timer: asyncio.TimerHandle | None = None
         self._open: dict[int, Registration] = {}
         self._pending: set[int] = set()
         """Serials that wait for another server to release their user."""
@@ -100,6 +111,7 @@ class Registry:
         """Registers the user of a new socket. Raises `ValueError` for an invalid user or option."""
         if self._closing:
             raise RuntimeError("the registry is closed")
+        self._check_owner()
         fields = {
             "user": user,
             "device": device,
@@ -112,7 +124,7 @@ class Registry:
         registration = Registration(next(self._serials), client, _checked(present(fields)))
         self._open[registration.serial] = registration
         self._unsent[registration.serial] = registration._operation()
-        self._changed.set()
+        self._wake()
         return registration
 
     def unregister(self, registration: Registration) -> None:
@@ -124,19 +136,30 @@ class Registry:
         # A socket that comes and goes during an outage leaves nothing in the queue.
         if self._unsent.pop(serial, None) is None:
             self._unsent[serial] = {"op": "unregister", "serial": serial}
-        self._changed.set()
+        self._wake()
 
     async def may_serve(self, registration: Registration) -> bool:
-        """Waits until this server may serve a user. Call this before you handle a message of the
-        user. Returns False if the socket is closed, or another server has the user."""
-        while registration.serial in self._open:
-            if self._serves(registration):
-                return True
-            await self._answered.wait()
-        return False
+        """Waits until the user is registered, so that every later push finds the socket, and this
+        server may serve the user. Call this before you greet a client, and before you handle its
+        messages. Returns False if the socket is closed or refused, or the user is elsewhere.
+
+        If the cluster decides nothing for 3 s, a user with the policy `multi` is served
+        unregistered, and the client gets `missed` after its registration."""
+
+        def holds() -> bool:
+            may_serve = self._serves(registration) and (registration._served or self._is_outage)
+            registration._served |= may_serve
+            return may_serve
+
+        return await self._until(registration, holds)
+
+    async def registered(self, registration: Registration) -> bool:
+        """Waits like `may_serve`, but through any outage: True only for a registered user."""
+        return await self._until(registration, lambda: registration._granted and time.monotonic() < self._serve_until)
 
     async def deliver(self, body: Json) -> Json:
         """Handles the JSON of a request to `deliver_url`, and returns the JSON of the response."""
+        self._check_owner()
         if body.get("type") == "release":
             self._release(body)
         elif "missed" in body:
@@ -146,11 +169,37 @@ class Registry:
         return {"results": []}
 
     async def close(self) -> None:
-        """Stops serving everybody, and takes this server out of the directory."""
+        """Stops serving everybody, and takes this server out of the directory. After a fork, the
+        session stays with the parent."""
         self._closing = True
         self._open.clear()
-        self._changed.set()
-        await self._running
+        self._wake()
+        if self._process == this_process():
+            await self._running
+
+    def _check_owner(self) -> None:
+        # A second process would need a name and a `deliver_url` of its own.
+        if self._process != this_process():
+            raise RuntimeError("the registry belongs to another process: create one in each worker")
+        if self._running.done() and not self._closing:
+            raise RuntimeError("the event loop of the registry has ended")
+
+    def _wake(self) -> None:
+        """Starts the next request, from any thread."""
+        if self._process == this_process() and not self._loop.is_closed():
+            self._loop.call_soon_threadsafe(self._changed.set)
+
+    async def _until(self, registration: Registration, holds: Callable[[], bool]) -> bool:
+        """Waits until a condition holds. Returns False if the socket is closed before that."""
+        while registration.serial in self._open:
+            self._check_owner()
+            if holds():
+                return True
+            if asyncio.get_running_loop() is not self._loop:
+                there = asyncio.run_coroutine_threadsafe(self._until(registration, holds), self._loop)
+                return await asyncio.wrap_future(there)
+            await self._answered.wait()
+        return False
 
     async def _run(self) -> None:
         trouble = ""
@@ -164,6 +213,7 @@ class Registry:
                 self._transport.cluster.avoid(self._transport.cluster.preferred)
                 self._resume_waiters()
                 await asyncio.sleep(RETRY)
+        self._end_outage()
         self._resume_waiters()
         await self._leave()
 
@@ -175,7 +225,7 @@ class Registry:
         except SwitchboardError as error:
             log.warning("Switchboard: %s", error)
         finally:
-            await self._transport.http.aclose()
+            await self._transport.close()
 
     async def _sync(self) -> float:
         """Sends one request, and acts on its response. Returns the time until the next renewal."""
@@ -183,6 +233,7 @@ class Registry:
             self._in_flight = [self._unsent.pop(serial) for serial in list(itertools.islice(self._unsent, CHANGES_MAX))]
         pending = list(itertools.islice(self._pending, CHANGES_MAX))
         body = present({**self._identity, "session": self._session, "ops": self._in_flight, "pending": pending})
+        self._outage_timer = self._outage_timer or self._loop.call_later(OUTAGE, self._begin_outage)
         sent = time.monotonic()  # the lease counts from here
         answer = await self._transport.attempt(_call("POST", "/v1/sessions:sync", body))
         self._serve_until = sent + answer["serve_ms"] / 1000
@@ -196,8 +247,18 @@ class Registry:
             raise error_of(answer, changes=True)
         return float(answer["renew_every_ms"]) / 1000
 
+    def _begin_outage(self) -> None:
+        self._is_outage = True
+        self._resume_waiters()
+
+    def _end_outage(self) -> None:
+        if self._outage_timer:
+            self._outage_timer.cancel()
+        self._is_outage, self._outage_timer = False, None
+
     def _apply(self, answer: Json, pending: list[int]) -> None:
         if "error" not in answer:
+            self._end_outage()
             done, self._in_flight = self._in_flight, []
             for operation, result in zip(done, answer["results"], strict=True):
                 self._settle(operation["serial"], result)
@@ -209,6 +270,8 @@ class Registry:
     def _restart(self, session: str) -> None:
         """Registers all open sockets in a new session."""
         self._session = session
+        if not self._open:
+            self._end_outage()
         self._pending.clear()
         self._in_flight = []
         self._unsent = {serial: registration._operation() for serial, registration in self._open.items()}
@@ -223,10 +286,10 @@ class Registry:
         if error := result.get("error"):
             self._evict(registration, 1013 if error["temporary"] else 4004, error["code"])
         elif granted := result.get("granted"):
-            # Between two sessions the user was offline, and no push was sent here.
-            if registration.since is not None and not registration._granted:
+            # Between two sessions, and before the first grant, no push was sent here.
+            if registration._served and not registration._granted:
                 self._background.start(registration._client.missed())
-            registration._granted, registration.since = True, granted
+            registration._granted, registration._served, registration.since = True, True, granted
             self._pending.discard(serial)
         elif result.get("pending"):
             self._pending.add(serial)

@@ -24,7 +24,8 @@ from ._watch import Watch
 
 
 class Service:
-    """Client of one cluster and app. Keep one for the whole process; threads can share it."""
+    """Client of one cluster and app. Threads can share it. After a fork, and as a pickled copy, it
+    opens connections of its own."""
 
     def __init__(
         self,
@@ -125,8 +126,8 @@ class Service:
         return Watch(self._transport, after, options)
 
     def close(self) -> None:
-        """Closes the connections to the cluster."""
-        self._transport.http.close()
+        """Closes the connections of this process to the cluster."""
+        self._transport.close()
 
     def _read(self, reader: _messages.Reader) -> Messages:
         while (found := self._transport.run(reader.next_page())) is None:

@@ -29,8 +29,17 @@ class TokenSigner:
         """Takes the `secret` that the gateways share, or a `private_key` in PEM: RSA, P-256, P-384
         or Ed25519. `key_id` is its `kid` in a key set."""
         self._algorithm, self._key = _signing_key(secret, private_key)
+        self._key_texts = secret, private_key
         self._header = present({"kid": key_id})
         self._claims = {"app": app, "aud": audience, "iss": issuer}
+
+    def __getstate__(self) -> Json:
+        # A parsed private key can't be pickled.
+        return vars(self) | {"_key": None}
+
+    def __setstate__(self, state: Json) -> None:
+        vars(self).update(state)
+        self._algorithm, self._key = _signing_key(*self._key_texts)
 
     def connection(
         self,

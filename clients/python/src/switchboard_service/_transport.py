@@ -1,14 +1,14 @@
 """Execution of calls with httpx, blocking and in asyncio."""
 
 import asyncio
-import ssl
 import time
-from typing import Any, TypeVar
+from typing import TypeVar
 
 import httpx
 
 from ._errors import SwitchboardError, no_answer, refusal
 from ._failover import Attempts, Call, Cluster
+from ._pools import AsyncPools, Pools
 
 T = TypeVar("T")
 
@@ -18,7 +18,7 @@ class Transport:
 
     def __init__(self, cluster: Cluster, ca: str | None) -> None:
         self.cluster = cluster
-        self.http = httpx.Client(**_client_settings(ca))
+        self.pools = Pools(ca)
 
     def run(self, call: Call[T]) -> T:
         """Repeats a call until a process answers or refuses it."""
@@ -32,9 +32,13 @@ class Transport:
         except SwitchboardError as error:
             return call.recover(error)
 
+    def close(self) -> None:
+        """Closes the connections of this process."""
+        self.pools.current().close()
+
     def _send(self, call: Call[T], request: httpx.Request) -> object:
         try:
-            response = self.http.send(request, stream=call.streams)
+            response = self.pools.current().send(request, stream=call.streams)
             if not response.is_success:
                 response.read()
             return _answer(call, response)
@@ -43,11 +47,11 @@ class Transport:
 
 
 class AsyncTransport:
-    """Connections to one cluster, for one event loop."""
+    """Connections to one cluster, for asyncio."""
 
     def __init__(self, cluster: Cluster, ca: str | None) -> None:
         self.cluster = cluster
-        self.http = httpx.AsyncClient(**_client_settings(ca))
+        self.pools = AsyncPools(ca)
 
     async def run(self, call: Call[T]) -> T:
         """Repeats a call until a process answers or refuses it."""
@@ -65,20 +69,18 @@ class AsyncTransport:
         """Sends a call once, to the preferred process."""
         return call.read(await self._send(call, self.cluster.preferred.request(call, self.cluster.attempt)), False)
 
+    async def close(self) -> None:
+        """Closes the connections of the running loop."""
+        await (await self.pools.current()).aclose()
+
     async def _send(self, call: Call[T], request: httpx.Request) -> object:
         try:
-            response = await self.http.send(request, stream=call.streams)
+            response = await (await self.pools.current()).send(request, stream=call.streams)
             if not response.is_success:
                 await response.aread()
             return _answer(call, response)
         except (httpx.RequestError, OSError, ValueError) as error:
             raise no_answer(error, call.changes) from error
-
-
-def _client_settings(ca: str | None) -> dict[str, Any]:
-    # With a limit of connections, requests to a frozen process would hold up all others.
-    limits = httpx.Limits(max_connections=None, max_keepalive_connections=20)
-    return {"verify": ssl.create_default_context(cadata=ca), "limits": limits, "trust_env": False}
 
 
 def _answer(call: Call[T], response: httpx.Response) -> object:

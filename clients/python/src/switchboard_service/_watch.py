@@ -14,6 +14,7 @@ from ._events import Change, Compacted, event_of
 from ._failover import Call, Cluster, backoff
 from ._lookups import User, user
 from ._options import WatchOptions, check
+from ._pools import Process, abandon, this_process
 from ._transport import AsyncTransport, Transport
 
 
@@ -92,10 +93,21 @@ class Watch(_Position):
             if isinstance(opened, Compacted):
                 yield opened
             elif opened is not None:
-                with contextlib.closing(opened), contextlib.suppress(httpx.RequestError, OSError):
-                    for chunk in opened.iter_bytes():
-                        yield from self._events(chunk)
+                with contextlib.suppress(httpx.RequestError, OSError):
+                    yield from self._follow(opened)
             time.sleep(self._pause())
+
+    def _follow(self, stream: httpx.Response) -> Iterator[Change | Compacted]:
+        """Events of one stream. After a fork, the stream stays with the parent."""
+        owner, chunks = this_process(), stream.iter_bytes()
+        try:
+            while owner == this_process() and (chunk := next(chunks, None)) is not None:
+                yield from self._events(chunk)
+        finally:
+            if owner == this_process():
+                stream.close()
+            else:
+                abandon(chunks)
 
 
 class AsyncWatch(_Position):
@@ -112,9 +124,20 @@ class AsyncWatch(_Position):
             if isinstance(opened, Compacted):
                 yield opened
             elif opened is not None:
-                async with contextlib.aclosing(opened):
+                # The stream stays with the process and the event loop that have opened it.
+                owner, chunks = _reader(), opened.aiter_bytes()
+                try:
                     with contextlib.suppress(httpx.RequestError, OSError):
-                        async for chunk in opened.aiter_bytes():
+                        while owner == _reader() and (chunk := await anext(chunks, None)) is not None:
                             for event in self._events(chunk):
                                 yield event
+                finally:
+                    if owner == _reader():
+                        await opened.aclose()
+                    elif owner[0] != this_process():
+                        abandon(chunks)
             await asyncio.sleep(self._pause())
+
+
+def _reader() -> tuple[Process, asyncio.AbstractEventLoop]:
+    return this_process(), asyncio.get_running_loop()
