@@ -81,6 +81,7 @@ sockets.on('connection', async (socket, request) => {
   socket.on('message', async (data) => {
     if (await registry.mayServe(connection)) socket.send(JSON.stringify({ from: NAME, echo: String(data) }));
   });
+  // This waits for the registration, so every push after the welcome finds the user.
   if (await registry.mayServe(connection)) socket.send(JSON.stringify({ from: NAME, welcome: user }));
 });
 

@@ -79,6 +79,7 @@ class Server:
         registration = self.registry.register(user, client, policy="newest_wins")
         self.clients.add(client)
         try:
+            # This waits for the registration, so every push after the welcome finds the user.
             if await self.registry.may_serve(registration):
                 await client.push({"from": NAME, "welcome": user})
             async for message in websocket:

@@ -1,4 +1,5 @@
 /** Bodies and results of pushes. */
+import { camelCased } from './encoding.js';
 import { SwitchboardError, errorOf, isTransient } from './errors.js';
 
 /**
@@ -9,7 +10,7 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @property {number} [timeoutMs] maximum wait for `ack`; default 2,000
  * @property {number} [ttlMs] how long the message waits for disconnected clients
  * @property {boolean} [store] true stores a push to a user; false skips the rule of a topic
- * @property {readonly string[]} [devices] only these devices
+ * @property {readonly string[]} [devices] only these devices; an empty list means every device
  * @property {readonly string[]} [except] not these connections
  * @property {number} [ratePerS] connections per second, for a topic or everybody with `ack` `none`
  */
@@ -31,6 +32,7 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @property {number} delivered connections that got the message
  * @property {number} failed connections that did not get it, or not in time
  * @property {number} queued disconnected clients that get it if they resume
+ * @property {number} replyErrors connections that acknowledged it, and whose reply is lacking
  * @property {number} revision
  * @property {string} [position] place of a stored message in its stream
  * @property {boolean} [offline] whether a stored message found nobody; absent if unknown
@@ -44,6 +46,8 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @property {'acked' | 'written' | 'queued' | 'gone' | 'fenced' | 'slow' | 'refused'
  *   | 'unreachable' | 'timeout'} status
  * @property {unknown} [reply] answer of the client, with `ack` `client`
+ * @property {'missing' | 'listener_failed' | 'too_large' | 'invalid' | 'dropped'} [replyError] with
+ *   the status `acked`: reason why the answer is lacking
  */
 
 /**
@@ -103,7 +107,8 @@ export function pushBody({ data, event, ack, timeoutMs, ttlMs, store, devices, e
  */
 export function pushResult(answer, attempts) {
   const result = sent(answer, attempts);
-  return 'error' in result ? result : { ...result, results: answer.results, unanswered: answer.unanswered ?? [] };
+  if ('error' in result) return result;
+  return { ...result, results: answer.results.map(camelCased), unanswered: answer.unanswered ?? [] };
 }
 
 /**
@@ -156,7 +161,8 @@ function sent(answer, { idempotencyKey, lost }) {
   if (lost && outcome === 'failed' && !position) return unknown('no connection was reached', idempotencyKey);
   const isStale = stale && (outcome === 'delivered' || outcome === 'accepted');
   const stored = position ? { position, offline } : {};
-  return { outcome: isStale ? 'stale' : outcome, id, delivered, failed, queued, revision, ...stored };
+  const replyErrors = answer.reply_errors ?? 0;
+  return { outcome: isStale ? 'stale' : outcome, id, delivered, failed, queued, replyErrors, revision, ...stored };
 }
 
 /**

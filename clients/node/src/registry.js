@@ -8,6 +8,8 @@ import { randomUUID } from 'node:crypto';
 import { Cluster, pause } from './cluster.js';
 import { Deliveries } from './deliveries.js';
 import { json } from './encoding.js';
+import { NAMES } from './options.js';
+import { checkNames } from './spelling.js';
 
 /**
  * @import { ClusterSettings } from './cluster.js'
@@ -16,6 +18,9 @@ import { json } from './encoding.js';
 
 /** Pause after an error, and while a user waits for another server. */
 const RETRY_MS = 100;
+
+/** Time without results after which users with the policy `multi` are served unregistered. */
+const OUTAGE_MS = 3000;
 
 /** Maximum number of changes in one request. */
 const CHANGES_MAX = 500;
@@ -51,7 +56,8 @@ const BYTES_MAX = { name: 255, meta: 4096, reason: 123 };
 
 /**
  * @typedef {RegisterOptions & { user: string }} Fields
- * @typedef {Registration & { fields: Fields, client: Client, granted: boolean }} Entry
+ * @typedef {Registration & { fields: Fields, client: Client, granted: boolean, served: boolean }}
+ *   Entry `served`: the application may have confirmed the connection to its client
  * @typedef {{ code: string, message: string, temporary: boolean }} Failure
  * @typedef {{ op: 'register' | 'unregister', serial: number }} Operation
  */
@@ -69,6 +75,10 @@ export class Registry {
   #serveUntil = 0;
   #draining = false;
   #closing = false;
+  /** Whether requests have had no results for `OUTAGE_MS`. */
+  #isOutage = false;
+  /** @type {NodeJS.Timeout | undefined} */
+  #outageTimer;
   /** @type {Map<number, Entry>} */
   #open = new Map();
   /** Serials that wait for another server to release their user. @type {Set<number>} */
@@ -83,7 +93,9 @@ export class Registry {
   #running;
 
   /** @param {RegistrySettings & Pick<ClusterSettings, 'apis' | 'key' | 'ca'>} settings */
-  constructor({ apis, key, ca, gateway, deliverUrl, leaseMs = 3000, onDrain, onError = logError }) {
+  constructor(settings) {
+    checkNames(settings, NAMES.registry);
+    const { apis, key, ca, gateway, deliverUrl, leaseMs = 3000, onDrain, onError = logError } = settings;
     // Half a lease leaves time for a second request.
     this.#cluster = new Cluster({ apis, key, ca, attemptMs: leaseMs / 2, deadlineMs: leaseMs });
     this.#identity = { gateway, nonce: randomUUID(), deliver_url: deliverUrl, lease_ms: leaseMs };
@@ -107,7 +119,8 @@ export class Registry {
    */
   register(user, client, options = {}) {
     if (this.#closing) throw new Error('the registry is closed');
-    const entry = { fields: checked(user, options), serial: ++this.#serial, client, granted: false };
+    checkNames(options, NAMES.registration);
+    const entry = { fields: checked(user, options), serial: ++this.#serial, client, granted: false, served: false };
     this.#open.set(entry.serial, entry);
     this.#unsent.set(entry.serial, registration(entry));
     this.#wake();
@@ -127,16 +140,29 @@ export class Registry {
   }
 
   /**
-   * Waits until this server may serve a user. Call this before you handle a message of the user.
+   * Waits until the user is registered, so that every later push finds the socket, and this server
+   * may serve the user. Call this before you greet a client, and before you handle its messages.
+   *
+   * If the cluster decides nothing for 3 s, a user with the policy `multi` is served unregistered,
+   * and the client gets `missed` after its registration.
    * @param {Registration} registration
-   * @returns {Promise<boolean>} false if the socket is closed, or another server has the user
+   * @returns {Promise<boolean>} false if the socket is closed or refused, or the user is elsewhere
    */
-  async mayServe({ serial }) {
-    for (let entry; (entry = this.#open.get(serial));) {
-      if (this.#serves(entry)) return true;
-      await new Promise((resolve) => this.#waiters.push(resolve));
-    }
-    return false;
+  mayServe({ serial }) {
+    return this.#until(serial, (entry) => {
+      const mayServe = this.#serves(entry) && (entry.served || this.#isOutage);
+      entry.served ||= mayServe;
+      return mayServe;
+    });
+  }
+
+  /**
+   * Waits like `mayServe`, but through any outage: the result is true only for a registered user.
+   * @param {Registration} registration
+   * @returns {Promise<boolean>}
+   */
+  registered({ serial }) {
+    return this.#until(serial, (entry) => entry.granted && performance.now() < this.#serveUntil);
   }
 
   /**
@@ -159,6 +185,19 @@ export class Registry {
     await this.#running;
   }
 
+  /**
+   * Waits until a condition holds for a socket. Returns false if the socket is closed before that.
+   * @param {number} serial
+   * @param {(entry: Entry) => boolean} holds
+   */
+  async #until(serial, holds) {
+    for (let entry; (entry = this.#open.get(serial));) {
+      if (holds(entry)) return true;
+      await new Promise((resolve) => this.#waiters.push(resolve));
+    }
+    return false;
+  }
+
   async #run() {
     let trouble = '';
     while (!this.#closing) {
@@ -172,6 +211,7 @@ export class Registry {
         await pause(RETRY_MS);
       }
     }
+    this.#endOutage();
     this.#resumeWaiters();
     // Without this request, the users would be online until the lease is over.
     const end = { method: 'DELETE', path: `/v1/sessions/${this.#session}`, body: json({ fenced: true }) };
@@ -187,6 +227,7 @@ export class Registry {
     if (this.#inFlight.length === 0) this.#inFlight = this.#takeUnsent();
     const pending = [...this.#pending].slice(0, CHANGES_MAX);
     const body = json({ ...this.#identity, session: this.#session, ops: this.#inFlight, pending });
+    this.#outageTimer ??= setTimeout(() => this.#beginOutage(), OUTAGE_MS);
     const sent = performance.now(); // the lease counts from here
     const answer = await this.#cluster.attempt({ method: 'POST', path: '/v1/sessions:sync', body });
     this.#serveUntil = sent + answer.serve_ms;
@@ -199,6 +240,17 @@ export class Registry {
     if (!answer.error) return answer.renew_every_ms;
     this.#cluster.rotate();
     throw new Error(answer.error.message);
+  }
+
+  #beginOutage() {
+    this.#isOutage = true;
+    this.#resumeWaiters();
+  }
+
+  #endOutage() {
+    clearTimeout(this.#outageTimer);
+    this.#outageTimer = undefined;
+    this.#isOutage = false;
   }
 
   #takeUnsent() {
@@ -215,7 +267,10 @@ export class Registry {
    * @param {number[]} pending
    */
   #apply({ results, error, granted, requests }, pending) {
-    if (!error) this.#inFlight.splice(0).forEach(({ serial }, index) => this.#settle(serial, results[index] ?? {}));
+    if (!error) {
+      this.#endOutage();
+      this.#inFlight.splice(0).forEach(({ serial }, index) => this.#settle(serial, results[index] ?? {}));
+    }
     pending.forEach((serial, index) => this.#settle(serial, { granted: granted[index] }));
     for (const request of requests) this.#release(request);
   }
@@ -226,6 +281,7 @@ export class Registry {
    */
   #restart(session) {
     this.#session = session;
+    if (this.#open.size === 0) this.#endOutage();
     this.#pending.clear();
     this.#inFlight = [];
     this.#unsent.clear();
@@ -246,9 +302,9 @@ export class Registry {
     if (error) {
       this.#evict(entry, error.temporary ? 1013 : 4004, error.code);
     } else if (granted) {
-      // Between two sessions the user was offline, and no push was sent here.
-      const wasOffline = entry.since !== undefined && !entry.granted;
-      Object.assign(entry, { granted: true, since: granted });
+      // Between two sessions, and before the first grant, no push was sent here.
+      const wasOffline = entry.served && !entry.granted;
+      Object.assign(entry, { granted: true, served: true, since: granted });
       this.#pending.delete(serial);
       if (wasOffline) this.#guard(() => entry.client.missed());
     } else if (pending) {

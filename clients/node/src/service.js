@@ -4,7 +4,9 @@ import { Cluster } from './cluster.js';
 import { camelCased, json, query, segment } from './encoding.js';
 import { SwitchboardError } from './errors.js';
 import { readMessages } from './messages.js';
+import { NAMES } from './options.js';
 import { errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
+import { checkNames } from './spelling.js';
 import { Watch } from './watch.js';
 
 /**
@@ -12,6 +14,7 @@ import { Watch } from './watch.js';
  * @import { MessageRange } from './messages.js'
  * @import { Attempts, BatchItem, Offline, Push, PushOptions } from './pushes.js'
  * @import { PushResult, Refused, Unsettled, UserResult } from './pushes.js'
+ * @import { Names } from './spelling.js'
  * @import { WatchOptions } from './watch.js'
  */
 
@@ -74,7 +77,7 @@ import { Watch } from './watch.js';
  * @typedef {object} Disconnect
  * @property {number} [code] close code, 4000 to 4999; default 4003
  * @property {string} [reason] text for the client
- * @property {readonly string[]} [devices] only these devices
+ * @property {readonly string[]} [devices] only these devices; an empty list means every device
  * @property {readonly string[]} [except] not these connections
  * @property {number} [timeoutMs] maximum wait until the connections are gone; default 2,000
  */
@@ -88,6 +91,7 @@ export class Service {
 
   /** @param {ClusterSettings} settings */
   constructor(settings) {
+    checkNames(settings, NAMES.service);
     this.#cluster = new Cluster(settings);
   }
 
@@ -98,7 +102,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToUser(user, push, options) {
-    return this.#pushOne(`/v1/users/${segment(user)}/push`, push, options);
+    return this.#pushOne(`/v1/users/${segment(user)}/push`, push, options, NAMES.toSome);
   }
 
   /**
@@ -108,7 +112,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToConnection(connection, push, options) {
-    return this.#pushOne(`/v1/connections/${segment(connection)}/push`, push, options);
+    return this.#pushOne(`/v1/connections/${segment(connection)}/push`, push, options, NAMES.toConnection);
   }
 
   /**
@@ -118,7 +122,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToTopic(topic, push, options) {
-    return this.#pushOne(`/v1/topics/${segment(topic)}/push`, push, options);
+    return this.#pushOne(`/v1/topics/${segment(topic)}/push`, push, options, NAMES.toSome);
   }
 
   /**
@@ -127,7 +131,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async broadcast(push, options) {
-    return this.#pushOne('/v1/broadcast', push, options);
+    return this.#pushOne('/v1/broadcast', push, options, NAMES.toEverybody);
   }
 
   /**
@@ -138,6 +142,7 @@ export class Service {
    * @returns {Promise<Map<string, UserResult>>}
    */
   async pushToUsers(users, push, options) {
+    checkPush(push, options, NAMES.toSome);
     const pushed = await this.#push('/v1/users:push', { users, ...pushBody(push) }, push.timeoutMs, options);
     if ('outcome' in pushed) return new Map(users.map((user) => [user, pushed]));
     const { answer } = pushed;
@@ -151,6 +156,7 @@ export class Service {
    * @returns {Promise<(PushResult | Refused)[]>}
    */
   async pushBatch(items, options) {
+    for (const item of items) checkPush(item, options, NAMES.item);
     const body = (/** @type {Push & { user?: string, connection?: string, topic?: string }} */ item) => ({
       user: item.user,
       connection: item.connection,
@@ -275,6 +281,7 @@ export class Service {
    * @returns {Promise<SubscriptionResult>}
    */
   async subscribe(user, topics, options) {
+    checkNames(options, NAMES.subscription);
     return { refused: [], unanswered: [], ...(await this.#control(user, 'subscribe', { topics }, options)) };
   }
 
@@ -286,6 +293,7 @@ export class Service {
    * @returns {Promise<SubscriptionResult>}
    */
   async unsubscribe(user, topics, options) {
+    checkNames(options, NAMES.subscription);
     return { refused: [], unanswered: [], ...(await this.#control(user, 'unsubscribe', { topics }, options)) };
   }
 
@@ -296,6 +304,7 @@ export class Service {
    * @returns {Promise<{ disconnected: number, pending: string[], revision: number }>}
    */
   async disconnect(user, options = {}) {
+    checkNames(options, NAMES.disconnect);
     const { code, reason, devices, except, timeoutMs } = options;
     return this.#control(
       user,
@@ -311,6 +320,7 @@ export class Service {
    * @param {WatchOptions} [options]
    */
   async watch(options = {}) {
+    checkNames(options, NAMES.watch);
     // The lookup names a user that a key with patterns may see.
     const after = options.after ?? (await this.user(options.user || options.prefix || '-')).revision;
     return new Watch(this.#cluster, `${after}`, options);
@@ -325,9 +335,11 @@ export class Service {
    * @param {string} path
    * @param {Push} push
    * @param {PushOptions | undefined} options
+   * @param {Names} names
    * @returns {Promise<PushResult>}
    */
-  async #pushOne(path, push, options) {
+  async #pushOne(path, push, options, names) {
+    checkPush(push, options, names);
     const pushed = await this.#push(path, pushBody(push), push.timeoutMs, options);
     return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
   }
@@ -364,6 +376,7 @@ export class Service {
    * @param {{ body?: object, parameters?: Record<string, string | number | undefined> }} [more]
    */
   async #read(path, options = {}, { body, parameters } = {}) {
+    checkNames(options, NAMES.read);
     const { deadlineMs, signal } = options;
     const request = { path: path + query({ ...freshness(options), ...parameters }), deadlineMs, signal };
     return (await this.#cluster.call(body ? { ...request, method: 'POST', body: json(body) } : request)).answer;
@@ -373,7 +386,9 @@ export class Service {
    * @param {string} path
    * @param {MessageRange & CallOptions} [options]
    */
-  #messages(path, { deadlineMs, signal, ...range } = {}) {
+  #messages(path, options = {}) {
+    checkNames(options, NAMES.range);
+    const { deadlineMs, signal, ...range } = options;
     return readMessages((page) => this.#read(path, { deadlineMs, signal }, { parameters: { ...page } }), range);
   }
 
@@ -382,7 +397,9 @@ export class Service {
    * @param {CallOptions} [options]
    * @returns {Promise<number>}
    */
-  async #deleteMessages(path, { deadlineMs, signal } = {}) {
+  async #deleteMessages(path, options = {}) {
+    checkNames(options, NAMES.deletion);
+    const { deadlineMs, signal } = options;
     return (await this.#cluster.call({ method: 'DELETE', path, changes: true, deadlineMs, signal })).answer.deleted;
   }
 
@@ -397,6 +414,19 @@ export class Service {
     const request = { method: 'POST', path: `/v1/users/${segment(user)}/${verb}`, body: json(body), changes: true };
     return (await this.#cluster.call({ ...request, waitMs, deadlineMs, signal })).answer;
   }
+}
+
+/**
+ * Checks both arguments of a push. A name in the wrong one does no harm if the right one has it.
+ * @param {Push} push
+ * @param {PushOptions | undefined} options
+ * @param {Names} names
+ */
+function checkPush(push, options, names) {
+  checkNames(push, names);
+  checkNames(options, { known: NAMES.pushOptions.known, unsupported: names.unsupported });
+  checkNames(push, NAMES.message, options);
+  checkNames(options, NAMES.pushOptions, push);
 }
 
 /** @param {Freshness} options */

@@ -1,5 +1,7 @@
 /** Tokens for clients, as JWTs. */
 import { KeyObject, createHmac, createPrivateKey, createSecretKey, sign } from 'node:crypto';
+import { NAMES } from './options.js';
+import { checkNames } from './spelling.js';
 
 /** Shortest secret that a gateway accepts. */
 const SECRET_BYTES_MIN = 32;
@@ -45,7 +47,9 @@ export class TokenSigner {
   #claims;
 
   /** @param {SignerSettings} settings */
-  constructor({ secret, privateKey, keyId, app, audience, issuer }) {
+  constructor(settings) {
+    checkNames(settings, NAMES.signer);
+    const { secret, privateKey, keyId, app, audience, issuer } = settings;
     this.#key = keyOf(secret, privateKey);
     const kind = this.#key.asymmetricKeyDetails?.namedCurve ?? this.#key.asymmetricKeyType ?? this.#key.type;
     const algorithm = ALGORITHMS.get(kind);
@@ -60,7 +64,9 @@ export class TokenSigner {
    * @param {string} user
    * @param {Rights} [rights]
    */
-  connection(user, { ttlMs = 3_600_000, topics, subscribe, follow, device, meta, policy, per, handover, max } = {}) {
+  connection(user, rights = {}) {
+    checkRights(rights, NAMES.rights);
+    const { ttlMs = 3_600_000, topics, subscribe, follow, device, meta, policy, per, handover, max } = rights;
     return this.#sign(user, ttlMs, { topics, subscribe, follow, device, meta, policy, per, handover, max });
   }
 
@@ -70,7 +76,9 @@ export class TokenSigner {
    * @param {string} topic
    * @param {{ ttlMs?: number }} [options] lifetime of the token; default 5 minutes
    */
-  subscription(user, topic, { ttlMs = 300_000 } = {}) {
+  subscription(user, topic, options = {}) {
+    checkRights(options, NAMES.lifetime);
+    const { ttlMs = 300_000 } = options;
     return this.#sign(user, ttlMs, { subscribe: [escapePattern(topic)] });
   }
 
@@ -102,6 +110,15 @@ export class TokenSigner {
 export function escapePattern(text) {
   if (text.includes('{user}')) throw new TypeError('no pattern matches the text {user} itself');
   return text.replace(/[\\*]/g, '\\$&');
+}
+
+/**
+ * @param {unknown} rights
+ * @param {import('./spelling.js').Names} names
+ */
+function checkRights(rights, names) {
+  if (typeof rights === 'number') throw new TypeError('options: a lifetime is written as { ttlMs }');
+  checkNames(rights, names);
 }
 
 /**

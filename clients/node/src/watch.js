@@ -12,6 +12,7 @@ import { SwitchboardError, isTransient } from './errors.js';
  * @property {string} [user] only this user
  * @property {string} [prefix] only users whose ID starts with this text
  * @property {number} [offlineAfterMs] grace period for `user.offline`
+ * @property {AbortSignal} [signal] ends the watch, as `close` does
  */
 
 /** @typedef {(Change | Compacted) & { mark: string }} WatchEvent */
@@ -31,10 +32,13 @@ export class Watch {
    * @param {string} mark
    * @param {WatchOptions} options
    */
-  constructor(cluster, mark, { types, user, prefix, offlineAfterMs }) {
+  constructor(cluster, mark, { types, user, prefix, offlineAfterMs, signal }) {
     this.#cluster = cluster;
     this.#mark = mark;
     this.#filters = { types: types?.join(','), user, prefix, offline_after_ms: offlineAfterMs };
+    if (!(signal instanceof AbortSignal)) return;
+    if (signal.aborted) this.close();
+    else signal.addEventListener('abort', () => this.close(), { once: true, signal: this.#closing.signal });
   }
 
   /** Position after the last event. It also advances while the filters hide all changes. */

@@ -2,6 +2,8 @@
 import { createHmac, timingSafeEqual } from 'node:crypto';
 import { camelCased } from './encoding.js';
 import { SwitchboardError } from './errors.js';
+import { NAMES } from './options.js';
+import { checkNames } from './spelling.js';
 
 /** Prefix of a secret in base64. Any other secret is the key itself. */
 const ENCODED_PREFIX = 'whsec_';
@@ -22,7 +24,9 @@ export class WebhookVerifier {
    * @param {string | readonly string[]} secrets one secret, or several while they change
    * @param {{ toleranceMs?: number }} [options] maximum difference of the clocks; default 5 minutes
    */
-  constructor(secrets, { toleranceMs = 300_000 } = {}) {
+  constructor(secrets, options = {}) {
+    checkNames(options, NAMES.verifier);
+    const { toleranceMs = 300_000 } = options;
     this.#keys = (typeof secrets === 'string' ? [secrets] : secrets).map(keyOf);
     if (this.#keys.length === 0 || this.#keys.some((key) => key.length === 0))
       throw new TypeError('secrets: missing or empty');

@@ -30,6 +30,7 @@ const operations = {
   'registry.deliver': (body) => objects.registry.deliver(body),
   'registry.connect': (user, kind, options) =>
     objects.registry.mayServe(objects.registry.register(user, client(user, kind), options)),
+  'registry.connect_strictly': (user, kind) => objects.registry.registered(objects.registry.register(user, client(user, kind))),
 };
 
 /**

@@ -87,6 +87,30 @@ impl Server {
         assert_eq!(self.next_calls().await, json!([["acks", "missed"]]));
     }
 
+    /// Pushes to new users with the default policy, each right after the wait for its socket.
+    async fn find_newcomers(&mut self) {
+        for n in 0..40 {
+            let user = format!("new-{n}");
+            assert_eq!(self.driver.call("registry.connect", json!([user, "plain"])).await, true);
+            let pushed = self.post(&format!("/v1/users/{user}/push"), &user, patient(json!({ "data": n }))).await;
+            assert_eq!((&pushed["outcome"], self.calls().await), (&json!("delivered"), json!([[user, "push", n]])));
+        }
+        let second = self.driver.call_with("registry.connect", json!(["new-0", "plain"]), json!({ "max": 1 })).await;
+        assert_eq!((second, &self.next_calls().await[0][1]), (json!(false), &json!("close")));
+    }
+
+    /// Connects users while the directory is away.
+    async fn outlast_an_outage(&mut self) {
+        self.cluster.node(1).freeze();
+        assert_eq!(self.driver.call("registry.connect", json!(["early", "plain"])).await, true);
+        assert_eq!(self.calls().await, json!([]));
+        let strict = self.driver.call("registry.connect_strictly", json!(["strict", "plain"]));
+        let (is_registered, ()) = tokio::join!(biased; strict, async { self.cluster.node(1).thaw() });
+        let user = self.cluster.user(&self.cluster.node(1).api(), "strict").await;
+        assert_eq!([&is_registered, &user["online"]], [true, true]);
+        assert!(self.next_calls().await.as_array().unwrap().contains(&json!(["early", "missed"])));
+    }
+
     async fn leave(&mut self) {
         let (api, how) = (self.cluster.node(1).api(), json!({ "code": 4321, "reason": "adiós", "timeout_ms": 0 }));
         self.cluster.http.post(&api, "/v1/users/plain/disconnect", how).await;
@@ -114,6 +138,17 @@ async fn the_registry_writes_once_counts_only_acknowledgements_and_tells_of_miss
         server.acknowledge().await;
         server.miss_a_push().await;
         server.leave().await;
+    }))
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_served_user_is_found_by_every_push_or_learns_of_the_outage() {
+    let Some([node, python, _]) = Driver::all().await else { return };
+    join_all([node, python].map(async |driver| {
+        let mut server = Server::start(driver).await;
+        server.find_newcomers().await;
+        server.outlast_an_outage().await;
     }))
     .await;
 }

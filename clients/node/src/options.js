@@ -1,0 +1,36 @@
+/** Names that each argument of the library takes, for `checkNames`. */
+
+/** @import { Names } from './spelling.js' */
+
+const CALL = ['deadlineMs', 'signal'];
+const FRESHNESS = ['consistency', 'minRevision', 'maxStaleMs'];
+const TERMS = ['ack', 'timeoutMs', 'ttlMs', 'store', 'devices', 'except', 'ratePerS'];
+const PUSH = ['data', 'event', ...TERMS];
+const RANGE = ['since', 'last', 'limit'];
+const CONNECTIONS = ['connections', 'connectionId'];
+
+/** Options of a push that do nothing inside its message. */
+const BESIDE_PUSH = ['idempotencyKey', 'deadlineMs', ...FRESHNESS];
+
+/** @satisfies {Record<string, Names>} */
+export const NAMES = {
+  service: { known: ['apis', 'key', 'app', 'ca', 'deadlineMs', 'attemptMs'] },
+  read: { known: [...CALL, ...FRESHNESS] },
+  toConnection: { known: PUSH },
+  toSome: { known: PUSH, unsupported: CONNECTIONS },
+  toEverybody: { known: PUSH, unsupported: [...CONNECTIONS, 'users', 'topics'] },
+  item: { known: [...PUSH, 'user', 'connection', 'topic'] },
+  message: { known: PUSH, unsupported: BESIDE_PUSH },
+  pushOptions: { known: [...CALL, ...FRESHNESS, 'idempotencyKey'], unsupported: TERMS },
+  range: { known: [...CALL, ...RANGE] },
+  deletion: { known: CALL, unsupported: [...RANGE, 'before', 'until', 'devices'] },
+  subscription: { known: CALL, unsupported: ['devices', 'except', 'ttlMs', ...CONNECTIONS] },
+  disconnect: { known: [...CALL, 'code', 'reason', 'devices', 'except', 'timeoutMs'], unsupported: CONNECTIONS },
+  watch: { known: ['after', 'types', 'user', 'prefix', 'offlineAfterMs', 'signal'] },
+  signer: { known: ['secret', 'privateKey', 'keyId', 'app', 'audience', 'issuer'], unsupported: ['ttlMs'] },
+  rights: { known: ['ttlMs', 'topics', 'subscribe', 'follow', 'device', 'meta', 'policy', 'per', 'handover', 'max'] },
+  lifetime: { known: ['ttlMs'] },
+  verifier: { known: ['toleranceMs'] },
+  registry: { known: ['apis', 'key', 'ca', 'gateway', 'deliverUrl', 'leaseMs', 'onDrain', 'onError'] },
+  registration: { known: ['device', 'remote', 'meta', 'policy', 'per', 'max'] },
+};

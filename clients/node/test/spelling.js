@@ -1,0 +1,83 @@
+/** Near misses of options, and properties of the application. `API` is a cluster's URL. */
+import assert from 'node:assert/strict';
+import { after, test } from 'node:test';
+import * as library from 'switchboard-service';
+
+// These calls are those of a program without types.
+const { Registry, Service, TokenSigner, WebhookVerifier } = /** @type {any} */ (library);
+
+const patienceMs = Number(process.env.PATIENCE) * 1000;
+const [apis, secret] = [process.env.API, 'a secret with at least thirty-two bytes'];
+const service = new Service({ apis, deadlineMs: patienceMs, attemptMs: patienceMs });
+const signer = new TokenSigner({ secret });
+const own = { apis, gateway: 'spelling', leaseMs: 60_000 };
+const registry = new Registry(own);
+
+after(() => Promise.all([service.close(), registry.close()]));
+
+const OF_PUSHES = ['device', 'Devices', 'devcies', 'deviceId', 'exclude', 'excepts', 'ttl', 'ttl_ms', 'ttlSeconds'];
+const IN_PUSH = [...OF_PUSHES, 'timeout', 'rate', 'ratePerSecond', 'stored', 'idempotencyKey', 'deadline'];
+const BESIDE_PUSH = [...OF_PUSHES, 'devices', 'except', 'ttlMs', 'idempotency_key', 'deadline'];
+
+/**
+ * Calls with further options, each with the names that it must refuse.
+ * @type {[(more: object) => unknown, string[]][]}
+ */
+const CALLS = [
+  [(more) => service.pushToUser('a', { data: 1, ...more }), [...IN_PUSH, 'connection']],
+  [(more) => service.pushToUsers(['a'], { data: 1, ...more }), IN_PUSH],
+  [(more) => service.pushToConnection('c-1-1', { data: 1, ...more }), IN_PUSH],
+  [(more) => service.pushToTopic('t', { data: 1, ...more }), IN_PUSH],
+  [(more) => service.broadcast({ data: 1, ...more }), [...IN_PUSH, 'user', 'users', 'topic']],
+  [(more) => service.pushBatch([{ user: 'a', data: 1, ...more }]), [...IN_PUSH, 'connections']],
+  [(more) => service.pushToUser('a', { data: 1 }, more), [...BESIDE_PUSH, 'connection']],
+  [(more) => service.pushToUsers(['a'], { data: 1 }, more), BESIDE_PUSH],
+  [(more) => service.pushBatch([{ user: 'a', data: 1 }], more), BESIDE_PUSH],
+  [(more) => service.disconnect('a', more), ['device', 'exclude', 'connection', 'connectionId', 'timeout']],
+  [(more) => service.subscribe('a', ['t'], more), ['device', 'devices', 'except', 'exclude', 'connection', 'ttl']],
+  [(more) => service.unsubscribe('a', ['t'], more), ['device', 'devices', 'except']],
+  [(more) => service.user('a', more), ['min_revision', 'maxStale', 'consistancy']],
+  [(more) => service.members('t', more), ['maxStale']],
+  [(more) => service.watch(more), ['type', 'users', 'since', 'offlineAfter']],
+  [(more) => signer.connection('a', more), ['ttl', 'ttlSecs', 'expiresIn', 'exp', 'devices', 'topic', 'maxConnections']],
+  [(more) => signer.subscription('a', 't', more), ['ttl', 'expiresIn']],
+  [(more) => new TokenSigner({ secret, ...more }), ['aud', 'key_id', 'ttl', 'ttlMs']],
+  [(more) => new Service({ apis, ...more }), ['apiKey', 'deadline']],
+  [(more) => new WebhookVerifier('s', more), ['tolerance']],
+  [(more) => new Registry({ ...own, gateway: 'other', ...more }).close(), ['onErorr', 'apiKey']],
+  [(more) => registry.register('b', {}, more), ['devices', 'Policy', 'maxConnections']],
+];
+
+/**
+ * @param {() => unknown} call
+ * @param {string} text
+ */
+function refuses(call, text) {
+  const isNamed = (/** @type {unknown} */ error) => error instanceof TypeError && error.message.includes(text);
+  return assert.rejects(async () => call(), isNamed, `${text} in ${call}`);
+}
+
+test('a near miss is refused by its name', async () => {
+  for (const [call, names] of CALLS) for (const name of names) await refuses(() => call({ [name]: 10 }), `\`${name}\``);
+  await refuses(() => service.disconnect('a', { device: 'kiosk', devices: [] }), 'did you mean `devices`');
+  await refuses(() => service.userMessages('a', { after: 'p' }), 'did you mean `since`');
+  await refuses(() => service.deleteTopicMessages('t', { last: 1 }), '`last`');
+});
+
+test('a value in place of the options is refused', async () => {
+  for (const value of ['kiosk', ['kiosk']]) await refuses(() => service.disconnect('a', value), 'options');
+  await refuses(() => signer.connection('a', 10), 'ttlMs');
+});
+
+test('properties of the application, and near misses that change nothing, are ignored', async () => {
+  const extra = { id: 7, eventId: 1, reasonCode: 2, dataCenter: 3, traceId: 4, note: 5, ttl: undefined };
+  for (const [call] of CALLS) await call(extra);
+  const both = { data: 1, devices: ['web'], device: 'web', ttlMs: 0, idempotencyKey: 'one object for both' };
+  assert.equal((await service.pushToUser('a', both, both)).outcome, 'offline');
+  assert.equal((await service.pushToTopic('t', { data: 1, user: 'the author' })).outcome, 'offline');
+});
+
+test('a signal ends a watch', async () => {
+  for (const signal of [AbortSignal.abort(), AbortSignal.timeout(100)])
+    for await (const event of await service.watch({ user: 'nobody', signal })) assert.fail(event);
+});
