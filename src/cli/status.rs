@@ -68,7 +68,8 @@ pub(super) async fn run(args: &StatusArgs) -> Result<(), CommandError> {
         if args.api.output.is_text() {
             show(&found, &roll.count(&found.cluster), &caller, args.api.output).await?;
         }
-        return Err(CommandError::new(Exit::NoQuorum, roll.sentence(&found.cluster)));
+        let sentence = roll.sentence(&found.cluster, roll.obstacle(&caller, &found.cluster).await.as_deref());
+        return Err(CommandError::new(Exit::NoQuorum, sentence));
     }
     args.api.output.body(&found.body)?;
     if args.api.output.is_text() {
@@ -236,7 +237,17 @@ impl RollCall {
         body.to_string().into_bytes()
     }
 
-    fn sentence(&self, cluster: &Cluster) -> String {
+    /// Reason that a voter gives at `/readyz`, if enough voters answer to elect a leader.
+    async fn obstacle(&self, caller: &ApiClient, cluster: &Cluster) -> Option<String> {
+        if (self.voters(cluster).0 as u64) < cluster.quorum {
+            return None;
+        }
+        let voter = cluster.members.iter().find(|member| member.role == "voter" && self.answers(member.id))?;
+        let answer = Answer::new(&voter.api, caller.get_at_node(voter, "/readyz", WITHIN).await.ok()?);
+        unavailable(&answer).map(|why| format!("Node {} is not ready: {why}", voter.id))
+    }
+
+    fn sentence(&self, cluster: &Cluster, obstacle: Option<&str>) -> String {
         if cluster.members.is_empty() {
             return String::from(
                 "the cluster is not founded yet; /readyz of its directory nodes says what they wait for",
@@ -245,10 +256,8 @@ impl RollCall {
         let (answering, voters) = self.voters(cluster);
         let why: Vec<String> = self.absentees.iter().map(|(id, why)| format!("node {id}: {why}")).collect();
         let why = if why.is_empty() { String::new() } else { format!(" ({})", why.join("; ")) };
-        format!(
-            "no quorum: {answering} of {voters} voters answer, {} must{why}. Nothing can be registered until a majority of the \
-             voters runs and can be reached",
-            cluster.quorum
-        )
+        let remedy =
+            obstacle.unwrap_or("Nothing can be registered until a majority of the voters runs and can be reached");
+        format!("no quorum: {answering} of {voters} voters answer, {} must{why}. {remedy}", cluster.quorum)
     }
 }
