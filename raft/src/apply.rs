@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
-use openraft::{EntryPayload, OptionalSend, alias};
+use openraft::{EntryPayload, LogIdOptionExt, OptionalSend, alias};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -21,6 +21,7 @@ use crate::disk::failure::{is_of_disk, of_disk};
 use crate::entry::{Entry, LogId, MemberRecord, SnapshotMeta, StoredMembership, TypeConfig};
 use crate::machine::{FrozenState, StateMachine};
 use crate::member_history::MemberHistory;
+use crate::membership_version::{Generation, MembershipVersion};
 use crate::settings::NodeId;
 use crate::snapshot::{Head, SnapshotFile, Snapshots};
 
@@ -41,11 +42,13 @@ pub(crate) struct Progress {
     membership: watch::Sender<AppliedMembership>,
 }
 
-/// Members and their history. Both parts always come from the same applied membership.
+/// Members and their history. All parts always come from the same applied membership.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct AppliedMembership {
     pub(crate) history: MemberHistory,
     pub(crate) members: BTreeMap<NodeId, MemberRecord>,
+    generation: Generation,
+    index: u64,
 }
 
 impl AppliedMembership {
@@ -75,13 +78,32 @@ impl Progress {
         self.membership.borrow().was_removed(id)
     }
 
+    /// Membership version of the member `node`, whose latest membership in the log is `logged_at`.
+    pub(crate) fn membership_version(&self, node: NodeId, logged_at: u64) -> MembershipVersion {
+        let AppliedMembership { history, generation, index, .. } = &*self.membership.borrow();
+        MembershipVersion {
+            node,
+            cluster_id: history.cluster_id,
+            generation: *generation,
+            applied_at: *index,
+            logged_at,
+            second_leader: None,
+        }
+    }
+
     fn record_membership(&self, history: &MemberHistory, membership: &StoredMembership) {
         let members = membership.nodes().map(|(id, record)| (*id, record.clone())).collect();
-        self.membership.send_replace(AppliedMembership { history: history.clone(), members });
+        let (generation, index) = (Generation::of(history, membership), membership.log_id().index().unwrap_or(0));
+        self.membership.send_replace(AppliedMembership { history: history.clone(), members, generation, index });
     }
 
     pub(crate) fn index(&self) -> u64 {
         self.index.load(Ordering::Acquire)
+    }
+
+    /// Last entry of the latest applied batch.
+    pub(crate) fn last_applied(&self) -> Option<LogId> {
+        *self.applied.borrow()
     }
 
     pub(crate) fn watch(&self) -> watch::Receiver<Option<LogId>> {
@@ -115,6 +137,8 @@ pub(crate) struct Applier {
     applied: Option<LogId>,
     membership: StoredMembership,
     history: MemberHistory,
+    /// Whether every entry must be the next one. openraft's test suite skips indices.
+    checks_order: bool,
 }
 
 impl Applier {
@@ -136,11 +160,20 @@ impl Applier {
             applied: None,
             membership: StoredMembership::default(),
             history: MemberHistory::default(),
+            checks_order: true,
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn in_any_order(self) -> Applier {
+        Applier { checks_order: false, ..self }
     }
 
     fn apply_one(&mut self, entry: Entry, reply: Option<&mut Vec<u8>>) -> io::Result<()> {
         let id = entry.log_id;
+        if self.checks_order && id.index != self.applied.next_index() {
+            return Err(self.out_of_order("an entry", Some(id)));
+        }
         match entry.payload {
             EntryPayload::Normal(data) => self.machine.apply(id.index, &data.0, reply)?,
             EntryPayload::Blank => self.machine.applied(id.index),
@@ -182,6 +215,19 @@ impl Applier {
             snapshots: self.snapshots.clone(),
             counters: self.counters.clone(),
         })
+    }
+
+    /// Error that ends the replica before its state skips entries or goes back. openraft
+    /// 0.10.0-alpha.37 can apply entries ahead of a snapshot that waits for a flush.
+    fn out_of_order(&self, what: &str, id: Option<LogId>) -> io::Error {
+        let error = io::Error::other(format!(
+            "{what} with the index {:?} arrived out of order, after {:?}. Start this node again; it resumes from the \
+             contents of its files",
+            id.index(),
+            self.applied.index()
+        ));
+        self.counters.log.fail(&error);
+        error
     }
 
     /// Returns the error. If the disk is to blame, the replica must end.
@@ -241,6 +287,9 @@ impl RaftStateMachine<TypeConfig> for Applier {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotFile) -> io::Result<()> {
+        if meta.last_log_id.index() < self.applied.index() {
+            return Err(self.out_of_order("a snapshot", meta.last_log_id));
+        }
         let (machine, snapshots) = (self.machine.clone(), self.snapshots.clone());
         let installed = blocking::run(move || {
             // The file must be durable before the state changes, because openraft purges the log

@@ -12,6 +12,7 @@ use tokio_util::bytes::BytesMut;
 use tokio_util::codec::{Decoder, LengthDelimitedCodec};
 
 use crate::data_dir::identity::Identity;
+use crate::membership_version::MembershipVersion;
 use crate::net::discovery::Announcement;
 use crate::net::frame::{
     self, Answer, AppendAnswer, AppendMessage, FoundingMessage, Greeting, Hello, JoinMessage, Message, ReadMessage,
@@ -67,6 +68,7 @@ fn is_message(kind: u8, frame: &[u8]) -> bool {
         10 => reads_back::<Answer<FoundingMessage>>(frame),
         11 => reads_back::<Answer<JoinMessage>>(frame),
         12 => reads_back::<Request<Announcement>>(frame),
+        15 => reads_back::<MembershipVersion>(frame),
         _ => reads_back::<Answer<Announcement>>(frame),
     }
 }

@@ -18,6 +18,7 @@ use crate::data_dir::identity::{Identity, IdentityError};
 use crate::disk::space::Space;
 use crate::entry::{Data, Entry, LeaderId, LogId, MemberRecord, SnapshotMeta, StoredMembership, Vote};
 use crate::member_history::MemberHistory;
+use crate::membership_version::{Generation, MembershipVersion};
 use crate::net::discovery::{Admission, Announcement, DiscoveryAnswer};
 use crate::net::frame::{
     AppendAnswer, AppendMessage, FoundingAnswer, FoundingMessage, Greeting, Hello, JoinAnswer, Purpose, ReadAnswer,
@@ -91,6 +92,7 @@ fn greetings_keep_their_form() {
         purpose,
         speaks: (1, 1),
         formats: Formats { oldest: 1, newest: 2, writes: 1 },
+        membership: None,
     };
     let hellos: Vec<u8> = purposes.iter().flat_map(|purpose| hello(*purpose).encode()).collect();
     fixture::check(&at("hello-2.hex"), &hellos);
@@ -110,6 +112,22 @@ fn greetings_keep_their_form() {
     let greetings = std::iter::once(Greeting::Welcome { version: 1 }).chain(refusals.map(Greeting::Refused));
     check("greeting-2.hex", &greetings.collect::<Vec<_>>());
     check("formats-2.hex", &[Formats { oldest: 3, newest: 4, writes: 3 }]);
+
+    let generation = Generation::of(&head().history, &head().meta.last_membership);
+    let generation = Generation { added: 5, removed: 1, ..generation };
+    let membership = MembershipVersion {
+        node: 1,
+        cluster_id: 1001,
+        generation,
+        applied_at: 302,
+        logged_at: 305,
+        second_leader: Some((7, 2)),
+    };
+    let later = Hello { speaks: (1, 3), membership: Some(membership), ..hello(Purpose::Append) };
+    fixture::check(&at("hello-3.hex"), &later.encode());
+    assert_eq!(Hello::decode(&later.encode()), Ok(later));
+    check("membership-version-3.hex", &[membership]);
+    check("greeting-3.hex", &[Refusal::Outdated(1), Refusal::OldCopy(2)].map(Greeting::Refused));
 }
 
 #[test]

@@ -11,7 +11,7 @@
 //! offline                      inspection of a stopped replica's data directory
 //! server/                      accepting side of the connections between members
 //! observer                     status of a replica, and signals of its changes
-//! membership/                  founding, discovery, changes and removal of members
+//! membership/                  founding, discovery, changes and removal of members; old copies
 //! propose reads                proposals; linearizable reads
 //! net/                         connecting side: messages, connections, senders for openraft
 //! elections/ compaction        when to ask for votes, and a leader's heartbeats; when to snapshot
@@ -20,6 +20,7 @@
 //! apply                        committed entries on their way to the application
 //! snapshot/                    snapshot files and backups
 //! log/                         votes and entries on disk: one writer thread, several engines
+//! membership_version           order of memberships, which tells an old copy from the cluster
 //! member_history status        all former members; state of the group, as the owner sees it
 //! disk/ counters delays        disks that fill up or fail; metrics; measured delays
 //! layout                       openraft's values as they are stored and sent
@@ -41,6 +42,8 @@
 //!   space.
 //! - A member whose storage lost something refuses to start, or the group refuses its new nonce. It
 //!   never votes again.
+//! - A voter whose list names other nodes than its voters elects nobody before it has asked them.
+//!   Of two leaders of one cluster that meet, the one with the earlier members ends.
 //! - Heartbeats and votes never wait behind entries or snapshots, and only operations that must be
 //!   durable wait for the disk.
 //! - Every queue and every wait has a limit, and so have the attempts to reach an absent member.
@@ -68,6 +71,7 @@ mod log_throttle;
 mod machine;
 mod member_history;
 mod membership;
+mod membership_version;
 mod net;
 mod observer;
 mod offline;

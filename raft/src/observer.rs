@@ -54,7 +54,7 @@ impl Observer {
                 leader = current;
                 count(&self.counters.leader_changes);
             }
-            self.record_addresses();
+            self.record_membership();
             changes.send_replace(self.status());
             let own_entry = own_entry(applied, awaits_own_entry);
             tokio::select! {
@@ -67,8 +67,9 @@ impl Observer {
         leadership.send_replace(None);
     }
 
-    fn record_addresses(&self) {
+    fn record_membership(&self) {
         let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        self.local.note_logged_membership(members.log_id().index());
         self.local.addresses.record(members.nodes().map(|(id, record)| (*id, record.addresses.peer.clone())).collect());
     }
 

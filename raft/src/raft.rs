@@ -23,8 +23,10 @@ use crate::log::LogCloser;
 use crate::machine::StateMachine;
 use crate::membership::bootstrap::Bootstrap;
 use crate::membership::changes::Members;
+use crate::membership::clearance::Clearance;
 use crate::membership::discovery::Discovery;
 use crate::membership::error::ChangeError;
+use crate::membership::old_copy::OldCopyDetector;
 use crate::membership::roll_call::{self, Absentee};
 use crate::membership::{self, Ending};
 use crate::net::local_member::LocalMember;
@@ -62,6 +64,9 @@ pub enum FatalReason {
     /// The member was removed while it was away, and the autopilot may take the node back.
     #[error("this node was removed from the cluster while it was away; at its next start it joins as a new node")]
     RemovedWhileAway,
+    /// The data directory is an old copy, and the cluster has gone on without it.
+    #[error("{0}")]
+    OldCopy(String),
     /// [`Raft::shutdown`] was called.
     #[error("the replica was shut down")]
     Stopped,
@@ -146,7 +151,6 @@ impl Raft {
         let reads =
             Reads::start(raft.clone(), local.clone(), links.clone(), progress.clone(), counters.clone(), &tasks);
         raft.run();
-        elections::start(&raft, &local.elections, local.removed.subscribe(), &tasks);
         let observer = Observer {
             raft: raft.clone(),
             local: local.clone(),
@@ -162,7 +166,10 @@ impl Raft {
         let members =
             Members::new(raft.clone(), local.clone(), links, progress.clone(), leadership.clone(), tasks.clone());
         let discovery = Arc::new(Discovery::new(members.clone(), settings.nodes.clone(), settings.autopilot));
-        let ending = membership::start(&members, &bootstrap, &discovery, &settings, &tasks);
+        let detector = Arc::new(OldCopyDetector::new(members.clone(), bootstrap.clone(), reads.clone(), &settings));
+        let clearance = Arc::new(Clearance::new(members.clone(), detector.clone(), reads.clone(), &settings).await);
+        elections::start(&raft, &local.elections, local.removed.subscribe(), &tasks);
+        let ending = membership::start(&members, &bootstrap, &discovery, &clearance, &detector, &settings, &tasks);
         let server = Server {
             local: local.clone(),
             raft: raft.clone(),
@@ -170,7 +177,9 @@ impl Raft {
             progress: progress.clone(),
             snapshots: snapshots.clone(),
             bootstrap: bootstrap.clone(),
-            discovery: discovery.clone(),
+            discovery,
+            clearance,
+            detector,
             rounds: reads.local.clone(),
             counters: counters.clone(),
             admission: Admission::new(&local.limits),
@@ -290,7 +299,13 @@ impl Raft {
     /// Obstacle between this node and its place in the cluster, with the remedy. `None` once a
     /// leader has confirmed the place, and for a node that has nothing to announce.
     pub fn obstacle(&self) -> Option<String> {
-        self.inner.server.discovery.obstacle()
+        self.inner.server.clearance.obstacle().or_else(|| self.inner.server.discovery.obstacle())
+    }
+
+    /// Whether this member stays out of elections, because its data may be an old copy. The
+    /// [`obstacle`](Raft::obstacle) names the answers that it waits for.
+    pub fn awaits_clearance(&self) -> bool {
+        !self.inner.local.elections.is_cleared()
     }
 
     /// Whether the autopilot is to promote this learner. Only the leader knows.
@@ -424,7 +439,8 @@ impl Raft {
     }
 
     /// Waits until the replica has ended. It ends by itself when storage fails, something panics,
-    /// or another process has its identity; then the process must end too.
+    /// another process has its identity, or it has led from an old copy; then the process must end
+    /// too.
     pub async fn stopped(&self) -> FatalReason {
         let log = &self.inner.counters.log;
         let mut ending = self.inner.ending.clone();
@@ -436,6 +452,7 @@ impl Raft {
             },
             Some(ending) = ending => match ending {
                 Ending::RemovedWhileAway => FatalReason::RemovedWhileAway,
+                Ending::OldCopy(why) => FatalReason::OldCopy(why),
                 Ending::Twin(address) => FatalReason::Twin(format!(
                     "another process answers at {address} as node {id} with the same data directory: one of them is a copy. \
                      Stop one of the two and remove its directory",

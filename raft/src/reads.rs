@@ -96,6 +96,7 @@ async fn share_rounds<F: Future<Output = Round>>(
 }
 
 /// Linearizable reads of this member.
+#[derive(Clone)]
 pub(crate) struct Reads {
     pub(crate) local: LocalRounds,
     waiting: mpsc::Sender<oneshot::Sender<Round>>,

@@ -1,7 +1,8 @@
 //! Start of a replica from its data directory.
 
 use std::fs::File;
-use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::{Config, SnapshotPolicy};
@@ -112,6 +113,7 @@ pub(crate) async fn build(
     let opened = blocking::run(move || data_dir::open(&of_directory, log_counters));
     let directory = opened.await.map_err(|e| StartError::Restore(e.to_string()))??;
     let log = directory.store.reader();
+    let (progress, links) = (Arc::new(Progress::new()), Arc::new(LinkPool::default()));
     let local = Arc::new(LocalMember {
         cluster: settings.cluster.clone(),
         id: settings.id,
@@ -130,8 +132,10 @@ pub(crate) async fn build(
         disk_pressure: Arc::new(DiskPressure::new(settings.id, directory.space)),
         lagging: LaggingMembers::default(),
         removed: watch::Sender::new(false),
+        progress: progress.clone(),
+        membership_logged_at: AtomicU64::default(),
+        second_leader: OnceLock::new(),
     });
-    let (progress, links) = (Arc::new(Progress::new()), Arc::new(LinkPool::default()));
     let snapshots = Arc::new(directory.snapshots);
     let applier =
         Applier::new(settings.cluster.clone(), machine, snapshots.clone(), progress.clone(), counters.clone());

@@ -15,6 +15,8 @@ pub enum Standing {
     /// The directory is empty, but the cluster was founded without it, or the founders disagree.
     /// The text says what to do.
     ShutOut(String),
+    /// The directory is an old copy, and the member takes no part. The text says what to do.
+    OldCopy(String),
     /// The member was removed, which is final: it must start with an empty directory, `join` and a
     /// new id.
     Removed,

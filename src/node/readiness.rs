@@ -82,11 +82,14 @@ impl Readiness {
         self.view.state.rules().of_app(None).is_some()
     }
 
-    /// Whether this node is shut out, or has found too few voters for a majority.
+    /// Whether this node is shut out, waits for its clearance, or has found too few voters for a
+    /// majority.
     pub(super) fn can_not_catch_up(&self) -> bool {
         let status = self.raft.status();
         let absent = self.absentees().as_ref().map_or(0, Vec::len);
-        members::shut_out(&self.raft).is_some() || voters(&status).saturating_sub(absent) < status.quorum
+        members::shut_out(&self.raft).is_some()
+            || self.raft.awaits_clearance()
+            || voters(&status).saturating_sub(absent) < status.quorum
     }
 
     /// Probes the other members while this node has no quorum.

@@ -8,25 +8,25 @@ use serde_json::{Value, json};
 use crate::harness::{Cluster, Load, eventually};
 
 /// Starts the node at the address of `place`, with the list of `places`.
-async fn start(cluster: &mut Cluster, place: u64, places: impl IntoIterator<Item = u64>) {
+pub async fn start(cluster: &mut Cluster, place: u64, places: impl IntoIterator<Item = u64>) {
     let nodes: Vec<String> = places.into_iter().map(|place| cluster.peer(place)).collect();
     cluster.start_listed_node(place, &nodes, &["--autopilot"]).await;
 }
 
-async fn start_all(cluster: &mut Cluster, new: RangeInclusive<u64>, all: RangeInclusive<u64>) {
+pub async fn start_all(cluster: &mut Cluster, new: RangeInclusive<u64>, all: RangeInclusive<u64>) {
     for place in new {
         start(cluster, place, all.clone()).await;
     }
 }
 
 /// Kills a node, and returns its id.
-fn kill(cluster: &mut Cluster, place: u64) -> u64 {
+pub fn kill(cluster: &mut Cluster, place: u64) -> u64 {
     let id = id(cluster, place);
     cluster.nodes.remove(&place).unwrap().kill();
     id
 }
 
-fn lose_volume(cluster: &mut Cluster, place: u64) -> u64 {
+pub fn lose_volume(cluster: &mut Cluster, place: u64) -> u64 {
     let id = kill(cluster, place);
     std::fs::remove_dir_all(cluster.data_dir(place)).unwrap();
     id
@@ -37,7 +37,7 @@ fn id(cluster: &Cluster, place: u64) -> u64 {
 }
 
 /// Waits until exactly the running nodes vote, at their addresses, and all are ready.
-async fn all_vote(cluster: &Cluster) {
+pub async fn all_vote(cluster: &Cluster) {
     let described = |(place, node): (&u64, &crate::harness::Process)| {
         json!([id(cluster, *place), "voter", cluster.peer(*place), node.address("api")]).to_string()
     };
@@ -55,7 +55,7 @@ async fn all_vote(cluster: &Cluster) {
     cluster.wait_ready().await;
 }
 
-async fn waits_because(cluster: &Cluster, place: u64, reason: &str) {
+pub async fn waits_because(cluster: &Cluster, place: u64, reason: &str) {
     eventually(reason, async || {
         let answer = cluster.http.try_get(&cluster.node(place).api(), "/readyz").await?;
         answer.body["error"]["message"].as_str()?.contains(reason).then_some(())

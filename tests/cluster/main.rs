@@ -43,6 +43,7 @@ mod manual;
 mod members;
 mod metrics;
 mod odd_texts;
+mod old_copies;
 mod old_gateways;
 mod openapi;
 mod overload;

@@ -311,7 +311,7 @@ const PUSH_ARROWS: [(&str, &[&str]); 17] = [
 ];
 
 /// Parts of `raft/` that each part may import, in the same order.
-const RAFT_ARROWS: [(&str, &[&str]); 33] = [
+const RAFT_ARROWS: [(&str, &[&str]); 34] = [
     ("settings", &[]),
     ("machine", &[]),
     ("stream", &[]),
@@ -327,10 +327,24 @@ const RAFT_ARROWS: [(&str, &[&str]); 33] = [
     ("entry", &["runtime", "settings"]),
     ("layout", &["entry", "settings"]),
     ("member_history", &["entry", "settings"]),
+    ("membership_version", &["entry", "member_history", "settings"]),
     ("log", &["blocking", "counters", "damage", "disk", "entry", "layout", "settings"]),
     ("simulation", &["blocking", "log"]),
     ("snapshot", &["blocking", "damage", "disk", "entry", "layout", "machine", "member_history", "settings", "status"]),
-    ("apply", &["blocking", "counters", "disk", "entry", "machine", "member_history", "settings", "snapshot"]),
+    (
+        "apply",
+        &[
+            "blocking",
+            "counters",
+            "disk",
+            "entry",
+            "machine",
+            "member_history",
+            "membership_version",
+            "settings",
+            "snapshot",
+        ],
+    ),
     ("data_dir", &["counters", "disk", "entry", "log", "machine", "member_history", "settings", "snapshot"]),
     ("leadership", &["apply", "entry", "settings"]),
     ("compaction", &["apply", "counters", "settings"]),
@@ -338,6 +352,7 @@ const RAFT_ARROWS: [(&str, &[&str]); 33] = [
     (
         "net",
         &[
+            "apply",
             "blocking",
             "compaction",
             "counters",
@@ -346,6 +361,7 @@ const RAFT_ARROWS: [(&str, &[&str]); 33] = [
             "entry",
             "layout",
             "log_throttle",
+            "membership_version",
             "settings",
             "snapshot",
             "stream",
@@ -355,13 +371,29 @@ const RAFT_ARROWS: [(&str, &[&str]); 33] = [
     ("reads", &["apply", "counters", "entry", "leadership", "net", "settings", "tasks"]),
     (
         "membership",
-        &["apply", "blocking", "data_dir", "disk", "entry", "leadership", "net", "settings", "status", "tasks"],
+        &[
+            "apply",
+            "blocking",
+            "data_dir",
+            "disk",
+            "elections",
+            "entry",
+            "leadership",
+            "member_history",
+            "membership_version",
+            "net",
+            "reads",
+            "settings",
+            "status",
+            "tasks",
+        ],
     ),
     (
         "server",
         &[
             "apply",
             "counters",
+            "disk",
             "entry",
             "log",
             "log_throttle",
@@ -436,7 +468,7 @@ const RAFT_ARROWS: [(&str, &[&str]); 33] = [
         ],
     ),
     // For jepsen/fuzz and for tests.
-    ("fuzz", &["data_dir", "log", "net", "settings", "snapshot"]),
+    ("fuzz", &["data_dir", "log", "membership_version", "net", "settings", "snapshot"]),
 ];
 
 /// Table of arrows of one crate.

@@ -5,6 +5,7 @@
 pub(super) mod aged;
 pub(super) mod error;
 pub(super) mod identity;
+pub(super) mod old_copy_mark;
 pub(super) mod removal_mark;
 pub(super) mod seed;
 

@@ -8,6 +8,7 @@ use tracing::warn;
 
 use super::error::StartError;
 use super::identity::{self, Identity};
+use super::old_copy_mark;
 use crate::disk::sync_dir;
 use crate::settings::{LogEngine, Settings};
 use crate::{log, snapshot};
@@ -37,7 +38,7 @@ pub(super) fn set_aside(settings: &Settings) -> Result<(), StartError> {
     }
     let former = dir.join(FORMER);
     let logs = LogEngine::ALL.into_iter().chain([settings.engine]).map(|engine| log::dir_in(dir, engine));
-    let parts = logs.chain([snapshot::dir_in(dir), dir.join(identity::NAME)]);
+    let parts = logs.chain([snapshot::dir_in(dir), dir.join(identity::NAME), dir.join(old_copy_mark::NAME)]);
     let move_all = || {
         fs::create_dir_all(&former)?;
         for part in parts.filter(|part| part.exists()) {

@@ -19,6 +19,15 @@ pub(crate) fn of_disk(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), what)
 }
 
+/// Error with which a replica ends, because its leader has other entries than it has committed.
+pub(crate) fn contradiction() -> io::Error {
+    io::Error::other(
+        "the leader contradicts entries that this node knows as committed, so a node ran on an old copy of its data \
+         directory. The disk is sound, and may have the only copy of acknowledged changes: move the data directory away, \
+         and start this node with an empty one",
+    )
+}
+
 /// Whether the operating system reported the error. Otherwise this crate refused data that it read,
 /// or found no space in time.
 pub(crate) fn is_of_disk(error: &io::Error) -> bool {

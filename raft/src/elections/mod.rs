@@ -63,10 +63,21 @@ pub(crate) struct Elections {
     may_stand: AtomicBool,
     /// Whether this member waits with the first election of a restored cluster.
     held: AtomicBool,
+    trust: Mutex<Trust>,
     /// Whether this member, as a leader without a majority, pauses its heartbeats so that the
     /// others can elect another leader.
     heartbeats_paused: AtomicBool,
     pre_votes: Mutex<PreVotes>,
+}
+
+/// Trust in this member's data directory, which may be an old copy (`membership::clearance`).
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Trust {
+    Cleared,
+    /// The member waits for its clearance.
+    Pending,
+    /// The directory is an old copy, which is final.
+    Lost,
 }
 
 /// Latest pre-votes: the time of this member's own request, and the last one that it granted.
@@ -92,6 +103,7 @@ impl Elections {
             round_trips: RoundTrips::default(),
             may_stand: AtomicBool::new(true),
             held: AtomicBool::new(false),
+            trust: Mutex::new(Trust::Cleared),
             heartbeats_paused: AtomicBool::new(false),
             pre_votes: Mutex::default(),
         }
@@ -109,6 +121,17 @@ impl Elections {
 
     pub(crate) fn is_held(&self) -> bool {
         self.held.load(Relaxed)
+    }
+
+    /// Changes the trust in this member, unless it is lost. Returns the trust before.
+    pub(crate) fn set_trust(&self, new: Trust) -> Trust {
+        let mut trust = self.trust.lock().expect("nothing panics while it holds the trust");
+        if *trust == Trust::Lost { Trust::Lost } else { std::mem::replace(&mut *trust, new) }
+    }
+
+    /// Whether this member has the clearance that every candidacy needs.
+    pub(crate) fn is_cleared(&self) -> bool {
+        *self.trust.lock().expect("nothing panics while it holds the trust") == Trust::Cleared
     }
 
     /// Whether this member sends no heartbeats for now, although it leads.
@@ -224,7 +247,8 @@ async fn stand_for_election(raft: &OpenRaft, elections: &Elections, removed: &wa
             }
             sleep(elections.timers.heartbeat).await;
         }
-        let may = elections.may_stand.load(Relaxed) && !elections.is_held() && !*removed.borrow();
+        let may =
+            elections.may_stand.load(Relaxed) && elections.is_cleared() && !elections.is_held() && !*removed.borrow();
         let (votes, alone) = voters(raft, elections.id);
         if !may || !votes {
             sleep(elections.timers.heartbeat).await;

@@ -40,6 +40,7 @@ use tokio::time::Instant;
 
 use crate::blocking;
 use crate::counters::LogCounters;
+use crate::disk::failure::contradiction;
 use crate::disk::space::Headroom;
 use crate::entry::{Entry, LogId, TypeConfig, Vote};
 use crate::settings::{Limits, LogEngine};
@@ -309,8 +310,11 @@ impl RaftLogReader<TypeConfig> for LogReader {
         Ok(self.shared.window().vote)
     }
 
+    /// Returns nothing if `start` is purged. openraft 0.10.0-alpha.37 can purge under a stream that
+    /// it has closed, which would send the later entries as if they began at `start`.
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<Entry>> {
-        self.read(start..end, self.shared.read_bytes_max).await
+        let entries = self.read(start..end, self.shared.read_bytes_max).await?;
+        Ok(if entries.first().is_some_and(|first| first.log_id.index == start) { entries } else { Vec::new() })
     }
 
     /// Reads in steps, so that a long range is never in memory as a whole.
@@ -402,6 +406,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
+        if self.shared.window().commits_after(last) {
+            return Err(contradiction());
+        }
         self.shared.window().truncate_after(last);
         // Truncations are rare, and this one must be durable at once: an installed snapshot may
         // follow, which is another file. If the snapshot survived a power cut and the truncation

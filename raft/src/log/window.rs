@@ -80,6 +80,12 @@ impl Window {
         }
     }
 
+    /// Whether the log holds a committed entry after `keep`.
+    pub(super) fn commits_after(&self, keep: Option<LogId>) -> bool {
+        let next = Window::next_after(keep.as_ref()).max(Window::next_after(self.purged.as_ref()));
+        next < Window::next_after(self.committed.as_ref())
+    }
+
     /// Removes the entries after `keep`.
     pub(super) fn truncate_after(&mut self, keep: Option<LogId>) {
         let next = Window::next_after(keep.as_ref()).max(Window::next_after(self.purged.as_ref()));

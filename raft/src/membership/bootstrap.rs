@@ -74,14 +74,18 @@ impl Bootstrap {
         self.standing.subscribe()
     }
 
-    /// Records a standing, and logs it if it is new. A removal is final.
+    /// Records a standing, and logs it if it is new. A removal is final, and only a removal follows
+    /// the discovery of an old copy.
     pub(crate) fn set_standing(&self, standing: Standing) {
         let before = self.standing.borrow().clone();
-        if before == standing || before == Standing::Removed {
+        let stays_old_copy = matches!(before, Standing::OldCopy(_)) && standing != Standing::Removed;
+        if before == standing || before == Standing::Removed || stays_old_copy {
             return;
         }
         match &standing {
-            Standing::ShutOut(why) => error!(id = self.local.id, why, "this node is excluded from the cluster"),
+            Standing::ShutOut(why) | Standing::OldCopy(why) => {
+                error!(id = self.local.id, why, "this node is excluded from the cluster");
+            }
             Standing::Removed => error!(
                 id = self.local.id,
                 "this node was removed from the cluster and takes no part any more; stop it, and start it with an empty \

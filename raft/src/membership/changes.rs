@@ -467,6 +467,11 @@ impl Members {
         id == self.local.id || heard.is_some_and(|heard| openraft::Instant::elapsed(&*heard) <= since.elapsed())
     }
 
+    /// Whether the member has heard this leader lately enough to count as present.
+    pub(super) fn follows_lately(&self, id: NodeId) -> bool {
+        Instant::now().checked_sub(self.silence_max()).is_some_and(|lately| self.follows(id, lately))
+    }
+
     /// Silence after which a member counts as absent.
     fn silence_max(&self) -> Duration {
         self.local.silence_of(SILENT_HEARTBEATS_MAX)
@@ -486,9 +491,8 @@ impl Members {
 
     /// Whether the member follows, has nearly all entries, and has space for more.
     pub(super) fn keeps_up(&self, id: NodeId) -> bool {
-        let follows = Instant::now().checked_sub(self.silence_max()).is_some_and(|lately| self.follows(id, lately));
         let has_caught_up = self.matched(id).is_some() && self.lag(id) <= self.local.limits.promote_lag_max;
-        follows && has_caught_up && self.local.disk_pressure.shortage_of(id).is_none()
+        self.follows_lately(id) && has_caught_up && self.local.disk_pressure.shortage_of(id).is_none()
     }
 
     /// Waits until a member is fit to vote or to lead. A member with another data directory never

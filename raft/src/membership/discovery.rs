@@ -35,8 +35,8 @@ use crate::net::link::{Destination, LinkError};
 use crate::settings::NodeId;
 use crate::status::Standing;
 
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
-const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(50);
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
 /// Maximum wait for an answer. The leader may have to probe two addresses and commit a change.
 const ANSWER_WITHIN: Duration = Duration::from_secs(3);
@@ -266,7 +266,8 @@ impl Discovery {
                 format!("{address} holds the data of the former cluster, so stop it and move its data directory away")
             }
             Ok(DiscoveryAnswer::Follower { .. } | DiscoveryAnswer::Leader(_)) => format!(
-                "{address} holds the data of a cluster, which needs a majority of its voters, or force-new-cluster if they are lost"
+                "{address} holds the data of a cluster, and its /readyz says what it waits for; force-new-cluster helps only \
+                 if most of its voters are lost"
             ),
             Err(LinkError::Unreachable { source, .. }) => format!("{address} does not answer ({source})"),
             Err(LinkError::Refused { refusal, .. }) => format!("{address} refuses this node ({refusal})"),

@@ -2,9 +2,10 @@
 //!
 //! ```text
 //! connector:  "SWBR" 1           the owner's listener reads this much and hands the stream over
-//!             frame(hello)
+//!             frame(hello)       ends with the connector's membership version, from version 3 on
 //! acceptor:   frame(greeting)    a welcome, or a refusal that ends the stream
 //!             frame(formats)     after a welcome to version 2 and later
+//!             frame(membership)  after a welcome to version 3 and later
 //! both:       frames             depending on the purpose
 //! ```
 //! A frame is a length (u32 LE) and as many bytes of postcard. A hello begins with a byte for its
@@ -32,6 +33,7 @@ use super::discovery::{Announcement, DiscoveryAnswer};
 use crate::disk::space::Space;
 use crate::entry::{SnapshotMeta, TypeConfig, Vote};
 use crate::layout;
+use crate::membership_version::MembershipVersion;
 use crate::settings::{Addresses, Formats, Limits, NodeId};
 use crate::stream::Stream;
 
@@ -41,9 +43,11 @@ pub const PREAMBLE: &[u8; 5] = b"SWBR\x01";
 /// Format of a hello. It is raised only if the fields that lead to a common version change.
 const HELLO_FORM: u8 = 2;
 /// Oldest and newest version of the messages after the greeting that this crate speaks.
-pub(crate) const SPEAKS: (u8, u8) = (1, 2);
+pub(crate) const SPEAKS: (u8, u8) = (1, 3);
 /// From this version on the acceptor's [`Formats`] follow its welcome.
 pub(crate) const SENDS_FORMATS: u8 = 2;
+/// From this version on both ends tell their [`MembershipVersion`].
+pub(crate) const SENDS_MEMBERSHIP: u8 = 3;
 
 pub(crate) type FramedStream = Framed<Box<dyn Stream>, LengthDelimitedCodec>;
 
@@ -53,6 +57,7 @@ pub(crate) trait Message: Serialize + DeserializeOwned {}
 
 impl Message for Greeting {}
 impl Message for Formats {}
+impl Message for MembershipVersion {}
 impl Message for AppendMessage {}
 impl Message for AppendAnswer {}
 impl Message for SnapshotHead {}
@@ -144,6 +149,10 @@ pub(crate) struct Hello {
     pub(crate) speaks: (u8, u8),
     /// Formats that the connector's application reads and writes.
     pub(crate) formats: Formats,
+    /// Membership of the connector, unless it runs an earlier release. It follows the other fields,
+    /// where such a release ignores it.
+    #[serde(skip)]
+    pub(crate) membership: Option<MembershipVersion>,
 }
 
 /// The answer to a hello.
@@ -187,6 +196,12 @@ pub(crate) enum Refusal {
          directory, --join and a new id, or with --nodes"
     )]
     Removed(NodeId),
+    /// Only for a connector that has told its membership.
+    #[error("node {0} has missed a change of the members, so it can't lead")]
+    Outdated(NodeId),
+    /// Only for a connector that has told its membership.
+    #[error("node {0} runs on an old copy of its data directory; start it with an empty one")]
+    OldCopy(NodeId),
 }
 
 /// Newest version of the messages that both sides speak.
@@ -198,12 +213,20 @@ pub(crate) fn common_version(theirs: (u8, u8)) -> Result<u8, Refusal> {
 
 impl Hello {
     pub(crate) fn encode(&self) -> Bytes {
-        postcard::to_extend(self, vec![HELLO_FORM]).expect("a hello is plain data").into()
+        let frame = match &self.membership {
+            Some(membership) => postcard::to_extend(&(self, membership), vec![HELLO_FORM]),
+            None => postcard::to_extend(self, vec![HELLO_FORM]),
+        };
+        frame.expect("a hello is plain data").into()
     }
 
     pub(crate) fn decode(frame: &[u8]) -> Result<Hello, Refusal> {
         match frame {
-            [HELLO_FORM, hello @ ..] => postcard::from_bytes(hello).map_err(|_| Refusal::Garbage),
+            [HELLO_FORM, hello @ ..] => {
+                let (hello, rest): (Hello, _) = postcard::take_from_bytes(hello).map_err(|_| Refusal::Garbage)?;
+                let membership = postcard::from_bytes(rest).ok().filter(|_| hello.speaks.1 >= SENDS_MEMBERSHIP);
+                Ok(Hello { membership, ..hello })
+            }
             [theirs, ..] => Err(Refusal::HelloForm { theirs: *theirs, ours: HELLO_FORM }),
             [] => Err(Refusal::Garbage),
         }

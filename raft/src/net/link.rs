@@ -15,6 +15,7 @@ use super::discovery::ANY_NODE;
 use super::frame::{self, Answer, Call, FramedStream, Greeting, Hello, PREAMBLE, Purpose, Refusal, Request};
 use super::local_member::LocalMember;
 use crate::entry::MemberRecord;
+use crate::membership_version::MembershipVersion;
 use crate::settings::NodeId;
 
 /// Other end of a connection: a node with its address and its data directory.
@@ -70,6 +71,8 @@ pub(crate) struct Link {
     pub(crate) next: u64,
     /// Start of the silence, while an answer is outstanding.
     pub(crate) silent_since: Option<Instant>,
+    /// Membership of the acceptor at the greeting, unless it runs an earlier release.
+    pub(crate) membership: Option<MembershipVersion>,
 }
 
 impl Link {
@@ -112,10 +115,10 @@ impl Link {
         let greeted = Deadline::after(within).limit(Link::greet(local, to, purpose));
         let greeted = greeted.await.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
         match greeted.map_err(|source| LinkError::unreachable(to, source))? {
-            (Greeting::Welcome { version }, mut wire) => {
+            (Greeting::Welcome { version }, mut link) => {
                 frame::common_version((version, version)).map_err(|refusal| LinkError::refused(to, refusal))?;
-                frame::allow_large(&mut wire, &local.limits);
-                Ok(Link { wire, next: 1, silent_since: None })
+                frame::allow_large(&mut link.wire, &local.limits);
+                Ok(link)
             }
             (Greeting::Refused(refusal), _) => {
                 if refusal == Refusal::Removed(local.id) {
@@ -126,7 +129,7 @@ impl Link {
         }
     }
 
-    async fn greet(local: &LocalMember, to: &Destination, purpose: Purpose) -> io::Result<(Greeting, FramedStream)> {
+    async fn greet(local: &LocalMember, to: &Destination, purpose: Purpose) -> io::Result<(Greeting, Link)> {
         let mut stream = local.connect.connect(&to.address).await?;
         // Only the greeting is measured, which is one round trip: connecting may have waited for a
         // lost machine or network.
@@ -142,6 +145,7 @@ impl Link {
             purpose,
             speaks: frame::SPEAKS,
             formats: local.formats,
+            membership: Some(local.membership_version()),
         };
         wire.send(hello.encode()).await?;
         let greeting = wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)??;
@@ -149,6 +153,7 @@ impl Link {
             local.elections.round_trips.measured(to.id, connected.elapsed());
         }
         let greeting = local.decoder.decode(Ok(greeting))?;
+        let mut membership = None;
         if let Greeting::Welcome { version } = greeting {
             let formats = if version >= frame::SENDS_FORMATS {
                 Some(local.decoder.decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?)
@@ -156,8 +161,11 @@ impl Link {
                 None
             };
             local.peer_formats.record(to.id, formats);
+            if version >= frame::SENDS_MEMBERSHIP {
+                membership = Some(local.decoder.decode(wire.next().await.ok_or(io::ErrorKind::UnexpectedEof)?)?);
+            }
         }
-        Ok((greeting, wire))
+        Ok((greeting, Link { wire, next: 1, silent_since: None, membership }))
     }
 
     /// Whether the peer has not closed the connection, and has not left an answer open for

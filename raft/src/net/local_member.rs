@@ -1,7 +1,8 @@
 //! This member, as its connections need to know it.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::watch;
@@ -9,9 +10,11 @@ use tokio::sync::watch;
 use super::address_book::AddressBook;
 use super::decoder::Decoder;
 use super::pacing::Pacing;
+use crate::apply::Progress;
 use crate::compaction::LaggingMembers;
 use crate::disk::pressure::DiskPressure;
 use crate::elections::Elections;
+use crate::membership_version::MembershipVersion;
 use crate::settings::{Addresses, Formats, Limits, NodeId};
 use crate::stream::Connect;
 
@@ -37,9 +40,23 @@ pub(crate) struct LocalMember {
     pub(crate) lagging: LaggingMembers,
     /// Whether another member said that this one was removed, which is final.
     pub(crate) removed: watch::Sender<bool>,
+    pub(crate) progress: Arc<Progress>,
+    /// Index of the latest membership in the log.
+    pub(crate) membership_logged_at: AtomicU64,
+    /// See [`MembershipVersion::second_leader`].
+    pub(crate) second_leader: OnceLock<(u64, NodeId)>,
 }
 
 impl LocalMember {
+    pub(crate) fn membership_version(&self) -> MembershipVersion {
+        let version = self.progress.membership_version(self.id, self.membership_logged_at.load(Relaxed));
+        MembershipVersion { second_leader: self.second_leader.get().copied(), ..version }
+    }
+
+    pub(crate) fn note_logged_membership(&self, index: Option<u64>) {
+        self.membership_logged_at.store(index.unwrap_or(0), Relaxed);
+    }
+
     /// Longest apparent silence of a follower of this leader that answers one heartbeat in
     /// `heartbeats`.
     pub(crate) fn silence_of(&self, heartbeats: u32) -> Duration {

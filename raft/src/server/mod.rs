@@ -19,11 +19,14 @@ use tracing::{debug, info, warn};
 
 use crate::apply::{OpenRaft, Progress, snapshot_error};
 use crate::counters::{ReplicaCounters, count};
+use crate::disk::failure::contradiction;
 use crate::entry::TypeConfig;
 use crate::log::LogReader;
 use crate::log_throttle::LogThrottle;
 use crate::membership::bootstrap::Bootstrap;
+use crate::membership::clearance::Clearance;
 use crate::membership::discovery::Discovery;
+use crate::membership::old_copy::OldCopyDetector;
 use crate::net::discovery::Announcement;
 use crate::net::frame::{
     self, Answer, AppendAnswer, AppendMessage, Call, FoundingMessage, FramedStream, Greeting, Hello, JoinMessage,
@@ -54,6 +57,8 @@ pub(crate) struct Server {
     pub(crate) snapshots: Arc<Snapshots>,
     pub(crate) bootstrap: Arc<Bootstrap>,
     pub(crate) discovery: Arc<Discovery>,
+    pub(crate) clearance: Arc<Clearance>,
+    pub(crate) detector: Arc<OldCopyDetector>,
     pub(crate) rounds: LocalRounds,
     pub(crate) counters: Arc<ReplicaCounters>,
     pub(crate) admission: Admission,
@@ -115,6 +120,9 @@ impl Server {
             Some(Err(e)) if e.kind() == io::ErrorKind::InvalidData => Err(Refusal::Garbage),
             Some(frame) => Hello::decode(&frame?),
         };
+        if let Ok(Hello { membership: Some(other), .. }) = &hello {
+            self.detector.meet(other).await;
+        }
         let (hello, version) = match hello.and_then(|hello| self.check(&hello).map(|version| (hello, version))) {
             Ok(greeted) => greeted,
             Err(refusal) => return self.refuse(&mut wire, refusal).await,
@@ -124,6 +132,9 @@ impl Server {
             if version >= frame::SENDS_FORMATS {
                 wire.feed(frame::encode(&self.local.formats)?).await?;
             }
+            if version >= frame::SENDS_MEMBERSHIP {
+                wire.feed(frame::encode(&self.local.membership_version())?).await?;
+            }
             SinkExt::<Bytes>::flush(&mut wire).await
         };
         Deadline::after(self.local.limits.hello_within).limit(welcome).await??;
@@ -131,7 +142,7 @@ impl Server {
         match hello.purpose {
             Purpose::Append => self.serve_appends(wire).await,
             Purpose::Heartbeat => Heartbeats::new(&self.raft, &self.log, &self.local).serve(wire).await,
-            Purpose::Vote => self.serve_votes(wire, hello.from).await,
+            Purpose::Vote => self.serve_votes(wire, &hello).await,
             Purpose::Read => self.serve_reads(wire, hello.from).await,
             Purpose::Snapshot => self.serve_snapshots(wire).await,
             Purpose::Founding => self.serve_founding(wire, &hello).await,
@@ -180,22 +191,38 @@ impl Server {
         if hello.purpose == Purpose::Append && local.disk_pressure.exhausted().is_some() {
             return Err(Refusal::NoSpace(local.id));
         }
-        let metrics = self.raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        let known = metrics.membership_config.get_node(&hello.from);
-        if known.is_some_and(|record| record.nonce != hello.from_nonce) {
+        let members = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        if members.get_node(&hello.from).is_some_and(|record| record.nonce != hello.from_nonce) {
             return Err(Refusal::Impostor(hello.from));
         }
         if self.progress.was_removed(hello.from) {
             return Err(Refusal::Removed(hello.from));
         }
-        Ok(version)
+        self.check_membership(hello).map(|()| version)
+    }
+
+    /// Keeps an old copy and the cluster from changing each other's logs and terms.
+    fn check_membership(&self, hello: &Hello) -> Result<(), Refusal> {
+        if hello.membership.is_none()
+            && matches!(hello.purpose, Purpose::Append | Purpose::Heartbeat | Purpose::Snapshot)
+        {
+            self.detector.meet_leader(hello.from);
+        }
+        match hello.membership {
+            Some(_) if self.detector.has_found() => Err(Refusal::OldCopy(self.local.id)),
+            // The nearest refusal that earlier releases know.
+            None if self.detector.has_found() => Err(Refusal::OtherDirectory(self.local.id)),
+            Some(other) if hello.purpose != Purpose::Read && other.lacks(&self.local.membership_version()) => {
+                Err(Refusal::Outdated(hello.from))
+            }
+            _ => Ok(()),
+        }
     }
 
     async fn serve_appends(&self, wire: FramedStream) -> io::Result<()> {
         let (mut sink, stream) = wire.split();
         let (to_numbers, mut numbers) = mpsc::unbounded_channel();
-        let requests = requests(stream, to_numbers, self.local.clone());
+        let requests = requests(stream, to_numbers, self.local.clone(), self.counters.clone());
         let mut answers = std::pin::pin!(self.raft.stream_append(requests));
         while let Some(answer) = answers.next().await {
             let answer = answer.map_err(io::Error::other)?;
@@ -211,10 +238,12 @@ impl Server {
         Ok(())
     }
 
-    async fn serve_votes(&self, mut wire: FramedStream, from: NodeId) -> io::Result<()> {
+    async fn serve_votes(&self, mut wire: FramedStream, hello: &Hello) -> io::Result<()> {
+        let from = hello.from;
         while let Some(Request { number, body }) = self.next_request(&mut wire).await? {
-            if self.progress.was_removed(from) {
-                // The removed member learns the reason when it connects again.
+            if self.progress.was_removed(from) || !self.clearance.may_vote_for(hello.membership.as_ref()) {
+                // The next connection tells a removed member the reason, and has the candidate's
+                // membership of that time.
                 return Ok(());
             }
             let answer = match body {
@@ -342,23 +371,39 @@ impl Server {
     }
 }
 
+/// Whether a leader lacks an applied entry. Only a deposed one may.
+fn is_from_other_history(local: &LocalMember, append: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let applied = local.progress.last_applied();
+    applied.is_some_and(|applied| safeguards::contradicts(append, applied))
+        && !local.elections.is_superseded(append.vote)
+}
+
 /// Requests of a stream, for openraft. Passes their numbers to `numbers`. Ends with the stream, on
-/// garbage, when the other side has been silent for too long, and when there is no space for
-/// entries.
+/// garbage or a gap, when the other side has been silent for too long, and when there is no
+/// space for entries.
 fn requests(
     stream: impl Stream<Item = io::Result<bytes::BytesMut>> + Send + Unpin + 'static,
     numbers: mpsc::UnboundedSender<u64>,
     local: Arc<LocalMember>,
+    counters: Arc<ReplicaCounters>,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
-    stream::unfold((stream, numbers, local), move |(mut stream, numbers, local)| async move {
+    stream::unfold((stream, numbers, local, counters), move |(mut stream, numbers, local, counters)| async move {
         loop {
             let frame = Deadline::after(local.limits.idle_max).limit(stream.next()).await.ok()??;
             match local.decoder.decode(frame).ok()? {
                 AppendMessage::Ping => {}
                 AppendMessage::Append(..) if local.disk_pressure.exhausted().is_some() => return None,
+                AppendMessage::Append(_, request) if !safeguards::is_contiguous(&request) => {
+                    warn!(after = request.prev_log_id.index(), "refused an append whose entries have a gap");
+                    return None;
+                }
+                AppendMessage::Append(_, request) if is_from_other_history(&local, &request) => {
+                    counters.log.fail(&contradiction());
+                    return None;
+                }
                 AppendMessage::Append(number, request) => {
                     numbers.send(number).ok()?;
-                    return Some((safeguards::without_foreign_commit(request), (stream, numbers, local)));
+                    return Some((safeguards::without_foreign_commit(request), (stream, numbers, local, counters)));
                 }
             }
         }

@@ -1,7 +1,8 @@
 //! Checks around openraft's handling of appends, snapshots and votes.
 //!
-//! Each one closes a race of openraft 0.10.0-alpha.37 that openraft 0.10.2 closes itself. They hold
-//! on the accepting side, so they also cover what members of earlier releases send.
+//! All but [`contradicts`] close a race of openraft 0.10.0-alpha.37 that openraft 0.10.2 closes
+//! itself. They hold on the accepting side, so they also cover what members of earlier releases
+//! send.
 
 use std::io;
 
@@ -9,7 +10,7 @@ use openraft::alias::SnapshotOf;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest};
 
 use crate::apply::OpenRaft;
-use crate::entry::{TypeConfig, Vote};
+use crate::entry::{LogId, TypeConfig, Vote};
 use crate::snapshot::SnapshotFile;
 
 /// Drops a commit of a later leader than the sender. The stream of a deposed leader can pick one
@@ -17,6 +18,20 @@ use crate::snapshot::SnapshotFile;
 pub(super) fn without_foreign_commit(mut append: AppendEntriesRequest<TypeConfig>) -> AppendEntriesRequest<TypeConfig> {
     append.leader_commit = append.leader_commit.filter(|commit| commit.leader_id <= append.vote.leader_id);
     append
+}
+
+/// Whether the entries of an append follow its `prev_log_id` without a gap. A stream whose entries
+/// were purged under it sends later ones, and openraft would store them.
+pub(super) fn is_contiguous(append: &AppendEntriesRequest<TypeConfig>) -> bool {
+    let mut before = append.prev_log_id.map(|id| id.index);
+    append.entries.iter().all(|entry| before.replace(entry.log_id.index) == entry.log_id.index.checked_sub(1))
+}
+
+/// Whether an append has another entry in the place of the last applied one. openraft takes all
+/// committed entries for equal, and would continue the log of an old copy with that of the cluster.
+pub(super) fn contradicts(append: &AppendEntriesRequest<TypeConfig>, applied: LogId) -> bool {
+    let mut ids = append.prev_log_id.iter().chain(append.entries.iter().map(|entry| &entry.log_id));
+    ids.any(|id| id.index == applied.index && *id != applied)
 }
 
 /// Lets a request override the lease of this member's leader only if a leader of the same term

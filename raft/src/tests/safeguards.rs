@@ -4,18 +4,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::{StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, stream};
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::network::{NetSnapshot, NetStreamAppend, NetVote, RPCOption, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use openraft::storage::{RaftSnapshotBuilder, RaftStateMachine};
 use tokio::time::{Instant, sleep};
 
+use super::discovery::world::Journal;
 use super::elections::{NEARBY, SimulatedCluster};
 use crate::NodeId;
+use crate::apply::{Applier, Progress};
+use crate::counters::ReplicaCounters;
+use crate::disk::space::Headroom;
 use crate::entry::{Data, Entry, LogId, TypeConfig, Vote, log_id};
 use crate::net::peer::{Peer, Peers};
 use crate::simulation::Disk;
+use crate::snapshot::Snapshots;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -71,6 +77,70 @@ async fn the_commit_of_a_later_leader_applies_no_entry_of_an_earlier_one() {
     sleep(SECOND).await;
     let status = scene.world.nodes[&scene.follower].status();
     assert_eq!((status.last_log, status.applied), (Some(last.index + 1), last.index));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_append_with_a_gap_is_refused_and_harms_nobody() {
+    let scene = Scene::start().await;
+    let Scene { vote, last, .. } = scene;
+    let blank =
+        |offset| Entry { log_id: LogId::new(vote.leader_id, last.index + offset), payload: EntryPayload::Blank };
+    for entries in [vec![blank(2)], vec![blank(1), blank(3)]] {
+        assert!(
+            !scene.append(AppendEntriesRequest { vote, prev_log_id: Some(last), entries, leader_commit: None }).await
+        );
+    }
+    let follower = &scene.world.nodes[&scene.follower];
+    assert_eq!(follower.status().last_log, Some(last.index));
+    let index = scene.world.nodes[&scene.leader].propose(Bytes::from_static(b"y")).await.unwrap().index;
+    follower.wait_applied(index, SECOND).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_with_another_entry_in_the_place_of_an_applied_one_ends_the_replica() {
+    let scene = Scene::start().await;
+    let Scene { vote, last, .. } = scene;
+    let prev_log_id = Some(log_id(last.leader_id.term - 1, last.index));
+    assert!(!scene.append(AppendEntriesRequest { vote, prev_log_id, entries: Vec::new(), leader_commit: None }).await);
+    let reason = scene.world.nodes[&scene.follower].stopped().now_or_never().unwrap().to_string();
+    assert!(reason.contains("old copy") && reason.contains("empty one"), "{reason}");
+}
+
+/// Applier of a machine without a state, after the entries 0 and 1.
+async fn applier(dir: &std::path::Path) -> (Applier, Arc<ReplicaCounters>) {
+    let snapshots = Arc::new(Snapshots::open(dir, Arc::new(Headroom::new(dir, 0))).unwrap());
+    let (machine, counters) = (Arc::new(Journal::default()), Arc::<ReplicaCounters>::default());
+    let mut applier = Applier::new("test".to_owned(), machine, snapshots, Arc::new(Progress::new()), counters.clone());
+    for index in 0..2 {
+        apply(&mut applier, index).await.unwrap();
+    }
+    (applier, counters)
+}
+
+async fn apply(applier: &mut Applier, index: u64) -> std::io::Result<()> {
+    applier.apply(stream::iter([Ok((Entry { log_id: log_id(1, index), payload: EntryPayload::Blank }, None))])).await
+}
+
+#[tokio::test]
+async fn an_entry_that_is_not_the_next_one_ends_the_replica() {
+    for index in [1, 3] {
+        let dir = tempfile::tempdir().unwrap();
+        let (mut applier, counters) = applier(dir.path()).await;
+        assert!(apply(&mut applier, index).await.is_err());
+        assert!(counters.log.failure().unwrap().contains("out of order"));
+        assert_eq!(applier.applied_state().await.unwrap().0, Some(log_id(1, 1)));
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_behind_the_applied_entries_ends_the_replica() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut applier, counters) = applier(dir.path()).await;
+    let taken = applier.get_snapshot_builder().await.build_snapshot().await.unwrap();
+    apply(&mut applier, 2).await.unwrap();
+    assert!(applier.install_snapshot(&taken.meta, taken.snapshot).await.is_err());
+    assert!(counters.log.failure().unwrap().contains("out of order"));
+    assert_eq!(applier.applied_state().await.unwrap().0, Some(log_id(1, 2)));
 }
 
 #[tokio::test(start_paused = true)]

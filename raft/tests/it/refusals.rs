@@ -79,7 +79,7 @@ async fn strangers_are_refused_in_words() {
     let cases = [
         (b"no protocol at all, just some text".to_vec(), 0, "garbage in a frame"),
         (hello_of(200, "test", (1, 0), FOUNDING, (1, 1), 1), 1, "another form of hello"),
-        (hello_of(FORM, "test", (1, 0), FOUNDING, (3, 9), 1), 2, "only newer versions"),
+        (hello_of(FORM, "test", (1, 0), FOUNDING, (4, 9), 1), 2, "only newer versions"),
         (hello_of(FORM, "test", (1, 0), APPEND, (1, 9), 2), 3, "entries that can't be read"),
         (hello("other", 1, 0, FOUNDING), 4, "another cluster"),
         (hello("test", 2, 0, FOUNDING), 5, "another node"),

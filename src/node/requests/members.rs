@@ -14,7 +14,7 @@ const REMOVED: &str = "this node was removed from the cluster; ask another one. 
 /// become one.
 pub(crate) fn shut_out(raft: &Raft) -> Option<String> {
     match raft.standing() {
-        Standing::ShutOut(why) => Some(why),
+        Standing::ShutOut(why) | Standing::OldCopy(why) => Some(why),
         Standing::Removed => Some(REMOVED.to_owned()),
         Standing::Member | Standing::Founding | Standing::Joining => None,
     }

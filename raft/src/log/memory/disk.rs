@@ -139,6 +139,12 @@ impl Disk {
         state.pending.clear();
     }
 
+    /// Gives another disk the durable contents of this one.
+    #[cfg(test)]
+    pub(crate) fn copy_to(&self, other: &Disk) {
+        other.state().durable = self.state().durable.clone();
+    }
+
     pub(super) fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().expect("nothing panics while it holds a disk")
     }

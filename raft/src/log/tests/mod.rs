@@ -45,6 +45,8 @@ for_each_engine!(
     entries_of_the_largest_size_are_kept,
     entries_of_a_lower_term_take_the_place_of_those_taken_back,
     nothing_is_acknowledged_before_it_is_on_disk,
+    a_stream_gets_nothing_in_place_of_purged_entries,
+    a_committed_entry_is_never_taken_back,
 );
 
 fn run(test: impl Future<Output = ()>) {
@@ -127,7 +129,7 @@ impl StoreBuilder<TypeConfig, LogStore, Applier, (TempDir, LogCloser)> for Build
         let counters = Arc::new(ReplicaCounters::default());
         let applier =
             Applier::new("test".to_owned(), Arc::new(EmptyMachine), snapshots, Arc::new(Progress::new()), counters);
-        Ok(((dir, closer), store, applier))
+        Ok(((dir, closer), store, applier.in_any_order()))
     }
 }
 
@@ -250,6 +252,32 @@ async fn entries_of_a_lower_term_take_the_place_of_those_taken_back(engine: LogE
     }
     closer.close().await;
     assert!(read_back(dir.path(), engine).await.unwrap() == expected);
+}
+
+async fn a_stream_gets_nothing_in_place_of_purged_entries(engine: LogEngine) {
+    let dir = scratch();
+    let (mut store, closer) = opened(dir.path(), engine, true).unwrap();
+    append(&mut store, (0..60).map(|index| entry(id(1, index), 100)).collect()).await;
+    let mut reader = store.get_log_reader().await;
+    // The first entry that is left is on disk, and then in memory.
+    for purged in [9, 57] {
+        store.purge(id(1, purged)).await.unwrap();
+        assert!(reader.limited_get_log_entries(purged, 60).await.unwrap().is_empty());
+        assert_eq!(reader.limited_get_log_entries(purged + 1, 60).await.unwrap()[0].log_id, id(1, purged + 1));
+    }
+    closer.close().await;
+}
+
+async fn a_committed_entry_is_never_taken_back(engine: LogEngine) {
+    let dir = scratch();
+    let (mut store, closer) = opened(dir.path(), engine, true).unwrap();
+    append(&mut store, (0..9).map(|index| entry(id(1, index), 100)).collect()).await;
+    store.save_committed(Some(id(1, 5))).await.unwrap();
+    store.truncate_after(Some(id(1, 5))).await.unwrap();
+    let refused = store.truncate_after(Some(id(1, 4))).await.unwrap_err().to_string();
+    assert!(refused.contains("old copy") && refused.contains("empty one"), "{refused}");
+    closer.close().await;
+    assert_eq!(read_back(dir.path(), engine).await.unwrap().len(), 6);
 }
 
 fn copy_files(from: &Path, to: &Path) {

@@ -108,7 +108,17 @@ fn call_round_trips<C: Call<Answer: Debug> + Debug>(
 fn greetings_survive_a_round_trip() {
     let hellos = (text(), [number(), number(), number(), number()], any::<(u8, u8)>(), formats());
     for_all(hellos, |(cluster, [from, from_nonce, to, to_nonce], speaks, formats)| {
-        let hello = Hello { cluster, from, from_nonce, to, to_nonce, purpose: Purpose::Vote, speaks, formats };
+        let hello = Hello {
+            cluster,
+            from,
+            from_nonce,
+            to,
+            to_nonce,
+            purpose: Purpose::Vote,
+            speaks,
+            formats,
+            membership: None,
+        };
         assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
     });
     let refusal = prop_oneof![
@@ -121,6 +131,8 @@ fn greetings_survive_a_round_trip() {
         number().prop_map(Refusal::Impostor),
         number().prop_map(Refusal::NoSpace),
         number().prop_map(Refusal::Removed),
+        number().prop_map(Refusal::Outdated),
+        number().prop_map(Refusal::OldCopy),
         prop::sample::select(vec![Refusal::Garbage, Refusal::Busy]),
     ];
     round_trips(refusal.prop_map(Greeting::Refused));

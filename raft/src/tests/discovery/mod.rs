@@ -1,7 +1,8 @@
 //! Nodes that all have the same settings, in simulated time: founding, growth, lost volumes, moves
 //! and restores.
 
-mod world;
+mod old_copies;
+pub(super) mod world;
 
 use std::time::Duration;
 

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ const STEPS_PER_WRITE: u64 = 8;
 
 /// All applied entries, each of eight bytes, one after the other.
 #[derive(Default)]
-pub(super) struct Journal(Mutex<Vec<u8>>);
+pub(crate) struct Journal(Mutex<Vec<u8>>);
 
 impl Journal {
     fn numbers(&self) -> BTreeSet<u64> {
@@ -163,6 +163,17 @@ impl World {
         self.list.insert(to);
     }
 
+    /// Stops a machine, copies its volume, and starts it again. Returns the copy.
+    pub(super) async fn copy_volume(&mut self, place: Place) -> PathBuf {
+        self.stop(place).await;
+        let name = format!("copy-{}", self.next_number());
+        let (volume, copy) = (self.volume(place), self.dir.path().join(name));
+        copy_folder(&volume, &copy);
+        Disk::of(&volume).copy_to(&Disk::of(&copy));
+        self.start(place).await;
+        copy
+    }
+
     /// Puts a restored state on a new volume of a stopped machine. A new cluster may then begin.
     pub(super) fn restore(&mut self, place: Place, backup: &dyn FrozenState) {
         self.volumes.remove(&place);
@@ -227,11 +238,12 @@ impl World {
         }
     }
 
-    /// Starts nodes again that ended because of their removal.
+    /// Starts nodes again that ended because of their removal, or because of an old copy.
     async fn supervise(&mut self) {
         for place in self.running.keys().copied().collect::<Vec<_>>() {
             if let Some(reason) = self.raft(place).stopped().now_or_never() {
-                assert_eq!(reason, FatalReason::RemovedWhileAway, "machine {place}");
+                let is_expected = matches!(reason, FatalReason::RemovedWhileAway | FatalReason::OldCopy(_));
+                assert!(is_expected, "machine {place}: {reason}");
                 self.ended.push(reason);
                 self.stop(place).await;
                 self.start(place).await;
@@ -294,6 +306,15 @@ impl World {
     pub(super) fn accept_loss(&mut self, place: Place) {
         let kept = self.running[&place].1.numbers();
         self.acknowledged.lock().unwrap().retain(|number| kept.contains(number));
+    }
+}
+
+/// Copies without a child process, which would inherit the locks of other tests for a moment.
+fn copy_folder(from: &Path, to: &Path) {
+    std::fs::create_dir(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap().map(Result::unwrap) {
+        let (path, copy) = (entry.path(), to.join(entry.file_name()));
+        if path.is_dir() { copy_folder(&path, &copy) } else { std::fs::copy(path, copy).map(drop).unwrap() }
     }
 }
 
