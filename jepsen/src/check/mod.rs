@@ -13,6 +13,7 @@ pub mod edn;
 pub mod enough;
 pub mod feed;
 mod known;
+pub mod leaders;
 pub mod lease;
 pub mod lifetime;
 #[cfg(test)]

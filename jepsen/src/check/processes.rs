@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::history::History;
-use crate::run::nemesis::VIOLATION;
+use crate::run::nemesis::{OLD_COPY, VIOLATION};
 use crate::verdict::{Anomaly, CheckResult};
 
 /// Text of a panic message.
@@ -25,6 +25,11 @@ pub fn check(history: &History, folder: &Path) -> CheckResult {
         let what = event.value.as_str().map_or_else(|| event.value.to_string(), str::to_owned);
         anomalies.push(Anomaly { name: "misbehaved process".to_owned(), what, events: vec![event.index] });
     }
+    let mut signs = vec![(PANIC, "panic"), (UNDECODABLE, "undecodable frame")];
+    // A node on an old copy has lost entries, and its leader is right to say so.
+    if history.faults().iter().all(|fault| fault.f() != OLD_COPY) {
+        signs.push((LOST_ENTRIES, "lost entries"));
+    }
     let (mut logs, mut lines) = (0_u64, 0_u64);
     for file in std::fs::read_dir(folder).into_iter().flatten().flatten() {
         let path = file.path();
@@ -36,7 +41,7 @@ pub fn check(history: &History, folder: &Path) -> CheckResult {
         let name = file.file_name().to_string_lossy().into_owned();
         logs += 1;
         lines += text.lines().count() as u64;
-        for (sign, kind) in [(PANIC, "panic"), (UNDECODABLE, "undecodable frame"), (LOST_ENTRIES, "lost entries")] {
+        for (sign, kind) in signs.iter().copied() {
             for line in text.lines().filter(|line| line.contains(sign)) {
                 anomalies.push(Anomaly { name: kind.to_owned(), what: format!("{name}: {line}"), events: Vec::new() });
             }

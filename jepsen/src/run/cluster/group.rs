@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 use tokio::time::Instant;
 
-use super::{Cluster, Host, READY_WITHIN};
+use super::{Cluster, HarnessError, Host, READY_WITHIN};
 use crate::check::age::Position;
 
 /// Maximum wait for one answer.
@@ -63,6 +63,11 @@ impl Cluster {
     /// Hosts of the members, all of which are voters.
     pub fn members(&self) -> Vec<String> {
         self.group.members.keys().cloned().collect()
+    }
+
+    /// Ids of the members.
+    pub fn member_ids(&self) -> Vec<u64> {
+        self.group.members.values().copied().collect()
     }
 
     /// Hosts of the members that are under no fault.
@@ -126,11 +131,23 @@ impl Cluster {
         serde_json::from_str(&restored).map_err(|error| format!("{restored}: {error}"))
     }
 
+    /// Starts the first node alone, and adds the others.
+    pub(super) async fn grow_from_one(&mut self) -> Result<(), HarnessError> {
+        let names: Vec<String> = self.addresses.nodes.iter().map(|host| host.name.clone()).collect();
+        self.start_process(&names[0]).await?;
+        self.wait_ready(READY_WITHIN).await?;
+        for name in &names[1..] {
+            self.want_new(name);
+        }
+        self.regroup(READY_WITHIN).await.map_err(HarnessError)?;
+        self.reconfigure(&names[0])
+    }
+
     /// Kills the node of a host, and removes its data.
     async fn discard(&mut self, name: &str, id: u64) -> Result<(), String> {
         let mut process = self.processes.remove(name).ok_or("a member has no process")?;
         process.kill().await.map_err(|error| error.0)?;
-        let _ = std::fs::remove_dir_all(self.disk_of(name).join(format!("id-{id}")));
+        let _ = std::fs::remove_dir_all(self.data_dir_of(name, id));
         Ok(())
     }
 
@@ -160,6 +177,7 @@ impl Cluster {
     /// When the change does not complete in time, with the reason. It may be tried again later.
     pub async fn regroup(&mut self, within: Duration) -> Result<(), String> {
         let give_up = Instant::now() + within;
+        self.keep_copies().await.map_err(|error| error.0)?;
         for (name, id) in self.group.members.clone() {
             if self.group.wanted.get(&name) != Some(&id) {
                 if !(self.plan.autopilot && self.group.wanted.contains_key(&name)) {
@@ -180,8 +198,14 @@ impl Cluster {
             if self.plan.autopilot {
                 self.await_vote(&name, id, give_up).await?;
             } else {
-                let body = json!({ "id": id, "peer": self.addresses.place(&name).peer, "role": "voter" });
-                self.change(Method::POST, "/v1/cluster/members", &body, give_up).await?;
+                let peer = self.addresses.place(&name).peer.clone();
+                let body = |role| json!({ "id": id, "peer": peer, "role": role });
+                if self.plan.old_copies {
+                    // A node that votes already refuses this, and then has no such membership.
+                    let _ = self.change(Method::POST, "/v1/cluster/members", &body("learner"), give_up).await;
+                    self.keep_copies().await.map_err(|error| error.0)?;
+                }
+                self.change(Method::POST, "/v1/cluster/members", &body("voter"), give_up).await?;
             }
             self.group.members.insert(name, id);
         }
@@ -194,9 +218,10 @@ impl Cluster {
     }
 
     /// Waits until the autopilot has made the node on this host a voter.
-    async fn await_vote(&self, name: &str, id: u64, give_up: Instant) -> Result<(), String> {
+    async fn await_vote(&mut self, name: &str, id: u64, give_up: Instant) -> Result<(), String> {
         let votes = |member: &Value| member["id"] == id && member["role"] == "voter";
         loop {
+            self.keep_copies().await.map_err(|error| error.0)?;
             let answer = self.ask(Method::GET, name, "/v1/cluster", &Value::Null, ANSWER_WITHIN).await;
             let group = answer.map(|(_, body)| body).unwrap_or_default();
             if group["changing"] == false && group["members"].as_array().is_some_and(|all| all.iter().any(votes)) {

@@ -50,13 +50,24 @@ impl Cluster {
 
     fn launch(&mut self, host: &Host) -> Result<Launch, HarnessError> {
         let name = host.name.as_str();
-        let (mut arguments, peer) = match name.starts_with("node-") {
+        let (arguments, peer) = match name.starts_with("node-") {
             true => (self.node_arguments(host), format!("node/{}", self.group.id(name))),
             false => (self.gateway_arguments(host), format!("gateway/{name}")),
         };
+        self.launch_with(host, arguments, &peer)
+    }
+
+    /// Completes the arguments of a process, whose certificate names it as `peer`.
+    pub(super) fn launch_with(
+        &mut self,
+        host: &Host,
+        mut arguments: Vec<String>,
+        peer: &str,
+    ) -> Result<Launch, HarnessError> {
+        let name = host.name.as_str();
         arguments.extend(self.store_flags());
         match &mut self.credentials {
-            Some(credentials) => arguments.extend(credentials.flags(&peer)?),
+            Some(credentials) => arguments.extend(credentials.flags(peer)?),
             None => arguments.extend(self.namespaces.is_some().then(|| "--insecure".to_owned())),
         }
         let mut environment = self.shims.get(name).map(Shim::environment).unwrap_or_default();
@@ -72,14 +83,22 @@ impl Cluster {
 
     fn node_arguments(&self, host: &Host) -> Vec<String> {
         let (id, data) = (self.group.id(&host.name), self.data_dir(&host.name));
-        let mut arguments = if self.plan.autopilot {
-            let nodes: Vec<String> = self.group.hosts().map(|name| self.addresses.place(name).peer.clone()).collect();
+        self.with_node_flags(if self.plan.autopilot {
             // The checkers and the certificates need ids that are known in advance.
-            let more = ["--autopilot".to_owned(), format!("--id={id}")];
-            arguments::listed_node(&host.ip, &data, &nodes).into_iter().chain(more).collect()
+            let listed = arguments::listed_node(&host.ip, &data, &self.node_list());
+            listed.into_iter().chain([format!("--id={id}")]).collect()
         } else {
             arguments::directory_node(id, &host.ip, &data, self.group.founders())
-        };
+        })
+    }
+
+    /// Peer addresses for `--nodes`.
+    pub(super) fn node_list(&self) -> Vec<String> {
+        self.group.hosts().map(|name| self.addresses.place(name).peer.clone()).collect()
+    }
+
+    pub(super) fn with_node_flags(&self, mut arguments: Vec<String>) -> Vec<String> {
+        arguments.extend(self.plan.autopilot.then(|| "--autopilot".to_owned()));
         arguments.extend(self.plan.node_flags.iter().cloned());
         arguments
     }

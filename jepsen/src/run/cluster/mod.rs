@@ -2,6 +2,7 @@
 
 mod claims;
 mod command;
+mod copies;
 mod credentials;
 mod disk;
 mod group;
@@ -28,6 +29,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use claims::{Claims, PARTITIONS};
+pub use copies::{Copies, Membership, OldCopy};
 pub use credentials::{Credentials, PeerTrust, new_secret};
 pub use disk::{Disks, Image};
 pub use netem::Delay;
@@ -100,6 +102,8 @@ pub struct Plan {
     pub security: Option<PeerTrust>,
     /// Engine of a cluster that stores the messages of all users and topics.
     pub store: Option<Engine>,
+    /// Whether the cluster grows from one node, and keeps copies of the data from every membership.
+    pub old_copies: bool,
 }
 
 impl Plan {
@@ -123,6 +127,7 @@ impl Plan {
             short: false,
             security: None,
             store: None,
+            old_copies: false,
         }
     }
 
@@ -237,6 +242,7 @@ pub struct Cluster {
     shims: BTreeMap<String, Shim>,
     addresses: Addresses,
     group: Group,
+    copies: Copies,
     http: HttpClient,
     plan: Plan,
     folder: PathBuf,
@@ -262,8 +268,12 @@ impl Cluster {
             cluster.write_past(past).await?;
         }
         cluster.add_redis().await?;
+        if plan.old_copies {
+            cluster.grow_from_one().await?;
+        }
         let places = cluster.addresses.nodes.iter().chain(&cluster.addresses.gateways);
-        for name in places.map(|place| place.name.clone()).collect::<Vec<_>>() {
+        let names = places.map(|place| place.name.clone()).filter(|name| !cluster.processes.contains_key(name));
+        for name in names.collect::<Vec<_>>() {
             // On a busy machine, the TLS handshakes of all processes at once outlast their
             // time-outs.
             if plan.security.is_some() && name.starts_with("gw-") {
@@ -308,7 +318,8 @@ impl Cluster {
             workplace,
             claims: Claims::default(),
             shims: BTreeMap::new(),
-            group: Group::new(&addresses.nodes),
+            group: Group::new(if plan.old_copies { &addresses.nodes[..1] } else { &addresses.nodes }),
+            copies: Copies::new(),
             addresses,
             http: http_client(credentials.as_ref()),
             credentials,
@@ -343,12 +354,16 @@ impl Cluster {
 
     /// Data directory of the directory node on this host.
     pub fn data_dir(&self, name: &str) -> PathBuf {
-        self.disk_of(name).join(format!("id-{}", self.group.id(name)))
+        self.data_dir_of(name, self.group.id(name))
+    }
+
+    fn data_dir_of(&self, name: &str, id: u64) -> PathBuf {
+        self.disk_of(name).join(format!("id-{id}"))
     }
 
     /// Creates the data directories of the founders, as those of a cluster with this past.
     async fn write_past(&self, past: Past) -> Result<(), HarnessError> {
-        let founders = self.addresses.nodes.iter().map(|host| node::Settings {
+        let founders = self.addresses.nodes.iter().take(self.group.founders().len()).map(|host| node::Settings {
             id: self.group.id(&host.name),
             data_dir: self.data_dir(&host.name),
             listen_api: format!("{}:{}", host.ip, arguments::API_PORT),

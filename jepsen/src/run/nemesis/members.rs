@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::{Fault, FaultError, Need, Start, choice};
 use crate::run::cluster::{Cluster, HarnessError};
 
-const FAMILY: &str = "members";
+pub(super) const FAMILY: &str = "members";
 
 const fn fault(name: &'static str, about: &'static str, needs: &'static [Need], start: Start) -> Fault {
     Fault { name, about, colour: "#E9A0E6", family: FAMILY, needs, start, stop }
@@ -75,7 +75,7 @@ async fn change(cluster: &mut Cluster, what: Value) -> Result<Value, FaultError>
 }
 
 /// Completes an earlier change first.
-async fn settled(cluster: &mut Cluster) -> Result<(), FaultError> {
+pub(super) async fn settled(cluster: &mut Cluster) -> Result<(), FaultError> {
     let done = if cluster.is_regrouped() { Ok(()) } else { regroup(cluster).await };
     done.map_err(|why| FaultError::Skipped(format!("an earlier change of the members is not done yet: {why}")))
 }

@@ -12,6 +12,7 @@ mod damage;
 mod disk;
 mod members;
 mod network;
+mod old_copy;
 mod packets;
 mod pairs;
 mod power;
@@ -32,6 +33,7 @@ use tokio::time::Instant;
 use super::cluster::{Cluster, Disks, HarnessError, Network, Plan, READY_WITHIN};
 use crate::check::age::POSITION;
 use crate::history::{Kind, Recorder};
+pub use old_copy::NAME as OLD_COPY;
 pub(crate) use process::restart_in_order;
 
 /// Reason why a fault was not injected.
@@ -75,6 +77,8 @@ pub enum Need {
     ShortLog,
     /// A workload with a message store.
     Store,
+    /// A cluster that grows from one node, with copies of the data from every membership.
+    OldCopies,
 }
 
 /// One kind of fault.
@@ -149,6 +153,7 @@ pub const FAULTS: &[Fault] = &[
     members::SHRINK,
     members::REPLACE,
     members::TRANSFER,
+    old_copy::OLD_COPY,
     snapshot::SNAPSHOT,
     snapshot::COMPACT,
     store::KILL,
@@ -159,12 +164,12 @@ pub const FAULTS: &[Fault] = &[
     upgrade::UPGRADE,
 ];
 
-/// Faults that `all` selects. It omits the faults that stand for a choice of others, and upgrades
-/// without another version of the program. With a message store, it has the faults of the store in
-/// place of those of clocks: after a loss, only a steady clock makes offsets grow, and the checker
-/// places gaps by their offsets.
+/// Faults that `all` selects. It omits the faults that stand for a choice of others, old copies,
+/// which change how the cluster begins, and upgrades without another version of the program. With a
+/// message store, it has the faults of the store in place of those of clocks: after a loss, only a
+/// steady clock makes offsets grow, and the checker places gaps by their offsets.
 pub fn all(other_version: bool, has_store: bool) -> impl Iterator<Item = Fault> {
-    let alone = |fault: &Fault| ![network::PARTITION.name, packets::PACKETS.name].contains(&fault.name);
+    let alone = |fault: &Fault| ![network::PARTITION.name, packets::PACKETS.name, OLD_COPY].contains(&fault.name);
     let fits = move |fault: &Fault| match has_store {
         true => ![clock::JUMP.name, clock::STROBE.name, clock::DRIFT.name].contains(&fault.name),
         false => !fault.needs.contains(&Need::Store),
@@ -219,6 +224,7 @@ pub fn prepare(plan: &mut Plan, faults: &[Fault]) -> Result<(), HarnessError> {
                 }
                 Need::Namespaces | Need::Previous | Need::Store => {}
                 Need::Images => plan.disks = Disks::Images,
+                Need::OldCopies => plan.old_copies = true,
                 Need::Shim => plan.shim = true,
                 Need::Spares => plan.spares = SPARES,
                 Need::ShortDrain => flag(&mut plan.gateway_flags, "--drain", "1s"),

@@ -6,6 +6,7 @@ pub(crate) mod available;
 mod cache;
 pub mod definition;
 mod last_look;
+mod leaders;
 mod lease;
 mod lifetime;
 mod membership;
@@ -44,6 +45,7 @@ pub const WORKLOADS: &[Workload] = &[
     topics::TOPICS,
     presence::PRESENCE,
     membership::MEMBERSHIP,
+    leaders::LEADERS,
     upgrade::UPGRADE,
     available::AVAILABLE,
     lifetime::LIFETIME,
