@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 
 use crate::age::Age;
 use crate::report::{self, RunOrigin, runs};
-use crate::run::cluster::{HarnessError, Network, Plan};
+use crate::run::cluster::{Engine, HarnessError, Network, Plan};
 use crate::run::nemesis::{self, FAULTS, Fault};
 use crate::run::workload::WORKLOADS;
 use crate::run::workload::definition::Workload;
@@ -131,9 +131,9 @@ fn workloads(names: &str) -> Result<Vec<Workload>, HarnessError> {
     found.collect::<Result<_, _>>().map_err(|why| HarnessError(format!("--workload: {why}")))
 }
 
-fn faults(arguments: &Test, has_store: bool) -> Result<Vec<Fault>, HarnessError> {
+fn faults(arguments: &Test, store: Option<Engine>) -> Result<Vec<Fault>, HarnessError> {
     if arguments.nemesis == "all" {
-        return Ok(nemesis::all(arguments.previous.is_some(), has_store).collect());
+        return Ok(nemesis::all(arguments.previous.is_some(), store).collect());
     }
     let known = || FAULTS.iter().map(|fault| fault.name).collect::<Vec<_>>().join(", ");
     let names = arguments.nemesis.split(',').map(str::trim);
@@ -181,7 +181,7 @@ fn exit(done: Result<u8, HarnessError>) -> ExitCode {
 
 /// Runs the workloads one after the other and returns the worst verdict.
 fn test_all(arguments: &Test) -> Result<Verdict, HarnessError> {
-    let (workloads, faults) = (workloads(&arguments.workload)?, faults(arguments, false)?);
+    let (workloads, faults) = (workloads(&arguments.workload)?, faults(arguments, None)?);
     if arguments.store.is_some() && workloads.len() > 1 {
         return Err(HarnessError("--store is the folder of one run, and several workloads are asked for".to_owned()));
     }
@@ -218,7 +218,7 @@ fn test(arguments: &Test, workload: Workload, binary: PathBuf) -> Result<Results
     if let Some(age) = arguments.age.filter(|age| *age != plan.age) {
         return Err(HarnessError(format!("{} can't start at --age {age}", workload.name)));
     }
-    let faults = faults(arguments, plan.store.is_some())?;
+    let faults = faults(arguments, plan.store)?;
     nemesis::prepare(&mut plan, &faults)?;
     let folder = arguments.store.clone().unwrap_or_else(|| default_folder(workload.name, &arguments.nemesis));
     std::fs::create_dir_all(&folder).map_err(|error| HarnessError(format!("{}: {error}", folder.display())))?;

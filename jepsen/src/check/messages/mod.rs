@@ -2,7 +2,8 @@
 //! the gap, and only a loss in the store causes a gap.
 //!
 //! Offsets grow along a stream, also across a loss. So all clients have one order if the offsets
-//! grow at each client, and all agree on the offset of each message.
+//! grow at each client, and all agree on the offset of each message. Only a former master of Redis
+//! goes on at lower offsets, until its failover ends.
 
 mod losses;
 mod readers;

@@ -44,8 +44,20 @@ struct Cursor {
     gaps: usize,
     /// Number of gaps before each message that has arrived.
     arrived: BTreeMap<String, usize>,
+    /// Passed messages that no gap has followed since they were sent, with the start of their first
+    /// attempts and their events.
+    unannounced: BTreeMap<String, (u64, usize)>,
     /// Start of the stream on this connection, until `synced`.
     start: Option<Start>,
+}
+
+impl Cursor {
+    /// Notes that the client has passed these entries, and has to learn of the acknowledged ones.
+    fn await_gap(&mut self, streams: &Streams, stream: &str, passed: Vec<&Entry>) {
+        for entry in passed.into_iter().filter(|entry| entry.acknowledged.is_some()) {
+            self.unannounced.insert(entry.name.clone(), (streams.began(stream, &entry.name), entry.event));
+        }
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -128,6 +140,7 @@ impl<'a> Readers<'a> {
             Some(before) => self.advance(cursor, frame, (before, offset), event),
             None => self.begin(cursor, frame, offset, event),
         }
+        self.announcements(cursor, frame, offset, event);
         cursor.gaps += usize::from(kind == "gap");
         if let Some(start) = cursor.start.take_if(|_| kind == "synced") {
             self.completeness(cursor, stream, (start.began, offset), event);
@@ -177,14 +190,19 @@ impl<'a> Readers<'a> {
 
     /// Judges the first frame of a stream: only a gap passes messages that were sent after the
     /// first confirmation, on whichever connection that was.
-    fn begin(&mut self, cursor: &Cursor, Frame { kind, stream, message, .. }: &Frame, to: u64, event: &Event) {
+    fn begin(&mut self, cursor: &mut Cursor, Frame { kind, stream, message, .. }: &Frame, to: u64, event: &Event) {
         let Some((time, confirmation)) = cursor.confirmed else { return };
         let owed = |upto| self.streams.sent_after(stream, &cursor.device, time, upto);
         if cursor.start.is_some_and(|start| start.began > time) && !owed(to).is_empty() {
             self.counts.returns_without_position += 1;
             self.counts.starts_with_gap += usize::from(kind == "gap");
         }
-        let passed = owed(to.saturating_sub(u64::from(message.is_some())));
+        // A former master takes messages below the first offset, and their gap comes later.
+        let began = |entry: &Entry| self.streams.began(stream, &entry.name);
+        let passed = owed(to.saturating_sub(u64::from(message.is_some()))).into_iter();
+        let (split, passed): (Vec<_>, Vec<_>) =
+            passed.partition(|entry| self.losses.is_split(began(entry), began(entry)));
+        cursor.await_gap(self.streams, stream, split);
         if let Some(first) = passed.first().filter(|_| kind != "gap") {
             let what = format!("began at {to:x} by `{kind}`, without a gap and without {}", named(&passed));
             self.report("silent start", stream, &what, event, &[confirmation, first.event]);
@@ -195,7 +213,9 @@ impl<'a> Readers<'a> {
     fn advance(&mut self, cursor: &Cursor, frame: &Frame, ((from, since), to): ((u64, usize), u64), event: &Event) {
         let Frame { kind, stream, .. } = frame;
         let is_push = frame.message.is_some();
-        if to < from || (to == from && is_push) {
+        // A gateway that still uses a former master leads back to its offsets.
+        let is_detour = kind == "gap" && self.losses.is_split(self.streams.reached_after(stream, from), event.time);
+        if (to < from && !is_detour) || (to == from && is_push) {
             self.report("out of order", stream, &format!("got `{kind}` at {to:x} after {from:x}"), event, &[since]);
         }
         let passed = self.streams.due(stream, &cursor.device, from, to.saturating_sub(u64::from(is_push)));
@@ -212,6 +232,31 @@ impl<'a> Readers<'a> {
             let what =
                 format!("went from {from:x} to {to:x} by `{kind}`, without a gap and without {}", named(&passed));
             self.report("silent gap", stream, &what, event, &[since, first.event]);
+        }
+    }
+
+    /// Judges that a gap follows each lost message, before a message from after the failover.
+    fn announcements(
+        &mut self,
+        cursor: &mut Cursor,
+        Frame { kind, stream, message, .. }: &Frame,
+        to: u64,
+        event: &Event,
+    ) {
+        if kind == "gap" {
+            let passed = cursor.at.map(|(from, _)| self.streams.due(stream, &cursor.device, from, to));
+            cursor.await_gap(self.streams, stream, passed.unwrap_or_default());
+            cursor.unannounced.retain(|_, (began, _)| *began > event.time);
+        }
+        let Some(name) = message else { return };
+        cursor.unannounced.remove(name);
+        let sent = self.streams.began(stream, name);
+        let is_overdue = |_: &String, (began, _): &mut (u64, usize)| self.losses.end_of_split(*began) < sent;
+        let overdue: Vec<_> = cursor.unannounced.extract_if(.., is_overdue).collect();
+        let is_lost = |lost: &&(String, _)| !self.streams.is_stored_after(stream, &lost.0, to);
+        if let Some((lost, (_, shown))) = overdue.iter().find(is_lost) {
+            let what = format!("got {name}, and neither {lost} nor a gap after that was sent");
+            self.report("gap before the loss", stream, &what, event, &[*shown]);
         }
     }
 

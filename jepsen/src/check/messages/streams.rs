@@ -113,7 +113,7 @@ impl Streams {
     pub(super) fn disorder(&self, losses: &Losses) -> Vec<Anomaly> {
         self.0
             .iter()
-            .flat_map(|(name, stream)| [stream.doubles(name, losses), stream.overtakers(name)])
+            .flat_map(|(name, stream)| [stream.doubles(name, losses), stream.overtakers(name, losses)])
             .flatten()
             .collect()
     }
@@ -134,6 +134,16 @@ impl Streams {
         let mut entries = self.due(stream, device, 0, upto);
         entries.retain(|entry| self.message(stream, &entry.name).is_some_and(|message| message.began > time));
         entries
+    }
+
+    /// Start of the first attempt to store a message; 0 if it is unknown.
+    pub(super) fn began(&self, stream: &str, name: &str) -> u64 {
+        self.message(stream, name).map_or(0, |message| message.began)
+    }
+
+    /// Whether a repetition has stored a message anew after this offset.
+    pub(super) fn is_stored_after(&self, stream: &str, name: &str, offset: u64) -> bool {
+        self.message(stream, name).is_some_and(|message| message.offsets.iter().any(|own| *own > offset))
     }
 
     /// Time at which the stream had not passed this offset yet.
@@ -199,12 +209,14 @@ impl Stream {
         self.messages.iter().filter_map(double).collect()
     }
 
-    fn overtakers(&self, stream: &str) -> Vec<Anomaly> {
+    fn overtakers(&self, stream: &str, losses: &Losses) -> Vec<Anomaly> {
         let mut anomalies = Vec::new();
         // The earliest answer among the entries after the current one.
         let mut earliest: Option<(u64, &Entry)> = None;
         for entry in self.entries.values().rev() {
-            if let Some((_, later)) = earliest.filter(|(at, _)| *at < self.messages[&entry.name].began) {
+            let began = self.messages[&entry.name].began;
+            // A former master goes on below the offsets of the new one.
+            if let Some((_, later)) = earliest.filter(|(at, _)| *at < began && !losses.is_split(began, entry.shown)) {
                 let what =
                     format!("{} is before {} in {stream}, but was sent after its answer.", entry.name, later.name);
                 anomalies.push(anomaly("order of senders", what, &[later.event, entry.event]));

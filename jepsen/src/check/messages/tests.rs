@@ -257,6 +257,38 @@ fn a_restart_excuses_a_gap_only_with_redis() {
     assert_eq!(redis(&story.0.history()).anomalies, []);
 }
 
+/// Anomalies of a failover in which the new master begins at 50, and the former one stores `late`.
+fn failover(during: impl Fn(&mut Story), after: impl Fn(&mut Story)) -> Vec<String> {
+    let mut story = Story::new();
+    story.0.fault("store-failover", Value::Null);
+    story.gap(50).store("early", 51).push("ann", "early", 51).store("late", 11);
+    during(&mut story);
+    story.0.fault("store-failover-end", Value::Null);
+    after(&mut story);
+    redis(&story.0.history()).anomalies.into_iter().map(|anomaly| anomaly.name).collect()
+}
+
+#[test]
+fn a_message_at_a_former_master_needs_a_gap_after_it_was_sent() {
+    let next = |offset| move |story: &mut Story| _ = story.store("next", offset).push("ann", "next", offset);
+    assert_eq!(failover(|_| {}, next(52)), ["gap before the loss"]);
+    assert_eq!(failover(next(52), |_| {}), [""; 0], "the gap is not due yet");
+    assert_eq!(failover(|story| _ = story.gap(90), next(91)), [""; 0]);
+    let detour = |story: &mut Story| _ = story.gap(10).push("ann", "late", 11).gap(51);
+    assert_eq!(failover(detour, next(52)), [""; 0]);
+    let back = |story: &mut Story| _ = story.store("next", 91).push("ann", "next", 91).gap(11);
+    assert_eq!(failover(|story| _ = story.gap(90), back), ["out of order", "gap without a cause"]);
+}
+
+#[test]
+fn a_simultaneous_fault_prolongs_a_loss_in_redis() {
+    let mut story = Story::new();
+    story.0.fault("pause", Value::Null);
+    story.fault("store-kill").gap(50).store("a", 51).push("ann", "a", 51);
+    story.0.fault("pause-end", Value::Null);
+    assert_eq!(redis(&story.gap(90).0.history()).anomalies, []);
+}
+
 #[test]
 fn synced_follows_all_that_was_acknowledged_before_the_connection() {
     Story::new().store("a", 11).connect("ann").synced("ann", 10, true).has(&["early synced"]);

@@ -5,6 +5,7 @@ mod command;
 mod copies;
 mod credentials;
 mod disk;
+mod failover;
 mod group;
 mod launch;
 mod netem;
@@ -230,6 +231,8 @@ pub struct Cluster {
     tasks: JoinSet<()>,
     processes: BTreeMap<String, Process>,
     redis: Option<Process>,
+    /// Master that a failover has replaced, until the fault ends.
+    former_redis: Option<Process>,
     images: BTreeMap<String, Image>,
     namespaces: Option<Namespaces>,
     /// Network of a cluster without namespaces.
@@ -312,6 +315,7 @@ impl Cluster {
             tasks: JoinSet::new(),
             processes: BTreeMap::new(),
             redis: None,
+            former_redis: None,
             images: BTreeMap::new(),
             namespaces,
             _loopback: loopback,
@@ -551,7 +555,7 @@ impl Cluster {
         for image in self.images.values_mut() {
             image.thaw()?;
         }
-        for process in self.processes.values_mut().chain(&mut self.redis) {
+        for process in self.processes.values_mut().chain(&mut self.redis).chain(&mut self.former_redis) {
             process.kill().await?;
         }
         self.images.iter().try_for_each(|(name, image)| image.copy_to(&self.folder.join(name)))

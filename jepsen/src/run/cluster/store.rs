@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 use switchboard_test_kit::{Launch, pause, poll};
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 
@@ -32,12 +32,12 @@ pub const REDIS: &str = "redis";
 
 /// Last byte of its address, and its port.
 const REDIS_HOST: u64 = 50;
-const REDIS_PORT: &str = "6390";
+pub(super) const REDIS_PORT: u16 = 6390;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    fn redis_ip(&self) -> String {
+    pub(super) fn redis_ip(&self) -> String {
         let (prefix, _) = self.addresses.nodes[0].ip.rsplit_once('.').expect("addresses are made here");
         format!("{prefix}.{REDIS_HOST}")
     }
@@ -61,20 +61,26 @@ impl Cluster {
         if let Some(namespaces) = &mut self.namespaces {
             namespaces.add(REDIS, REDIS_HOST)?;
         }
+        self.redis = Some(self.new_redis()?);
+        self.bring_redis_back().await
+    }
+
+    /// Describes a server at the address of the store, and creates its folder.
+    pub(super) fn new_redis(&self) -> Result<Process, HarnessError> {
         let (data, log) = (self.store_folder(REDIS), self.folder.join("redis.log"));
         std::fs::create_dir_all(&data)?;
         let (ip, data, log_text) = (self.redis_ip(), data.display().to_string(), log.display().to_string());
-        let places = ["--bind", &ip, "--port", REDIS_PORT, "--dir", &data, "--logfile", &log_text];
+        let port = REDIS_PORT.to_string();
+        let places = ["--bind", &ip, "--port", &port, "--dir", &data, "--logfile", &log_text];
         // A process title would overwrite the variable by which `sweep` finds the process.
         let settings = ["--appendonly", "yes", "--save", "", "--protected-mode", "no", "--set-proc-title", "no"];
-        self.redis = Some(Process::new(Launch {
+        Ok(Process::new(Launch {
             prefix: self.namespaces.as_ref().map(|made| made.inside(REDIS)).unwrap_or_default(),
             program: "redis-server".into(),
             arguments: places.into_iter().chain(settings).map(str::to_owned).collect(),
             environment: vec![(sweep::OWNER.to_owned(), std::process::id().to_string())],
             log,
-        }));
-        self.bring_redis_back().await
+        }))
     }
 
     /// Thaws or restarts Redis, and waits until it has loaded its data.
@@ -99,17 +105,22 @@ impl Cluster {
     /// # Errors
     /// When the answer is no success, or does not come in time.
     pub async fn ask_redis(&self, command: &str) -> Result<(), HarnessError> {
-        let (address, mut answer) = (format!("{}:{REDIS_PORT}", self.redis_ip()), String::new());
+        self.ask_redis_at(REDIS_PORT, command).await.map(drop)
+    }
+
+    /// Sends a command to the server at this port, and returns the text of its answer.
+    pub(super) async fn ask_redis_at(&self, port: u16, command: &str) -> Result<String, HarnessError> {
+        let (address, mut answer) = (format!("{}:{port}", self.redis_ip()), String::new());
         let asking = async {
             let mut stream = BufReader::new(TcpStream::connect(address).await?);
             stream.write_all(format!("{command}\r\n").as_bytes()).await?;
-            stream.read_line(&mut answer).await
+            stream.read_line(&mut answer).await?;
+            let length = answer.strip_prefix('$').and_then(|length| length.trim().parse().ok());
+            stream.take(length.unwrap_or(0)).read_to_string(&mut answer).await
         };
-        let asked = tokio::time::timeout(READY_WITHIN, asking).await;
-        if answer.starts_with('+') {
-            Ok(())
-        } else {
-            Err(HarnessError(format!("Redis, {command}: {answer} {asked:?}")))
+        match tokio::time::timeout(READY_WITHIN, asking).await {
+            Ok(Ok(_)) if answer.starts_with(['+', ':', '$']) => Ok(answer),
+            asked => Err(HarnessError(format!("Redis, {command}: {answer} {asked:?}"))),
         }
     }
 

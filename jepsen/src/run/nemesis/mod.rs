@@ -30,7 +30,7 @@ use serde_json::{Value, json};
 use switchboard_test_kit::poll;
 use tokio::time::Instant;
 
-use super::cluster::{Cluster, Disks, HarnessError, Network, Plan, READY_WITHIN};
+use super::cluster::{Cluster, Disks, Engine, HarnessError, Network, Plan, READY_WITHIN};
 use crate::check::age::POSITION;
 use crate::history::{Kind, Recorder};
 pub use old_copy::NAME as OLD_COPY;
@@ -77,6 +77,8 @@ pub enum Need {
     ShortLog,
     /// A workload with a message store.
     Store,
+    /// A workload whose store is Redis.
+    Redis,
     /// A cluster that grows from one node, with copies of the data from every membership.
     OldCopies,
 }
@@ -160,6 +162,7 @@ pub const FAULTS: &[Fault] = &[
     store::PAUSE,
     store::ROLLBACK,
     store::FLUSH,
+    store::FAILOVER,
     sender::KILL,
     upgrade::UPGRADE,
 ];
@@ -168,11 +171,12 @@ pub const FAULTS: &[Fault] = &[
 /// which change how the cluster begins, and upgrades without another version of the program. With a
 /// message store, it has the faults of the store in place of those of clocks: after a loss, only a
 /// steady clock makes offsets grow, and the checker places gaps by their offsets.
-pub fn all(other_version: bool, has_store: bool) -> impl Iterator<Item = Fault> {
+pub fn all(other_version: bool, store: Option<Engine>) -> impl Iterator<Item = Fault> {
     let alone = |fault: &Fault| ![network::PARTITION.name, packets::PACKETS.name, OLD_COPY].contains(&fault.name);
-    let fits = move |fault: &Fault| match has_store {
-        true => ![clock::JUMP.name, clock::STROBE.name, clock::DRIFT.name].contains(&fault.name),
-        false => !fault.needs.contains(&Need::Store),
+    let fits = move |fault: &Fault| match store {
+        _ if fault.needs.contains(&Need::Redis) => store == Some(Engine::Redis),
+        Some(_) => ![clock::JUMP.name, clock::STROBE.name, clock::DRIFT.name].contains(&fault.name),
+        None => !fault.needs.contains(&Need::Store),
     };
     FAULTS
         .iter()
@@ -185,7 +189,8 @@ pub fn all(other_version: bool, has_store: bool) -> impl Iterator<Item = Fault> 
 /// Short description of the faults of a run.
 pub fn told(names: &[String]) -> String {
     let has = |fault: Fault| names.iter().any(|name| name == fault.name);
-    let has_all = |other_version| [false, true].into_iter().any(|has_store| all(other_version, has_store).all(has));
+    let has_all =
+        |other_version| [None, Some(Engine::Embedded)].into_iter().any(|store| all(other_version, store).all(has));
     match names {
         [] => "none".to_owned(),
         _ if has_all(true) => "all, upgrade among them".to_owned(),
@@ -222,7 +227,10 @@ pub fn prepare(plan: &mut Plan, faults: &[Fault]) -> Result<(), HarnessError> {
                 Need::Store if plan.store.is_none() => {
                     return refuse("it needs the workload messages or messages-redis");
                 }
-                Need::Namespaces | Need::Previous | Need::Store => {}
+                Need::Redis if plan.store != Some(Engine::Redis) => {
+                    return refuse("it needs the workload messages-redis");
+                }
+                Need::Namespaces | Need::Previous | Need::Store | Need::Redis => {}
                 Need::Images => plan.disks = Disks::Images,
                 Need::OldCopies => plan.old_copies = true,
                 Need::Shim => plan.shim = true,
@@ -457,7 +465,7 @@ mod tests {
     fn all_faults_are_told_in_a_word() {
         let names = |faults: &[Fault]| faults.iter().map(|fault| fault.name.to_owned()).collect::<Vec<_>>();
         assert_eq!((told(&[]), told(&names(&[named("kill"), named("grow")]))), ("none".into(), "kill, grow".into()));
-        let (without, with): (Vec<_>, Vec<_>) = (all(false, false).collect(), all(true, true).collect());
+        let (without, with): (Vec<_>, Vec<_>) = (all(false, None).collect(), all(true, Some(Engine::Redis)).collect());
         assert_eq!((told(&names(&without)), told(&names(&with))), ("all".into(), "all, upgrade among them".into()));
         assert_ne!(told(&names(&without[1..])), "all");
     }

@@ -1,4 +1,4 @@
-//! Faults of the message store: crashes, freezes and losses.
+//! Faults of the message store: crashes, freezes, losses and failovers.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -45,6 +45,17 @@ pub(super) const FLUSH: Fault = fault(
     |cluster, _| Box::pin(flush(cluster)),
 );
 
+/// Another server behind the address of Redis, while the former one still takes messages.
+pub(super) const FAILOVER: Fault = Fault {
+    needs: &[Need::Redis],
+    stop: |cluster| Box::pin(end_failover(cluster)),
+    ..fault(
+        "store-failover",
+        "gives the address of Redis to a promoted replica, and demotes the former master later",
+        |cluster, rng| Box::pin(fail_over(cluster, rng)),
+    )
+};
+
 /// Age of the copy at a rollback, in ms.
 const LOST_MS: std::ops::Range<u64> = 500..2_000;
 
@@ -84,18 +95,31 @@ async fn flush(cluster: &mut Cluster) -> Result<Value, FaultError> {
     Ok(json!(host))
 }
 
+async fn fail_over(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
+    claimed_host(cluster).await?;
+    let (moved, stayed) = cluster.promote_redis_replica(rng).await?;
+    Ok(json!({ "moved": moved, "stayed": stayed }))
+}
+
+async fn end_failover(cluster: &mut Cluster) -> Result<(), HarnessError> {
+    cluster.demote_former_redis().await?;
+    cluster.revive(FAMILY).await
+}
+
 async fn roll_back(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
     let host = claimed_host(cluster).await?;
     let folder = cluster.store_folder(&host);
     // The files of a frozen process are those of a crash at that moment.
     cluster.process(&host).freeze().await?;
-    let copy = read_files(&folder).map_err(HarnessError::from)?;
+    let mut copy = read_files(&folder).map_err(HarnessError::from)?;
     cluster.process(&host).thaw()?;
     let lost_ms = rng.u64(LOST_MS);
     tokio::time::sleep(Duration::from_millis(lost_ms)).await;
     cluster.process(&host).kill().await?;
     // A snapshot of the disk brings back the same files, and a backup creates new ones.
     let is_in_place = rng.bool();
+    // The receipt of a snapshot shows nothing, and a copy of it would.
+    copy.retain(|file, _| !is_in_place || !file.to_string_lossy().contains("/receipt-"));
     restore(&folder, &copy, is_in_place).map_err(HarnessError::from)?;
     Ok(json!({ "host": host, "lost_ms": lost_ms, "in_place": is_in_place }))
 }
