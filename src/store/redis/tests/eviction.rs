@@ -15,15 +15,11 @@ async fn append_keyed(store: &RedisStore, stream: &Stream, numbers: std::ops::Ra
     store.append(appends).await.into_iter().map(Result::unwrap).collect()
 }
 
-/// Lets the server evict a key of another program, and removes all keys that match a pattern.
-async fn evict(server: &Server, pattern: &str) {
-    let keys: Vec<String> = server.ask(&format!("KEYS {pattern}")).await;
-    server.run(&format!("DEL {}", keys.join(" "))).await;
-    let limit = server.figure("used_memory").await + (8 << 20);
-    for command in ["SETRANGE other 16000000 x", "EXPIRE other 60"] {
+/// Makes a server count an eviction. It takes any keys that expire, so call this first.
+async fn evict_once(server: &Server) {
+    for command in ["SET other x EX 60", "CONFIG SET maxmemory-policy volatile-ttl maxmemory 1"] {
         server.run(command).await;
     }
-    server.run(&format!("CONFIG SET maxmemory-policy volatile-ttl maxmemory {limit}")).await;
     wait_until("a key is evicted", async || server.figure("evicted_keys").await > 0).await;
     server.run("CONFIG SET maxmemory 0").await;
 }
@@ -49,8 +45,10 @@ async fn a_key_lasts_as_long_as_its_record_or_its_head() {
 async fn the_keys_of_a_busy_stream_outlast_their_records_and_their_messages() {
     let Some((_network, server, store)) = start().await else { return };
     let stream = Stream { retention: Retention { count: 3, ..WIDE }, ..stream("s") };
+    evict_once(&server).await;
     let links = append_keyed(&store, &stream, 0..500).await;
-    evict(&server, "*:key:*").await;
+    let records: Vec<String> = server.ask("KEYS *:key:*").await;
+    server.run(&format!("DEL {}", records.join(" "))).await;
     assert_eq!(append_keyed(&store, &stream, 0..500).await, links);
     let next = append_keyed(&store, &stream, 500..501).await[0];
     assert_eq!(next.previous(), links[499].position);
@@ -116,8 +114,9 @@ async fn an_evicted_head_is_a_gap_after_the_retained_messages() {
 async fn an_evicted_mark_brings_no_former_era_back_and_an_evicted_state_is_no_loss() {
     let Some((_network, server, store)) = start().await else { return };
     let (idle, busy) = (stream("idle"), stream("busy"));
+    evict_once(&server).await;
     let head = read_all(&store, &idle).await.head;
-    evict(&server, STATE).await;
+    server.run(&format!("DEL {STATE}")).await;
     assert_eq!(read_all(&store, &idle).await.head, head);
 
     server.run(&format!("SET {MARK} 0000abcd")).await;
