@@ -121,7 +121,8 @@ async fn a_process_that_leaves_makes_the_others_reconnect_and_they_cause_no_furt
     proxy.switch(&next, Open::Stay);
     wait_for_gap(&reader, position).await;
     let position = head(&reader).await;
-    // One of the two has left, and the other one meets its fence.
+    // One of the two has left, and the first call of the other one meets its fence.
+    assert_eq!((head(&first).await, head(&sender).await), (position, position));
     assert_eq!(append(&sender, &stream("s"), "a").await[0].previous(), position);
     append(&first, &stream("s"), "b").await;
     assert_eq!(bodies(&read_all(&reader, &stream("s")).await), ["kept", "a", "b"]);
