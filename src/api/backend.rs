@@ -12,9 +12,9 @@ use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope};
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{Order, PushRefused, PushReport, PushTally};
+use switchboard_push::{Order, PushRefused, PushReport, PushTally, SearchResult};
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
-use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk};
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
 use switchboard_wire::request::DirectoryRequest;
 
 /// Operations that the HTTP API needs. Directory nodes and gateways implement them.
@@ -77,6 +77,12 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Delivers pushes in order, and returns a result for each.
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>>;
+
+    /// Asks the gateways for detached clients that [`View::departed`] may lack. A caller reads that
+    /// memory first.
+    fn search_detached<'a>(&'a self, _who: &'a Who) -> BoxFuture<'a, SearchResult> {
+        Box::pin(ready(SearchResult::default()))
+    }
 
     /// Store of the messages that rules cover.
     fn store(&self) -> &dyn MessageStore;

@@ -199,8 +199,9 @@ impl From<PushRefused> for Error {
     fn from(refused: PushRefused) -> Self {
         let message = refused.to_string();
         match refused {
-            PushRefused::Offline { as_of, queued: 0 } => Self::offline(message, as_of),
-            PushRefused::Offline { as_of, queued } => {
+            PushRefused::Offline { as_of, is_stale: true, .. } => Self::offline(message, as_of).with("stale", true),
+            PushRefused::Offline { as_of, queued: 0, .. } => Self::offline(message, as_of),
+            PushRefused::Offline { as_of, queued, .. } => {
                 let message = format!("{message}; the message is queued for disconnected clients, which may resume");
                 Self::offline(message, as_of).with("queued", queued)
             }

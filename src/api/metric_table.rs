@@ -265,6 +265,9 @@ pub(crate) const METRICS: &[Metric] = &[
     counter(SERVERS, "switchboard_push_reresolve_total", "Pushes whose targets were resolved again, by reason.")
         .by(&["reason=miss|gone|fenced|unreachable"]),
     counter(SERVERS, "switchboard_push_stale_total", "Pushes from an old view, for lack of a majority."),
+    counter(SERVERS, "switchboard_push_unsettled_total", "Pushes that a gateway with disconnected clients did not confirm."),
+    counter(SERVERS, "switchboard_push_forgotten_total", "Records about disconnected clients that a full memory dropped, by kind.")
+        .by(&["kind=former_connection|missed_push"]),
     counter(SERVERS, "switchboard_custom_gateway_misses_total", "Attempts to push that custom gateways did not answer."),
 
     // Message store

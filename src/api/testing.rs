@@ -156,7 +156,7 @@ impl TestBackend {
             Target::All => self.view.scan(None, 1000),
         };
         if value.is_empty() {
-            return Err(PushRefused::Offline { as_of: revision, queued: 0 });
+            return Err(PushRefused::Offline { as_of: revision, queued: 0, is_stale: false });
         }
         if let Some(epoch) = value.iter().map(|f| f.id.epoch).find(|e| order.if_match.is_some_and(|m| m != *e)) {
             return Err(PushRefused::Fenced { epoch });

@@ -10,10 +10,10 @@ use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Ses
 use switchboard_peer::Directory;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::View;
-use switchboard_push::{Order, PushRefused, PushReport, PushTally, Router};
+use switchboard_push::{Order, PushRefused, PushReport, PushTally, Router, SearchResult};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Info, cluster_id};
-use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk};
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::time::Instant;
 
@@ -131,6 +131,10 @@ impl Backend for GatewayBackend {
 
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
         Box::pin(self.pushes().push_many(&self.router, orders))
+    }
+
+    fn search_detached<'a>(&'a self, who: &'a Who) -> BoxFuture<'a, SearchResult> {
+        Box::pin(self.router.search_detached(who))
     }
 
     fn store(&self) -> &dyn MessageStore {

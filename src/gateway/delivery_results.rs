@@ -7,11 +7,12 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_push::ClientReply;
+use switchboard_runtime::limit::Limit;
 use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 use tokio::sync::Notify;
 
 /// Repetitions that wait for one message at one connection. Further ones time out at once.
-const FOLLOWERS_MAX: usize = 64;
+const FOLLOWERS_MAX: Limit = Limit::new("waiting_repetitions", 64);
 
 /// Longest reply that is remembered for later repetitions of its message, in bytes. A gateway
 /// remembers tens of thousands of messages.
@@ -220,7 +221,7 @@ impl Progress {
         let answer = stage.answer(ack);
         if answer.is_none() {
             stage.followers.retain(|(ticket, _)| !ticket.is_over());
-            if stage.followers.len() < FOLLOWERS_MAX {
+            if stage.followers.len() < FOLLOWERS_MAX.get() {
                 stage.followers.push((ticket, ack));
                 return;
             }

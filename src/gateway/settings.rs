@@ -15,6 +15,7 @@ use switchboard_directory::limits::is_name;
 use switchboard_directory::{DrainPlan, Policy};
 use switchboard_peer::lease::LEASES;
 use switchboard_runtime::clock::millis;
+use switchboard_runtime::limit::Limit;
 use switchboard_runtime::net::http::Proxies;
 use switchboard_runtime::net::tls::PeerTls;
 use switchboard_store::StoreEngine;
@@ -362,11 +363,11 @@ impl Default for PeerLimits {
     fn default() -> Self {
         Self {
             streams_max: 4096,
-            deliveries_max: 1024,
+            deliveries_max: Limit::new("open_deliveries", 1024).get(),
             questions_max: 12_000,
             reach: Duration::from_millis(500),
             paced_max: 16,
-            remembered_max: 65_536,
+            remembered_max: Limit::new("idempotency_keys", 65_536).get(),
             remembered_for: Duration::from_secs(300),
         }
     }

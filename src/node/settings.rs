@@ -11,6 +11,7 @@ use switchboard_api::ApiLimits;
 use switchboard_directory::{ApiKey, MessageRule};
 use switchboard_raft as raft;
 use switchboard_runtime::chance;
+use switchboard_runtime::limit::Limit;
 use switchboard_runtime::net::tls::PeerTls;
 use switchboard_runtime::secrets::ClusterSecrets;
 use switchboard_store::StoreEngine;
@@ -21,6 +22,9 @@ use crate::app_upkeep::ConfiguredApps;
 use crate::backup_schedule::BackupSchedule;
 use crate::changes::hub::Retention;
 use crate::webhooks;
+
+/// Retained changes, unless `--retain-events` is less.
+const RETAINED_MAX: Limit = Limit::new("retained_changes", usize::MAX);
 
 /// Default time for which audit records are retained.
 const AUDIT_KEEP: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -153,7 +157,10 @@ impl Settings {
     }
 
     pub(super) fn retention(&self) -> Retention {
-        Retention { events: self.retain_events, bytes: usize::try_from(self.retain_bytes).unwrap_or(usize::MAX) }
+        Retention {
+            events: self.retain_events.min(RETAINED_MAX.get()),
+            bytes: usize::try_from(self.retain_bytes).unwrap_or(usize::MAX),
+        }
     }
 
     /// Settings for `raft/`. The founders are known only by their peer addresses; each member

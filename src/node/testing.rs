@@ -170,7 +170,7 @@ impl LoneNode {
             WatchRequest::Load(after) => return Some(snapshot::page(&self.directory, after, page)),
             WatchRequest::Find { whom, keep } => {
                 let departed = FormerConnections::default();
-                return Some(lookups::answer(&self.directory, &departed, whom, keep.then_some(interest)));
+                return Some(lookups::answer(&self.directory, &departed, whom, keep.then_some(interest)).0);
             }
             WatchRequest::Keep(users) => interest.keep(&users),
             WatchRequest::Forget(users) => interest.forget(&users),

@@ -365,7 +365,7 @@ impl BroadcastReplies {
                 _ if silent => Err(PushRefused::Timeout),
                 (None, Err(stale)) => Err(PushRefused::Unavailable(stale)),
                 (None, Ok(())) if spread.unanswered.is_empty() => {
-                    Err(PushRefused::Offline { as_of: revision, queued: spread.queued })
+                    Err(PushRefused::Offline { as_of: revision, queued: spread.queued, is_stale: false })
                 }
                 (None, Ok(())) => Err(PushRefused::Unreached { gateways: spread.unanswered }),
             };

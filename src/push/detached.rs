@@ -5,27 +5,44 @@
 //! Detached clients are looked for after the connected ones. If a client has come back meanwhile,
 //! its old gateway names the new connection, which may have got the push already. So each client
 //! gets a message by one way only, however it moves.
+//!
+//! A push is *unsettled* if a gateway that may have a detached client does not answer, or if the
+//! push loses track of a client that moves. Its response says so: a message that should have waited
+//! fails if nobody got it, and any other response is `stale`. The gateway gets a report later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::FutureExt;
 use switchboard_directory::{ConnectionId, Revision, Session};
-use switchboard_wire::peer::{Ack, Deliver, Delivery, Message, Payload, TargetStatus, Targets, Whereabouts};
+use switchboard_runtime::limit::Limit;
+use switchboard_wire::peer::{Ack, Deliver, Delivery, Message, Payload, TargetStatus, Targets, Whereabouts, Who};
 use switchboard_wire::stored::Link;
 
 use crate::attempt::Outcome;
+use crate::gateway_search::SearchResult;
 use crate::hops::HopLog;
 use crate::key;
 use crate::order::{Order, PushRefused, PushReport, Target, TargetResult};
+use crate::parcel::TARGETS_MAX;
 use crate::router::{Local, Router};
-use crate::view::{AtRevision, FormerConnection, LINEARIZE_MAX, View};
+use crate::view::{AtRevision, FormerConnection, LINEARIZE_MAX, LocatedConnection, View};
 
 /// Largest number of moves of one client that a push follows.
-const MOVES_MAX: usize = 4;
+const MOVES_MAX: Limit = Limit::new("followed_moves", 4);
 
 /// Clients that may be detached, with the names of their last gateways.
 type DetachedCandidates = BTreeMap<ConnectionId, Arc<str>>;
+
+/// Gateways whose detached clients may have neither the message nor the news of it.
+#[derive(Debug, Default)]
+struct Unsettled {
+    gateways: BTreeSet<Arc<str>>,
+    /// Whether one of them may have the message.
+    is_in_doubt: bool,
+    /// Gateway that has ended, and can't name the clients that have resumed from it.
+    ended: Option<Arc<str>>,
+}
 
 /// Longest wait for a gateway to record a missed push, in ms.
 const NOTICE_TIMEOUT_MS: u32 = 250;
@@ -45,8 +62,9 @@ impl<V: View, L: Local> Router<V, L> {
     pub(super) fn may_miss_detached(&self, order: &Order, answer: &Result<PushReport, PushRefused>) -> bool {
         match answer {
             Ok(pushed) if pushed.results.iter().any(has_left) => true,
-            Ok(PushReport { revision, .. }) | Err(PushRefused::Offline { as_of: revision, .. }) => {
-                self.has_departed(order, *revision)
+            Ok(pushed) => self.has_departed(order, pushed.revision),
+            Err(PushRefused::Offline { as_of, .. }) => {
+                !self.departed(order, *as_of).is_empty() || self.has_candidates(order)
             }
             Err(refused) => matches!(refused, PushRefused::Unavailable(_)),
         }
@@ -55,6 +73,18 @@ impl<V: View, L: Local> Router<V, L> {
     /// Whether gateways of former connections have to hear of an order, resolved at this revision.
     pub(super) fn has_departed(&self, order: &Order, resolved: Revision) -> bool {
         !self.departed(order, resolved).is_empty()
+            || (matches!(order.target, Target::User(_)) && self.has_candidates(order))
+    }
+
+    /// Whether gateways may have detached clients for an order that this process does not know.
+    fn has_candidates(&self, order: &Order) -> bool {
+        order.target.who().is_some_and(|who| !self.search.candidates(&who).is_empty())
+    }
+
+    /// Asks the gateways for detached clients that [`View::departed`] may lack. A caller reads that
+    /// memory first.
+    pub async fn search_detached(&self, who: &Who) -> SearchResult {
+        self.search.find(who).await
     }
 
     /// Leaves a message for those targets that are detached, and adds them to the results of the
@@ -73,43 +103,74 @@ impl<V: View, L: Local> Router<V, L> {
             }
             Err(_) => return answer,
         };
+        let mut unsettled = Unsettled::default();
+        let mut sought = self.sought(order, pushed.revision, &mut unsettled).await;
         let just_left = pushed.results.iter().filter(|result| has_left(result));
-        let (mut sought, mut passed) = (self.departed(order, pushed.revision), Vec::new());
         sought.extend(just_left.map(|result| (result.id, Arc::clone(&result.gateway))));
-        for _ in 0..MOVES_MAX {
-            sought.retain(|id, _| !has_result(&pushed, *id));
-            if sought.is_empty() {
+        // The earlier connections of one client lead to each other, and each is looked for once.
+        let mut looked_for = BTreeSet::new();
+        for moves_followed in 0.. {
+            sought.retain(|id, _| !has_result(&pushed, *id) && looked_for.insert(*id));
+            if sought.is_empty() || moves_followed == MOVES_MAX.get() {
                 break;
             }
-            let mut moved = Vec::new();
-            for (id, gateway, whereabouts) in self.look_for(order, std::mem::take(&mut sought)).await? {
-                match whereabouts {
-                    Whereabouts::Unknown => continue,
-                    Whereabouts::Away if !order.may_wait => continue,
-                    Whereabouts::Away => {
-                        pushed.results.push(TargetResult { id, gateway, status: TargetStatus::Queued, reply: None });
-                    }
-                    Whereabouts::Moved(_) if !order.may_wait && matches!(order.target, Target::Connection(_)) => {
-                        continue;
-                    }
-                    Whereabouts::Moved(to) => {
-                        moved.push(to);
-                        passed.push(id);
-                    }
-                }
-                pushed.results.retain(|result| result.id != id || !has_left(result));
+            let found = self.look_for(order, std::mem::take(&mut sought), &mut unsettled).await?;
+            let mut moves = note_whereabouts(order, found, &mut pushed);
+            if let Some(gateway) = unsettled.ended.take() {
+                moves.extend(self.moves_from_ended(order, &gateway, pushed.revision).await);
             }
-            moved.retain(|to| !has_result(&pushed, *to));
-            sought = self.follow(order, moved, &mut pushed).await;
+            sought = self.follow(order, moves, &mut pushed, &mut unsettled).await;
         }
-        passed.into_iter().for_each(|id| self.view.departed().set_notified(id, self.view.revision()));
+        unsettled.gateways.extend(sought.into_values());
+        if !unsettled.gateways.is_empty() {
+            self.settle_later(order, &mut pushed, unsettled)?;
+        }
         match is_offline && pushed.results.is_empty() {
-            true => Err(PushRefused::Offline { as_of: pushed.revision, queued: 0 }),
+            true => Err(PushRefused::Offline { as_of: pushed.revision, queued: 0, is_stale: pushed.is_stale }),
             false => {
                 let is_waiting = |result: &TargetResult| result.status == TargetStatus::Queued;
                 Ok(PushReport { is_offline: is_offline && pushed.results.iter().all(is_waiting), ..pushed })
             }
         }
+    }
+
+    /// Connections that a user has opened since a push was resolved. Each may continue a client of
+    /// a gateway that has ended since.
+    async fn moves_from_ended(&self, order: &Order, gateway: &Arc<str>, resolved: Revision) -> Vec<Move> {
+        if !matches!(order.target, Target::User(_)) || self.view.revision() <= resolved {
+            return Vec::new();
+        }
+        let all = self.resolve(&order.target).await.map(|at| at.value).unwrap_or_default();
+        let later = all.iter().filter(|found| found.connection.granted > resolved);
+        later.map(|found| Move { from: None, gateway: Arc::clone(gateway), to: found.id }).collect()
+    }
+
+    /// Tells the sender of an unsettled push now, and the gateways later.
+    fn settle_later(&self, order: &Order, pushed: &mut PushReport, unsettled: Unsettled) -> Result<(), PushRefused> {
+        self.search.count_unsettled();
+        if order.may_wait && pushed.results.is_empty() {
+            return Err(match unsettled.is_in_doubt {
+                true => PushRefused::Timeout,
+                false => PushRefused::Unreached { gateways: unsettled.gateways.into_iter().collect() },
+            });
+        }
+        self.search.report(&unsettled.gateways, &order.target, &order.devices, pushed.revision);
+        pushed.is_stale = true;
+        Ok(())
+    }
+
+    /// Former connections that have to hear of an order: the known ones, and those that the
+    /// gateways name.
+    async fn sought(&self, order: &Order, resolved: Revision, unsettled: &mut Unsettled) -> DetachedCandidates {
+        let mut sought = self.departed(order, resolved);
+        let is_found = |who: &Who| matches!(who, Who::Holder(_)) && !sought.is_empty();
+        if let Some(who) = order.target.who().filter(|who| !is_found(who)) {
+            let SearchResult { found, unanswered } = self.search.find(&who).await;
+            let meant = found.into_iter().filter(|ended| !order.except.contains(&ended.id));
+            sought.extend(meant.map(|ended| (ended.id, ended.gateway)));
+            unsettled.gateways.extend(unanswered);
+        }
+        sought
     }
 
     /// Reports a push that failed for lack of a majority. The directory can't remove connections
@@ -118,10 +179,11 @@ impl<V: View, L: Local> Router<V, L> {
         let order = Order { may_wait: false, ..order.clone() };
         let listed = self.resolve(&order.target).now_or_never().and_then(Result::ok).map(|at| at.value);
         let listed = order.select(&listed.unwrap_or_default()).into_iter();
-        let mut sought = self.departed(&order, 0);
+        let mut unsettled = Unsettled::default();
+        let mut sought = self.sought(&order, 0, &mut unsettled).await;
         sought.extend(listed.map(|found| (found.id, Arc::clone(&found.session.gateway))));
         // The caller learns of the failure in any case.
-        let _ = self.look_for(&order, sought).await;
+        let _ = self.look_for(&order, sought, &mut unsettled).await;
     }
 
     /// Former connections whose gateways have to hear of an order, resolved at this revision.
@@ -142,6 +204,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         order: &Order,
         sought: DetachedCandidates,
+        unsettled: &mut Unsettled,
     ) -> Result<Vec<(ConnectionId, Arc<str>, Whereabouts)>, PushRefused> {
         let mut by_gateway: BTreeMap<Arc<str>, Vec<ConnectionId>> = BTreeMap::new();
         for (id, gateway) in sought {
@@ -149,33 +212,45 @@ impl<V: View, L: Local> Router<V, L> {
         }
         let mut found = Vec::new();
         for (gateway, ids) in by_gateway {
-            let whereabouts = self.keep_at(order, &gateway, &ids).await?;
-            found.extend(ids.into_iter().zip(whereabouts).map(|(id, of)| (id, Arc::clone(&gateway), of)));
+            for ids in ids.chunks(TARGETS_MAX) {
+                let whereabouts = self.keep_at(order, &gateway, ids, unsettled).await?;
+                found.extend(ids.iter().zip(whereabouts).map(|(id, of)| (*id, Arc::clone(&gateway), of)));
+            }
         }
         Ok(found)
     }
 
     /// Asks a gateway to keep a message for clients that were connected to it. A gateway without a
-    /// session keeps nothing.
+    /// session keeps nothing, and its clients resume without replay.
     async fn keep_at(
         &self,
         order: &Order,
         gateway: &Arc<str>,
         ids: &[ConnectionId],
+        unsettled: &mut Unsettled,
     ) -> Result<Vec<Whereabouts>, PushRefused> {
         let unknown = vec![Whereabouts::Unknown; ids.len()];
         let sessions = self.view.sessions().value.into_iter();
         // The same process may have a new session by now, so the name counts and not the epoch.
         let Some((epoch, session, _)) = sessions.into_iter().find(|(_, session, _)| session.gateway == *gateway) else {
+            unsettled.ended = Some(Arc::clone(gateway));
             return Ok(unknown);
         };
+        let is_here = self.local.epoch() == Some(epoch);
+        if !is_here && session.addresses.peer.is_none() {
+            return Ok(unknown);
+        }
+        if !order.may_wait && self.search.is_silent(epoch) {
+            unsettled.gateways.insert(Arc::clone(gateway));
+            return Ok(unknown);
+        }
         let targets = Targets::Away(order.devices.clone(), ids.to_vec());
         let link = Link::of_message_id(&order.message.id);
         let message = if order.may_wait { Arc::clone(&order.message) } else { Arc::new(notice_of_miss(link)) };
         let delivery = Deliver { id: 0, message, targets, resolved: 0 };
-        let kept = match self.local.epoch() == Some(epoch) {
+        let kept = match is_here {
             true => Some(self.kept_here(delivery, order).await),
-            false => self.kept_by(&session, delivery, order).await,
+            false => self.kept_by(&session, delivery, order, unsettled).await,
         };
         match kept {
             Some(Delivery::Away(whereabouts)) if whereabouts.len() == ids.len() => {
@@ -188,7 +263,11 @@ impl<V: View, L: Local> Router<V, L> {
             }
             // Other gateways may have the message already, because connected clients come first.
             Some(delivery) if key::is_refusal(&delivery) => Err(PushRefused::KeyReused { partly: true }),
-            _ => Ok(unknown),
+            _ => {
+                self.search.note_silence(epoch);
+                unsettled.gateways.insert(Arc::clone(gateway));
+                Ok(unknown)
+            }
         }
     }
 
@@ -199,34 +278,100 @@ impl<V: View, L: Local> Router<V, L> {
         kept
     }
 
-    async fn kept_by(&self, session: &Session, delivery: Deliver, order: &Order) -> Option<Delivery> {
-        Some(self.send_to(session, delivery, order).await?.outcome().await?.delivery)
+    async fn kept_by(
+        &self,
+        session: &Session,
+        delivery: Deliver,
+        order: &Order,
+        unsettled: &mut Unsettled,
+    ) -> Option<Delivery> {
+        let kept = self.send_to(session, delivery, order).await?.outcome().await;
+        unsettled.is_in_doubt |= kept.is_none();
+        Some(kept?.delivery)
     }
 
     /// Pushes to the new connections of clients that have moved. Returns those that are gone again,
     /// to be looked for.
-    async fn follow(&self, order: &Order, moved: Vec<ConnectionId>, pushed: &mut PushReport) -> DetachedCandidates {
+    async fn follow(
+        &self,
+        order: &Order,
+        moves: Vec<Move>,
+        pushed: &mut PushReport,
+        unsettled: &mut Unsettled,
+    ) -> DetachedCandidates {
         let mut sought = DetachedCandidates::new();
-        if moved.is_empty() || self.view.refresh(LINEARIZE_MAX).await.is_err() {
-            return sought;
-        }
-        for id in moved {
-            let Ok(AtRevision { value: Some(found), revision }) = self.view.connection(id).await else {
-                sought.extend(self.view.departed().connection(id).map(|absent| (id, absent.gateway)));
-                continue;
-            };
-            let gateway = Arc::clone(&found.session.gateway);
-            let tried = self.attempt(std::iter::once((order, revision, order.select(&[found])))).await;
-            match tried.into_iter().flatten().next() {
-                None => {}
-                Some((_, Outcome::Status(TargetStatus::Gone))) => drop(sought.insert(id, gateway)),
-                Some((_, outcome)) => {
-                    pushed.results.push(TargetResult { id, gateway, status: outcome.status(), reply: None });
-                }
+        let is_current =
+            moves.iter().all(|of| has_result(pushed, of.to)) || self.view.refresh(LINEARIZE_MAX).await.is_ok();
+        for Move { from, gateway: old_gateway, to: id } in moves {
+            if !has_result(pushed, id) {
+                let found = if is_current { self.view.connection(id).await.ok() } else { None };
+                let Some(found) = found else {
+                    unsettled.gateways.insert(old_gateway);
+                    continue;
+                };
+                sought.extend(self.push_to_next(order, id, found, pushed).await.map(|gateway| (id, gateway)));
             }
+            from.into_iter().for_each(|from| self.view.departed().set_notified(from, self.view.revision()));
         }
         sought
     }
+
+    /// Pushes to the connection with which a client has resumed. Returns its gateway if the client
+    /// has left again.
+    async fn push_to_next(
+        &self,
+        order: &Order,
+        id: ConnectionId,
+        AtRevision { value, revision }: AtRevision<Option<LocatedConnection>>,
+        pushed: &mut PushReport,
+    ) -> Option<Arc<str>> {
+        let Some(found) = value else {
+            let session = self.view.sessions().value.into_iter().find(|(epoch, ..)| *epoch == id.epoch);
+            let remembered = || self.view.departed().connection(id).map(|former| former.gateway);
+            return session.map(|(_, session, _)| Arc::clone(&session.gateway)).or_else(remembered);
+        };
+        let gateway = Arc::clone(&found.session.gateway);
+        let tried = self.attempt(std::iter::once((order, revision, order.select(&[found])))).await;
+        match tried.into_iter().flatten().next()? {
+            (_, Outcome::Status(TargetStatus::Gone)) => Some(gateway),
+            (_, outcome) => {
+                pushed.results.push(TargetResult { id, gateway, status: outcome.status(), reply: None });
+                None
+            }
+        }
+    }
+}
+
+/// Client that has resumed with another connection.
+#[derive(Debug)]
+struct Move {
+    /// Former connection, if it is known.
+    from: Option<ConnectionId>,
+    /// Name of the former gateway.
+    gateway: Arc<str>,
+    to: ConnectionId,
+}
+
+/// Adds the clients for which a message waits to its results, and returns those that have moved.
+fn note_whereabouts(
+    order: &Order,
+    found: Vec<(ConnectionId, Arc<str>, Whereabouts)>,
+    pushed: &mut PushReport,
+) -> Vec<Move> {
+    let mut moves = Vec::new();
+    for (id, gateway, whereabouts) in found {
+        match whereabouts {
+            Whereabouts::Unknown => continue,
+            Whereabouts::Away if !order.may_wait => continue,
+            Whereabouts::Away => {
+                pushed.results.push(TargetResult { id, gateway, status: TargetStatus::Queued, reply: None });
+            }
+            Whereabouts::Moved(_) if !order.may_wait && matches!(order.target, Target::Connection(_)) => continue,
+            Whereabouts::Moved(to) => moves.push(Move { from: Some(id), gateway, to }),
+        }
+        pushed.results.retain(|result| result.id != id || !has_left(result));
+    }
+    moves
 }
 
 /// Message that stands for one that may not wait. Gateways of earlier releases store it and never

@@ -6,6 +6,7 @@
 //! - [`Router`] resolves the targets, sends one message to each gateway, and retries once
 //! - `broadcast` sends broadcasts, for which each gateway knows its own connections
 //! - `detached` leaves messages for detached clients, or the news that they missed one
+//! - `gateway_search` asks the gateways for detached clients that this process does not know
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
 //! - `deliver_url` reaches custom gateways by HTTP, and tells them what they missed
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
@@ -18,6 +19,7 @@ mod attempt;
 mod broadcast;
 mod deliver_url;
 mod detached;
+mod gateway_search;
 mod hops;
 pub mod key;
 mod links;
@@ -34,6 +36,7 @@ mod tests;
 pub mod trace;
 pub mod view;
 
+pub use gateway_search::SearchResult;
 pub use hops::HopLog;
 pub use links::{Links, QueryLinks};
 pub use order::{

@@ -35,6 +35,15 @@ pub type Links = Streams<DeliveredFrame>;
 /// Streams for queries.
 pub type QueryLinks = Streams<GatewayResponse>;
 
+/// Reason why a query has no answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum QueryFailure {
+    /// The gateway can't be reached, or has not answered in time.
+    Silent,
+    /// The gateway is of a release that does not know the query.
+    Unsupported,
+}
+
 /// Streams to gateways that answer with `A`. Cheap to clone; clones share the streams.
 #[derive(Debug)]
 pub struct Streams<A: TaggedAnswer> {
@@ -99,22 +108,37 @@ impl QueryLinks {
     /// Sends a query to the gateway at `address`. `None` if the gateway can't be reached or does
     /// not answer in time. It may have carried out the query all the same.
     pub async fn ask(&self, address: &Arc<str>, ask: GatewayAsk, within: Duration) -> Option<GatewayAnswer> {
+        self.try_ask(address, ask, within).await.ok()
+    }
+
+    /// Like [`Self::ask`], with the reason for a missing answer.
+    pub(crate) async fn try_ask(
+        &self,
+        address: &Arc<str>,
+        ask: GatewayAsk,
+        within: Duration,
+    ) -> Result<GatewayAnswer, QueryFailure> {
         let asked = async {
             let slot = self.slot(address);
-            let link = self.open(&mut *slot.0.lock().await, address, None).await?;
+            let link = self.open(&mut *slot.0.lock().await, address, None).await.ok_or(QueryFailure::Silent)?;
             if link.version() < ask.since() {
-                return None;
+                return Err(QueryFailure::Unsupported);
             }
             let sent = link.send(|id| GatewayRequest { id, ask }).await;
-            link.answer(sent, within).await.ok()
+            link.answer(sent, within).await.map_err(|_| QueryFailure::Silent)
         };
-        Some(Deadline::after(within + ANSWER_GRACE).limit(asked).await.ok()??.answer)
+        Ok(Deadline::after(within + ANSWER_GRACE).limit(asked).await.map_err(|_| QueryFailure::Silent)??.answer)
     }
 }
 
 impl<A: TaggedAnswer> Streams<A> {
     fn with(hello: Hello, routes: Routes) -> Self {
         Self { hello: Arc::new(hello), routes, slots: Arc::default() }
+    }
+
+    /// Creates query links of the same process, with streams of their own.
+    pub(crate) fn another(&self) -> QueryLinks {
+        Streams::with(Hello { purpose: Purpose::Ask, ..Hello::clone(&self.hello) }, self.routes.clone())
     }
 
     /// Returns the stream to a gateway, and opens one if necessary.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use switchboard_directory::{ConnectionId, Epoch, Revision};
-use switchboard_wire::peer::{Ack, Message, ReplyError, TargetStatus};
+use switchboard_wire::peer::{Ack, Message, ReplyError, TargetStatus, Who};
 use switchboard_wire::stored::{Position, StoreError};
 use switchboard_wire::trace::Trace;
 
@@ -92,6 +92,15 @@ impl Target {
     pub fn is_many(&self) -> bool {
         matches!(self, Self::Topic(_) | Self::All)
     }
+
+    /// User or connection of a push that is no broadcast.
+    pub(crate) fn who(&self) -> Option<Who> {
+        match self {
+            Self::User(user) => Some(Who::User(Arc::clone(user))),
+            Self::Connection(id) => Some(Who::Holder(*id)),
+            Self::Topic(_) | Self::All => None,
+        }
+    }
 }
 
 /// Result of a push that was carried out, even if no target got it.
@@ -106,7 +115,8 @@ pub struct PushReport {
     pub spread: Option<BroadcastTotals>,
     /// Condition under which a target has got the message.
     pub ack: Ack,
-    /// Whether the view was too old to show every confirmed client, for lack of a majority.
+    /// Whether the view was too old to show every confirmed client, for lack of a majority, or a
+    /// gateway that may have detached clients has not answered.
     pub is_stale: bool,
     /// Whether a linearizable read has shown no connection. The message waits, or is stored.
     pub is_offline: bool,
@@ -218,6 +228,8 @@ pub enum PushRefused {
         as_of: Revision,
         /// Detached clients for which a broadcast waits nevertheless.
         queued: u64,
+        /// Whether a gateway that may have detached clients has not answered.
+        is_stale: bool,
     },
     /// The connection does not have the required epoch.
     #[error("the connection is of epoch {epoch}")]

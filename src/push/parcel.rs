@@ -10,7 +10,7 @@ use crate::view::LocatedConnection;
 
 /// Targets of one message. The largest payload leaves a quarter of a frame, and a connection id
 /// takes at most 20 bytes.
-const TARGETS_MAX: usize = FRAME_BYTES_MAX / 4 / 20 - 1000;
+pub(super) const TARGETS_MAX: usize = FRAME_BYTES_MAX / 4 / 20 - 1000;
 
 /// Message to one gateway.
 #[derive(Debug)]

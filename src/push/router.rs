@@ -23,10 +23,13 @@ use futures_util::{FutureExt, StreamExt, stream};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
 use switchboard_runtime::net::http::Client;
+use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::peer::{Deliver, Delivery, DeliveryReport, TargetStatus, Targets};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
 use crate::deliver_url::CustomGateways;
+use crate::gateway_search::GatewaySearch;
 use crate::hops::HopLog;
 use crate::key;
 use crate::links::{Links, SentMessage};
@@ -58,6 +61,11 @@ pub trait Local: Send + Sync + 'static {
     /// Waits for the result of a message.
     fn outcome(&self, entered: Self::PendingDelivery) -> impl Future<Output = DeliveryReport> + Send;
 
+    /// Answers a query about the detached clients of this process. `None` without sockets.
+    fn detached(&self, _ask: &DetachedAsk) -> Option<DetachedAnswer> {
+        None
+    }
+
     /// As `enter`, for one message.
     fn enter_one(&self, delivery: Deliver) -> impl Future<Output = Self::PendingDelivery> + Send {
         async { self.enter(vec![delivery]).await.pop().expect("there is one answer per message") }
@@ -75,7 +83,10 @@ pub struct Router<V, L> {
     links: Links,
     pub(super) custom: CustomGateways,
     pub(super) store: Arc<dyn MessageStore>,
+    pub(super) search: Arc<GatewaySearch>,
     process: Arc<str>,
+    /// Owner of the task of `search`.
+    _tasks: TaskSet,
 }
 
 /// Connections of an order's target, or the reason why they are unknown.
@@ -93,7 +104,13 @@ impl<V: View, L: Local> Router<V, L> {
         process: Arc<str>,
     ) -> Self {
         let custom = CustomGateways::new(http, Arc::<V>::clone(&view), Arc::clone(&process));
-        Self { view, local, links, custom, store, process }
+        let sockets = Arc::clone(&local);
+        let own =
+            Box::new(move |epoch, ask: &_| (sockets.epoch() == Some(epoch)).then(|| sockets.detached(ask)).flatten());
+        let search = Arc::new(GatewaySearch::new(Arc::<V>::clone(&view), own, links.another(), Arc::clone(&process)));
+        let tasks = TaskSet::new("search for detached clients");
+        tasks.run(Arc::clone(&search).run());
+        Self { view, local, links, custom, store, search, process, _tasks: tasks }
     }
 
     /// Store of the cluster.
@@ -128,13 +145,17 @@ impl<V: View, L: Local> Router<V, L> {
             true => only(Box::pin(self.spread(std::slice::from_ref(order))).await),
             false => self.push_alone(order).await,
         };
-        pushed.map(|pushed| PushReport { ack: order.message.ack, is_stale, ..pushed })
+        pushed.map(|pushed| PushReport { ack: order.message.ack, is_stale: is_stale || pushed.is_stale, ..pushed })
     }
 
     pub(super) async fn route_many(&self, orders: Vec<Order>, is_stale: bool) -> Vec<Result<PushReport, PushRefused>> {
         let acks: Vec<_> = orders.iter().map(|order| order.message.ack).collect();
         let pushed = self.push_in_order(orders).await.into_iter().zip(acks);
-        pushed.map(|(pushed, ack)| pushed.map(|pushed| PushReport { ack, is_stale, ..pushed })).collect()
+        pushed
+            .map(|(pushed, ack)| {
+                pushed.map(|pushed| PushReport { ack, is_stale: is_stale || pushed.is_stale, ..pushed })
+            })
+            .collect()
     }
 
     /// Waits until the view shows every client that is confirmed by now. Returns `false` if no
@@ -540,7 +561,7 @@ fn conclude_at(
             return Err(PushRefused::Fenced { epoch });
         }
         if order.is_offline(&at.value) {
-            return Err(PushRefused::Offline { as_of: at.revision, queued: 0 });
+            return Err(PushRefused::Offline { as_of: at.revision, queued: 0, is_stale: false });
         }
     } else if tried.iter().any(|(_, outcome)| *outcome == Outcome::KeyReused) {
         let partly = tried.iter().any(|(_, outcome)| *outcome != Outcome::KeyReused && !wants_retry(*outcome));

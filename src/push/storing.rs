@@ -139,9 +139,9 @@ fn linked(order: Order, link: Link) -> Order {
 fn report(stored: StoredPush, pushed: Pushed, revision: u64) -> PushReport {
     let (report, is_routed) = match pushed {
         Ok(report) => (report, true),
-        Err(PushRefused::Offline { as_of, queued }) => {
+        Err(PushRefused::Offline { as_of, queued, is_stale }) => {
             let spread = (queued > 0).then(|| BroadcastTotals { queued, ..BroadcastTotals::default() });
-            (PushReport { revision: as_of, spread, is_offline: true, ..PushReport::default() }, true)
+            (PushReport { revision: as_of, spread, is_offline: true, is_stale, ..PushReport::default() }, true)
         }
         Err(_) => (PushReport { revision, ..PushReport::default() }, false),
     };

@@ -2,6 +2,7 @@
 //! messages.
 
 mod lists;
+mod moves;
 mod no_store;
 mod reachability;
 mod spread;
@@ -47,7 +48,7 @@ impl LaggingView {
         let mut truth = self.truth.lock().unwrap();
         let revision = truth.revision() + 1;
         let applied = truth.apply(revision, &Entry { at_ms: 0, commands: vec![command] });
-        self.departed.note(&applied.events);
+        self.departed.note(revision, &applied.events);
         self.reachability.note(&applied.events);
     }
 
@@ -368,7 +369,7 @@ async fn offline_is_said_after_a_linearizable_read_only() {
     assert_eq!(unknown, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)), "who is not in memory is not offline");
     *bench.view.nobody_to_ask.lock().unwrap() = None;
     for order in [to_user("a", "m"), to_user("nobody", "m"), order(Target::Connection(id), "m")] {
-        assert_eq!(bench.router.push(order).await, Err(PushRefused::Offline { as_of: 3, queued: 0 }));
+        assert_eq!(bench.router.push(order).await, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false }));
     }
     assert_eq!(bench.sent(), []);
 }
@@ -436,7 +437,9 @@ async fn a_batch_keeps_its_order_for_a_connection_however_that_is_named() {
         for (n, pushed) in pushed.into_iter().enumerate() {
             match pushed {
                 Ok(pushed) => assert_eq!(statuses(&pushed), [(1, TargetStatus::Written)]),
-                Err(refused) => assert_eq!((n % 3, refused), (2, PushRefused::Offline { as_of: 4, queued: 0 })),
+                Err(refused) => {
+                    assert_eq!((n % 3, refused), (2, PushRefused::Offline { as_of: 4, queued: 0, is_stale: false }))
+                }
             }
         }
         let sent: Vec<String> = bench.sent().into_iter().map(|sent| sent.1).collect();
@@ -469,7 +472,10 @@ async fn devices_exceptions_and_epochs_choose_among_the_connections() {
     bench.view.catch_up();
     let devices = |device: &str| Order { devices: vec![device.into()], ..to_user("a", "m") };
     assert_eq!(statuses(&bench.router.push(devices("ios")).await.unwrap()), [(2, TargetStatus::Written)]);
-    assert_eq!(bench.router.push(devices("tv")).await, Err(PushRefused::Offline { as_of: 3, queued: 0 }));
+    assert_eq!(
+        bench.router.push(devices("tv")).await,
+        Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false })
+    );
     let except = |except: Vec<u64>| {
         let except = except.into_iter().map(|serial| ConnectionId { epoch: bench.here, serial }).collect();
         Order { except, ..to_user("a", "m") }
@@ -515,7 +521,11 @@ async fn a_message_follows_a_client_that_comes_back_and_reaches_it_once() {
     let moved = |serial| Whereabouts::Moved(ConnectionId { epoch: here, serial });
     bench.sockets.away.lock().unwrap().extend([(1, moved(2)), (2, moved(3))]);
     let order = |id| Order { may_wait: true, ..to_user("a", id) };
-    let pushed = bench.router.keep(&order("m-1"), Err(PushRefused::Offline { as_of: 1, queued: 0 })).await.unwrap();
+    let pushed = bench
+        .router
+        .keep(&order("m-1"), Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false }))
+        .await
+        .unwrap();
     assert_eq!(statuses(&pushed), [(3, TargetStatus::Written)]);
     assert_eq!(statuses(&bench.router.push(order("m-2")).await.unwrap()), [(3, TargetStatus::Written)]);
     assert_eq!(bench.sent(), [(3, "m-1".to_owned()), (3, "m-2".to_owned())]);

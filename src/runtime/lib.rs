@@ -3,6 +3,7 @@
 //!
 //! - [`net`]: listeners, connections and HTTP
 //! - [`clock`], [`chance`], [`threads`]: time, random numbers, threads
+//! - [`limit`]: sizes that tests can shrink
 //! - [`secrets`]: the shared secrets of a cluster
 //! - [`expiring_map`], [`keyed_queue`], [`lock`], [`task_set`]: a map whose entries expire, queues
 //!   that take turns, a mutex without poison, tasks that end with their owner
@@ -13,6 +14,7 @@ pub mod chance;
 pub mod clock;
 pub mod expiring_map;
 pub mod keyed_queue;
+pub mod limit;
 pub mod lock;
 pub mod net;
 pub mod secret_file;

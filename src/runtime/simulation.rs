@@ -4,10 +4,11 @@
 //! This module is compiled only for jepsen/, which implements the worlds.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -74,4 +75,29 @@ pub fn used_serials() -> u64 {
 /// World of this thread, if any.
 pub fn world() -> Option<Arc<dyn World>> {
     WORLD.with_borrow(Clone::clone)
+}
+
+/// Variable with the shrunken limits of a real process: `name=value`, separated by commas.
+pub const LIMITS_VARIABLE: &str = "SWITCHBOARD_TEST_LIMITS";
+
+static SHRUNKEN: OnceLock<BTreeMap<String, usize>> = OnceLock::new();
+
+/// Shrinks limits for the whole process, in place of [`LIMITS_VARIABLE`] and in its notation.
+///
+/// # Panics
+/// If a limit has been read before.
+pub fn shrink(limits: &str) {
+    SHRUNKEN.set(read_limits(limits)).expect("no limit has been read yet");
+}
+
+/// Value of a [limit](crate::limit::Limit), if a test has shrunk it.
+pub(crate) fn shrunken(name: &str) -> Option<usize> {
+    SHRUNKEN.get_or_init(|| read_limits(&std::env::var(LIMITS_VARIABLE).unwrap_or_default())).get(name).copied()
+}
+
+fn read_limits(limits: &str) -> BTreeMap<String, usize> {
+    let read =
+        |limit: &str| limit.split_once('=').and_then(|(name, value)| Some((name.to_owned(), value.parse().ok()?)));
+    let limits = limits.split(',').filter(|limit| !limit.is_empty());
+    limits.map(|limit| read(limit).expect("a test writes a limit as name=value")).collect()
 }

@@ -8,6 +8,7 @@ use switchboard_directory::{ConnectionId, Revision, Serial};
 
 use super::client::PushTail;
 use super::deliver::Message;
+use super::detached::{DetachedAnswer, DetachedAsk};
 
 /// Proof that a client received the resume token of a connection.
 pub type Proof = [u8; 16];
@@ -116,6 +117,8 @@ pub enum GatewayAsk {
     TopicsOf(Vec<ConnectionId>),
     /// Passes on frames that a client with an event stream has posted. Since version 13.
     Post(ClientPost),
+    /// Query about the detached clients of the gateway.
+    Detached(DetachedAsk),
 }
 
 impl GatewayAsk {
@@ -127,6 +130,7 @@ impl GatewayAsk {
             Self::Probe(_) => super::versions::PROBES,
             Self::PushStats | Self::TopicsOf(_) => super::versions::REPORTS,
             Self::Post(_) => super::versions::STORED_MESSAGES,
+            Self::Detached(_) => super::versions::DETACHED_CLIENTS,
             _ => 0,
         }
     }
@@ -251,6 +255,8 @@ pub enum GatewayAnswer {
     ResumedWith(Missed, ClientState),
     /// To `Post`.
     Posted(PostOutcome),
+    /// To `Detached`.
+    Detached(DetachedAnswer),
 }
 
 impl GatewayAnswer {

@@ -26,6 +26,9 @@ pub mod close;
 #[cfg(feature = "directory")]
 mod deliver;
 #[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod detached;
+#[cfg(feature = "directory")]
 pub mod frames;
 #[cfg(feature = "directory")]
 pub mod goim;

@@ -36,3 +36,7 @@ pub const STORED_MESSAGES: u8 = 13;
 
 /// First version in which a gateway says which acknowledgements lack their reply.
 pub const REPLY_ERRORS: u8 = 14;
+
+/// First version in which a gateway names its detached clients, and a node admits that it does not
+/// know all former connections.
+pub const DETACHED_CLIENTS: u8 = 14;

@@ -136,6 +136,9 @@ pub enum WatchAnswer {
     },
     /// The users have more connections than one frame holds.
     TooMany,
+    /// Precedes a `Found` that may lack connections that ended up to this revision. Since version
+    /// 14.
+    FormerGap(Revision),
 }
 
 /// Connection that ended recently, and whose client may resume.

@@ -21,11 +21,12 @@ const ARROWS: [(&str, &[&str]); 9] = [
 ];
 
 /// Parts of `src/runtime/` that each part may import.
-const RUNTIME_ARROWS: [(&str, &[&str]); 12] = [
+const RUNTIME_ARROWS: [(&str, &[&str]); 13] = [
     ("simulation", &[]),
     ("clock", &["simulation"]),
     ("threads", &["clock", "simulation"]),
     ("chance", &[]),
+    ("limit", &["simulation"]),
     ("lock", &[]),
     ("task_set", &["lock"]),
     ("expiring_map", &["chance"]),
@@ -290,7 +291,7 @@ const NODE_ARROWS: [(&str, &[&str]); 25] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 17] = [
+const PUSH_ARROWS: [(&str, &[&str]); 18] = [
     ("view", &[]),
     ("listeners", &["view"]),
     ("key", &[]),
@@ -303,9 +304,13 @@ const PUSH_ARROWS: [(&str, &[&str]); 17] = [
     ("attempt", &["view"]),
     ("parcel", &["order", "view"]),
     ("deliver_url", &["attempt", "order", "trace", "view"]),
-    ("router", &["attempt", "deliver_url", "hops", "key", "links", "order", "parcel", "store", "view"]),
+    ("gateway_search", &["links", "order", "view"]),
+    (
+        "router",
+        &["attempt", "deliver_url", "gateway_search", "hops", "key", "links", "order", "parcel", "store", "view"],
+    ),
     ("broadcast", &["deliver_url", "hops", "key", "order", "router", "view"]),
-    ("detached", &["attempt", "hops", "key", "order", "router", "view"]),
+    ("detached", &["attempt", "gateway_search", "hops", "key", "order", "parcel", "router", "view"]),
     ("storing", &["key", "order", "router", "stored", "view"]),
     ("tally", &["hops", "order", "router", "view"]),
 ];

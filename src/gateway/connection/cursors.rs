@@ -10,6 +10,7 @@
 
 use std::sync::Arc;
 
+use switchboard_runtime::limit::Limit;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::TargetStatus;
 use switchboard_wire::stored::{Link, Position};
@@ -19,7 +20,7 @@ use crate::transport::marks::StreamKey;
 
 /// Early messages that wait for their predecessors, for each stream. Further ones are read from the
 /// store.
-const EARLY_MAX: usize = 64;
+const EARLY_MAX: Limit = Limit::new("early_messages", 64);
 
 /// Size of these messages in all streams of a client, in bytes.
 const EARLY_BYTES_MAX: usize = 256 << 10;
@@ -375,7 +376,7 @@ impl Cursors {
             // The message may also be from a history that has replaced the client's.
             return self.want(at, Need::Routine);
         }
-        if cursor.early.len() >= EARLY_MAX || self.early_bytes + push.tail.bytes() > EARLY_BYTES_MAX {
+        if cursor.early.len() >= EARLY_MAX.get() || self.early_bytes + push.tail.bytes() > EARLY_BYTES_MAX {
             settle(push.ticket, TargetStatus::Queued);
             return self.want(at, Need::Fresh);
         }

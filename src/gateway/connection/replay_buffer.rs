@@ -13,6 +13,7 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use switchboard_runtime::limit::Limit;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::{FRAME_BYTES_MAX, Missed};
 
@@ -26,7 +27,7 @@ const MESSAGE_OVERHEAD: usize = 32;
 pub(crate) const MISSED_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
 
 /// Latest messages among which a repeated one is searched.
-const SEARCHED_MAX: usize = 256;
+const SEARCHED_MAX: Limit = Limit::new("searched_ids", 256);
 
 /// Capacity that an empty queue keeps.
 const IDLE_CAPACITY: usize = 8;
@@ -147,7 +148,7 @@ impl ReplayBuffer {
     /// Whether this message is among the latest in the buffer.
     pub(crate) fn holds(&self, tail: &PushTail) -> bool {
         let all = self.sent.iter().chain(self.waiting.iter().map(|(tail, _)| tail));
-        all.rev().take(SEARCHED_MAX).any(|stored| stored.id() == tail.id())
+        all.rev().take(SEARCHED_MAX.get()).any(|stored| stored.id() == tail.id())
     }
 
     /// Records that a push for the client was not kept.

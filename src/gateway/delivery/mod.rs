@@ -12,6 +12,7 @@ use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
 use switchboard_wire::client::PushTail;
+use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::peer::{
     Ack, Deliver, Delivery, DeliveryReport, KEYED_PREFIX, Message, Payload, Pick, Reached, TargetStatus, Targets,
     Whereabouts,
@@ -223,6 +224,10 @@ impl Sockets {
                 return self.next_connection(*target);
             }
             if is_meant(&handle) && (is_repeated() || handle.store(&tail, message.keep_ms.into())) {
+                // A superseded client is no receiver: only one that has replaced itself returns.
+                if handle.is_superseded() {
+                    return Whereabouts::Unknown;
+                }
                 self.settled(message, *target, TargetStatus::Queued);
                 return Whereabouts::Away;
             }
@@ -297,6 +302,10 @@ impl Local for Deliveries {
 
     fn epoch(&self) -> Option<Epoch> {
         self.lease.epoch()
+    }
+
+    fn detached(&self, ask: &DetachedAsk) -> Option<DetachedAnswer> {
+        Some(self.sockets.table.answer_detached(self.lease.epoch(), ask))
     }
 
     async fn enter(&self, deliveries: Vec<Deliver>) -> Vec<PendingDelivery> {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use switchboard_directory::{Event, Members, Revision};
 use switchboard_peer::WatchItem;
+use switchboard_runtime::limit::Limit;
 use switchboard_wire::peer::{FoundUser, FoundUsers, WatchFrame, WatchFrom};
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
 
@@ -21,7 +22,7 @@ use super::{MemberChange, Replica};
 const STAMPS_UNDER_WAY: usize = 4;
 
 /// Maximum lookups in flight.
-const LOOKUPS_UNDER_WAY: usize = 1024;
+const LOOKUPS_UNDER_WAY: Limit = Limit::new("lookups_under_way", 1024);
 
 /// Reason why a watch ended.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -152,7 +153,7 @@ impl WatchFollower {
     pub(super) fn collect(&mut self) {
         let requests = &self.replica.requests;
         self.outgoing.extend(requests.take());
-        while self.lookups.len() < LOOKUPS_UNDER_WAY
+        while self.lookups.len() < LOOKUPS_UNDER_WAY.get()
             && let Some(lookup) = requests.next_lookup()
         {
             if self.takes_requests {
@@ -179,11 +180,12 @@ impl WatchFollower {
                 self.show_if_newer();
             }
             WatchItem::Answer(WatchAnswer::Found { users, former }) => {
-                self.replica.departed.learn(former);
+                self.replica.departed.learn(users.revision, &former);
                 self.hold(&users);
                 self.answer(Some(users));
             }
             WatchItem::Answer(WatchAnswer::TooMany) => self.answer(None),
+            WatchItem::Answer(WatchAnswer::FormerGap(revision)) => self.replica.departed.note_gap(revision),
         }
         Ok(())
     }
@@ -199,6 +201,10 @@ impl WatchFollower {
                 if self.snapshot.take() == Some(WatchFrom::Snapshot) {
                     self.aside().writer.end_load();
                 }
+                // A partial replica learns the former connections of each user with its lookup.
+                if self.replica.users_max.is_none() {
+                    self.replica.departed.note_gap(revision);
+                }
                 let aside = self.aside();
                 aside.writer.advance(revision);
                 aside.complete = true;
@@ -207,7 +213,7 @@ impl WatchFollower {
             WatchFrame::Events { revision, events, .. } => {
                 self.tell(WatchNews::Changes(revision, &events));
                 if revision > self.writer().store.revision() {
-                    self.replica.departed.note(&events);
+                    self.replica.departed.note(revision, &events);
                     self.replica.reachability.note(&events);
                     self.writer().apply(revision, events);
                 }

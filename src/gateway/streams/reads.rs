@@ -14,6 +14,7 @@ use switchboard_directory::Stream;
 use switchboard_push::store::MessageStore;
 use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::expiring_map::ExpiringMap;
+use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::stored::{Page, Position, Read, ReadFrom};
@@ -24,7 +25,7 @@ use super::segment::Segment;
 use crate::metrics::GatewayMetrics;
 
 /// Messages in a page. An outbox takes eight times as many.
-const PAGE_COUNT_MAX: u32 = 128;
+const PAGE_COUNT_MAX: Limit = Limit::new("page_messages", 128);
 
 /// Size of a page, in bytes.
 const PAGE_BYTES_MAX: u32 = 128 << 10;
@@ -42,7 +43,7 @@ const HEAD_LIFETIME: Duration = Duration::from_secs(1);
 const SEGMENT_LIFETIME: Duration = Duration::from_secs(3);
 
 /// Size of all pages in memory, in bytes. Beyond it, only clients that wait for a read share it.
-const SEGMENTS_BYTES_MAX: usize = 64 << 20;
+const SEGMENTS_BYTES_MAX: Limit = Limit::new("page_cache_bytes", 64 << 20);
 
 /// Failure of a read. The store has counted and logged its cause.
 #[derive(Debug, Clone, Copy)]
@@ -228,7 +229,7 @@ impl Segments {
     /// Ends the read of a stream. Returns whether its result stays in memory.
     fn finish(&mut self, key: &Arc<str>, segment: Option<&Arc<Segment>>) -> bool {
         self.reading.remove(key);
-        let Some(segment) = segment.filter(|segment| self.bytes + segment.bytes() <= SEGMENTS_BYTES_MAX) else {
+        let Some(segment) = segment.filter(|segment| self.bytes + segment.bytes() <= SEGMENTS_BYTES_MAX.get()) else {
             return false;
         };
         self.bytes += segment.bytes();
@@ -247,5 +248,5 @@ impl Segments {
 }
 
 fn page_after(stream: Stream, offset: u64) -> Read {
-    Read { stream, from: ReadFrom::After(offset), count_max: PAGE_COUNT_MAX, bytes_max: PAGE_BYTES_MAX }
+    Read { stream, from: ReadFrom::After(offset), count_max: PAGE_COUNT_MAX.get() as u32, bytes_max: PAGE_BYTES_MAX }
 }

@@ -2,16 +2,25 @@
 //!
 //! The directory has unregistered them, so they are offline. All of them have the same time to
 //! resume, so the first to enter is the first to expire. After a resume the entry names the new
-//! connection for as long, so that messages on their way here can follow the client.
+//! connection for as long again, so that messages on their way here can follow the client.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use switchboard_directory::{ConnectionId, Serial, scope};
 use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
+use switchboard_wire::detached::UserFilter;
 
 use crate::connection::handle::Handle;
+
+/// Detached clients of one gateway, unless `--connections-max` is less.
+const DETACHED_MAX: Limit = Limit::new("detached_clients", usize::MAX);
+
+/// Resumes that one gateway remembers. Further clients start without replay, because a message on
+/// its way could not follow them.
+const MOVES_MAX: Limit = Limit::new("remembered_moves", 1_000_000);
 
 /// Detached clients, and those that have resumed since, by the serial of their old connection.
 #[derive(Debug, Default)]
@@ -21,12 +30,25 @@ pub(crate) struct DetachedClients {
 
 #[derive(Debug, Default)]
 struct State {
-    clients: HashMap<Serial, ClientLocation, Hashing>,
-    /// Expiry and serial of the entries of each app, the oldest first. The default app has the
-    /// empty id. Times are in milliseconds since the gateway started.
+    clients: HashMap<Serial, FormerClient, Hashing>,
+    /// Hash of the user, and serial, of every entry.
+    by_user: BTreeSet<(u64, Serial)>,
+    /// Expiry and serial of the clients that have resumed, the oldest first.
+    moves: VecDeque<(u64, Serial)>,
+    /// Expiry and serial of the detached clients of each app, the oldest first; some may have
+    /// resumed since. The default app has the empty id. Times are in milliseconds since the gateway
+    /// started.
     by_app: BTreeMap<String, VecDeque<(u64, Serial)>>,
     /// End of the subscriptions of clients that closed their sockets themselves.
     topics_due: VecDeque<(u64, Serial)>,
+}
+
+/// Client whose connection here has ended.
+#[derive(Debug, Clone)]
+pub(crate) struct FormerClient {
+    pub(crate) serial: Serial,
+    pub(crate) user: Arc<str>,
+    pub(crate) location: ClientLocation,
 }
 
 /// Location of a client whose connection here has ended.
@@ -40,26 +62,45 @@ pub(crate) enum ClientLocation {
 
 impl DetachedClients {
     /// Adds a client that may resume until `until_ms`, unless it has resumed already. Beyond `most`
-    /// entries, the app with the most loses its oldest; returns the serials of those that were
-    /// still detached.
+    /// detached clients, the app with the most loses its oldest; returns their serials.
     pub(crate) fn enter(&self, handle: &Arc<Handle>, until_ms: u64, most: usize) -> Vec<Serial> {
         let (state, serial) = (&mut *self.state.lock(), handle.serial());
         if state.clients.contains_key(&serial) {
             return Vec::new();
         }
         let mut forgotten = Vec::new();
-        while state.clients.len() >= most
+        while state.clients.len() - state.moves.len() >= most.min(DETACHED_MAX.get())
             && let Some((_, oldest)) = state.by_app.values_mut().max_by_key(|of| of.len()).and_then(VecDeque::pop_front)
         {
-            forgotten.extend(finish(&mut state.clients, oldest));
+            forgotten.extend(state.finish(oldest));
         }
-        state.insert(&handle.client.user, serial, ClientLocation::Away(Arc::clone(handle)), until_ms);
+        let user = &handle.client.user;
+        state.insert(FormerClient {
+            serial,
+            user: Arc::clone(user),
+            location: ClientLocation::Away(Arc::clone(handle)),
+        });
+        state
+            .by_app
+            .entry(scope::app_of(user).unwrap_or_default().to_owned())
+            .or_default()
+            .push_back((until_ms, serial));
         forgotten
+    }
+
+    /// Whether there is room to record that this client resumes.
+    pub(crate) fn may_move(&self, serial: Serial) -> bool {
+        let state = self.state.lock();
+        state.moves.len() < MOVES_MAX.get() || state.has_moved(serial)
     }
 
     /// Records the connection with which a client of this user has resumed.
     pub(crate) fn moved(&self, user: &str, serial: Serial, to: ConnectionId, until_ms: u64) {
-        self.state.lock().insert(user, serial, ClientLocation::Moved(to), until_ms);
+        let state = &mut *self.state.lock();
+        if !state.has_moved(serial) {
+            state.moves.push_back((until_ms, serial));
+        }
+        state.insert(FormerClient { serial, user: user.into(), location: ClientLocation::Moved(to) });
     }
 
     /// Ends the subscriptions of a client at this time, before its entry expires.
@@ -69,7 +110,24 @@ impl DetachedClients {
 
     /// Location of the client that had this connection.
     pub(crate) fn find(&self, serial: Serial) -> Option<ClientLocation> {
+        self.state.lock().clients.get(&serial).map(|client| client.location.clone())
+    }
+
+    /// Client that had this connection.
+    pub(super) fn client(&self, serial: Serial) -> Option<FormerClient> {
         self.state.lock().clients.get(&serial).cloned()
+    }
+
+    /// Clients of a user, the oldest connection first.
+    pub(super) fn of_user(&self, user: &str) -> Vec<FormerClient> {
+        let (state, hash) = (self.state.lock(), UserFilter::hash(user));
+        let clients = state.by_user.range((hash, 0)..=(hash, Serial::MAX)).map(|(_, serial)| &state.clients[serial]);
+        clients.filter(|client| *client.user == *user).cloned().collect()
+    }
+
+    /// Hashes of the users of all entries.
+    pub(super) fn user_hashes(&self) -> Vec<u64> {
+        self.state.lock().by_user.iter().map(|(hash, _)| *hash).collect()
     }
 
     /// Detached client that had this connection.
@@ -84,8 +142,7 @@ impl DetachedClients {
     pub(crate) fn serials(&self, app: Option<&str>) -> Vec<Serial> {
         let state = self.state.lock();
         let of_app = state.by_app.get(app.unwrap_or_default()).into_iter().flatten().map(|(_, serial)| *serial);
-        let is_away = |serial: &Serial| matches!(state.clients.get(serial), Some(ClientLocation::Away(_)));
-        let mut serials: Vec<Serial> = of_app.filter(is_away).collect();
+        let mut serials: Vec<Serial> = of_app.filter(|serial| state.away(*serial).is_some()).collect();
         serials.sort_unstable();
         serials
     }
@@ -97,45 +154,59 @@ impl DetachedClients {
 
     /// Removes the clients of the apps that are over. Returns those whose subscriptions must end.
     pub(crate) fn end_apps(&self, is_over: impl Fn(&str) -> bool) -> Vec<Serial> {
-        let State { clients, by_app, .. } = &mut *self.state.lock();
-        let ended = by_app.extract_if(.., |app, _| !app.is_empty() && is_over(app));
-        ended.flat_map(|(_, entries)| entries).filter_map(|(_, serial)| finish(clients, serial)).collect()
+        let state = &mut *self.state.lock();
+        let ended: Vec<_> = state.by_app.extract_if(.., |app, _| !app.is_empty() && is_over(app)).collect();
+        ended.into_iter().flat_map(|(_, entries)| entries).filter_map(|(_, serial)| state.finish(serial)).collect()
     }
 
     /// Removes expired entries. Returns the serials of the clients whose subscriptions end now.
     pub(crate) fn expire(&self, now_ms: u64) -> Vec<Serial> {
-        let State { clients, by_app, topics_due } = &mut *self.state.lock();
-        let mut leaving = Vec::new();
-        while let Some((_, serial)) = topics_due.pop_front_if(|(due_ms, _)| *due_ms <= now_ms) {
+        let (state, is_due) = (&mut *self.state.lock(), |(due_ms, _): &mut (u64, Serial)| *due_ms <= now_ms);
+        let (mut leaving, mut expired) = (Vec::new(), Vec::new());
+        while let Some((_, serial)) = state.topics_due.pop_front_if(is_due) {
             // The subscriptions of a client that was removed have ended already.
-            let is_awaited =
-                |at: &&ClientLocation| matches!(at, ClientLocation::Away(handle) if handle.awaits_hand_over());
-            leaving.extend(clients.get(&serial).filter(|at| !is_awaited(at)).map(|_| serial));
+            let is_awaited = state.away(serial).is_some_and(|handle| handle.awaits_hand_over());
+            leaving.extend((state.clients.contains_key(&serial) && !is_awaited).then_some(serial));
         }
-        by_app.retain(|_, entries| {
-            while let Some((_, serial)) = entries.pop_front_if(|(until_ms, _)| *until_ms <= now_ms) {
-                leaving.extend(finish(clients, serial));
-            }
+        state.by_app.retain(|_, entries| {
+            expired.extend(std::iter::from_fn(|| entries.pop_front_if(is_due)));
             !entries.is_empty()
         });
+        leaving.extend(expired.into_iter().filter_map(|(_, serial)| state.finish(serial)));
+        while let Some((_, serial)) = state.moves.pop_front_if(is_due) {
+            state.remove(serial);
+        }
         leaving
     }
 }
 
 impl State {
-    /// Sets the location of a client. An entry that exists keeps its expiry.
-    fn insert(&mut self, user: &str, serial: Serial, location: ClientLocation, until_ms: u64) {
-        if self.clients.insert(serial, location).is_none() {
-            let app = scope::app_of(user).unwrap_or_default();
-            self.by_app.entry(app.to_owned()).or_default().push_back((until_ms, serial));
+    fn insert(&mut self, client: FormerClient) {
+        self.by_user.insert((UserFilter::hash(&client.user), client.serial));
+        self.clients.insert(client.serial, client);
+    }
+
+    fn remove(&mut self, serial: Serial) {
+        if let Some(client) = self.clients.remove(&serial) {
+            self.by_user.remove(&(UserFilter::hash(&client.user), serial));
         }
     }
-}
 
-/// Removes an entry, and ends its time to resume. Returns the serial if the client was still
-/// detached.
-fn finish(clients: &mut HashMap<Serial, ClientLocation, Hashing>, serial: Serial) -> Option<Serial> {
-    let ClientLocation::Away(handle) = clients.remove(&serial)? else { return None };
-    handle.stop(None);
-    Some(serial)
+    fn has_moved(&self, serial: Serial) -> bool {
+        self.clients.contains_key(&serial) && self.away(serial).is_none()
+    }
+
+    fn away(&self, serial: Serial) -> Option<&Arc<Handle>> {
+        match &self.clients.get(&serial)?.location {
+            ClientLocation::Away(handle) => Some(handle),
+            ClientLocation::Moved(_) => None,
+        }
+    }
+
+    /// Removes a client that is still detached, and ends its time to resume. Returns its serial.
+    fn finish(&mut self, serial: Serial) -> Option<Serial> {
+        self.away(serial)?.stop(None);
+        self.remove(serial);
+        Some(serial)
+    }
 }

@@ -18,17 +18,18 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
 use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::expiring_map::ExpiringMap;
+use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::peer::{KEYED_PREFIX, Onward, Pick};
 use tokio::sync::Notify;
 
 /// Broadcasts that are remembered, about 30 bytes for each. Nobody knows whether an older one
 /// arrived.
-const SEEN_MAX: usize = 16_384;
+const SEEN_MAX: Limit = Limit::new("seen_broadcasts", 16_384);
 
 /// Broadcasts that are reported for one client. With more of them the client starts over without a
 /// check.
-const MISSED_MAX: usize = 64;
+const MISSED_MAX: Limit = Limit::new("late_broadcasts", 64);
 
 /// Broadcasts that arrived here, and clients that have moved to other gateways.
 #[derive(Debug, Default)]
@@ -97,7 +98,7 @@ impl LateBroadcasts {
             }
             return is_keyed;
         }
-        known.pop_if_full(SEEN_MAX);
+        known.pop_if_full(SEEN_MAX.get());
         known.insert(hash, resolved, ());
         true
     }
@@ -108,13 +109,10 @@ impl LateBroadcasts {
         had.known.get(&had.hashing.hash_one(id)).is_some_and(|resolved| *resolved >= known_at)
     }
 
-    /// Adds a client that has moved, until `until_ms`. Beyond `most` clients the oldest are
-    /// removed.
-    pub(crate) fn left(&self, gone: MovedClient, until_ms: u64, most: usize) {
+    /// Adds a client that has moved, until `until_ms`. The table of detached clients limits the
+    /// number of moves.
+    pub(crate) fn left(&self, gone: MovedClient, until_ms: u64) {
         let mut elsewhere = self.elsewhere.lock();
-        while let Some(oldest) = elsewhere.clients.pop_if_full(most) {
-            elsewhere.leave_topics(oldest);
-        }
         let serial = gone.id.serial;
         for topic in &gone.topics {
             elsewhere.by_topic.entry(Arc::clone(topic)).or_default().push(serial);
@@ -161,7 +159,7 @@ impl LateBroadcasts {
         }
         let is_first = gone.late.is_empty();
         for id in messages {
-            if gone.late.len() == MISSED_MAX {
+            if gone.late.len() == MISSED_MAX.get() {
                 // The new gateway then takes all of them for missed.
                 gone.onward.known_at = Revision::MAX;
                 break;
@@ -247,7 +245,7 @@ mod tests {
                 && !late_broadcasts.had("a", 10)
                 && !late_broadcasts.had("c", 0)
         );
-        (0..SEEN_MAX).for_each(|n| assert!(late_broadcasts.note(&n.to_string(), 9)));
+        (0..SEEN_MAX.get()).for_each(|n| assert!(late_broadcasts.note(&n.to_string(), 9)));
         assert!(!late_broadcasts.had("a", 0) && late_broadcasts.had("0", 9));
     }
 
@@ -255,8 +253,8 @@ mod tests {
     fn a_broadcast_misses_clients_whose_move_its_sender_did_not_know() {
         let late_broadcasts = LateBroadcasts::default();
         let (room, hall) = (Arc::from("room"), Arc::from("hall"));
-        late_broadcasts.left(gone(1, &["room", "hall"], 10), 100, 9);
-        late_broadcasts.left(gone(2, &["room"], 20), 200, 9);
+        late_broadcasts.left(gone(1, &["room", "hall"], 10), 100);
+        late_broadcasts.left(gone(2, &["room"], 20), 200);
         assert_eq!(late_broadcasts.passed_by(Some(&room), 9), [1, 2]);
         assert_eq!(late_broadcasts.passed_by(Some(&room), 10), [2]);
         assert!(late_broadcasts.passed_by(Some(&hall), 10).is_empty());
@@ -264,7 +262,8 @@ mod tests {
         assert!(late_broadcasts.passed_by(None, 20).is_empty());
         late_broadcasts.expire(100);
         assert_eq!(late_broadcasts.passed_by(Some(&room), 0), [2]);
-        late_broadcasts.left(gone(3, &["hall"], 20), 300, 1);
+        late_broadcasts.left(gone(3, &["hall"], 20), 300);
+        late_broadcasts.expire(200);
         assert_eq!(
             (late_broadcasts.passed_by(Some(&room), 0), late_broadcasts.passed_by(Some(&hall), 0)),
             (vec![], vec![3])
@@ -278,7 +277,7 @@ mod tests {
     #[test]
     fn a_missed_broadcast_is_reported_once_if_it_was_for_the_client() {
         let late_broadcasts = LateBroadcasts::default();
-        late_broadcasts.left(gone(1, &["room"], 10), 100, 9);
+        late_broadcasts.left(gone(1, &["room"], 10), 100);
         let ids = |count: usize| (0..count).map(|n| Arc::from(n.to_string())).collect::<Vec<Arc<str>>>();
         let missed = |pick: &Pick, count| late_broadcasts.missed(1, 9, pick, ids(count).iter());
         assert!(!late_broadcasts.missed(7, 9, &Pick::default(), ids(1).iter()), "it has not moved");
@@ -291,7 +290,7 @@ mod tests {
         assert!(missed(&Pick::default(), 2) && missed(&Pick::default(), 3));
         assert_eq!(told(&late_broadcasts), [(1, 10, 3)]);
         assert_eq!(told(&late_broadcasts), []);
-        assert!(missed(&Pick::default(), MISSED_MAX + 1));
-        assert_eq!(told(&late_broadcasts), [(1, u64::MAX, MISSED_MAX)]);
+        assert!(missed(&Pick::default(), MISSED_MAX.get() + 1));
+        assert_eq!(told(&late_broadcasts), [(1, u64::MAX, MISSED_MAX.get())]);
     }
 }

@@ -2,6 +2,7 @@
 //! is the authority on the sockets of this gateway.
 
 pub(super) mod detached;
+mod detached_queries;
 mod draining;
 pub(super) mod late_broadcasts;
 pub(super) mod subscriptions;

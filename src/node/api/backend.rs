@@ -12,13 +12,13 @@ use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, S
 use switchboard_peer as client;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{Local, Order, PushRefused, PushReport, PushTally, QueryLinks, Router};
+use switchboard_push::{Local, Order, PushRefused, PushReport, PushTally, QueryLinks, Router, SearchResult};
 use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
 use switchboard_wire::peer::{
     Answer, Deliver, Delivery, DeliveryReport, Failure, GatewayAnswer, GatewayAsk, Reached, TargetStatus, Targets,
-    Whereabouts,
+    Whereabouts, Who,
 };
 use switchboard_wire::request::DirectoryRequest;
 use tokio::time::Instant;
@@ -161,6 +161,10 @@ impl Backend for NodeBackend {
 
     fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
         Box::pin(self.pushes.push_many(&self.router, orders))
+    }
+
+    fn search_detached<'a>(&'a self, who: &'a Who) -> BoxFuture<'a, SearchResult> {
+        Box::pin(self.router.search_detached(who))
     }
 
     fn store(&self) -> &dyn MessageStore {

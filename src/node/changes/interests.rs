@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use switchboard_directory::{Event, Reason, Revision};
 use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::framed::{self, Encoded};
 use switchboard_wire::frames::WatchMessage;
@@ -19,7 +20,7 @@ use tokio::sync::Notify;
 use super::change::Change;
 
 /// Maximum events in the inbox of one watcher.
-const INBOX_EVENTS_MAX: usize = 16_384;
+const INBOX_EVENTS_MAX: Limit = Limit::new("watcher_inbox", 16_384);
 
 /// Users that are added or removed under one lock.
 const SLICE: usize = 1024;
@@ -147,7 +148,7 @@ impl Inbox {
         let routed = RoutedChange { change: Arc::clone(change), events };
         self.events += routed.len();
         self.changes.push_back(routed);
-        if self.events > INBOX_EVENTS_MAX {
+        if self.events > INBOX_EVENTS_MAX.get() {
             (self.from, self.events) = (change.revision, 0);
             self.changes.clear();
         }

@@ -303,6 +303,24 @@ fn posts_of_clients_keep_their_form() {
 }
 
 #[test]
+fn queries_about_detached_clients_keep_their_form() {
+    use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
+    use switchboard_wire::peer::Who;
+    let id = ConnectionId { epoch: 5, serial: 7 };
+    let missed = MissedPush { who: Who::Holder(id), devices: vec!["ios".into()], resolved: 9 };
+    let queries = [
+        (DetachedAsk::Users, DetachedAnswer::Users(UserFilter::of(&["alice", "bob"].map(UserFilter::hash)))),
+        (DetachedAsk::Of(Who::User("alice".into())), DetachedAnswer::Of(Some(("alice".into(), vec![id])))),
+        (DetachedAsk::Missed(vec![missed]), DetachedAnswer::Noted),
+    ];
+    check(
+        "detached-14.hex",
+        &queries.map(|(ask, answer)| (GatewayAsk::Detached(ask), GatewayAnswer::Detached(answer))),
+    );
+    check("former-gap-14.hex", &[switchboard_wire::watch::WatchAnswer::FormerGap(9)]);
+}
+
+#[test]
 fn what_version_9_adds_keeps_its_form() {
     check("probe-9.hex", &[(GatewayAsk::Probe(ConnectionId { epoch: 5, serial: 7 }), GatewayAnswer::Probed(true))]);
 }

@@ -234,7 +234,7 @@ impl StateMachine for ReplicatedDirectory {
             let mut directory = self.directory.write();
             let applied = directory.apply(index, &entry);
             self.show_rules(&directory);
-            self.departed.note(&applied.events);
+            self.departed.note(index, &applied.events);
             self.reachability.note(&applied.events);
             self.awaited.reached(&directory);
             applied
@@ -296,6 +296,7 @@ impl StateMachine for ReplicatedDirectory {
         let former = {
             let mut directory = self.directory.write();
             let former = std::mem::replace(&mut *directory, restored);
+            self.departed.note_gap(index);
             self.show_rules(&directory);
             self.awaited.reached(&directory);
             former

@@ -23,7 +23,7 @@ use switchboard_runtime::net::framed::{Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::peer::{LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
-use switchboard_wire::versions::{APPS, WATCH_REQUESTS};
+use switchboard_wire::versions::{APPS, DETACHED_CLIENTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -270,7 +270,11 @@ impl Watcher<'_> {
                 self.answer(page).await?;
             }
             WatchRequest::Find { whom, keep } => {
-                let found = lookups::answer(&state.read(), state.departed(), whom, keep.then_some(&mut self.interest));
+                let (found, gap) =
+                    lookups::answer(&state.read(), state.departed(), whom, keep.then_some(&mut self.interest));
+                if let Some(gap) = gap.filter(|_| self.version >= DETACHED_CLIENTS) {
+                    self.answer(WatchAnswer::FormerGap(gap)).await?;
+                }
                 self.answer(found).await?;
             }
             WatchRequest::Keep(users) => self.interest.keep(&users),
@@ -285,7 +289,7 @@ impl Watcher<'_> {
         let revision = match &answer {
             WatchAnswer::Page { revision, .. } => *revision,
             WatchAnswer::Found { users, .. } => users.revision,
-            WatchAnswer::TooMany => self.cursor,
+            WatchAnswer::TooMany | WatchAnswer::FormerGap(_) => self.cursor,
         };
         if revision < self.cursor {
             return self.writer.end("this node is behind the watcher").await;

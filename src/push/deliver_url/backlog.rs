@@ -15,6 +15,7 @@ use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Epoch;
 use switchboard_runtime::chance;
+use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{Client, without_secrets};
@@ -41,7 +42,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
 /// Maximum names in a notice. Beyond them it says that all clients may have missed pushes.
-const NAMES_MAX: usize = 1000;
+const NAMES_MAX: Limit = Limit::new("names_in_notice", 1000);
 
 /// Backlogs of all custom gateways, by session.
 pub(super) struct Backlogs {
@@ -78,7 +79,7 @@ impl Receivers {
     fn add(&mut self, other: Self) {
         self.connections.extend(other.connections);
         self.topics.extend(other.topics);
-        if self.all || other.all || self.connections.len() + self.topics.len() > NAMES_MAX {
+        if self.all || other.all || self.connections.len() + self.topics.len() > NAMES_MAX.get() {
             *self = Self { all: true, ..Self::default() };
         }
     }

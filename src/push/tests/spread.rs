@@ -61,7 +61,10 @@ async fn a_topic_goes_to_the_gateways_that_have_subscribers() {
 #[tokio::test]
 async fn a_topic_that_nobody_is_known_to_have_is_looked_for_once_linearizably() {
     let bench = Bench::new();
-    assert_eq!(bench.router.push(to_topic("m")).await, Err(PushRefused::Offline { as_of: 1, queued: 0 }));
+    assert_eq!(
+        bench.router.push(to_topic("m")).await,
+        Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false })
+    );
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
     *bench.view.no_quorum.lock().unwrap() = true;
@@ -72,7 +75,10 @@ async fn a_topic_that_nobody_is_known_to_have_is_looked_for_once_linearizably() 
     // The directory still shows the last subscriber, but the gateway knows that the subscriber has
     // left.
     bench.sockets.open.lock().unwrap().clear();
-    assert_eq!(bench.router.push(to_topic("m")).await, Err(PushRefused::Offline { as_of: 3, queued: 0 }));
+    assert_eq!(
+        bench.router.push(to_topic("m")).await,
+        Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false })
+    );
 }
 
 #[tokio::test]

@@ -1,138 +1,215 @@
 //! Connections that ended recently and whose clients may resume. A push to an offline user can wait
 //! in the replay buffers of their gateways.
+//!
+//! The memory can have a *gap*: a process that starts from a snapshot has not seen the ends before
+//! it, and a full memory drops its oldest ones. A sender then asks the gateways themselves.
 
-use std::collections::HashMap;
+mod ring;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_directory::{ConnectionId, Event, Reason, Revision};
-use switchboard_runtime::chance::Hashing;
-use switchboard_runtime::expiring_map::ExpiringMap;
+use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::watch::EndedConnection;
+use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::FormerConnection;
+use ring::{End, Ring};
 
 /// Maximum resume window: no gateway keeps messages for a detached client longer than this.
 pub const RESUME_WINDOW_MAX: Duration = Duration::from_secs(60);
 
-/// Maximum number of remembered connections. Beyond it the oldest are forgotten, and no push waits
-/// for their clients.
-const DEPARTED_MAX: usize = 100_000;
+/// Maximum number of remembered connections, about 250 MB. Ten million connections that last ten
+/// minutes each need a quarter of it.
+const DEPARTED_MAX: Limit = Limit::new("former_connections", 4_000_000);
+
+/// Expired ends that each new one removes, so that no single change frees a whole drain.
+const EXPIRED_AT_ONCE: usize = 4096;
 
 /// Memory of the connections that ended within [`RESUME_WINDOW_MAX`].
-#[derive(Debug, Default)]
-pub struct FormerConnections(Lock<State>);
+#[derive(Debug)]
+pub struct FormerConnections {
+    state: Lock<State>,
+    /// Notified when the gap grows.
+    pub(crate) gap_grown: Notify,
+    began: Instant,
+    most: usize,
+}
 
 #[derive(Debug, Default)]
 struct State {
-    by_id: ExpiringMap<ConnectionId, FormerEntry, Instant>,
-    by_user: HashMap<Arc<str>, Vec<ConnectionId>, Hashing>,
+    ring: Ring,
+    /// Revision up to which ends may be missing, and the expiry of these ends.
+    gap: (Revision, u32),
+    /// Ends that were dropped early, and not counted in the metric yet.
+    dropped: u64,
 }
 
-#[derive(Debug)]
-struct FormerEntry {
-    user: Arc<str>,
-    gateway: Arc<str>,
-    notified_from: Revision,
+impl Default for FormerConnections {
+    fn default() -> Self {
+        Self { state: Lock::default(), gap_grown: Notify::new(), began: Instant::now(), most: DEPARTED_MAX.get() }
+    }
+}
+
+/// Whether the client of a connection that ended for this reason may resume. A superseded one may,
+/// because its own reconnect may have taken its place.
+fn may_resume(reason: Reason) -> bool {
+    matches!(reason, Reason::Closed | Reason::NoPong | Reason::SlowConsumer | Reason::Drained | Reason::Superseded)
 }
 
 impl FormerConnections {
-    /// Adds the connections that these events end. Call this before reads show the events.
-    pub fn note(&self, events: &[Event]) {
+    /// Adds the connections that the events of a revision end. Call this before reads show them.
+    pub fn note(&self, revision: Revision, events: &[Event]) {
         for event in events {
             if let Event::Closed { id, user, gateway, reason, .. } = event
-                && matches!(reason, Reason::Closed | Reason::NoPong | Reason::SlowConsumer | Reason::Drained)
+                && may_resume(*reason)
             {
-                self.0.lock().add(
-                    *id,
-                    FormerEntry { user: Arc::clone(user), gateway: Arc::clone(gateway), notified_from: Revision::MAX },
-                    Instant::now(),
-                );
+                self.add(revision, *id, user, gateway);
             }
         }
     }
 
-    /// Adds former connections that a directory node has named.
-    pub fn learn(&self, former: Vec<EndedConnection>) {
+    /// Adds former connections that a directory node has named at this revision.
+    pub fn learn(&self, revision: Revision, former: &[EndedConnection]) {
         for EndedConnection { id, user, gateway } in former {
-            self.0.lock().add(id, FormerEntry { user, gateway, notified_from: Revision::MAX }, Instant::now());
+            self.add(revision, *id, user, gateway);
         }
+    }
+
+    /// Records that ends up to this revision may be missing. Call this before reads show it.
+    pub fn note_gap(&self, revision: Revision) {
+        self.widen_gap(&mut self.state.lock(), revision);
+    }
+
+    /// Revision up to which the ends of resumable connections may be missing. A caller reads it
+    /// after the ends, because the memory may drop one in between.
+    pub fn gap(&self) -> Option<Revision> {
+        let (revision, expiry_s) = self.state.lock().gap;
+        (revision > 0 && self.now_s() < expiry_s).then_some(revision)
     }
 
     /// Former connections of a user, in the order in which they ended.
     pub fn of_user(&self, user: &str) -> Vec<FormerConnection> {
-        let state = self.0.lock();
-        let of_user = state.by_user.get(user).into_iter().flatten();
-        of_user.filter_map(|id| state.absent(*id)).collect()
+        let state = self.state.lock();
+        let mut former: Vec<_> = state.ring.of_user(user).filter(|end| self.is_recent(end)).map(former).collect();
+        former.reverse();
+        former
     }
 
     /// Sets [`FormerConnection::notified_from`].
     pub(crate) fn set_notified(&self, id: ConnectionId, from: Revision) {
-        self.0.lock().by_id.get_mut(&id).into_iter().for_each(|gone| gone.notified_from = from);
+        self.state.lock().ring.set_notified(id, from);
     }
 
     /// User of a former connection, if it is remembered.
     pub fn user_of(&self, id: ConnectionId) -> Option<Arc<str>> {
-        self.0.lock().by_id.get(&id).map(|gone| Arc::clone(&gone.user))
+        self.state.lock().ring.get(id).filter(|end| self.is_recent(end)).map(|end| end.user.into())
     }
 
     /// Former connection by id, if it is remembered.
     pub fn connection(&self, id: ConnectionId) -> Option<FormerConnection> {
-        self.0.lock().absent(id)
+        self.state.lock().ring.get(id).filter(|end| self.is_recent(end)).map(former)
+    }
+
+    /// Number of ends that were dropped early since the last call.
+    pub(crate) fn take_dropped(&self) -> u64 {
+        std::mem::take(&mut self.state.lock().dropped)
+    }
+
+    fn add(&self, revision: Revision, id: ConnectionId, user: &str, gateway: &Arc<str>) {
+        let (state, now_s) = (&mut *self.state.lock(), self.now_s());
+        if state.ring.get(id).is_some() {
+            return;
+        }
+        for _ in 0..EXPIRED_AT_ONCE {
+            match state.ring.oldest() {
+                Some(oldest) if oldest.expiry_s <= now_s => state.ring.pop(),
+                _ => break,
+            }
+        }
+        if let Some(End { revision, .. }) = state.ring.oldest().filter(|_| state.ring.len() >= self.most) {
+            state.ring.pop();
+            state.dropped += 1;
+            self.widen_gap(state, revision);
+        }
+        state.ring.push(End { id, user, gateway, notified_from: Revision::MAX, revision, expiry_s: expiry(now_s) });
+    }
+
+    fn widen_gap(&self, state: &mut State, revision: Revision) {
+        if revision > state.gap.0 {
+            state.gap = (revision, expiry(self.now_s()));
+            self.gap_grown.notify_one();
+        }
+    }
+
+    fn is_recent(&self, end: &End<'_>) -> bool {
+        self.now_s() < end.expiry_s
+    }
+
+    fn now_s(&self) -> u32 {
+        u32::try_from(self.began.elapsed().as_secs()).unwrap_or(u32::MAX)
     }
 }
 
-impl State {
-    fn add(&mut self, id: ConnectionId, gone: FormerEntry, now: Instant) {
-        if self.by_id.get(&id).is_some() {
-            return;
-        }
-        while let Some((oldest, FormerEntry { user, .. })) =
-            self.by_id.pop_expired(now).or_else(|| self.by_id.pop_if_full(DEPARTED_MAX))
-        {
-            if let Some(of_user) = self.by_user.get_mut(&user) {
-                of_user.retain(|other| *other != oldest);
-                if of_user.is_empty() {
-                    self.by_user.remove(&user);
-                }
-            }
-        }
-        self.by_user.entry(Arc::clone(&gone.user)).or_default().push(id);
-        self.by_id.insert(id, gone, now + RESUME_WINDOW_MAX);
-    }
+/// Expiry of an end that is seen in this second, rounded up.
+fn expiry(now_s: u32) -> u32 {
+    now_s.saturating_add(RESUME_WINDOW_MAX.as_secs() as u32 + 1)
+}
 
-    fn absent(&self, id: ConnectionId) -> Option<FormerConnection> {
-        self.by_id.get(&id).map(|gone| FormerConnection {
-            id,
-            gateway: Arc::clone(&gone.gateway),
-            notified_from: gone.notified_from,
-        })
-    }
+fn former(end: End<'_>) -> FormerConnection {
+    FormerConnection { id: end.id, gateway: Arc::clone(end.gateway), notified_from: end.notified_from }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const SECOND: Duration = Duration::from_secs(1);
+
     fn closed(serial: u64, user: &str, reason: Reason) -> Event {
         let id = ConnectionId { epoch: 1, serial };
         Event::Closed { id, user: user.into(), gateway: "gw-1".into(), granted: 1, reason, last: true }
     }
 
+    fn serials(departed: &FormerConnections, user: &str) -> Vec<u64> {
+        departed.of_user(user).iter().map(|former| former.id.serial).collect()
+    }
+
     #[tokio::test(start_paused = true)]
     async fn whoever_may_come_back_is_remembered_for_a_while() {
         let departed = FormerConnections::default();
-        departed.note(&[closed(1, "a", Reason::Closed), closed(2, "a", Reason::Kicked)]);
-        tokio::time::advance(RESUME_WINDOW_MAX / 2).await;
-        departed.note(&[closed(3, "a", Reason::Drained)]);
-        let serials = || departed.of_user("a").iter().map(|absent| absent.id.serial).collect::<Vec<_>>();
-        assert_eq!(serials(), [1, 3]);
+        departed.note(1, &[closed(1, "a", Reason::Closed), closed(2, "a", Reason::Kicked)]);
+        tokio::time::advance(RESUME_WINDOW_MAX).await;
+        departed.note(2, &[closed(3, "a", Reason::Drained)]);
+        assert_eq!(serials(&departed, "a"), [1, 3]);
         assert_eq!(departed.connection(ConnectionId { epoch: 1, serial: 2 }), None);
-        tokio::time::advance(RESUME_WINDOW_MAX / 2).await;
-        departed.note(&[closed(4, "b", Reason::Closed)]);
-        assert_eq!(serials(), [3]);
-        assert_eq!(departed.0.lock().by_id.len(), 2);
+        tokio::time::advance(SECOND).await;
+        assert_eq!(serials(&departed, "a"), [3]);
+        departed.note(3, &[closed(4, "b", Reason::Closed)]);
+        assert_eq!(departed.state.lock().ring.len(), 2);
+        assert_eq!(departed.gap(), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_large_drain_displaces_nobody() {
+        let departed = FormerConnections::default();
+        departed.note(1, &[closed(0, "a", Reason::Closed)]);
+        (1..=110_000).for_each(|serial| departed.note(2, &[closed(serial, &serial.to_string(), Reason::Drained)]));
+        assert_eq!((serials(&departed, "a"), serials(&departed, "77"), departed.gap()), (vec![0], vec![77], None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_dropped_end_leaves_a_gap_until_its_client_can_resume_no_more() {
+        let departed = FormerConnections { most: 2, ..FormerConnections::default() };
+        (1..=3).for_each(|serial| departed.note(10 * serial, &[closed(serial, "a", Reason::Closed)]));
+        assert_eq!((serials(&departed, "a"), departed.take_dropped()), (vec![2, 3], 1));
+        tokio::time::advance(RESUME_WINDOW_MAX).await;
+        assert!(departed.gap() >= Some(10));
+        departed.note_gap(5);
+        tokio::time::advance(SECOND).await;
+        assert_eq!(departed.gap(), None);
     }
 }

@@ -4,6 +4,7 @@ mod custom_gateways;
 mod replay;
 mod replies;
 mod rights;
+mod unseen_ends;
 
 use serde_json::{Value, json};
 use switchboard_client::{Client, Push, To};

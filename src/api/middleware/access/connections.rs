@@ -6,6 +6,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Role};
 use switchboard_push::view::{FreshnessError, LINEARIZE_MAX, LocatedConnection, View};
 use switchboard_wire::http::{Applied, ErrorCode};
+use switchboard_wire::peer::Who;
 
 use crate::extract::caller::Caller;
 use crate::rule::Access;
@@ -18,11 +19,12 @@ pub(crate) async fn check_connection(api: &Api, caller: &Caller, id: ConnectionI
         return Ok(true);
     }
     let view = api.backend.view();
+    // A push can wait for a detached client. A key learns nothing about the former connections of
+    // users that it does not reach.
+    let is_reached = |user: &Arc<str>| caller.check_owner(id, user).is_ok();
     let user_of = |found: Option<LocatedConnection>| match found {
         Some(found) => Some(Arc::clone(&found.connection.user)),
-        None if caller.is_limited_to_users() => None,
-        // A push can wait for a detached client.
-        None => view.departed().user_of(id),
+        None => view.departed().user_of(id).filter(is_reached),
     };
     let look = async {
         // The user of a connection never changes. Only a missing one needs a fresh view.
@@ -30,7 +32,14 @@ pub(crate) async fn check_connection(api: &Api, caller: &Caller, id: ConnectionI
             return Ok(Some(found));
         }
         view.refresh(LINEARIZE_MAX).await?;
-        Ok::<_, FreshnessError>(user_of(view.connection(id).await?.value))
+        if let Some(found) = user_of(view.connection(id).await?.value) {
+            return Ok(Some(found));
+        }
+        let searched = api.backend.search_detached(&Who::Holder(id)).await;
+        match searched.unanswered.is_empty() {
+            true => Ok(searched.found.into_iter().map(|ended| ended.user).find(is_reached)),
+            false => Err(FreshnessError::Timeout),
+        }
     };
     let found = Deadline::after(api.limits.read_timeout).limit(look).await;
     match found.map_err(|_| FreshnessError::Timeout)?? {

@@ -84,7 +84,7 @@ pub(super) enum BatchResult {
     Failed(ErrorBody),
 }
 
-/// Answer that says whether its pushes were resolved in an old view.
+/// Answer that says whether its pushes may have passed over clients without their notice.
 #[derive(Serialize)]
 pub(super) struct WithAge<T> {
     #[serde(flatten)]
@@ -94,7 +94,9 @@ pub(super) struct WithAge<T> {
 }
 
 pub(super) fn is_stale(pushed: &[Result<PushReport, PushRefused>]) -> bool {
-    pushed.iter().flatten().any(|pushed| pushed.is_stale)
+    pushed.iter().any(|pushed| {
+        matches!(pushed, Ok(PushReport { is_stale: true, .. }) | Err(PushRefused::Offline { is_stale: true, .. }))
+    })
 }
 
 /// Whether the answer is `accepted`: a push to many connections without acknowledgements.

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
 use switchboard_push::view::{LINEARIZE_MAX, LocatedConnection};
 use switchboard_wire::http::{Applied, ErrorCode, SubscribeAnswer, SubscribeRefused};
-use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Subscribed};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Subscribed, Who};
 
 use crate::{Api, Error};
 
@@ -35,7 +35,8 @@ pub(super) async fn change(
     let mut answer = SubscribeAnswer { connections: 0, refused: Vec::new(), unanswered: Vec::new(), revision };
     let (view, mut asked, mut is_unknown) = (api.backend.view(), BTreeSet::new(), false);
     for _ in 0..=MOVES_MAX {
-        let groups = groups(api, user, &found, &mut asked);
+        let former = former_connections(api, user, &mut answer.unanswered).await;
+        let groups = groups(api, &found, former, &mut asked);
         let asks = groups.iter().map(|(epoch, (session, ids))| ask(api, (*epoch, session), ids, change));
         let mut has_moved = false;
         for ((session, ids), results) in groups.values().zip(join_all(asks).await) {
@@ -61,14 +62,28 @@ pub(super) async fn change(
     Ok(answer)
 }
 
+/// Former connections of a user, with the names of their gateways. Adds the gateways that may have
+/// further ones to `unanswered`.
+async fn former_connections(api: &Api, user: &str, unanswered: &mut Vec<String>) -> Vec<(ConnectionId, Arc<str>)> {
+    let known = api.backend.view().departed().of_user(user).into_iter().map(|former| (former.id, former.gateway));
+    let searched = api.backend.search_detached(&Who::User(user.into())).await;
+    unanswered.extend(searched.unanswered.iter().map(ToString::to_string));
+    known.chain(searched.found.into_iter().map(|ended| (ended.id, ended.gateway))).collect()
+}
+
 /// Groups the live and the former connections of a user that were not `asked` yet.
-fn groups(api: &Api, user: &str, found: &[LocatedConnection], asked: &mut BTreeSet<ConnectionId>) -> Groups {
+fn groups(
+    api: &Api,
+    found: &[LocatedConnection],
+    former: Vec<(ConnectionId, Arc<str>)>,
+    asked: &mut BTreeSet<ConnectionId>,
+) -> Groups {
     let (view, mut groups) = (api.backend.view(), Groups::new());
     let live = found.iter().map(|found| (found.id, found.id.epoch, Arc::clone(&found.session)));
-    let former = view.departed().of_user(user).into_iter().filter_map(|former| {
-        let is_its = |session: &Session| session.gateway == former.gateway && session.addresses.peer.is_some();
+    let former = former.into_iter().filter_map(|(id, gateway)| {
+        let is_its = |session: &Session| session.gateway == gateway && session.addresses.peer.is_some();
         let (epoch, session, _) = view.sessions().value.into_iter().find(|(_, session, _)| is_its(session))?;
-        Some((former.id, epoch, session))
+        Some((id, epoch, session))
     });
     for (id, epoch, session) in live.chain(former).filter(|(id, ..)| asked.insert(*id)) {
         groups.entry(epoch).or_insert((session, Vec::new())).1.push(id);

@@ -80,6 +80,11 @@ impl Handle {
         self.kind.is_native() && self.close_reason().is_some_and(|reason| close::reconnect(reason.number()))
     }
 
+    /// Whether another connection has taken the place of this one.
+    pub(crate) fn is_superseded(&self) -> bool {
+        self.close_reason().is_some_and(|reason| reason.number() == close::CloseCode::Superseded.code())
+    }
+
     /// Whether the client can still resume from here: it has not resumed elsewhere, and its time is
     /// not over.
     pub(crate) fn may_resume(&self) -> bool {
@@ -90,7 +95,7 @@ impl Handle {
     /// buffer is full or the client is back.
     pub(crate) fn store(&self, tail: &Arc<PushTail>, keep_ms: u64) -> bool {
         let until_ms = self.context.now_ms().saturating_add(keep_ms);
-        self.change(|outbox| outbox.store(tail, until_ms, self.replay_limits()))
+        self.change(|outbox| outbox.store_push(tail, until_ms, self.replay_limits()))
     }
 
     /// Stores a broadcast that a detached client, or one about to be, does not get now; its sender
@@ -155,9 +160,11 @@ impl Handle {
     /// connection, so that the client learns of the gap. A client that has started over here misses
     /// nothing.
     pub(crate) fn close_for_gap(&self) -> bool {
-        if !self.outbox().is_resumed() {
-            return true;
-        }
+        !self.outbox().is_resumed() || self.start_over()
+    }
+
+    /// Applies `record_gap` and closes the connection, so that the client learns of the gap.
+    pub(crate) fn start_over(&self) -> bool {
         let is_here = self.record_gap();
         if is_here {
             self.close(CloseReason::broadcast_lost());

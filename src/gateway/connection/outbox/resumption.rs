@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use switchboard_directory::Revision;
+use switchboard_runtime::limit::Limit;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::{Ack, ClientState, KEYED_PREFIX, Missed, TargetStatus};
 
@@ -14,7 +15,7 @@ use crate::connection::replay_buffer::ReplayBuffer;
 use crate::delivery_results::Ticket;
 
 /// Replayed messages that are remembered per client, until all copies on their way have arrived.
-const REPLAYED_MAX: usize = 1024;
+const REPLAYED_MAX: Limit = Limit::new("replayed_ids", 1024);
 
 /// Position from which a client continues. By default it starts over.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -195,6 +196,11 @@ impl Outbox {
         true
     }
 
+    /// Like [`Self::store`], for a push that the client may have from its old connection already.
+    pub(crate) fn store_push(&mut self, tail: &Arc<PushTail>, until_ms: u64, limits: BufferLimits) -> bool {
+        (self.may_resume() && self.resumption.has_replayed(tail)) || self.store(tail, until_ms, limits)
+    }
+
     /// Stores a broadcast that a client does not get now, because it is detached or about to be;
     /// its sender does not try elsewhere. Returns `false` if the client is back, or if there is no
     /// room: then the client has to start over.
@@ -304,7 +310,7 @@ impl Outbox {
             self.since = start.since;
         }
         let Missed { tails: missed, before, .. } = missed;
-        let replayed = missed.iter().rev().cloned().chain(before).take(REPLAYED_MAX).collect();
+        let replayed = missed.iter().rev().cloned().chain(before).take(REPLAYED_MAX.get()).collect();
         let mut backlog = QueueSize::default();
         // Pushes to the user during the resume may have arrived at both connections.
         let mut here = std::mem::take(&mut self.pushes);
@@ -358,7 +364,7 @@ impl Outbox {
 
     /// Whether the client gets this message at its next resume.
     fn holds(&self, tail: &PushTail) -> bool {
-        self.pushes.iter().rev().take(REPLAYED_MAX).any(|push| push.tail.id() == tail.id())
+        self.pushes.iter().rev().take(REPLAYED_MAX.get()).any(|push| push.tail.id() == tail.id())
             || self.replay.buffer().is_some_and(|buffer| buffer.holds(tail))
     }
 

@@ -334,6 +334,16 @@ fn a_broadcast_comes_through_the_gateway_that_its_sender_knew() {
 }
 
 #[test]
+fn a_replayed_push_is_not_stored_a_second_time() {
+    let mut outbox = granted_in(5);
+    outbox.await_resumption();
+    outbox.resume(ResumePosition::default(), Missed { tails: vec![named("a")], ..Missed::default() });
+    outbox.stop(Some(100), REPLAY);
+    assert!(outbox.store_push(&named("a"), 100, REPLAY) && outbox.store_push(&named("b"), 100, REPLAY));
+    assert_eq!(outbox.hand_over(0, 0).tails.iter().map(|tail| tail.id()).collect::<Vec<_>>(), ["a", "b"]);
+}
+
+#[test]
 fn a_replayed_broadcast_comes_once_even_over_several_resumes() {
     let broadcast = |id: &str| Arc::new(PushTail::clone(&named(id)).shared(30));
     let (late, mut missed) = (broadcast("late"), Missed { tails: vec![broadcast("late")], ..Missed::default() });

@@ -2,8 +2,12 @@
 
 use switchboard_directory::{ConnectionId, Serial};
 use switchboard_runtime::expiring_map::ExpiringMap;
+use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::peer::{ClientState, Missed, Proof};
+
+/// Remembered answers, unless `--connections-max` is less.
+const ANSWERS_MAX: Limit = Limit::new("repeatable_hand_overs", usize::MAX);
 
 /// Missed messages and state of a client.
 pub(super) type HandOver = (Missed, ClientState);
@@ -31,7 +35,7 @@ impl HandOvers {
             return Some(earlier.clone());
         }
         let answer = hand_over()?;
-        while answers.pop_if_full(most).is_some() {}
+        while answers.pop_if_full(most.min(ANSWERS_MAX.get())).is_some() {}
         answers.insert(key, answer.clone(), until_ms);
         Some(answer)
     }

@@ -304,13 +304,17 @@ fn end_connection(
     let (serial, until_ms) = (token.0, context.common.now_ms() + context.common.resume_window_ms());
     let topics = context.table.subscriptions().of_connection(serial);
     // This comes first: a sender that finds the old connection stopped has to find the new one.
-    if !stays {
+    let may_move = context.table.detached().may_move(serial);
+    if may_move && !stays {
         let id = ConnectionId { epoch: handle.grant().map_or(0, |bound| bound.epoch), serial };
         let (user, device) = (Arc::clone(&handle.client.user), Arc::clone(&handle.client.device));
         let gone = MovedClient { id, user, device, topics, onward, late: Vec::new() };
-        context.table.late_broadcasts().left(gone, until_ms, context.settings.clients.connections_max);
+        context.table.late_broadcasts().left(gone, until_ms);
     }
-    context.table.detached().moved(user, serial, to, until_ms);
+    match may_move {
+        true => context.table.detached().moved(user, serial, to, until_ms),
+        false => drop(handle.record_gap()),
+    }
     let (missed, state) = handle.hand_over(seq);
     context.table.subscriptions().leave(serial);
     // Messages that do not fit into one answer are dropped together, and the client starts without

@@ -1,0 +1,333 @@
+//! Search for detached clients at their gateways, and reports of the pushes that they missed.
+//!
+//! *Search.* While the memory of former connections has a gap, any gateway may have a detached
+//! client that this process does not know. So a push asks the gateways. To spare most of these
+//! queries, a task fetches a filter of users from each gateway. A filter that was requested at a
+//! revision contains every client that had left by then.
+//!
+//! *Reports.* A gateway that does not answer is *silent*: further pushes do not wait for it. The
+//! same task reports these pushes to it as soon as it answers, so that its clients learn of them.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use switchboard_deadline::Deadline;
+use switchboard_directory::{Epoch, Revision, Session};
+use switchboard_runtime::limit::Limit;
+use switchboard_runtime::lock::Lock;
+use switchboard_runtime::net::LogThrottle;
+use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Who};
+use switchboard_wire::watch::EndedConnection;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use crate::links::{QueryFailure, QueryLinks};
+use crate::order::Target;
+use crate::view::{RESUME_WINDOW_MAX, View};
+
+/// Longest wait for the answer of a gateway.
+const ASK_WITHIN: Duration = Duration::from_secs(1);
+
+/// Least time between two rounds of queries to one gateway.
+const ROUND: Duration = Duration::from_millis(100);
+
+/// Interval between warnings.
+const WARN_EVERY: Duration = Duration::from_secs(30);
+
+/// Receivers whose missed pushes wait for one silent gateway. The senders of further ones are told
+/// like all others, but their clients are not.
+const UNREPORTED_MAX: Limit = Limit::new("unreported_misses", 100_000);
+
+/// Missed pushes in one report.
+const REPORT_MAX: usize = 1024;
+
+/// Devices of a missed push. With more of them, it counts for all devices.
+const DEVICES_MAX: usize = 8;
+
+/// Answers of this process's own gateway; `None` if it does not have the session.
+pub(crate) type OwnGateway = Box<dyn Fn(Epoch, &DetachedAsk) -> Option<DetachedAnswer> + Send + Sync>;
+
+/// Detached clients that the gateways have named.
+#[derive(Debug, Default)]
+pub struct SearchResult {
+    /// Former connections of these clients.
+    pub found: Vec<EndedConnection>,
+    /// Names of the gateways that may have further ones, and have not answered.
+    pub unanswered: BTreeSet<Arc<str>>,
+}
+
+/// Knowledge about the detached clients of the gateways, and the reports that wait for them.
+pub(crate) struct GatewaySearch {
+    view: Arc<dyn View>,
+    own: OwnGateway,
+    links: QueryLinks,
+    process: Arc<str>,
+    state: Lock<State>,
+    has_work: Notify,
+    warnings: LogThrottle,
+}
+
+impl std::fmt::Debug for GatewaySearch {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("GatewaySearch")
+    }
+}
+
+#[derive(Debug, Default)]
+struct State {
+    gateways: BTreeMap<Epoch, GatewayState>,
+    /// Gap for which every gateway has sent its filter.
+    covered: Revision,
+}
+
+#[derive(Debug, Default)]
+struct GatewayState {
+    /// Users of the clients that had left by the revision `filtered_at`.
+    filter: UserFilter,
+    filtered_at: Revision,
+    /// Earliest missed push for each receiver and its devices.
+    unreported: BTreeMap<(Target, Vec<Arc<str>>), Revision>,
+    /// End of the resume window of the clients that the latest of these pushes concerns.
+    matters_until: Option<Deadline>,
+    is_silent: bool,
+    is_in_round: bool,
+}
+
+impl GatewayState {
+    /// Whether the gateway may have a detached client of this receiver that left within the gap.
+    fn may_have(&self, who: &Who, gap: Revision) -> bool {
+        match who {
+            _ if self.filtered_at < gap => true,
+            _ if self.filter.is_empty() => false,
+            Who::User(user) => self.filter.may_contain(UserFilter::hash(user)),
+            Who::Holder(_) => true,
+        }
+    }
+}
+
+impl GatewaySearch {
+    pub(crate) fn new(view: Arc<dyn View>, own: OwnGateway, links: QueryLinks, process: Arc<str>) -> Self {
+        let (state, warnings) = (Lock::default(), LogThrottle::every(WARN_EVERY));
+        Self { view, own, links, process, state, has_work: Notify::new(), warnings }
+    }
+
+    /// Sessions of the gateways that may have detached clients of this receiver within the gap.
+    pub(crate) fn candidates(&self, who: &Who) -> Vec<(Epoch, Arc<Session>)> {
+        let Some(gap) = self.view.departed().gap() else { return Vec::new() };
+        let is_excluded = |state: &State| {
+            let mut filtered = state.gateways.values().filter(|gateway| gateway.filtered_at >= gap);
+            state.covered >= gap && !filtered.any(|gateway| gateway.may_have(who, gap))
+        };
+        if is_excluded(&self.state.lock()) {
+            return Vec::new();
+        }
+        let mut sessions = self.sessions();
+        let state = self.state.lock();
+        sessions.retain(|(epoch, _)| {
+            let is_of_other = matches!(who, Who::Holder(id) if id.epoch != *epoch);
+            *epoch <= gap && !is_of_other && state.gateways.get(epoch).is_none_or(|of| of.may_have(who, gap))
+        });
+        sessions
+    }
+
+    /// Asks the gateways for the detached clients of a receiver that may have left within the gap.
+    pub(crate) async fn find(&self, who: &Who) -> SearchResult {
+        let candidates = self.candidates(who);
+        let answers = join_all(candidates.iter().map(async |(epoch, session)| match self.is_silent(*epoch) {
+            true => Err(QueryFailure::Silent),
+            false => self.ask(&self.links, *epoch, session, DetachedAsk::Of(who.clone())).await,
+        }));
+        let mut result = SearchResult::default();
+        for (answer, (epoch, session)) in answers.await.into_iter().zip(&candidates) {
+            match answer {
+                Ok(DetachedAnswer::Of(Some((user, ids)))) => {
+                    let ended =
+                        |id| EndedConnection { id, user: Arc::clone(&user), gateway: Arc::clone(&session.gateway) };
+                    result.found.extend(ids.into_iter().map(ended));
+                }
+                Ok(_) | Err(QueryFailure::Unsupported) => {}
+                Err(QueryFailure::Silent) => {
+                    self.note_silence(*epoch);
+                    result.unanswered.insert(Arc::clone(&session.gateway));
+                }
+            }
+        }
+        result
+    }
+
+    /// Whether a gateway has not answered since it let a query or a notice pass.
+    pub(crate) fn is_silent(&self, epoch: Epoch) -> bool {
+        self.state.lock().gateways.get(&epoch).is_some_and(|gateway| gateway.is_silent)
+    }
+
+    pub(crate) fn note_silence(&self, epoch: Epoch) {
+        let mut state = self.state.lock();
+        let gateway = state.gateways.entry(epoch).or_default();
+        (gateway.is_silent, gateway.matters_until) = (true, Some(Deadline::after(RESUME_WINDOW_MAX)));
+        self.has_work.notify_one();
+    }
+
+    /// Tells gateways, as soon as they answer, that their detached clients have missed a push.
+    pub(crate) fn report(
+        &self,
+        gateways: &BTreeSet<Arc<str>>,
+        target: &Target,
+        devices: &[Arc<str>],
+        resolved: Revision,
+    ) {
+        let receiver = (target.clone(), if devices.len() <= DEVICES_MAX { devices.to_vec() } else { Vec::new() });
+        for (epoch, _) in self.sessions().into_iter().filter(|(_, session)| gateways.contains(&session.gateway)) {
+            self.state.lock().gateways.entry(epoch).or_default().matters_until =
+                Some(Deadline::after(RESUME_WINDOW_MAX));
+            self.enqueue(epoch, receiver.clone(), resolved);
+        }
+        self.has_work.notify_one();
+    }
+
+    fn enqueue(&self, epoch: Epoch, receiver: (Target, Vec<Arc<str>>), resolved: Revision) {
+        let mut state = self.state.lock();
+        let unreported = &mut state.gateways.entry(epoch).or_default().unreported;
+        if unreported.len() < UNREPORTED_MAX.get() || unreported.contains_key(&receiver) {
+            unreported.entry(receiver).and_modify(|first| *first = resolved.min(*first)).or_insert(resolved);
+        } else {
+            self.count_dropped("missed_push", 1);
+        }
+    }
+
+    /// Counts a push whose detached clients could not all be told.
+    pub(crate) fn count_unsettled(&self) {
+        metrics::counter!("switchboard_push_unsettled_total", "process" => Arc::clone(&self.process)).increment(1);
+    }
+
+    fn count_dropped(&self, kind: &'static str, count: u64) {
+        let labels = [("process", Arc::clone(&self.process)), ("kind", kind.into())];
+        metrics::counter!("switchboard_push_forgotten_total", &labels).increment(count);
+        if self.warnings.is_due() {
+            tracing::warn!(kind, "the memory about disconnected clients is full");
+        }
+    }
+
+    /// Fetches filters and sends reports, for ever.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (departed, mut rounds) = (self.view.departed(), FuturesUnordered::new());
+        loop {
+            let dropped = departed.take_dropped();
+            if dropped > 0 {
+                self.count_dropped("former_connection", dropped);
+            }
+            let gap = departed.gap();
+            // The sessions of a gap are known only when the view shows it.
+            let is_shown = gap <= Some(self.view.revision());
+            let due = self.begin_rounds(gap, is_shown);
+            rounds.extend(due.into_iter().map(|(epoch, session)| self.round(epoch, session)));
+            tokio::select! {
+                () = departed.gap_grown.notified() => {}
+                () = self.has_work.notified() => {}
+                Some(()) = rounds.next() => {}
+                () = sleep(if is_shown { RESUME_WINDOW_MAX } else { ROUND }), if gap.is_some() => {}
+            }
+        }
+    }
+
+    /// Returns the gateways that need a round, and frees what is no longer needed.
+    fn begin_rounds(&self, gap: Option<Revision>, is_shown: bool) -> Vec<(Epoch, Arc<Session>)> {
+        let State { gateways, covered } = &mut *self.state.lock();
+        let mut sessions = self.sessions();
+        // The clients of an ended session resume without replay, so they need no report.
+        gateways.retain(|epoch, _| sessions.binary_search_by_key(epoch, |(epoch, _)| *epoch).is_ok());
+        let mut is_covered = is_shown;
+        sessions.retain(|(epoch, _)| {
+            let gateway = gateways.entry(*epoch).or_default();
+            if gap.is_none() {
+                (gateway.filter, gateway.filtered_at) = Default::default();
+            }
+            if gateway.matters_until.is_none_or(Deadline::has_passed) {
+                gateway.unreported.clear();
+                gateway.is_silent &= gap.is_some();
+            }
+            let needs_filter = gap.is_some_and(|gap| *epoch <= gap && gateway.filtered_at < gap);
+            is_covered &= !needs_filter;
+            let is_due = (needs_filter && is_shown) || gateway.is_silent || !gateway.unreported.is_empty();
+            is_due && !std::mem::replace(&mut gateway.is_in_round, true)
+        });
+        *covered = gap.filter(|_| is_covered).unwrap_or_default();
+        sessions
+    }
+
+    /// Sends a gateway its reports, and fetches its filter if that is needed.
+    async fn round(&self, epoch: Epoch, session: Arc<Session>) {
+        // A stream of its own ends with the round, and does not pause after a failure of another.
+        let (links, mut pause) = (self.links.another(), Deadline::after(ROUND));
+        let mut has_answered = self.send_reports(&links, epoch, &session).await;
+        let (revision, gap) = (self.view.revision(), self.view.departed().gap().filter(|gap| epoch <= *gap));
+        if has_answered && gap > self.state.lock().gateways.get(&epoch).map(|gateway| gateway.filtered_at) {
+            let filter = match self.ask(&links, epoch, &session, DetachedAsk::Users).await {
+                Ok(DetachedAnswer::Users(filter)) => Some(filter),
+                Ok(_) | Err(QueryFailure::Unsupported) => Some(UserFilter::default()),
+                Err(QueryFailure::Silent) => None,
+            };
+            has_answered = filter.is_some();
+            if let Some((filter, gateway)) = filter.zip(self.state.lock().gateways.get_mut(&epoch)) {
+                // A memory that overflows all the time fetches a megabyte a second at most.
+                pause = pause.extended(Duration::from_micros(filter.bytes() as u64));
+                (gateway.filter, gateway.filtered_at) = (filter, revision);
+            }
+        }
+        self.state.lock().gateways.entry(epoch).and_modify(|gateway| gateway.is_silent = !has_answered);
+        drop(links);
+        pause.passed().await;
+        self.state.lock().gateways.entry(epoch).and_modify(|gateway| gateway.is_in_round = false);
+    }
+
+    /// Sends all reports that wait for a gateway. Returns whether it has answered. The first report
+    /// is empty: it only finds out whether the gateway answers.
+    async fn send_reports(&self, links: &QueryLinks, epoch: Epoch, session: &Session) -> bool {
+        let mut taken = Vec::new();
+        loop {
+            let missed = |((target, devices), resolved): &((Target, Vec<Arc<str>>), Revision)| {
+                Some(MissedPush { who: target.who()?, devices: devices.clone(), resolved: *resolved })
+            };
+            let report = DetachedAsk::Missed(taken.iter().filter_map(missed).collect());
+            if self.ask(links, epoch, session, report).await == Err(QueryFailure::Silent) {
+                taken.into_iter().for_each(|(receiver, resolved)| self.enqueue(epoch, receiver, resolved));
+                return false;
+            }
+            let mut state = self.state.lock();
+            let Some(gateway) = state.gateways.get_mut(&epoch) else { return true };
+            gateway.is_silent = false;
+            taken = std::iter::from_fn(|| gateway.unreported.pop_first()).take(REPORT_MAX).collect();
+            if taken.is_empty() {
+                return true;
+            }
+        }
+    }
+
+    async fn ask(
+        &self,
+        links: &QueryLinks,
+        epoch: Epoch,
+        session: &Session,
+        ask: DetachedAsk,
+    ) -> Result<DetachedAnswer, QueryFailure> {
+        if let Some(answer) = (self.own)(epoch, &ask) {
+            return Ok(answer);
+        }
+        let address = session.addresses.peer.as_ref().ok_or(QueryFailure::Unsupported)?;
+        match links.try_ask(address, GatewayAsk::Detached(ask), ASK_WITHIN).await? {
+            GatewayAnswer::Detached(answer) => Ok(answer),
+            _ => Err(QueryFailure::Silent),
+        }
+    }
+
+    /// Live sessions, ordered by epoch, without those of custom gateways, which keep no messages.
+    fn sessions(&self) -> Vec<(Epoch, Arc<Session>)> {
+        let all = self.view.sessions().value.into_iter();
+        all.filter(|(_, session, _)| session.addresses.peer.is_some())
+            .map(|(epoch, session, _)| (epoch, session))
+            .collect()
+    }
+}
