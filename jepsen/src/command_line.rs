@@ -8,6 +8,7 @@ use clap::{Parser, Subcommand};
 use tokio::runtime::Runtime;
 
 use crate::age::Age;
+use crate::limits::{Limits, Shrinking};
 use crate::report::{self, RunOrigin, runs};
 use crate::run::cluster::{Engine, HarnessError, Network, Plan};
 use crate::run::nemesis::{self, FAULTS, Fault};
@@ -84,6 +85,9 @@ struct Test {
     /// `new` with `--previous`.
     #[arg(long)]
     age: Option<Age>,
+    /// Limits to shrink. Default: `drawn`, and `usual` with `--previous`.
+    #[arg(long)]
+    limits: Option<Shrinking>,
     /// Run the short form of `lifetime`.
     #[arg(long)]
     short: bool,
@@ -215,6 +219,8 @@ fn test(arguments: &Test, workload: Workload, binary: PathBuf) -> Result<Results
         ..Plan::of(binary)
     };
     (workload.plan)(&mut plan);
+    let shrinking = if arguments.previous.is_some() { Shrinking::Usual } else { Shrinking::Drawn };
+    plan.limits = Limits::draw(seed, arguments.limits.unwrap_or(shrinking), plan.tolerance);
     if let Some(age) = arguments.age.filter(|age| *age != plan.age) {
         return Err(HarnessError(format!("{} can't start at --age {age}", workload.name)));
     }
@@ -234,6 +240,7 @@ fn test(arguments: &Test, workload: Workload, binary: PathBuf) -> Result<Results
     };
     let under = workload.takes_faults().then(|| format!(" under {} for {:?}", arguments.nemesis, settings.time));
     println!("{}{}, seed {seed}, age {}", workload.name, under.unwrap_or_default(), settings.plan.age);
+    println!("{}", settings.plan.limits);
     let results = runtime()?.block_on(run::run(&settings))?;
     tell(&results, &settings.folder)?;
     Ok(results)

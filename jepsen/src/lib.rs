@@ -7,6 +7,7 @@
 //! |---|---|
 //! | [`run`] | one run: [cluster](run::cluster), [clients](run::workload), [faults](run::nemesis) |
 //! | [`age`] | terms, revisions and serials at which a cluster starts |
+//! | [`limits`] | tiny values for the memories and queues of the processes |
 //! | [`history`] | operations of clients and nemesis, with their outcomes |
 //! | [`check`] | checkers: pure functions from a history to a [`verdict`] |
 //! | [`report`] | folder with the verdict, charts and a timeline |
@@ -25,6 +26,7 @@ pub mod age;
 pub mod check;
 pub mod command_line;
 pub mod history;
+pub mod limits;
 pub mod mutants;
 pub mod report;
 pub mod run;

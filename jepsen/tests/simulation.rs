@@ -27,6 +27,7 @@ fn simulation_of_some_seeds_finds_nothing() {
     assert!(valid, "{text}");
     assert!(text.contains(&format!("{seeds} seeds valid")), "{text}");
     assert!(text.contains("pushes after confirmations"), "{text}");
+    assert!(text.contains("pushes to disconnected clients") && text.contains("resumes"), "{text}");
     for border in &["seed 1: on both sides of 2^7: ", "seed 2: on both sides of 2^14: "][..seeds] {
         assert!(text.lines().any(|line| line.starts_with(border) && line.contains("serials")), "{text}");
     }

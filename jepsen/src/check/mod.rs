@@ -26,6 +26,7 @@ pub mod processes;
 pub mod push;
 pub mod reachable;
 pub mod resume;
+pub mod silent_loss;
 #[cfg(test)]
 mod told;
 pub mod topics;

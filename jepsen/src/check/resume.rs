@@ -3,7 +3,8 @@
 //!
 //! Operations: `return`, a connect of a subscriber, answered with the welcome; `news`, a received
 //! message with its `seq`, its caller and the caller's number `n`, or a `rebound`; `publish`, a
-//! number that a caller pushed to a topic after the answer to its previous push.
+//! number that a caller pushed to a topic after the answer to its previous push; `note`, a push to
+//! the user, of which only the `seq` matters here.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -76,6 +77,14 @@ pub fn check(history: &History) -> CheckResult {
                     span.last.clear();
                 }
             }
+            "note" => {
+                let Some(span) = spans.get_mut(operation.key()) else { continue };
+                anomalies.extend(span.count(told["seq"].as_u64().unwrap_or_default()).map(|(name, what)| Anomaly {
+                    name: name.to_owned(),
+                    what: format!("{}: {what}", operation.key()),
+                    events: vec![ended.index],
+                }));
+            }
             "news" => {
                 let number = told["caller"].as_u64().zip(told["n"].as_u64());
                 let Some((span, number)) = spans.get_mut(operation.key()).zip(number) else { continue };
@@ -114,6 +123,12 @@ fn published<'a>(operation: &Operation<'a>) -> Option<(Number, Publication<'a>)>
 }
 
 impl Span<'_> {
+    /// Records the `seq` of a push. Returns its anomaly, if any.
+    fn count(&mut self, seq: u64) -> Option<(&'static str, String)> {
+        let before = std::mem::replace(&mut self.seq, seq);
+        (seq != before + 1).then(|| ("gap in seq", format!("{seq} came after {before}")))
+    }
+
     /// Records a message. Returns its anomalies, and the number of messages that had to arrive
     /// since the previous one of the same caller.
     fn hear(
@@ -123,11 +138,7 @@ impl Span<'_> {
         index: usize,
         published: &BTreeMap<Number, Publication<'_>>,
     ) -> (Vec<(&'static str, String)>, usize) {
-        let mut found = Vec::new();
-        if seq != self.seq + 1 {
-            found.push(("gap in seq", format!("{seq} came after {}", self.seq)));
-        }
-        self.seq = seq;
+        let mut found = Vec::from_iter(self.count(seq));
         if !self.heard.insert((caller, n)) {
             found.push(("message twice", format!("{n} of caller {caller}")));
             return (found, 0);

@@ -9,6 +9,7 @@ use switchboard::client::{Directory, Settings};
 use switchboard::directory::ConnectionId;
 use switchboard::net;
 use switchboard::wire::peer::{Answer, RequestBody, Who};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
@@ -19,7 +20,7 @@ use super::book::Trace;
 const PATIENCE: Duration = Duration::from_secs(4);
 
 /// Maximum wait for a welcome. A new connection may have to wait for the end of another lease.
-const WELCOME: Duration = Duration::from_secs(12);
+pub(super) const WELCOME: Duration = Duration::from_secs(12);
 
 pub(super) type Socket = WebSocketStream<net::Stream>;
 
@@ -103,6 +104,16 @@ pub(super) async fn open(gateway: &str, query: &str) -> Option<Socket> {
         tokio_tungstenite::client_async(url, stream).await.ok().map(|(socket, _)| socket)
     };
     timeout(PATIENCE, opening).await.ok().flatten()
+}
+
+/// Posts a request over an open stream, and returns the body of the answer.
+pub(super) async fn post(mut stream: net::Stream, path: &str, body: &Value) -> Option<Value> {
+    let (head, body) = ("host: switchboard\r\nconnection: close\r\ncontent-type: application/json", body.to_string());
+    let request = format!("POST {path} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(request.as_bytes()).await.ok()?;
+    let mut answer = String::new();
+    stream.read_to_string(&mut answer).await.ok()?;
+    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
 }
 
 /// Waits for the welcome of a socket, and returns whether it arrived in time.

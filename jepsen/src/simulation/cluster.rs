@@ -20,6 +20,7 @@ use super::machine::Machine;
 use super::network::{Host, LinkDelays, Network};
 use super::planted::PlantedBug;
 use crate::age::Past;
+use crate::limits::Limits;
 
 /// Name of the simulated cluster.
 pub(super) const CLUSTER: &str = "simulated";
@@ -38,10 +39,11 @@ pub(super) struct Shape {
     pub(super) retain_events: usize,
     pub(super) flush: (Duration, Duration),
     pub(super) weather: LinkDelays,
+    pub(super) limits: Limits,
 }
 
 impl Shape {
-    pub(super) fn draw(rng: &mut Rng) -> Self {
+    pub(super) fn draw(rng: &mut Rng, limits: Limits) -> Self {
         let per = if rng.bool() { Per::User } else { Per::Device };
         let wait = |per| Policy::NewestWins { per, handover: Handover::Wait };
         let gateways = rng.usize(2..=4);
@@ -64,11 +66,28 @@ impl Shape {
                 late_one_in: rng.u32(50..500),
                 late_by: Duration::from_millis(rng.u64(5..80)),
             },
+            limits,
         }
     }
 
     pub(super) fn machines(&self) -> usize {
         self.nodes + self.gateways + 1
+    }
+}
+
+/// Applies the shrunken limits that are settings. The first gateway keeps its full replica.
+fn shrink(settings: &mut gateway::Settings, limits: &Limits, at: usize) {
+    let clients = &mut settings.clients;
+    for (flag, setting) in [
+        ("--resume-messages-max", &mut clients.resume_messages_max),
+        ("--resume-bytes-max", &mut clients.resume_bytes_max),
+        ("--resume-bytes-in-all-max", &mut clients.resume_bytes_in_all_max),
+        ("--outbox-messages-max", &mut clients.outbox_messages_max),
+    ] {
+        *setting = limits.get(flag).unwrap_or(*setting);
+    }
+    if let Some(users) = limits.get("--replica").filter(|_| at > 0) {
+        settings.replica = gateway::ReplicaMode::Lru(users);
     }
 }
 
@@ -259,7 +278,7 @@ impl Cluster {
 
     pub(super) fn start_gateway(&mut self, at: usize, now: Duration) {
         let host = self.shape.nodes + at;
-        let settings = gateway::Settings {
+        let mut settings = gateway::Settings {
             id: format!("gw-{}", at + 1),
             cluster: CLUSTER.to_owned(),
             directory: self.peer_addresses(),
@@ -270,6 +289,7 @@ impl Cluster {
             lease: LEASE,
             ..gateway::Settings::default()
         };
+        shrink(&mut settings, &self.shape.limits, at);
         self.book.note(format!("gateway gw-{} starts", at + 1));
         self.network.start(host);
         let seat = &mut self.gateways[at];

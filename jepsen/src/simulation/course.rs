@@ -15,9 +15,11 @@ use super::machine::Machine;
 use super::network::Network;
 use super::planted::PlantedBug;
 use super::prober::Prober;
+use super::resumers::Resumer;
 use super::world::SimulatedSystem;
 use super::{randomness, warnings};
 use crate::age::Age;
+use crate::limits::Limits;
 
 /// Length of a step in simulated time.
 const STEP: Duration = Duration::from_millis(1);
@@ -29,11 +31,15 @@ const RECOVERY: Duration = Duration::from_secs(24);
 /// Maximum time after the recovery for a client at each gateway and a read at each node.
 const SERVICE: Duration = Duration::from_secs(15);
 
+/// Users whose clients resume.
+const RESUMERS: usize = 3;
+
 /// Settings of a run.
 #[derive(Debug, Clone)]
 pub(super) struct Plan {
     pub(super) seed: u64,
     pub(super) age: Age,
+    pub(super) limits: Limits,
     /// Duration of the faults.
     pub(super) faults: Duration,
     pub(super) planted: PlantedBug,
@@ -70,7 +76,8 @@ pub(super) fn run(plan: &Plan) -> Verdict {
     let _warnings = warnings::listen(book.clone());
     let past = plan.age.past(plan.seed);
     book.pages().past = past;
-    let shape = Shape::draw(&mut rng);
+    switchboard::simulation::shrink(&plan.limits.variable());
+    let shape = Shape::draw(&mut rng, plan.limits.clone());
     let addresses: Vec<_> = (0..shape.machines()).map(|host| address(host, 0)).collect();
     let network = Network::new(rng.u64(..), &addresses, shape.weather.clone());
     switchboard::simulation::enter(Arc::new(SimulatedSystem {
@@ -126,8 +133,13 @@ impl SimulationRun {
             }
         }
         let readers = [rng.fork(), rng.fork()].map(|rng| self.reader(&names, rng));
-        let prober = Prober { gateways, apis: self.cluster.api_addresses(), book: self.book.clone(), rng: rng.fork() };
+        let (apis, book) = (self.cluster.api_addresses(), &self.book);
+        let prober = Prober { gateways: gateways.clone(), apis: apis.clone(), book: book.clone(), rng: rng.fork() };
         self.clients.start(self.now, |runtime| {
+            for resumer in (0..RESUMERS).map(|at| Resumer::new(format!("resumer-{at}"), book.clone())) {
+                runtime.spawn(resumer.clone().come_and_go(gateways.clone(), rng.fork()));
+                runtime.spawn(resumer.push(apis.clone(), rng.fork()));
+            }
             runtime.spawn(prober.run());
             for user in users {
                 runtime.spawn(user.run());

@@ -11,7 +11,7 @@
 //! | `course` | one run: start, faults, recovery, final checks |
 //! | `book` | trace of all events, and the state that follows from the log |
 //! | `checks`, `availability`, `warnings` | invariants checked after each step, and in the logs |
-//! | `cluster`, `clients`, `prober` | simulated processes, users and services |
+//! | `cluster`, `clients`, `prober`, `resumers` | simulated processes, users and services |
 //! | `faults`, `planted` | random faults, and bugs planted on purpose |
 //! | `machine`, `network`, `pipes` | simulated clocks, links and sockets |
 //! | `randomness`, `world` | random numbers, and the interface to the product |
@@ -29,6 +29,7 @@ mod pipes;
 mod planted;
 mod prober;
 mod randomness;
+mod resumers;
 mod runs;
 mod warnings;
 mod world;

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use futures_util::StreamExt;
-use serde_json::Value;
+use serde_json::{Value, json};
 use switchboard::net;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{sleep, timeout};
 
 use super::book::Trace;
-use super::clients::{Socket, open};
+use super::clients::{Socket, open, post};
 use crate::check::reachable::passes_over;
 
 /// Maximum time of one probe.
@@ -69,10 +68,6 @@ impl Prober {
 }
 
 /// Posts a push over an open stream, and returns the body of the answer.
-async fn push(mut stream: net::Stream, path: &str) -> Option<Value> {
-    let head = "host: switchboard\r\nconnection: close\r\ncontent-type: application/json\r\ncontent-length: 10";
-    stream.write_all(format!("POST {path} HTTP/1.1\r\n{head}\r\n\r\n{{\"data\":1}}").as_bytes()).await.ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.ok()?;
-    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
+async fn push(stream: net::Stream, path: &str) -> Option<Value> {
+    post(stream, path, &json!({ "data": 1 })).await
 }

@@ -9,6 +9,7 @@ use rustix::time::{ClockId, clock_gettime};
 use super::course::{self, Plan};
 use super::planted::PlantedBug;
 use crate::age::Age;
+use crate::limits::{Limits, Shrinking, Tolerance};
 
 /// Number of trace lines that are printed with a violation.
 const LAST_LINES: usize = 60;
@@ -31,6 +32,9 @@ pub struct Arguments {
     /// Border below which terms, revisions and serials start. Default: chosen by the seed.
     #[arg(long)]
     age: Option<Age>,
+    /// Limits to shrink.
+    #[arg(long, default_value = "drawn")]
+    limits: Shrinking,
     /// Number of parallel runs; each uses one processor.
     #[arg(long, value_name = "N", default_value_t = 1)]
     jobs: usize,
@@ -67,7 +71,8 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let age = arguments.age.unwrap_or_else(|| Age::of_seed(seed));
     let Arguments { faults, plant: planted, partial, strand_leader: strands_leader, .. } = *arguments;
-    let plan = Plan { seed, age, faults, planted, partial, strands_leader };
+    let limits = Limits::draw(seed, arguments.limits, Tolerance::Visible);
+    let plan = Plan { seed, age, limits, faults, planted, partial, strands_leader };
     // A separate thread, because the main thread may have drawn random numbers already.
     let verdict = std::thread::scope(|scope| scope.spawn(|| course::run(&plan)).join());
     let Ok(verdict) = verdict else {
@@ -86,6 +91,7 @@ fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let ratio = verdict.time.as_secs_f64() / took.as_secs_f64();
     let counts: Vec<String> =
         verdict.book.pages().counts.iter().map(|(what, count)| format!("{what} {count}")).collect();
+    println!("seed {seed}: {}", plan.limits);
     println!("seed {seed}: {}", counts.join(", "));
     if age != Age::New {
         println!("seed {seed}: on both sides of {age}: {}", verdict.book.pages().crossed().join(", "));
@@ -118,6 +124,9 @@ fn told(arguments: &Arguments) -> String {
     }
     if let Some(age) = arguments.age {
         told += &format!(" --age {age}");
+    }
+    if arguments.limits != Shrinking::Drawn {
+        told += &format!(" --limits {}", arguments.limits);
     }
     if arguments.partial {
         told += " --partial";
@@ -203,6 +212,7 @@ fn begin(arguments: &Arguments, seed: u64) -> std::io::Result<std::process::Chil
         .args(arguments.partial.then_some("--partial"))
         .args(arguments.strand_leader.then_some("--strand-leader"))
         .args(arguments.age.map(|age| format!("--age={age}")))
+        .arg(format!("--limits={}", arguments.limits))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

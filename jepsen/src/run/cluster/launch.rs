@@ -2,6 +2,7 @@
 
 use std::process::Stdio;
 
+use switchboard::simulation::LIMITS_VARIABLE;
 use switchboard_test_kit::{Launch, StartError, arguments};
 use tokio::process::Command;
 
@@ -72,6 +73,7 @@ impl Cluster {
         }
         let mut environment = self.shims.get(name).map(Shim::environment).unwrap_or_default();
         environment.push((sweep::OWNER.to_owned(), std::process::id().to_string()));
+        environment.push((LIMITS_VARIABLE.to_owned(), self.plan.limits.variable()));
         Ok(Launch {
             prefix: self.namespaces.as_ref().map(|made| made.inside(name)).unwrap_or_default(),
             program: self.plan.binary.clone(),
@@ -114,6 +116,7 @@ impl Cluster {
             Some((_, address)) => arguments.extend(["--listen-goim".to_owned(), address]),
             None => arguments.extend(self.credentials.iter().flat_map(|credentials| credentials.token_flags())),
         }
+        arguments.extend(self.plan.limits.gateway_flags(host.name != "gw-1"));
         arguments.extend(self.plan.gateway_flags.iter().cloned());
         arguments
     }

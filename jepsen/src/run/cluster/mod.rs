@@ -45,6 +45,7 @@ use sweep::Workplace;
 
 use super::reach;
 use crate::age::{Age, Past};
+use crate::limits::{Limits, Tolerance};
 
 /// Failure of the harness or of the system below it. It is no verdict on Switchboard.
 #[derive(Debug, Error)]
@@ -95,6 +96,10 @@ pub struct Plan {
     pub spares: u64,
     /// Age of the cluster at its start.
     pub age: Age,
+    /// Limits that the checkers of the workload allow for.
+    pub tolerance: Tolerance,
+    /// Shrunken limits of all processes.
+    pub limits: Limits,
     /// Seed of the plan's own random choices.
     pub seed: u64,
     /// Whether a workload with stages runs its short form.
@@ -124,6 +129,8 @@ impl Plan {
             shim: false,
             spares: 0,
             age: Age::New,
+            tolerance: Tolerance::Hidden,
+            limits: Limits::default(),
             seed: 0,
             short: false,
             security: None,

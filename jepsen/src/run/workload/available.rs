@@ -18,6 +18,7 @@ use super::definition::{Course, Workload};
 use super::probes::{Probes, PushTarget};
 use crate::check::availability;
 use crate::history::{Client, Outcome};
+use crate::limits::Tolerance;
 use crate::run::context::Context;
 
 /// Clients of processes that reach a majority see only short pauses.
@@ -25,7 +26,7 @@ pub(crate) const AVAILABLE: Workload = Workload {
     name: "available",
     about: "registers, renews, reads and pushes through each process at a steady pace, and measures the pauses",
     proves: &["I3"],
-    plan: |_| {},
+    plan: |plan| plan.tolerance = Tolerance::Nothing,
     course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |_| Box::pin(async {}) },
     checkers: &[availability::check],
 };

@@ -1,10 +1,11 @@
 //! Workload `resume`: subscribers lose their sockets and resume at any gateway, while services push
-//! to their topics through any process.
+//! to their topics and to their users through any process.
 
 use std::time::Duration;
 
 use fastrand::Rng;
 use serde_json::{Value, json};
+use switchboard_test_kit::http::Method;
 use switchboard_test_kit::{Socket, SocketEvent};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
@@ -13,6 +14,7 @@ use super::definition::{Course, Workload};
 use super::last_look;
 use crate::check;
 use crate::history::{Client, Outcome};
+use crate::limits::Tolerance;
 use crate::run::client::{Service, pause};
 use crate::run::context::Context;
 
@@ -20,14 +22,14 @@ use crate::run::context::Context;
 /// replay.
 pub(super) const RESUME: Workload = Workload {
     name: "resume",
-    about: "subscribers lose their sockets and resume at any gateway, while services push to their topics",
-    proves: &["I8"],
-    plan: |_| {},
+    about: "subscribers lose their sockets and resume at any gateway, while services push to topics and users",
+    proves: &["I8", "I15"],
+    plan: |plan| plan.tolerance = Tolerance::Visible,
     course: Course::UnderFaults {
         act: |context| Box::pin(act(context)),
         settle: |context| Box::pin(last_look::everywhere(context)),
     },
-    checkers: &[check::resume::check],
+    checkers: &[check::resume::check, check::silent_loss::check],
 };
 
 const SUBSCRIBERS: usize = 10;
@@ -37,6 +39,10 @@ const TOPICS: usize = 3;
 /// Mean delay between two pushes of a service.
 const EVERY: Duration = Duration::from_millis(25);
 
+/// Mean delay between two pushes to a user. It leaves time for other connections to end before the
+/// first push to a disconnected client.
+const NOTIFY_EVERY: Duration = Duration::from_millis(400);
+
 const UPGRADE_WITHIN: Duration = Duration::from_secs(2);
 const WELCOME_WITHIN: Duration = Duration::from_secs(4);
 const ANSWER_WITHIN: Duration = Duration::from_secs(4);
@@ -44,7 +50,9 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(4);
 async fn act(context: Context) {
     let mut clients = JoinSet::new();
     for nth in 0..SUBSCRIBERS {
-        clients.spawn(Subscriber::new(&context, nth).come_and_go());
+        let mut subscriber = Subscriber::new(&context, nth);
+        clients.spawn(notify(context.clone(), subscriber.name.clone(), subscriber.rng.fork()));
+        clients.spawn(subscriber.come_and_go());
     }
     for caller in 0..CALLERS {
         clients.spawn(publish(context.clone(), caller));
@@ -145,7 +153,14 @@ impl Subscriber {
             }
             self.seq = frame["seq"].as_u64().unwrap_or_default();
             let (seq, data) = (&frame["seq"], &frame["data"]);
-            self.client.observe("news", &self.name, json!({ "seq": seq, "caller": data["caller"], "n": data["n"] }));
+            match data["caller"].is_null() {
+                true => self.client.observe("note", &self.name, json!({ "seq": seq, "n": data["n"] })),
+                false => self.client.observe(
+                    "news",
+                    &self.name,
+                    json!({ "seq": seq, "caller": data["caller"], "n": data["n"] }),
+                ),
+            }
             if self.rng.u8(..8) == 0 && socket.send(&json!({ "type": "ack", "seq": seq })).await.is_err() {
                 return;
             }
@@ -171,6 +186,29 @@ async fn publish(context: Context, caller: u64) {
             }
         };
         client.perform(("publish", &topic), json!({ "caller": caller, "n": n }), ANSWER_WITHIN * 2, pushing).await;
+    }
+}
+
+/// Pushes consecutive numbers to a user, with and without `ttl_ms`.
+async fn notify(context: Context, user: String, mut rng: Rng) {
+    let (service, mut client) = (Service::new(&context), context.recorder.client());
+    for n in 1.. {
+        if !pause(NOTIFY_EVERY.mul_f64(rng.f64() * 2.0), &context.stop).await {
+            return;
+        }
+        let mut body = json!({ "data": { "n": n }, "timeout_ms": 1_000 });
+        if rng.u8(..3) > 0 {
+            body["ttl_ms"] = json!(30_000);
+        }
+        let url = format!("{}/v1/users/{user}/push", service.any(&mut rng));
+        let pushing = async {
+            match context.http.json(Method::POST, &url, &[], Some(&body), ANSWER_WITHIN).await {
+                Ok(answer) => Outcome::Ok(json!({ "n": n, "answer": answer.body })),
+                Err(error) => Outcome::Info(error.to_string()),
+            }
+        };
+        let asked = json!({ "n": n, "url": url, "ttl_ms": body["ttl_ms"] });
+        client.perform(("notify", &user), asked, ANSWER_WITHIN * 2, pushing).await;
     }
 }
 

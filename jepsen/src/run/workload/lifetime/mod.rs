@@ -25,6 +25,7 @@ use super::definition::{Course, Workload};
 use crate::age::Age;
 use crate::check::lifetime::{self, SCHEDULE, Schedule, Stage};
 use crate::history::{Kind, Recorder};
+use crate::limits::Tolerance;
 use crate::run::cluster::{Cluster, HarnessError, Network, PeerTrust, Plan};
 use crate::run::nemesis;
 use operator::{Operator, StageError};
@@ -81,6 +82,7 @@ fn plan(plan: &mut Plan) {
     let flags = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
     (plan.nodes, plan.spares, plan.gateways, plan.network) = (3, 3, 3, Network::Loopback);
     // Small limits, so that the first round fills what is meant to fill up.
+    plan.tolerance = Tolerance::Nothing;
     plan.node_flags = flags("--snapshot-every 100 --retain-events 1000 --retain-bytes 1MiB");
     // A busy machine may cost neither a leader nor a session, and clients that wait answer no
     // pings.
