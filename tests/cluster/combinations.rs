@@ -186,6 +186,7 @@ async fn every_id_that_one_route_returns_works_at_the_others() {
 fn first_refusal(case: &Case) -> Option<(usize, &'static str)> {
     use Protocol::{AnonymousPusher, GoimTcp, GoimWeb, Native, Pusher, SseOneWay, SseTwoWay};
     match (case.protocol, case.gateway, case.app_max) {
+        (Native | SseOneWay | SseTwoWay, "gw-3", _) => None,
         (Native | SseOneWay | SseTwoWay, _, Some(1)) => Some((1, "the app has reached the limit of 1 ")),
         (Native | SseOneWay | SseTwoWay, "gw-1", _) => Some((2, "the user has reached the limit of 2 ")),
         (Native | SseOneWay | SseTwoWay, "gw-2", _) => Some((2, "the device has reached the limit of 2 ")),

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::command::{FORM_6, FORM_10, Register};
+use super::command::{FORM_6, FORM_10, Policy, Register};
 use super::ids::{Epoch, Revision};
 use super::limits::{APPS_MAX, OP_TOPICS_MAX};
 use super::outcome::{Event, Invalid, OpRefused};
@@ -230,20 +230,19 @@ impl Directory {
     /// than format 10.
     pub fn needs_form_10(&self, register: &Register) -> bool {
         let app = || scope::app_of(&register.user).and_then(|id| self.apps.get(id));
-        self.form() < FORM_10
-            && register.policy.claim().is_some()
-            && app().is_some_and(|app| app.settings.connections_max > 0)
+        self.form() < FORM_10 && takes_over(register) && app().is_some_and(|app| app.settings.connections_max > 0)
     }
 
     /// Checks that the app of a new connection exists and has room. An open socket keeps its place.
-    /// A newcomer with a live rival adds no connection: its policy lets only one of the two stay.
+    /// A takeover from a live connection adds none.
     pub(super) fn check_quota(&self, register: &Register, rivals: &[Rival]) -> Result<(), OpRefused> {
         let Some(id) = scope::split(&register.user).0 else { return Ok(()) };
         let max = self.apps.get(id).ok_or(OpRefused::Invalid(Invalid::User))?.settings.connections_max;
         // Clients of a drained gateway connect elsewhere before they leave.
         let is_counted = |epoch| self.sessions.contains_key(&epoch) && !self.is_drained(epoch);
         let is_replaced = |rival: &Rival| rival.standing == RivalState::Live && is_counted(rival.id.epoch);
-        let has_place = register.since.is_some() || self.form() >= FORM_10 && rivals.iter().any(is_replaced);
+        let has_place = register.since.is_some()
+            || self.form() >= FORM_10 && takes_over(register) && rivals.iter().any(is_replaced);
         let is_full = max > 0 && !has_place && self.app_counts.connections(id, is_counted) >= max.into();
         if is_full { Err(OpRefused::ConnectionLimit { max }) } else { Ok(()) }
     }
@@ -262,4 +261,9 @@ impl Directory {
         self.check_outboxes()?;
         self.members.0.check()
     }
+}
+
+/// Whether a newcomer supersedes its rivals.
+fn takes_over(register: &Register) -> bool {
+    matches!(register.policy, Policy::NewestWins { .. })
 }

@@ -141,9 +141,9 @@ impl Requests {
         }
     }
 
-    /// Proposes format 10 of the log ahead of an exclusive connection of an app with a limit. This
-    /// does not wait until the app is full, because a member may be out of reach then. While a
-    /// member can't read that format, all members refuse takeovers in a full app.
+    /// Proposes format 10 of the log ahead of a connection with `newest_wins` in an app with a
+    /// limit. This does not wait until the app is full, because a member may be out of reach then.
+    /// While a member can't read that format, all members refuse takeovers in a full app.
     fn adopt_form_for_takeovers(&self, batch: &Batch) -> Result<(), Failure> {
         let is_needed = {
             let state = self.state.read();
