@@ -438,7 +438,7 @@ async fn a_batch_keeps_its_order_for_a_connection_however_that_is_named() {
             match pushed {
                 Ok(pushed) => assert_eq!(statuses(&pushed), [(1, TargetStatus::Written)]),
                 Err(refused) => {
-                    assert_eq!((n % 3, refused), (2, PushRefused::Offline { as_of: 4, queued: 0, is_stale: false }))
+                    assert_eq!((n % 3, refused), (2, PushRefused::Offline { as_of: 4, queued: 0, is_stale: false }));
                 }
             }
         }
