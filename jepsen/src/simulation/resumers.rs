@@ -66,6 +66,9 @@ impl Resumer {
                     self.welcomed(&frame, position);
                 }
                 Some("rebound") => self.ledger().greeted(&frame),
+                Some("push") if frame["event"] != *self.user => {
+                    self.book.violate("a push reaches no other user (I8)", format!("{} gets {frame}", self.user));
+                }
                 Some("push") => {
                     position.seq = frame["seq"].as_u64().unwrap_or_default();
                     self.book.note(format!("{} gets push {}", self.user, frame["data"]));
@@ -94,7 +97,10 @@ impl Resumer {
         let path = format!("/v1/users/{}/push", self.user);
         for n in 1.. {
             sleep(Duration::from_millis(rng.u64(0..1200))).await;
-            let body = if rng.u8(..3) == 0 { json!({ "data": n }) } else { json!({ "data": n, "ttl_ms": 30_000 }) };
+            let mut body = json!({ "event": self.user, "data": n });
+            if rng.u8(..3) > 0 {
+                body["ttl_ms"] = json!(30_000);
+            }
             let api = &apis[rng.usize(..apis.len())];
             self.ledger().begin(n);
             let pushing = async { post(net::connect(api).await.ok()?, &path, &body).await };

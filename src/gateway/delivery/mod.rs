@@ -206,6 +206,10 @@ impl Sockets {
     fn keep(&self, message: &Arc<Message>, devices: &[Arc<str>], targets: &[ConnectionId]) -> Vec<Whereabouts> {
         let tail = Arc::new(tail_of(message));
         let keep = |target: &ConnectionId| {
+            // An earlier process with the same name has used the same serials for other clients.
+            if !self.table.names(*target, target.serial) {
+                return Whereabouts::Unknown;
+            }
             let is_meant = |handle: &Arc<Handle>| {
                 handle.belongs_to(target.epoch) && (devices.is_empty() || devices.contains(&handle.client.device))
             };
@@ -305,7 +309,7 @@ impl Local for Deliveries {
     }
 
     fn detached(&self, ask: &DetachedAsk) -> Option<DetachedAnswer> {
-        Some(self.sockets.table.answer_detached(self.lease.epoch(), ask))
+        Some(self.sockets.table.answer_detached(ask))
     }
 
     async fn enter(&self, deliveries: Vec<Deliver>) -> Vec<PendingDelivery> {

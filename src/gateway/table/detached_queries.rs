@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use switchboard_directory::{ConnectionId, Epoch};
+use switchboard_directory::ConnectionId;
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
 use switchboard_wire::peer::{Pick, Who};
@@ -19,11 +19,11 @@ const NAMED_MAX: Limit = Limit::new("named_detached_clients", 100_000);
 const UNKNOWN_MESSAGE: &str = "m-missed";
 
 impl ConnectionTable {
-    /// Answers a query about the detached clients of this gateway, which has this session now.
-    pub(crate) fn answer_detached(&self, epoch: Option<Epoch>, ask: &DetachedAsk) -> DetachedAnswer {
+    /// Answers a query about the detached clients of this gateway.
+    pub(crate) fn answer_detached(&self, ask: &DetachedAsk) -> DetachedAnswer {
         match ask {
             DetachedAsk::Users => DetachedAnswer::Users(UserFilter::of(&self.detached.user_hashes())),
-            DetachedAsk::Of(who) => DetachedAnswer::Of(self.name_detached(epoch, who)),
+            DetachedAsk::Of(who) => DetachedAnswer::Of(self.name_detached(who)),
             DetachedAsk::Missed(pushes) => {
                 for push in pushes {
                     self.former_clients(&push.who).iter().for_each(|client| self.note_missed(client, push));
@@ -44,7 +44,7 @@ impl ConnectionTable {
 
     /// User and former connections of a receiver. Clients beyond the limit count as having missed
     /// the push.
-    fn name_detached(&self, epoch: Option<Epoch>, who: &Who) -> Option<(Arc<str>, Vec<ConnectionId>)> {
+    fn name_detached(&self, who: &Who) -> Option<(Arc<str>, Vec<ConnectionId>)> {
         let clients = self.former_clients(who);
         let (unnamed, named) = clients.split_at(clients.len().saturating_sub(NAMED_MAX.get()));
         for client in unnamed {
@@ -53,10 +53,10 @@ impl ConnectionTable {
             }
         }
         let id = |client: &FormerClient| {
-            let epoch = match (&client.location, who) {
-                (ClientLocation::Away(handle), _) => handle.grant()?.epoch,
-                (ClientLocation::Moved(_), Who::Holder(id)) => id.epoch,
-                (ClientLocation::Moved(_), Who::User(_)) => epoch.unwrap_or_default(),
+            let epoch = match &client.location {
+                ClientLocation::Away(handle) => handle.grant()?.epoch,
+                // A serial names the same client in every session of this process.
+                ClientLocation::Moved(_) => *self.epochs.pin().iter().max()?,
             };
             Some(ConnectionId { epoch, serial: client.serial })
         };

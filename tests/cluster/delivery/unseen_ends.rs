@@ -189,6 +189,22 @@ async fn a_key_for_some_users_reaches_their_former_connections_and_no_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_does_not_follow_another_user_with_the_same_serial_at_a_restarted_gateway() {
+    let mut cluster = Cluster::start(1, 1).await;
+    leave(&cluster, "alice").await;
+    let gateway = cluster.gateways.get_mut("gw-1").unwrap();
+    gateway.terminate();
+    gateway.ended().await;
+    gateway.restart().await;
+    cluster.wait_ready().await;
+    let (mut bob, _) = resume(&cluster, "gw-1", "user=bob", &leave(&cluster, "bob").await).await;
+    let (status, answer) = post(&cluster, "/v1/users/alice/push", json!({ "data": "alice", "ttl_ms": 60_000 })).await;
+    assert_eq!(status, 404, "{answer}");
+    assert_eq!(post(&cluster, "/v1/users/bob/push", json!({ "data": "bob" })).await.0, 200);
+    assert_eq!(bob.expect_push().await, "bob");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_process_changes_the_subscriptions_of_a_client_that_left_before() {
     let mut cluster = start(Cluster::found(1), &[]).await;
     let (socket, welcome) = connect(&cluster, "gw-1", "user=alice&topics=room").await;
