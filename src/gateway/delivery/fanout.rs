@@ -163,14 +163,15 @@ impl Audience {
     /// be. If the client is back already, it gets them there.
     fn miss(&self, sockets: &Sockets, handle: &Handle, entries: &[OutgoingMessage], queued: &mut [u64]) {
         for (at, OutgoingMessage { message, tail, .. }) in entries.iter().enumerate() {
-            if message.keep_ms == 0 {
-                handle.record_miss_of(tail);
-                continue;
-            }
+            let may_wait = message.keep_ms > 0;
             // A message with a key may have reached the client before it left.
-            let is_repeated = message.id.starts_with(KEYED_PREFIX) && !sockets.remember(&message.id, handle);
-            if is_repeated || handle.store_broadcast(tail, message.keep_ms.into()) {
-                queued[at] += 1;
+            let is_repeated = || message.id.starts_with(KEYED_PREFIX) && !sockets.remember(&message.id, handle);
+            let is_noted = match may_wait {
+                true => is_repeated() || handle.store_broadcast(tail, message.keep_ms.into()),
+                false => handle.record_miss_of(tail),
+            };
+            if is_noted {
+                queued[at] += u64::from(may_wait);
             } else if let Some(ClientLocation::Moved(to)) = sockets.table.detached().find(handle.serial()) {
                 return self.follow(sockets, (handle.serial(), to), &entries[at..], &mut queued[at..]);
             }
@@ -180,8 +181,8 @@ impl Audience {
     /// Records that a moved client may miss these messages, if the sender did not know of the move.
     /// Returns `false` if the client has not moved to another gateway.
     fn pass_by(&self, sockets: &Sockets, serial: Serial, entries: &[OutgoingMessage]) -> bool {
-        let kept = entries.iter().filter(|entry| entry.message.keep_ms > 0);
-        sockets.table.late_broadcasts().missed(serial, self.resolved, &self.pick, kept.map(|entry| &entry.message.id))
+        let ids = entries.iter().map(|entry| &entry.message.id);
+        sockets.table.late_broadcasts().missed(serial, self.resolved, &self.pick, ids)
     }
 
     /// Gives messages to a client that has resumed with another connection, perhaps several times

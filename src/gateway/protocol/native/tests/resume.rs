@@ -374,7 +374,20 @@ async fn a_client_that_missed_a_late_broadcast_starts_without_replay() {
     }
 }
 
-/// As above, but the client is detached or has moved again when its gateway hears of the message.
+#[tokio::test]
+async fn a_late_broadcast_that_may_not_wait_is_no_silent_loss_either() {
+    let bench = Bench::with_itself(|_| {}).await;
+    let (before, _) = bench.come("topics=room").await;
+    let mut known = bench.come_from_elsewhere("topics=there").await;
+    assert!(bench.hand_over(&before, "gw-1", known.serial, 100).await.complete);
+    let mut message = to_topic("room", "now or never", Ack::None);
+    Arc::make_mut(&mut message).keep_ms = 0;
+    let late = Deliver { id: 0, message, targets: Targets::Many(Pick::default()), resolved: 99 };
+    bench.deliveries.outcome(bench.deliveries.enter_one(late).await).await;
+    known.client.expect_end(4201).await;
+}
+
+/// The client is detached or has moved again when its gateway hears of the message.
 #[tokio::test]
 async fn a_client_that_missed_a_late_broadcast_is_found_after_further_moves() {
     let bench = Bench::with_itself(|_| {}).await;
