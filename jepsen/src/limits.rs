@@ -29,11 +29,14 @@ pub enum Tolerance {
     Visible,
 }
 
-/// Limit with its tiny values. A name that begins with `--` is a flag of gateways; the others are
-/// the names of a `Limit` in the program.
+/// Field of the message rule with the number of messages that a stream retains.
+pub const RULE_COUNT: &str = "count";
+
+/// Limit with its tiny values. A name that begins with `--` is a flag of gateways; the others
+/// besides [`RULE_COUNT`] are the names of a `Limit` in the program.
 type Row = (&'static str, RangeInclusive<usize>, Tolerance);
 
-const LIMITS: [Row; 27] = [
+const LIMITS: [Row; 30] = [
     ("former_connections", 1..=4, Tolerance::Hidden),
     ("former_in_lookup", 0..=2, Tolerance::Hidden),
     ("followed_moves", 1..=2, Tolerance::Hidden),
@@ -61,7 +64,14 @@ const LIMITS: [Row; 27] = [
     ("--resume-bytes-in-all-max", 16_384..=65_536, Tolerance::Visible),
     ("--outbox-messages-max", 4..=16, Tolerance::Visible),
     ("--replica", 1..=4, Tolerance::Visible),
+    ("--resume-window", 300..=2000, Tolerance::Visible),
+    ("replay_frame_bytes", 512..=4096, Tolerance::Visible),
+    (RULE_COUNT, 4..=32, Tolerance::Hidden),
 ];
+
+fn is_of_program(name: &str) -> bool {
+    !name.starts_with("--") && name != RULE_COUNT
+}
 
 /// Shrunken limits of one run, with their values.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -86,7 +96,7 @@ impl Limits {
 
     /// Limits without a flag, in the notation of the program.
     pub fn variable(&self) -> String {
-        let limits = self.0.iter().filter(|(name, _)| !name.starts_with("--"));
+        let limits = self.0.iter().filter(|(name, _)| is_of_program(name));
         limits.map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>().join(",")
     }
 
@@ -95,6 +105,7 @@ impl Limits {
     pub fn gateway_flags(&self, may_be_partial: bool) -> Vec<String> {
         let flag = |(name, value): &(&str, usize)| match *name {
             "--replica" => may_be_partial.then(|| format!("{name}=lru:{value}")),
+            "--resume-window" => Some(format!("{name}={value}ms")),
             _ if name.starts_with("--resume-bytes") => Some(format!("{name}={value}B")),
             _ => name.starts_with("--").then(|| format!("{name}={value}")),
         };
@@ -141,7 +152,7 @@ mod tests {
         let mut names = BTreeSet::new();
         declared(&root().join("src"), &mut names);
         let drawn = LIMITS.map(|(name, ..)| name.to_owned());
-        assert_eq!(names, drawn.iter().filter(|name| !name.starts_with("--")).cloned().collect());
+        assert_eq!(names, drawn.iter().filter(|name| is_of_program(name)).cloned().collect());
         let page = std::fs::read_to_string(root().join("docs/internals/bounds.md")).unwrap();
         for name in drawn {
             assert!(page.contains(&format!("`{name}`")), "docs/internals/bounds.md lacks {name}");

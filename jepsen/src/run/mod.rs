@@ -20,8 +20,9 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::check::{age, coverage, processes};
+use crate::check::{age, coverage, messages, processes};
 use crate::history::{History, Kind, Recorder};
+use crate::limits::RULE_COUNT;
 use crate::report::{self, Counts, RunOrigin};
 use crate::verdict::{CheckResult, Verdict};
 use cluster::{Cluster, HarnessError, Plan};
@@ -166,6 +167,9 @@ pub(crate) fn forget_data(folder: &Path) -> Result<(), HarnessError> {
 async fn act(settings: &Settings, recorder: &Recorder) -> Result<(), HarnessError> {
     let mut cluster = Cluster::start(&settings.plan, &settings.folder).await?;
     recorder.note(age::PAST, &settings.plan.past());
+    if let Some(count) = settings.plan.limits.get(RULE_COUNT) {
+        recorder.note(messages::RETAINED, &count);
+    }
     nemesis::note_position(&cluster, recorder).await;
     match settings.workload.course {
         Course::UnderFaults { act, settle } => {

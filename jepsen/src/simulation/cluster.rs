@@ -86,6 +86,9 @@ fn shrink(settings: &mut gateway::Settings, limits: &Limits, at: usize) {
     ] {
         *setting = limits.get(flag).unwrap_or(*setting);
     }
+    if let Some(ms) = limits.get("--resume-window") {
+        clients.resume_window = Duration::from_millis(ms as u64);
+    }
     if let Some(users) = limits.get("--replica").filter(|_| at > 0) {
         settings.replica = gateway::ReplicaMode::Lru(users);
     }

@@ -24,7 +24,7 @@ const MESSAGE_OVERHEAD: usize = 32;
 
 /// Bytes of all messages that a client missed, broadcasts included. They fit into a frame between
 /// gateways with room to spare.
-pub(crate) const MISSED_BYTES_MAX: usize = FRAME_BYTES_MAX / 2;
+pub(crate) const MISSED_BYTES_MAX: Limit = Limit::new("replay_frame_bytes", FRAME_BYTES_MAX / 2);
 
 /// Latest messages among which a repeated one is searched.
 const SEARCHED_MAX: Limit = Limit::new("searched_ids", 256);
@@ -193,7 +193,7 @@ impl ReplayBuffer {
 
     fn exceeds(&self, limits: BufferLimits) -> bool {
         let Size { own, texts } = self.size;
-        self.sent.len() + self.waiting.len() > limits.messages || own > limits.bytes || texts > MISSED_BYTES_MAX
+        self.sent.len() + self.waiting.len() > limits.messages || own > limits.bytes || texts > MISSED_BYTES_MAX.get()
     }
 }
 

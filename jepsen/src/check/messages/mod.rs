@@ -1,5 +1,5 @@
 //! Stored messages (I14): each client gets those of a stream once and in one order, or is told of
-//! the gap, and only a loss in the store causes a gap.
+//! the gap, and only a loss in the store or its retention causes a gap.
 //!
 //! Offsets grow along a stream, also across a loss. So all clients have one order if the offsets
 //! grow at each client, and all agree on the offset of each message. Only a former master of Redis
@@ -27,6 +27,9 @@ pub const FOLLOW: &str = "follow";
 
 /// Fault whose result lists `orphans`: messages that were stored, and never routed.
 pub const KILL_SENDER: &str = "kill-sender";
+
+/// Note with the number of messages that each stream retains, if that is shrunk.
+pub const RETAINED: &str = "retained";
 
 /// Prefix of the messages that this fault sends.
 pub const ORPHAN: &str = "orphan-";

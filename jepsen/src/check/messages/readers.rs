@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::losses::Losses;
 use super::streams::{Entry, Streams};
-use super::{Frame, Observation, anomaly, observations, offset_of};
+use super::{Frame, Observation, RETAINED, anomaly, observations, offset_of};
 use crate::history::{Event, History};
 use crate::verdict::Anomaly;
 
@@ -75,6 +75,8 @@ struct Start {
 pub(super) struct Readers<'a> {
     streams: &'a Streams,
     losses: &'a Losses,
+    /// Messages that each stream retains, if a client can fall that far behind.
+    retained: Option<usize>,
     anomalies: &'a mut Vec<Anomaly>,
     counts: Counts,
 }
@@ -86,7 +88,8 @@ impl<'a> Readers<'a> {
         losses: &'a Losses,
         anomalies: &'a mut Vec<Anomaly>,
     ) -> Counts {
-        let mut readers = Self { streams, losses, anomalies, counts: Counts::default() };
+        let retained = history.notes(RETAINED).next();
+        let mut readers = Self { streams, losses, retained, anomalies, counts: Counts::default() };
         let mut clients: BTreeMap<&str, BTreeMap<String, Cursor>> = BTreeMap::new();
         let (mut ended, mut guests) = (BTreeSet::new(), 0);
         for (event, observation) in observations(history) {
@@ -222,7 +225,9 @@ impl<'a> Readers<'a> {
         if kind == "gap" {
             self.counts.gaps += 1;
             self.counts.in_gaps += passed.len();
-            if !self.losses.between(self.streams.reached_after(stream, from), event.time) {
+            let is_trimmed =
+                self.retained.is_some_and(|most| self.streams.count_after(stream, from, event.time) > most);
+            if !is_trimmed && !self.losses.between(self.streams.reached_after(stream, from), event.time) {
                 let reason = frame.reason.as_deref().unwrap_or_default();
                 let what =
                     format!("got a gap ({reason}) from {from:x} to {to:x}, although the store lost nothing there");

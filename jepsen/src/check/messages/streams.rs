@@ -136,6 +136,13 @@ impl Streams {
         entries
     }
 
+    /// Greatest number of messages that a stream can have had after an offset at some time.
+    pub(super) fn count_after(&self, stream: &str, offset: u64, time: u64) -> usize {
+        let is_after = |message: &Message| message.offsets.iter().max().is_none_or(|own| *own > offset);
+        let messages = self.0.get(stream).into_iter().flat_map(|stream| stream.messages.values());
+        messages.filter(|message| !message.is_refused && message.began <= time && is_after(message)).count()
+    }
+
     /// Start of the first attempt to store a message; 0 if it is unknown.
     pub(super) fn began(&self, stream: &str, name: &str) -> u64 {
         self.message(stream, name).map_or(0, |message| message.began)

@@ -251,6 +251,15 @@ fn a_gap_needs_a_loss_since_the_last_position() {
 }
 
 #[test]
+fn a_shrunken_retention_excuses_a_gap_only_for_a_client_that_is_further_behind() {
+    for (retained, anomalies) in [(1, &[][..]), (2, &["gap without a cause"])] {
+        let mut story = Story::new();
+        story.0.fault_noted(RETAINED, json!(retained));
+        story.store("a", 11).store("b", 12).gap(11).has(anomalies);
+    }
+}
+
+#[test]
 fn a_restart_excuses_a_gap_only_with_redis() {
     let mut story = Story::new();
     story.fault("store-kill").gap(50).has(&["gap without a cause"]);

@@ -11,6 +11,7 @@ use tokio::net::TcpStream;
 use tokio::time::Instant;
 
 use super::{Cluster, HarnessError, Process, READY_WITHIN, command, sweep};
+use crate::limits::RULE_COUNT;
 
 /// Engine of the message store.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -126,9 +127,10 @@ impl Cluster {
 
     /// Creates the rule, and waits until every process reads from the store.
     pub(super) async fn open_store(&self) -> Result<(), HarnessError> {
-        // No client stays away for long enough to meet these limits.
+        // No client stays away for long enough to meet the usual limits.
+        let count = self.plan.limits.get(RULE_COUNT).unwrap_or(10_000);
         let (topics, users) = (["news-*", "quiet", "unheard"], ["ann", "bob", "eve", "ida", "joe", "guest-*"]);
-        let rule = json!({ "topics": topics, "users": users, "count": 10_000, "bytes": 8 << 20 });
+        let rule = json!({ "topics": topics, "users": users, "count": count, "bytes": 8 << 20 });
         self.insist(Method::PUT, "node-1", "/v1/message-rules/all", &rule).await?;
         for name in self.names() {
             self.insist(Method::GET, &name, &format!("/v1/{QUIET_STREAM}/messages"), &Value::Null).await?;

@@ -319,7 +319,7 @@ fn end_connection(
     context.table.subscriptions().leave(serial);
     // Messages that do not fit into one answer are dropped together, and the client starts without
     // replay.
-    match missed.tails.iter().map(|tail| tail.bytes()).sum::<usize>() <= MISSED_BYTES_MAX {
+    match missed.tails.iter().map(|tail| tail.bytes()).sum::<usize>() <= MISSED_BYTES_MAX.get() {
         true => Some((missed, state)),
         false => Some((Missed::default(), state)),
     }
