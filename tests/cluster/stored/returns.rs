@@ -64,6 +64,26 @@ async fn a_position_waits_for_the_subscription_of_its_topic() {
     }
 }
 
+/// The old gateway still knows the client, but has ended its subscriptions.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_topic_that_the_old_gateway_has_let_go_begins_with_a_gap() {
+    let (cluster, query) = (start(100, &[]).await, "user=ann&recover=true&topics=room:1");
+    let (socket, welcome) = connect(&cluster, "gw-1", query).await;
+    socket.close_with(1000).await;
+    let api = cluster.node(1).api();
+    let has_no_topic = async || cluster.http.get(&api, "/v1/topics").await.body["topics"] == json!([]);
+    eventually("the subscription has ended", async || has_no_topic().await.then_some(())).await;
+    store(&cluster, "room:1", 1).await;
+    let (mut client, _) = connect(&cluster, "gw-2", &format!("{query}&{}", resume(&welcome))).await;
+    let first = loop {
+        let frame = client.next().await.unwrap();
+        if frame["topic"] == "room:1" {
+            break frame;
+        }
+    };
+    assert_eq!(json!([first["type"], first["reason"]]), json!(["gap", "no_position"]), "{first}");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn after_a_failed_resume_each_stream_without_a_position_begins_with_a_gap() {
     let mut cluster = start(100, &["--client-token-hmac-secret-key", SECRET]).await;

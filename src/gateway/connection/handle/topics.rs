@@ -23,10 +23,12 @@ impl Handle {
         self.outbox().decisions.all()
     }
 
-    /// Decisions in the form in which they follow a client that resumes.
+    /// Decisions in the form in which they follow a client that resumes. Read the topics first: a
+    /// connection loses them only after its replay buffer has ended or got a gap.
     pub(crate) fn decisions_for_next_gateway(&self) -> TopicDecisions {
         let outbox = self.outbox();
-        decisions::for_next_gateway(outbox.decisions.all(), outbox.has_unknown_topics)
+        let may_have_lost_topics = !outbox.may_resume() || outbox.has_gap();
+        decisions::for_next_gateway(outbox.decisions.all(), outbox.has_unknown_topics || may_have_lost_topics)
     }
 
     /// Replaces the decisions about topics. Returns `false` if the client has gone on without them.

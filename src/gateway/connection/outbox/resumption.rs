@@ -263,7 +263,6 @@ impl Outbox {
     }
 
     /// Whether the client has to start over at its next resume.
-    #[cfg(test)]
     pub(crate) fn has_gap(&self) -> bool {
         self.replay.has_gap()
     }
