@@ -21,7 +21,10 @@ pub(super) const LEADERS: Workload = Workload {
     proves: &["I1", "I10", "I11"],
     plan: |_| {},
     course: Course::UnderFaults { act: |context| Box::pin(act(context)), settle: |context| Box::pin(settle(context)) },
-    checkers: &[leaders::check, |history| enough::check(history, &[(leaders::BAN, 100), (leaders::LIST, 3)])],
+    checkers: &[leaders::check, |history| {
+        let lists = history.of(leaders::LIST).into_iter().filter(|list| list.result().is_some()).count();
+        enough::check(history, &[(leaders::BAN, 100)]).at_end(leaders::LIST, 3, lists)
+    }],
 };
 
 /// Delay between two writes of a writer.
