@@ -173,6 +173,7 @@ impl Listeners {
             connections_max: settings.clients.connections_max.saturating_add(settings.clients.handshakes_max),
             per_address_max: settings.clients.handshakes_max / 2,
             write_stall: settings.clients.write_stall,
+            is_draining: Some(driver.table().draining.follow()),
             proxies: settings.proxies.clone(),
             connections_setting: "handshakes_max",
             idle_timeout: settings.api.listener.header_timeout,

@@ -1,5 +1,6 @@
 //! Draining gateways: no push is lost, and no client that follows its goodbye is called offline.
 
+mod kept_alive;
 mod without_urls;
 
 use std::collections::BTreeMap;

@@ -150,7 +150,7 @@ async fn check_requests(cluster: &Cluster, proxy: &Proxy) {
     })
     .await;
     assert_eq!(found.body["user"], format!("a/{name}"));
-    assert_eq!(found.body["connections"][0]["remote"], "127.0.0.9", "{name}");
+    assert_eq!(found.body["connections"][0]["remote"], if name == "tcp" { "127.0.0.1" } else { "127.0.0.9" }, "{name}");
     assert_eq!(cluster.http.get(&proxy.api, &format!("/v1/users/{user}/history")).await.status, 200, "{name}");
 }
 

@@ -48,7 +48,8 @@ impl Refusal {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, ErrorCode::Unavailable, why, "unavailable").temporary()
     }
 
-    /// Marks the refusal as temporary, so that the client tries again later.
+    /// Marks the refusal as temporary, so that the client tries again later. It needs a new
+    /// connection for that, which a load balancer can lead to another gateway.
     pub(crate) fn temporary(mut self) -> Self {
         self.temporary = true;
         self
@@ -98,6 +99,7 @@ impl Refusal {
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
         if temporary {
             headers.insert(header::RETRY_AFTER, HeaderValue::from_static(RETRY_AFTER_S));
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         if status == StatusCode::UNAUTHORIZED {
             headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));

@@ -24,6 +24,8 @@ enum Source {
     /// Block of the manual in the language that is named like the configuration.
     Manual,
     Compose,
+    /// That of HAProxy, changed so that it forwards TCP, as a Service of Kubernetes does.
+    Tcp,
 }
 
 pub const NGINX: Configuration =
@@ -32,10 +34,11 @@ pub const NGINX: Configuration =
 pub const HAPROXY: Configuration =
     Configuration { name: "haproxy", program: "haproxy", source: Source::Manual, command: haproxy };
 
-pub const ALL: [Configuration; 5] = [
+pub const ALL: [Configuration; 6] = [
     NGINX,
     HAPROXY,
     Configuration { name: "compose", program: "haproxy", source: Source::Compose, command: haproxy },
+    Configuration { name: "tcp", program: "haproxy", source: Source::Tcp, command: haproxy },
     Configuration { name: "caddy", program: "caddy", source: Source::Manual, command: caddy },
     Configuration { name: "apache", program: "apache2", source: Source::Manual, command: apache },
 ];
@@ -91,6 +94,12 @@ impl Configuration {
                 let manual = read("docs/operate/proxies.md");
                 let (_, rest) = manual.split_once(&format!("```{}", self.name)).unwrap();
                 rest.split_once("```").unwrap().0.to_owned()
+            }
+            Source::Tcp => {
+                let is_of_http =
+                    |line: &&str| ["forwardfor", "errorfile", "retry-on"].iter().any(|word| line.contains(word));
+                let text = HAPROXY.text().replace("mode http", "mode tcp");
+                text.split_inclusive('\n').filter(|line| !is_of_http(line)).collect()
             }
             Source::Compose => {
                 let text =

@@ -124,7 +124,8 @@ async fn open(native: &Arc<Native>, request: Request) -> Response<Body> {
     let retry = if is_draining { sse::retry_elsewhere_delay() } else { sse::retry_delay() };
     match refusal.goodbye(retry).filter(|_| !(fails_over && refusal.is_unavailable())) {
         Some(goodbye) => {
-            (STREAM_HEADERS, sse::opening(retry, repeated_id.as_ref(), Some(&goodbye.to_json()))).into_response()
+            let stream = sse::opening(retry, repeated_id.as_ref(), Some(&goodbye.to_json()));
+            (STREAM_HEADERS, [(header::CONNECTION, "close")], stream).into_response()
         }
         None => refusal.response(),
     }

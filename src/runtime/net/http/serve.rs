@@ -20,7 +20,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use switchboard_deadline::Deadline;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio_util::sync::CancellationToken;
 use tower_service::Service;
@@ -33,6 +33,10 @@ use super::takeover::Takeover;
 use crate::lock::Lock;
 use crate::net::tls::ListenerTls;
 use crate::net::{AddressLimit, Listener, Stream};
+
+/// Idle time of a connection to a draining listener. A connection in steady use gets
+/// `Connection: close` before, so that the close does not cross a request.
+const DRAINING_IDLE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Limits of a listener. The defaults suit services and browsers; a listener for a million
 /// WebSockets raises `connections_max`.
@@ -60,6 +64,9 @@ pub struct ServeLimits {
     pub write_stall: Duration,
     /// Time for running requests to finish when the listener shuts down.
     pub drain: Duration,
+    /// While true, the listener keeps no connection alive. Behind a load balancer that forwards
+    /// TCP, only a new connection can reach another server.
+    pub is_draining: Option<watch::Receiver<bool>>,
     /// Load balancers in front of the listener.
     pub proxies: Proxies,
     /// Certificates for encrypted connections; without them all are plain.
@@ -82,6 +89,7 @@ impl Default for ServeLimits {
             long_targets: None,
             write_stall: Duration::from_secs(30),
             drain: Duration::from_secs(5),
+            is_draining: None,
             proxies: Proxies::default(),
             tls: None,
             process: Arc::from(""),
@@ -105,6 +113,18 @@ impl ServeLimits {
     fn additional_uri_bytes(&self, path: &str) -> usize {
         let exception = self.long_targets.filter(|long| path.starts_with(long.prefix));
         exception.map_or(0, |long| long.bytes_max.saturating_sub(self.uri_bytes_max))
+    }
+
+    /// Waits until a connection is idle while the listener drains.
+    async fn idle_in_drain(&self, pace: &ActivityTracker) {
+        let Some(mut is_draining) = self.is_draining.clone() else { return pending().await };
+        while is_draining.wait_for(|is_draining| *is_draining).await.is_ok() {
+            pace.exceeded(self.header_timeout, DRAINING_IDLE_TIMEOUT).await;
+            if *is_draining.borrow() {
+                return;
+            }
+        }
+        pending::<()>().await;
     }
 
     /// Counts a refusal or a close caused by the limit with this name.
@@ -251,7 +271,7 @@ async fn connection(
     let service = service_fn(|request: Request<Incoming>| {
         asked.store(true, Ordering::Relaxed);
         pace.begin_request();
-        track(answer(request, &router, from, &listener, &limits), Arc::clone(&pace), &takeover)
+        track(answer(request, &router, from, &listener, &limits), Arc::clone(&pace), &takeover, &limits)
     });
     let mut served = http1::Builder::new()
         .header_read_timeout(None::<Duration>)
@@ -274,6 +294,7 @@ async fn connection(
             }
             return tracing::debug!(%from, ?late, "an HTTP connection is closed");
         }
+        () = limits.idle_in_drain(&pace) => return,
         () = stop.cancelled() => {
             std::pin::Pin::new(&mut served).graceful_shutdown();
             tokio::select! {
@@ -294,11 +315,18 @@ async fn track(
     answer: impl Future<Output = Result<Response<Body>, Infallible>>,
     pace: Arc<ActivityTracker>,
     slot: &Lock<Option<Takeover>>,
+    limits: &ServeLimits,
 ) -> Result<Response<TrackedBody>, Infallible> {
-    let answer = answer.await?;
-    let Some(takeover) = Takeover::of(&answer) else { return Ok(answer.map(|body| TrackedBody { body, pace })) };
-    *slot.lock() = Some(takeover);
-    pending().await
+    let mut answer = answer.await?;
+    if let Some(takeover) = Takeover::of(&answer) {
+        *slot.lock() = Some(takeover);
+        return pending().await;
+    }
+    if limits.is_draining.as_ref().is_some_and(|is_draining| *is_draining.borrow()) {
+        // An upgrade has a value of its own.
+        answer.headers_mut().entry(header::CONNECTION).or_insert(HeaderValue::from_static("close"));
+    }
+    Ok(answer.map(|body| TrackedBody { body, pace }))
 }
 
 /// Address of the client, which a trusted proxy may name; `None` if the connection can't go on.
