@@ -19,7 +19,7 @@ use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Outage, Reachability,
     View,
 };
-use switchboard_push::{BroadcastTotals, Order, PushRefused, PushReport, Target, TargetResult};
+use switchboard_push::{BroadcastTotals, PushRefused, PushReport, PushRequest, Target, TargetResult};
 use switchboard_wire::http::{Cluster, Info, Member};
 use switchboard_wire::peer::{
     Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange, TargetStatus,
@@ -70,7 +70,7 @@ pub(super) struct TestBackend {
     pub(super) view: TestView,
     pub(super) told: Mutex<BackendOverrides>,
     /// All pushes.
-    pub(super) pushed: Mutex<Vec<Order>>,
+    pub(super) pushed: Mutex<Vec<PushRequest>>,
     tally: switchboard_push::PushTally,
     /// All requests to gateways.
     pub(super) asked: Mutex<Vec<(String, GatewayAsk)>>,
@@ -136,7 +136,7 @@ impl TestBackend {
         self.view.revision()
     }
 
-    fn resolve(&self, order: &Order) -> Result<PushReport, PushRefused> {
+    fn resolve(&self, order: &PushRequest) -> Result<PushReport, PushRefused> {
         self.pushed.lock().unwrap().push(order.clone());
         let told = self.told.lock().unwrap();
         if let Some(refused) = &told.refused {
@@ -172,11 +172,11 @@ impl TestBackend {
         };
         let meant = value.iter().filter(|found| !order.except.contains(&found.id));
         let results: Vec<_> = meant.map(result).collect();
-        let spread = order
+        let totals = order
             .target
             .is_many()
             .then(|| BroadcastTotals { delivered: results.len() as u64, ..BroadcastTotals::default() });
-        Ok(PushReport { revision, results, spread, ack: order.message.ack, is_stale: false, ..PushReport::default() })
+        Ok(PushReport { revision, results, totals, ack: order.message.ack, is_stale: false, ..PushReport::default() })
     }
 }
 
@@ -502,7 +502,7 @@ impl Backend for TestBackend {
         })
     }
 
-    fn push(&self, order: Order) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
+    fn push(&self, order: PushRequest) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
         Box::pin(ready(self.resolve(&order)))
     }
 
@@ -514,7 +514,7 @@ impl Backend for TestBackend {
         &self.tally
     }
 
-    fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
+    fn push_many(&self, orders: Vec<PushRequest>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
         Box::pin(ready(orders.iter().map(|order| self.resolve(order)).collect()))
     }
 

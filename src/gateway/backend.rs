@@ -10,7 +10,7 @@ use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Ses
 use switchboard_peer::Directory;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::View;
-use switchboard_push::{Order, PushRefused, PushReport, PushTally, Router, SearchResult};
+use switchboard_push::{PushRefused, PushReport, PushRequest, PushTally, Router, SearchResult};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Info, cluster_id};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
@@ -125,11 +125,11 @@ impl Backend for GatewayBackend {
         })
     }
 
-    fn push(&self, order: Order) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
+    fn push(&self, order: PushRequest) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
         Box::pin(self.pushes().push(&self.router, order))
     }
 
-    fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
+    fn push_many(&self, orders: Vec<PushRequest>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
         Box::pin(self.pushes().push_many(&self.router, orders))
     }
 

@@ -14,12 +14,14 @@ use std::sync::Arc;
 
 use futures_util::future::{join_all, join3};
 use switchboard_directory::{ConnectionId, Epoch, Revision, Session};
-use switchboard_wire::peer::{Deliver, Delivery, DeliveryReport, Pick, RESULTS_MAX, Reached, ReplyErrors, Targets};
+use switchboard_wire::peer::{
+    BroadcastFilter, BroadcastResult, Deliver, Delivery, DeliveryReport, RESULTS_MAX, ReplyErrors, Targets,
+};
 
 use crate::deliver_url::NoAnswer;
 use crate::hops::HopLog;
 use crate::key;
-use crate::order::{BroadcastTotals, Order, PushRefused, PushReport, Target, TargetResult};
+use crate::request::{BroadcastTotals, PushRefused, PushReport, PushRequest, Target, TargetResult};
 use crate::router::{Local, Router};
 use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, View};
 
@@ -36,7 +38,7 @@ struct Gateway {
 /// Answer of a gateway.
 #[derive(Debug)]
 enum GatewayReply {
-    Reached(Reached, ReplyErrors),
+    Answered(BroadcastResult, ReplyErrors),
     /// The gateway already writes its maximum number of broadcasts with a rate.
     Busy,
     /// The `Idempotency-Key` was used with another body.
@@ -47,8 +49,8 @@ enum GatewayReply {
     Silent,
 }
 
-/// Messages for one gateway: position of the order in the request, order, gateway.
-type Lane<'o> = Vec<(usize, &'o Order, Gateway)>;
+/// Messages for one gateway: position of the request in the request, order, gateway.
+type Lane<'o> = Vec<(usize, &'o PushRequest, Gateway)>;
 
 /// Answers to one broadcast so far.
 #[derive(Debug, Default)]
@@ -57,45 +59,45 @@ struct BroadcastReplies {
 }
 
 impl<V: View, L: Local> Router<V, L> {
-    /// Sends broadcasts in order, with one result for each order.
-    pub(super) async fn spread(&self, orders: &[Order]) -> Vec<Result<PushReport, PushRefused>> {
-        let before: Vec<_> = orders.iter().map(|order| self.gateways(order)).collect();
-        let mut known: Vec<BroadcastReplies> = orders.iter().map(|_| BroadcastReplies::default()).collect();
-        self.send_all(orders, before.iter().map(|at| at.value.clone()), &mut known).await;
+    /// Sends broadcasts in order, with one result for each request.
+    pub(super) async fn broadcast(&self, requests: &[PushRequest]) -> Vec<Result<PushReport, PushRefused>> {
+        let before: Vec<_> = requests.iter().map(|request| self.gateways(request)).collect();
+        let mut known: Vec<BroadcastReplies> = requests.iter().map(|_| BroadcastReplies::default()).collect();
+        self.send_all(requests, before.iter().map(|at| at.value.clone()), &mut known).await;
         if known.iter().all(BroadcastReplies::is_settled) {
-            let answers = orders.iter().zip(known).zip(before);
-            return answers.map(|((order, known), at)| known.conclude(order, at.revision, Ok(()))).collect();
+            let answers = requests.iter().zip(known).zip(before);
+            return answers.map(|((request, known), at)| known.conclude(request, at.revision, Ok(()))).collect();
         }
         self.count_reresolve(if known.iter().any(|known| known.told.is_empty()) { "miss" } else { "unreachable" });
         let confirmed = self.view.refresh(LINEARIZE_MAX).await;
-        let after: Vec<_> = orders.iter().map(|order| self.gateways(order)).collect();
+        let after: Vec<_> = requests.iter().map(|request| self.gateways(request)).collect();
         if confirmed.is_ok() {
             let live = self.view.sessions().value.into_iter().map(|(epoch, ..)| epoch).collect();
             let attempts = known.iter_mut().zip(before.iter().zip(&after));
             let again: Vec<_> =
                 attempts.map(|(known, (first, now))| known.retries(first.revision, &now.value, &live)).collect();
-            self.send_all(orders, again.into_iter(), &mut known).await;
+            self.send_all(requests, again.into_iter(), &mut known).await;
         }
-        let answers = orders.iter().zip(known).zip(after);
-        answers.map(|((order, known), at)| known.conclude(order, at.revision, confirmed)).collect()
+        let answers = requests.iter().zip(known).zip(after);
+        answers.map(|((request, known), at)| known.conclude(request, at.revision, confirmed)).collect()
     }
 
     /// Whether a broadcast to everybody would leave out a custom gateway without connections. The
     /// first connection of a user is confirmed at once, so only a linearizable read allows that.
-    pub(super) fn skips_a_gateway(&self, orders: &[Order]) -> bool {
+    pub(super) fn skips_a_gateway(&self, requests: &[PushRequest]) -> bool {
         let is_empty = |(_, session, count): &(_, Arc<Session>, u64)| *count == 0 && session.addresses.peer.is_none();
-        orders.iter().any(|order| order.target == Target::All && order.message.topic.is_none())
+        requests.iter().any(|request| request.target == Target::All && request.message.topic.is_none())
             && self.view.sessions().value.iter().any(is_empty)
     }
 
     /// Gateways that may have recipients.
-    fn gateways(&self, order: &Order) -> AtRevision<Vec<Gateway>> {
-        let rate = u64::from(order.rate_per_s);
+    fn gateways(&self, request: &PushRequest) -> AtRevision<Vec<Gateway>> {
+        let rate = u64::from(request.rate_per_s);
         let part = |share: u64, of: u64| match rate {
             0 => 0,
             rate => u32::try_from(rate * share / of.max(1)).unwrap_or(u32::MAX).max(1),
         };
-        match &order.target {
+        match &request.target {
             Target::Topic(topic) => {
                 let AtRevision { value, revision } = self.view.subscribed(topic);
                 let rate_per_s = part(1, value.len() as u64);
@@ -106,7 +108,7 @@ impl<V: View, L: Local> Router<V, L> {
                 let held_all = self.view.holds_all();
                 let AtRevision { mut value, revision } = self.view.sessions();
                 let holds_all = held_all && self.view.holds_all();
-                if order.message.topic.is_some() {
+                if request.message.topic.is_some() {
                     // Custom gateways have only clients of the default app.
                     value.retain(|(_, session, _)| session.addresses.peer.is_some());
                 }
@@ -128,21 +130,26 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Sends each message to its gateways, and waits for all answers. Each gateway gets its
     /// messages in order.
-    async fn send_all(&self, orders: &[Order], to: impl Iterator<Item = Vec<Gateway>>, known: &mut [BroadcastReplies]) {
-        let (mut here, mut linked) = (Lane::new(), Vec::with_capacity(orders.len()));
+    async fn send_all(
+        &self,
+        requests: &[PushRequest],
+        to: impl Iterator<Item = Vec<Gateway>>,
+        known: &mut [BroadcastReplies],
+    ) {
+        let (mut here, mut linked) = (Lane::new(), Vec::with_capacity(requests.len()));
         let mut posted: BTreeMap<Epoch, Lane<'_>> = BTreeMap::new();
-        for (position, (order, gateways)) in orders.iter().zip(to).enumerate() {
+        for (position, (request, gateways)) in requests.iter().zip(to).enumerate() {
             let mut by_link = Vec::new();
             for gateway in gateways {
                 if self.local.epoch() == Some(gateway.epoch) {
-                    here.push((position, order, gateway));
+                    here.push((position, request, gateway));
                 } else if gateway.url().is_some() {
-                    posted.entry(gateway.epoch).or_default().push((position, order, gateway));
+                    posted.entry(gateway.epoch).or_default().push((position, request, gateway));
                 } else {
                     by_link.push(gateway);
                 }
             }
-            linked.push((order, by_link));
+            linked.push((request, by_link));
         }
         let posted = join_all(posted.into_values().map(|lane| self.post_all(lane)));
         let (answers, here, posted) = join3(self.send_by_link(linked), self.enter_all(here), posted).await;
@@ -156,20 +163,21 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Delivers messages to sockets of this process.
     async fn enter_all(&self, lane: Lane<'_>) -> Vec<(usize, Gateway, GatewayReply)> {
-        let entered = self.local.enter(lane.iter().map(|(_, order, gateway)| deliver(order, gateway)).collect()).await;
-        let outcomes = lane.into_iter().zip(entered).map(|((position, order, gateway), entered)| async move {
+        let entered =
+            self.local.enter(lane.iter().map(|(_, request, gateway)| deliver(request, gateway)).collect()).await;
+        let outcomes = lane.into_iter().zip(entered).map(|((position, request, gateway), entered)| async move {
             let report = self.local.outcome(entered).await;
-            HopLog::of(order).handled(None, &report.delivery);
+            HopLog::of(request).handled(None, &report.delivery);
             (position, gateway, told(Some(report)))
         });
         join_all(outcomes).await
     }
 
     /// Sends each message to its gateways over their links.
-    async fn send_by_link(&self, lanes: Vec<(&Order, Vec<Gateway>)>) -> Vec<Vec<(Gateway, GatewayReply)>> {
+    async fn send_by_link(&self, lanes: Vec<(&PushRequest, Vec<Gateway>)>) -> Vec<Vec<(Gateway, GatewayReply)>> {
         let mut lost = BTreeSet::new();
         let mut answers = Vec::with_capacity(lanes.len());
-        for (order, gateways) in lanes {
+        for (request, gateways) in lanes {
             let started = gateways.into_iter().map(|gateway| {
                 // After a message that could not be sent, later ones must not reach the gateway
                 // either.
@@ -177,7 +185,7 @@ impl<V: View, L: Local> Router<V, L> {
                 async move {
                     let sent = match skip {
                         true => None,
-                        false => self.send_to(&gateway.session, deliver(order, &gateway), order).await,
+                        false => self.send_to(&gateway.session, deliver(request, &gateway), request).await,
                     };
                     (gateway, sent)
                 }
@@ -200,19 +208,20 @@ impl<V: View, L: Local> Router<V, L> {
     async fn post_all(&self, lane: Lane<'_>) -> Vec<(usize, Gateway, GatewayReply)> {
         let mut answers = Vec::with_capacity(lane.len());
         let mut is_lost = false;
-        for (position, order, gateway) in lane {
-            let (to, pick) = ((gateway.epoch, gateway.url().expect("it is a custom gateway")), pick(order, &gateway));
+        for (position, request, gateway) in lane {
+            let (to, filter) =
+                ((gateway.epoch, gateway.url().expect("it is a custom gateway")), filter(request, &gateway));
             let told = match is_lost {
                 false => {
-                    HopLog::of(order).sending(&gateway.session.gateway, "deliver_url");
-                    self.custom.deliver_to_many(to, order, pick).await.into()
+                    HopLog::of(request).sending(&gateway.session.gateway, "deliver_url");
+                    self.custom.deliver_to_many(to, request, filter).await.into()
                 }
                 true => {
-                    self.custom.skip(to, order);
+                    self.custom.skip(to, request);
                     GatewayReply::Unreachable
                 }
             };
-            is_lost |= !matches!(told, GatewayReply::Reached(..));
+            is_lost |= !matches!(told, GatewayReply::Answered(..));
             answers.push((position, gateway, told));
         }
         answers
@@ -228,20 +237,20 @@ impl Gateway {
 }
 
 /// Creates the message for one gateway.
-fn deliver(order: &Order, gateway: &Gateway) -> Deliver {
-    let targets = Targets::Many(pick(order, gateway));
-    Deliver { id: 0, message: Arc::clone(&order.message), targets, resolved: gateway.resolved }
+fn deliver(request: &PushRequest, gateway: &Gateway) -> Deliver {
+    let targets = Targets::Many(filter(request, gateway));
+    Deliver { id: 0, message: Arc::clone(&request.message), targets, resolved: gateway.resolved }
 }
 
 /// Selects the recipients on one gateway.
-fn pick(order: &Order, gateway: &Gateway) -> Pick {
-    Pick { devices: order.devices.clone(), except: order.except.clone(), rate_per_s: gateway.rate_per_s }
+fn filter(request: &PushRequest, gateway: &Gateway) -> BroadcastFilter {
+    BroadcastFilter { devices: request.devices.clone(), except: request.except.clone(), rate_per_s: gateway.rate_per_s }
 }
 
 fn told(report: Option<DeliveryReport>) -> GatewayReply {
     let Some(DeliveryReport { delivery, reply_errors }) = report else { return GatewayReply::Silent };
     match delivery {
-        Delivery::Many(reached) => GatewayReply::Reached(reached, reply_errors),
+        Delivery::Many(reached) => GatewayReply::Answered(reached, reply_errors),
         Delivery::Busy => GatewayReply::Busy,
         delivery if key::is_refusal(&delivery) => GatewayReply::KeyReused,
         // An answer to another request counts as none.
@@ -250,7 +259,7 @@ fn told(report: Option<DeliveryReport>) -> GatewayReply {
 }
 
 /// Results of the connections that a gateway lists.
-fn listed_results(gateway: &Arc<str>, reached: &Reached, reply_errors: &ReplyErrors) -> Vec<TargetResult> {
+fn listed_results(gateway: &Arc<str>, reached: &BroadcastResult, reply_errors: &ReplyErrors) -> Vec<TargetResult> {
     let result =
         |&(id, status): &(ConnectionId, _)| TargetResult { id, gateway: Arc::clone(gateway), status, reply: None };
     let mut results: Vec<_> = reached.results.iter().map(result).collect();
@@ -262,10 +271,10 @@ fn listed_results(gateway: &Arc<str>, reached: &Reached, reply_errors: &ReplyErr
     results
 }
 
-impl From<Result<(Reached, ReplyErrors), NoAnswer>> for GatewayReply {
-    fn from(answer: Result<(Reached, ReplyErrors), NoAnswer>) -> Self {
+impl From<Result<(BroadcastResult, ReplyErrors), NoAnswer>> for GatewayReply {
+    fn from(answer: Result<(BroadcastResult, ReplyErrors), NoAnswer>) -> Self {
         match answer {
-            Ok((reached, reply_errors)) => Self::Reached(reached, reply_errors),
+            Ok((reached, reply_errors)) => Self::Answered(reached, reply_errors),
             Err(NoAnswer::NotSent) => Self::Unreachable,
             Err(NoAnswer::Unknown) => Self::Silent,
         }
@@ -283,10 +292,10 @@ impl BroadcastReplies {
         self.reached().map(|reached| reached.queued).sum()
     }
 
-    fn reached(&self) -> impl Iterator<Item = &Reached> {
+    fn reached(&self) -> impl Iterator<Item = &BroadcastResult> {
         self.told
             .iter()
-            .filter_map(|(_, told)| if let GatewayReply::Reached(reached, _) = told { Some(reached) } else { None })
+            .filter_map(|(_, told)| if let GatewayReply::Answered(reached, _) = told { Some(reached) } else { None })
     }
 
     /// Whether a newer read could not change the result.
@@ -326,24 +335,24 @@ impl BroadcastReplies {
 
     fn conclude(
         self,
-        order: &Order,
+        request: &PushRequest,
         revision: Revision,
         confirmed: Result<(), FreshnessError>,
     ) -> Result<PushReport, PushRefused> {
         if self.told.iter().any(|(_, told)| matches!(told, GatewayReply::KeyReused)) {
             return Err(PushRefused::KeyReused { partly: self.reached().any(|reached| reached.delivered > 0) });
         }
-        let is_taken = self.present() > 0 || (order.may_wait && self.queued() > 0);
-        let mut spread = BroadcastTotals { queued: self.queued(), ..BroadcastTotals::default() };
+        let is_taken = self.present() > 0 || (request.may_wait && self.queued() > 0);
+        let mut totals = BroadcastTotals { queued: self.queued(), ..BroadcastTotals::default() };
         let (mut results, mut well) = (Vec::new(), Vec::new());
         let (mut busy, mut silent) = (None, false);
         for (gateway, told) in self.told {
             let name = Arc::clone(&gateway.session.gateway);
             match told {
-                GatewayReply::Reached(reached, reply_errors) => {
-                    spread.delivered += reached.delivered;
-                    spread.failed += reached.failed;
-                    spread.reply_errors += reply_errors.count;
+                GatewayReply::Answered(reached, reply_errors) => {
+                    totals.delivered += reached.delivered;
+                    totals.failed += reached.failed;
+                    totals.reply_errors += reply_errors.count;
                     // Connections that did not get the message come first.
                     let of_failed = usize::try_from(reached.failed).unwrap_or(usize::MAX).min(reached.results.len());
                     let mut listed = listed_results(&name, &reached, &reply_errors);
@@ -352,10 +361,10 @@ impl BroadcastReplies {
                 }
                 GatewayReply::Busy => busy = Some(name),
                 GatewayReply::KeyReused => {}
-                GatewayReply::Unreachable => spread.unanswered.push(name),
+                GatewayReply::Unreachable => totals.unanswered.push(name),
                 GatewayReply::Silent => {
                     silent = true;
-                    spread.unanswered.push(name);
+                    totals.unanswered.push(name);
                 }
             }
         }
@@ -364,20 +373,20 @@ impl BroadcastReplies {
                 (Some(gateway), _) => Err(PushRefused::Busy { gateway }),
                 _ if silent => Err(PushRefused::Timeout),
                 (None, Err(stale)) => Err(PushRefused::Unavailable(stale)),
-                (None, Ok(())) if spread.unanswered.is_empty() => {
-                    Err(PushRefused::Offline { as_of: revision, queued: spread.queued, is_stale: false })
+                (None, Ok(())) if totals.unanswered.is_empty() => {
+                    Err(PushRefused::Offline { as_of: revision, queued: totals.queued, is_stale: false })
                 }
-                (None, Ok(())) => Err(PushRefused::Unreached { gateways: spread.unanswered }),
+                (None, Ok(())) => Err(PushRefused::Unreached { gateways: totals.unanswered }),
             };
         }
-        spread.unanswered.extend(busy);
-        spread.unanswered.sort();
+        totals.unanswered.extend(busy);
+        totals.unanswered.sort();
         // An unreachable gateway counts as one connection that did not get the message.
-        spread.failed += spread.unanswered.len() as u64;
+        totals.failed += totals.unanswered.len() as u64;
         well.sort_by_key(|result| result.reply.is_none());
         results.extend(well);
         results.truncate(RESULTS_MAX);
-        tracing::trace!(target = ?order.target, delivered = spread.delivered, failed = spread.failed, "a push was spread");
-        Ok(PushReport { revision, results, spread: Some(spread), ..PushReport::default() })
+        tracing::trace!(target = ?request.target, delivered = totals.delivered, failed = totals.failed, "a push was spread");
+        Ok(PushReport { revision, results, totals: Some(totals), ..PushReport::default() })
     }
 }

@@ -16,10 +16,12 @@ use switchboard_directory::Epoch;
 use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::http::{DeliverAnswer, DeliverBody, DeliverResult};
-use switchboard_wire::peer::{Ack, Message, Payload, Pick, Reached, ReplyError, ReplyErrors, TargetStatus};
+use switchboard_wire::peer::{
+    Ack, BroadcastFilter, BroadcastResult, Message, Payload, ReplyError, ReplyErrors, TargetStatus,
+};
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
-use crate::order::{ClientReply, Order};
+use crate::request::{ClientReply, PushRequest};
 use crate::trace::{self, Trace, log_traced};
 use crate::view::{LocatedConnection, View};
 use backlog::Backlogs;
@@ -104,13 +106,18 @@ impl CustomGateways {
 
     /// Posts a message for connections of one gateway. A connection without a result counts as
     /// gone.
-    pub(super) async fn deliver(&self, url: &str, order: &Order, group: Vec<LocatedConnection>) -> Vec<TargetAttempt> {
+    pub(super) async fn deliver(
+        &self,
+        url: &str,
+        request: &PushRequest,
+        group: Vec<LocatedConnection>,
+    ) -> Vec<TargetAttempt> {
         let body = DeliverBody {
             connections: group.iter().map(|found| found.id.to_string()).collect(),
             granted: group.iter().map(|found| found.connection.granted).max(),
-            ..body(&order.message)
+            ..body(&request.message)
         };
-        let answer: DeliverAnswer = match self.post((group[0].id.epoch, url), order, &body).await {
+        let answer: DeliverAnswer = match self.post((group[0].id.epoch, url), request, &body).await {
             Ok(answer) => answer,
             Err(NoAnswer::Unknown) => return group.into_iter().map(|found| (found, Outcome::Unknown)).collect(),
             Err(NoAnswer::NotSent) => return unreachable(group),
@@ -119,7 +126,7 @@ impl CustomGateways {
         let outcome = |found: &LocatedConnection| {
             let Some(result) = results.get(&*found.id.to_string()) else { return Outcome::Status(TargetStatus::Gone) };
             if let Some(reply) = reply_of(result) {
-                order.replies.add(found.id, reply);
+                request.replies.add(found.id, reply);
             }
             Outcome::Status(result.status)
         };
@@ -130,36 +137,38 @@ impl CustomGateways {
     pub(super) async fn deliver_to_many(
         &self,
         to: Destination<'_>,
-        order: &Order,
-        Pick { devices, except, rate_per_s }: Pick,
-    ) -> Result<(Reached, ReplyErrors), NoAnswer> {
-        let message = &order.message;
+        request: &PushRequest,
+        BroadcastFilter { devices, except, rate_per_s }: BroadcastFilter,
+    ) -> Result<(BroadcastResult, ReplyErrors), NoAnswer> {
+        let message = &request.message;
         let body = DeliverBody {
             devices: devices.iter().map(ToString::to_string).collect(),
             except: except.iter().map(ToString::to_string).collect(),
             rate_per_s: Some(rate_per_s).filter(|rate| *rate > 0),
             ..broadcast(message, body(message))
         };
-        let BroadcastAnswer { delivered, acked, failed, excepted, reply_errors } = self.post(to, order, &body).await?;
+        let BroadcastAnswer { delivered, acked, failed, excepted, reply_errors } =
+            self.post(to, request, &body).await?;
         let [written, failed, excepted] = [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
         let delivered = if message.ack == Ack::Client { acked.min(written) } else { written };
-        let reached = Reached { delivered, failed: failed + written - delivered, excepted, ..Reached::default() };
+        let reached =
+            BroadcastResult { delivered, failed: failed + written - delivered, excepted, ..BroadcastResult::default() };
         Ok((reached, ReplyErrors { count: reply_errors.min(acked).min(delivered), listed: Vec::new() }))
     }
 
     /// Records a broadcast that is not posted.
-    pub(super) fn skip(&self, to: Destination<'_>, order: &Order) {
-        let body = broadcast(&order.message, DeliverBody::default());
-        self.backlogs.add(to, &body, order.trace.as_deref(), Failure::Unreachable, &self.tasks);
+    pub(super) fn skip(&self, to: Destination<'_>, request: &PushRequest) {
+        let body = broadcast(&request.message, DeliverBody::default());
+        self.backlogs.add(to, &body, request.trace.as_deref(), Failure::Unreachable, &self.tasks);
     }
 
     async fn post<A: DeserializeOwned>(
         &self,
         to @ (epoch, url): Destination<'_>,
-        order: &Order,
+        request: &PushRequest,
         body: &DeliverBody,
     ) -> Result<A, NoAnswer> {
-        let (ack, within, trace) = (order.message.ack, order.message.timeout_ms, order.trace.as_deref());
+        let (ack, within, trace) = (request.message.ack, request.message.timeout_ms, request.trace.as_deref());
         let terms = (ack == Ack::Client).then_some(AckTerms { ack, timeout_ms: within - (within / 10).min(100) });
         let request = DeliveryRequest { body, terms };
         let answer = match self.backlogs.is_stalled(epoch).await {

@@ -16,15 +16,15 @@ use std::sync::Arc;
 use futures_util::FutureExt;
 use switchboard_directory::{ConnectionId, Revision, Session};
 use switchboard_runtime::limit::Limit;
-use switchboard_wire::peer::{Ack, Deliver, Delivery, Message, Payload, TargetStatus, Targets, Whereabouts, Who};
+use switchboard_wire::peer::{Ack, Deliver, Delivery, DetachedStatus, Message, Payload, TargetStatus, Targets, Who};
 use switchboard_wire::stored::Link;
 
 use crate::attempt::Outcome;
+use crate::gateway_batch::TARGETS_MAX;
 use crate::gateway_search::SearchResult;
 use crate::hops::HopLog;
 use crate::key;
-use crate::order::{Order, PushRefused, PushReport, Target, TargetResult};
-use crate::parcel::TARGETS_MAX;
+use crate::request::{PushRefused, PushReport, PushRequest, Target, TargetResult};
 use crate::router::{Local, Router};
 use crate::view::{AtRevision, FormerConnection, LINEARIZE_MAX, LocatedConnection, View};
 
@@ -59,26 +59,26 @@ fn has_result(pushed: &PushReport, id: ConnectionId) -> bool {
 
 impl<V: View, L: Local> Router<V, L> {
     /// Whether a push with this answer may concern detached clients.
-    pub(super) fn may_miss_detached(&self, order: &Order, answer: &Result<PushReport, PushRefused>) -> bool {
+    pub(super) fn may_miss_detached(&self, request: &PushRequest, answer: &Result<PushReport, PushRefused>) -> bool {
         match answer {
             Ok(pushed) if pushed.results.iter().any(has_left) => true,
-            Ok(pushed) => self.has_departed(order, pushed.revision),
+            Ok(pushed) => self.has_departed(request, pushed.revision),
             Err(PushRefused::Offline { as_of, .. }) => {
-                !self.departed(order, *as_of).is_empty() || self.has_candidates(order)
+                !self.departed(request, *as_of).is_empty() || self.has_candidates(request)
             }
             Err(refused) => matches!(refused, PushRefused::Unavailable(_)),
         }
     }
 
-    /// Whether gateways of former connections have to hear of an order, resolved at this revision.
-    pub(super) fn has_departed(&self, order: &Order, resolved: Revision) -> bool {
-        !self.departed(order, resolved).is_empty()
-            || (matches!(order.target, Target::User(_)) && self.has_candidates(order))
+    /// Whether gateways of former connections have to hear of a request, resolved at this revision.
+    pub(super) fn has_departed(&self, request: &PushRequest, resolved: Revision) -> bool {
+        !self.departed(request, resolved).is_empty()
+            || (matches!(request.target, Target::User(_)) && self.has_candidates(request))
     }
 
-    /// Whether gateways may have detached clients for an order that this process does not know.
-    fn has_candidates(&self, order: &Order) -> bool {
-        order.target.who().is_some_and(|who| !self.search.candidates(&who).is_empty())
+    /// Whether gateways may have detached clients for a request that this process does not know.
+    fn has_candidates(&self, request: &PushRequest) -> bool {
+        request.target.who().is_some_and(|who| !self.search.candidates(&who).is_empty())
     }
 
     /// Asks the gateways for detached clients that [`View::departed`] may lack. A caller reads that
@@ -91,20 +91,20 @@ impl<V: View, L: Local> Router<V, L> {
     /// others.
     pub(super) async fn keep(
         &self,
-        order: &Order,
+        request: &PushRequest,
         answer: Result<PushReport, PushRefused>,
     ) -> Result<PushReport, PushRefused> {
         let (mut pushed, is_offline) = match answer {
             Ok(pushed) => (pushed, false),
             Err(PushRefused::Offline { as_of, .. }) => (PushReport { revision: as_of, ..PushReport::default() }, true),
             Err(PushRefused::Unavailable(_)) => {
-                self.report_failure(order).await;
+                self.report_failure(request).await;
                 return answer;
             }
             Err(_) => return answer,
         };
         let mut unsettled = Unsettled::default();
-        let mut sought = self.sought(order, pushed.revision, &mut unsettled).await;
+        let mut sought = self.sought(request, pushed.revision, &mut unsettled).await;
         let just_left = pushed.results.iter().filter(|result| has_left(result));
         sought.extend(just_left.map(|result| (result.id, Arc::clone(&result.gateway))));
         // The earlier connections of one client lead to each other, and each is looked for once.
@@ -114,16 +114,16 @@ impl<V: View, L: Local> Router<V, L> {
             if sought.is_empty() || moves_followed == MOVES_MAX.get() {
                 break;
             }
-            let found = self.look_for(order, std::mem::take(&mut sought), &mut unsettled).await?;
-            let mut moves = note_whereabouts(order, found, &mut pushed);
+            let found = self.find_detached(request, std::mem::take(&mut sought), &mut unsettled).await?;
+            let mut moves = note_statuses(request, found, &mut pushed);
             if let Some(gateway) = unsettled.ended.take() {
-                moves.extend(self.moves_from_ended(order, &gateway, pushed.revision).await);
+                moves.extend(self.moves_from_ended(request, &gateway, pushed.revision).await);
             }
-            sought = self.follow(order, moves, &mut pushed, &mut unsettled).await;
+            sought = self.follow(request, moves, &mut pushed, &mut unsettled).await;
         }
         unsettled.gateways.extend(sought.into_values());
         if !unsettled.gateways.is_empty() {
-            self.settle_later(order, &mut pushed, unsettled)?;
+            self.settle_later(request, &mut pushed, unsettled)?;
         }
         match is_offline && pushed.results.is_empty() {
             true => Err(PushRefused::Offline { as_of: pushed.revision, queued: 0, is_stale: pushed.is_stale }),
@@ -136,37 +136,42 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Connections that a user has opened since a push was resolved. Each may continue a client of
     /// a gateway that has ended since.
-    async fn moves_from_ended(&self, order: &Order, gateway: &Arc<str>, resolved: Revision) -> Vec<Move> {
-        if !matches!(order.target, Target::User(_)) || self.view.revision() <= resolved {
+    async fn moves_from_ended(&self, request: &PushRequest, gateway: &Arc<str>, resolved: Revision) -> Vec<Move> {
+        if !matches!(request.target, Target::User(_)) || self.view.revision() <= resolved {
             return Vec::new();
         }
-        let all = self.resolve(&order.target).await.map(|at| at.value).unwrap_or_default();
+        let all = self.resolve(&request.target).await.map(|at| at.value).unwrap_or_default();
         let later = all.iter().filter(|found| found.connection.granted > resolved);
         later.map(|found| Move { from: None, gateway: Arc::clone(gateway), to: found.id }).collect()
     }
 
     /// Tells the sender of an unsettled push now, and the gateways later.
-    fn settle_later(&self, order: &Order, pushed: &mut PushReport, unsettled: Unsettled) -> Result<(), PushRefused> {
+    fn settle_later(
+        &self,
+        request: &PushRequest,
+        pushed: &mut PushReport,
+        unsettled: Unsettled,
+    ) -> Result<(), PushRefused> {
         self.search.count_unsettled();
-        if order.may_wait && pushed.results.is_empty() {
+        if request.may_wait && pushed.results.is_empty() {
             return Err(match unsettled.is_in_doubt {
                 true => PushRefused::Timeout,
                 false => PushRefused::Unreached { gateways: unsettled.gateways.into_iter().collect() },
             });
         }
-        self.search.report(&unsettled.gateways, &order.target, &order.devices, pushed.revision);
+        self.search.report(&unsettled.gateways, &request.target, &request.devices, pushed.revision);
         pushed.is_stale = true;
         Ok(())
     }
 
-    /// Former connections that have to hear of an order: the known ones, and those that the
+    /// Former connections that have to hear of a request: the known ones, and those that the
     /// gateways name.
-    async fn sought(&self, order: &Order, resolved: Revision, unsettled: &mut Unsettled) -> DetachedCandidates {
-        let mut sought = self.departed(order, resolved);
+    async fn sought(&self, request: &PushRequest, resolved: Revision, unsettled: &mut Unsettled) -> DetachedCandidates {
+        let mut sought = self.departed(request, resolved);
         let is_found = |who: &Who| matches!(who, Who::Holder(_)) && !sought.is_empty();
-        if let Some(who) = order.target.who().filter(|who| !is_found(who)) {
+        if let Some(who) = request.target.who().filter(|who| !is_found(who)) {
             let SearchResult { found, unanswered } = self.search.find(&who).await;
-            let meant = found.into_iter().filter(|ended| !order.except.contains(&ended.id));
+            let meant = found.into_iter().filter(|ended| !request.except.contains(&ended.id));
             sought.extend(meant.map(|ended| (ended.id, ended.gateway)));
             unsettled.gateways.extend(unanswered);
         }
@@ -175,37 +180,37 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Reports a push that failed for lack of a majority. The directory can't remove connections
     /// then, so it still lists those whose clients are detached.
-    async fn report_failure(&self, order: &Order) {
-        let order = Order { may_wait: false, ..order.clone() };
-        let listed = self.resolve(&order.target).now_or_never().and_then(Result::ok).map(|at| at.value);
-        let listed = order.select(&listed.unwrap_or_default()).into_iter();
+    async fn report_failure(&self, request: &PushRequest) {
+        let request = PushRequest { may_wait: false, ..request.clone() };
+        let listed = self.resolve(&request.target).now_or_never().and_then(Result::ok).map(|at| at.value);
+        let listed = request.select(&listed.unwrap_or_default()).into_iter();
         let mut unsettled = Unsettled::default();
-        let mut sought = self.sought(&order, 0, &mut unsettled).await;
+        let mut sought = self.sought(&request, 0, &mut unsettled).await;
         sought.extend(listed.map(|found| (found.id, Arc::clone(&found.session.gateway))));
         // The caller learns of the failure in any case.
-        let _ = self.look_for(&order, sought, &mut unsettled).await;
+        let _ = self.find_detached(&request, sought, &mut unsettled).await;
     }
 
-    /// Former connections whose gateways have to hear of an order, resolved at this revision.
-    fn departed(&self, order: &Order, resolved: Revision) -> DetachedCandidates {
-        let former = match &order.target {
+    /// Former connections whose gateways have to hear of a request, resolved at this revision.
+    fn departed(&self, request: &PushRequest, resolved: Revision) -> DetachedCandidates {
+        let former = match &request.target {
             Target::User(user) => self.view.departed().of_user(user),
             Target::Connection(id) => self.view.departed().connection(*id).into_iter().collect(),
             Target::Topic(_) | Target::All => Vec::new(),
         };
         let is_meant = |former: &FormerConnection| {
-            (order.may_wait || resolved < former.notified_from) && !order.except.contains(&former.id)
+            (request.may_wait || resolved < former.notified_from) && !request.except.contains(&former.id)
         };
         former.into_iter().filter(is_meant).map(|former| (former.id, former.gateway)).collect()
     }
 
     /// Asks the last gateways of these clients to keep a message for those who are detached.
-    async fn look_for(
+    async fn find_detached(
         &self,
-        order: &Order,
+        request: &PushRequest,
         sought: DetachedCandidates,
         unsettled: &mut Unsettled,
-    ) -> Result<Vec<(ConnectionId, Arc<str>, Whereabouts)>, PushRefused> {
+    ) -> Result<Vec<(ConnectionId, Arc<str>, DetachedStatus)>, PushRefused> {
         let mut by_gateway: BTreeMap<Arc<str>, Vec<ConnectionId>> = BTreeMap::new();
         for (id, gateway) in sought {
             by_gateway.entry(gateway).or_default().push(id);
@@ -213,8 +218,8 @@ impl<V: View, L: Local> Router<V, L> {
         let mut found = Vec::new();
         for (gateway, ids) in by_gateway {
             for ids in ids.chunks(TARGETS_MAX) {
-                let whereabouts = self.keep_at(order, &gateway, ids, unsettled).await?;
-                found.extend(ids.iter().zip(whereabouts).map(|(id, of)| (*id, Arc::clone(&gateway), of)));
+                let statuses = self.keep_at(request, &gateway, ids, unsettled).await?;
+                found.extend(ids.iter().zip(statuses).map(|(id, of)| (*id, Arc::clone(&gateway), of)));
             }
         }
         Ok(found)
@@ -224,12 +229,12 @@ impl<V: View, L: Local> Router<V, L> {
     /// session keeps nothing, and its clients resume without replay.
     async fn keep_at(
         &self,
-        order: &Order,
+        request: &PushRequest,
         gateway: &Arc<str>,
         ids: &[ConnectionId],
         unsettled: &mut Unsettled,
-    ) -> Result<Vec<Whereabouts>, PushRefused> {
-        let unknown = vec![Whereabouts::Unknown; ids.len()];
+    ) -> Result<Vec<DetachedStatus>, PushRefused> {
+        let unknown = vec![DetachedStatus::Unknown; ids.len()];
         let sessions = self.view.sessions().value.into_iter();
         // The same process may have a new session by now, so the name counts and not the epoch.
         let Some((epoch, session, _)) = sessions.into_iter().find(|(_, session, _)| session.gateway == *gateway) else {
@@ -240,26 +245,26 @@ impl<V: View, L: Local> Router<V, L> {
         if !is_here && session.addresses.peer.is_none() {
             return Ok(unknown);
         }
-        if !order.may_wait && self.search.is_silent(epoch) {
+        if !request.may_wait && self.search.is_silent(epoch) {
             unsettled.gateways.insert(Arc::clone(gateway));
             return Ok(unknown);
         }
-        let targets = Targets::Away(order.devices.clone(), ids.to_vec());
-        let link = Link::of_message_id(&order.message.id);
-        let message = if order.may_wait { Arc::clone(&order.message) } else { Arc::new(notice_of_miss(link)) };
+        let targets = Targets::Away(request.devices.clone(), ids.to_vec());
+        let link = Link::of_message_id(&request.message.id);
+        let message = if request.may_wait { Arc::clone(&request.message) } else { Arc::new(notice_of_miss(link)) };
         let delivery = Deliver { id: 0, message, targets, resolved: 0 };
         let kept = match is_here {
-            true => Some(self.kept_here(delivery, order).await),
-            false => self.kept_by(&session, delivery, order, unsettled).await,
+            true => Some(self.kept_here(delivery, request).await),
+            false => self.kept_by(&session, delivery, request, unsettled).await,
         };
         match kept {
-            Some(Delivery::Away(whereabouts)) if whereabouts.len() == ids.len() => {
+            Some(Delivery::Away(statuses)) if statuses.len() == ids.len() => {
                 // A client that recovers a stored message has still missed nothing.
-                if !order.may_wait && order.devices.is_empty() && link.is_none() {
-                    let stayed = ids.iter().zip(&whereabouts).filter(|(_, of)| !matches!(of, Whereabouts::Moved(_)));
+                if !request.may_wait && request.devices.is_empty() && link.is_none() {
+                    let stayed = ids.iter().zip(&statuses).filter(|(_, of)| !matches!(of, DetachedStatus::Moved(_)));
                     stayed.for_each(|(id, _)| self.view.departed().set_notified(*id, 0));
                 }
-                Ok(whereabouts)
+                Ok(statuses)
             }
             // Other gateways may have the message already, because connected clients come first.
             Some(delivery) if key::is_refusal(&delivery) => Err(PushRefused::KeyReused { partly: true }),
@@ -271,8 +276,8 @@ impl<V: View, L: Local> Router<V, L> {
         }
     }
 
-    async fn kept_here(&self, delivery: Deliver, order: &Order) -> Delivery {
-        let log = HopLog::new(order.trace.as_ref(), &delivery.message);
+    async fn kept_here(&self, delivery: Deliver, request: &PushRequest) -> Delivery {
+        let log = HopLog::new(request.trace.as_ref(), &delivery.message);
         let kept = self.local.outcome(self.local.enter_one(delivery).await).await.delivery;
         log.handled(None, &kept);
         kept
@@ -282,10 +287,10 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         session: &Session,
         delivery: Deliver,
-        order: &Order,
+        request: &PushRequest,
         unsettled: &mut Unsettled,
     ) -> Option<Delivery> {
-        let kept = self.send_to(session, delivery, order).await?.outcome().await;
+        let kept = self.send_to(session, delivery, request).await?.outcome().await;
         unsettled.is_in_doubt |= kept.is_none();
         Some(kept?.delivery)
     }
@@ -294,7 +299,7 @@ impl<V: View, L: Local> Router<V, L> {
     /// to be looked for.
     async fn follow(
         &self,
-        order: &Order,
+        request: &PushRequest,
         moves: Vec<Move>,
         pushed: &mut PushReport,
         unsettled: &mut Unsettled,
@@ -309,7 +314,7 @@ impl<V: View, L: Local> Router<V, L> {
                     unsettled.gateways.insert(old_gateway);
                     continue;
                 };
-                sought.extend(self.push_to_next(order, id, found, pushed).await.map(|gateway| (id, gateway)));
+                sought.extend(self.push_to_next(request, id, found, pushed).await.map(|gateway| (id, gateway)));
             }
             from.into_iter().for_each(|from| self.view.departed().set_notified(from, self.view.revision()));
         }
@@ -320,7 +325,7 @@ impl<V: View, L: Local> Router<V, L> {
     /// has left again.
     async fn push_to_next(
         &self,
-        order: &Order,
+        request: &PushRequest,
         id: ConnectionId,
         AtRevision { value, revision }: AtRevision<Option<LocatedConnection>>,
         pushed: &mut PushReport,
@@ -331,7 +336,7 @@ impl<V: View, L: Local> Router<V, L> {
             return session.map(|(_, session, _)| Arc::clone(&session.gateway)).or_else(remembered);
         };
         let gateway = Arc::clone(&found.session.gateway);
-        let tried = self.attempt(std::iter::once((order, revision, order.select(&[found])))).await;
+        let tried = self.attempt(std::iter::once((request, revision, request.select(&[found])))).await;
         match tried.into_iter().flatten().next()? {
             (_, Outcome::Status(TargetStatus::Gone)) => Some(gateway),
             (_, outcome) => {
@@ -353,21 +358,23 @@ struct Move {
 }
 
 /// Adds the clients for which a message waits to its results, and returns those that have moved.
-fn note_whereabouts(
-    order: &Order,
-    found: Vec<(ConnectionId, Arc<str>, Whereabouts)>,
+fn note_statuses(
+    request: &PushRequest,
+    found: Vec<(ConnectionId, Arc<str>, DetachedStatus)>,
     pushed: &mut PushReport,
 ) -> Vec<Move> {
     let mut moves = Vec::new();
-    for (id, gateway, whereabouts) in found {
-        match whereabouts {
-            Whereabouts::Unknown => continue,
-            Whereabouts::Away if !order.may_wait => continue,
-            Whereabouts::Away => {
+    for (id, gateway, statuses) in found {
+        match statuses {
+            DetachedStatus::Unknown => continue,
+            DetachedStatus::Away if !request.may_wait => continue,
+            DetachedStatus::Away => {
                 pushed.results.push(TargetResult { id, gateway, status: TargetStatus::Queued, reply: None });
             }
-            Whereabouts::Moved(_) if !order.may_wait && matches!(order.target, Target::Connection(_)) => continue,
-            Whereabouts::Moved(to) => moves.push(Move { from: Some(id), gateway, to }),
+            DetachedStatus::Moved(_) if !request.may_wait && matches!(request.target, Target::Connection(_)) => {
+                continue;
+            }
+            DetachedStatus::Moved(to) => moves.push(Move { from: Some(id), gateway, to }),
         }
         pushed.results.retain(|result| result.id != id || !has_left(result));
     }

@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use crate::links::{GatewayPeer, QueryFailure, QueryLinks};
-use crate::order::Target;
+use crate::request::Target;
 use crate::view::{RESUME_WINDOW_MAX, View};
 
 /// Longest wait for the answer of a gateway.

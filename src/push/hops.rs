@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use switchboard_directory::scope;
-use switchboard_wire::peer::{Delivery, Message, TargetStatus, Whereabouts};
+use switchboard_wire::peer::{Delivery, DetachedStatus, Message, TargetStatus};
 
 use crate::key;
-use crate::order::{Order, PushRefused, PushReport, Target};
+use crate::request::{PushRefused, PushReport, PushRequest, Target};
 use crate::trace::{PUSH_LOG, Trace, log_hop};
 
 /// Log of one message. Without a trace context it is empty, and writes nothing.
@@ -21,8 +21,8 @@ impl HopLog {
         Self(trace.map(|trace| (Arc::clone(trace), Arc::clone(message))))
     }
 
-    pub(super) fn of(order: &Order) -> Self {
-        Self::new(order.trace.as_ref(), &order.message)
+    pub(super) fn of(request: &PushRequest) -> Self {
+        Self::new(request.trace.as_ref(), &request.message)
     }
 
     /// Logs an attempt to reach a gateway, by `link` or by `deliver_url`.
@@ -40,14 +40,14 @@ impl HopLog {
     }
 }
 
-/// Orders of one request that have a trace context. Orders that share a message count as one.
+/// Requests of one request that have a trace context. Requests that share a message count as one.
 #[derive(Debug)]
-pub(super) struct TracedOrders(Vec<(HopLog, Target, std::ops::Range<usize>)>);
+pub(super) struct TracedRequests(Vec<(HopLog, Target, std::ops::Range<usize>)>);
 
-impl TracedOrders {
-    pub(super) fn new(orders: &[Order]) -> Self {
+impl TracedRequests {
+    pub(super) fn new(requests: &[PushRequest]) -> Self {
         let (mut traced, mut start) = (Vec::new(), 0);
-        for list in orders.chunk_by(|one, next| Arc::ptr_eq(&one.message, &next.message)) {
+        for list in requests.chunk_by(|one, next| Arc::ptr_eq(&one.message, &next.message)) {
             if list[0].trace.is_some() {
                 traced.push((HopLog::of(&list[0]), list[0].target.clone(), start..start + list.len()));
             }
@@ -56,7 +56,7 @@ impl TracedOrders {
         Self(traced)
     }
 
-    /// Logs the results, of which each order has one.
+    /// Logs the results, of which each request has one.
     pub(super) fn finished(self, results: &[Result<PushReport, PushRefused>]) {
         for (HopLog(traced), target, positions) in self.0 {
             let Some((trace, message)) = traced else { continue };
@@ -67,10 +67,10 @@ impl TracedOrders {
     }
 }
 
-/// App and description of the receivers of `orders` orders, of which the first has this target.
-fn receivers<'a>(target: &'a Target, message: &'a Message, orders: usize) -> (Option<&'a str>, String) {
+/// App and description of the receivers of `requests` requests, of which the first has this target.
+fn receivers<'a>(target: &'a Target, message: &'a Message, requests: usize) -> (Option<&'a str>, String) {
     match target {
-        Target::User(user) if orders > 1 => (scope::app_of(user), format!("{orders} users")),
+        Target::User(user) if requests > 1 => (scope::app_of(user), format!("{requests} users")),
         Target::User(user) => (scope::app_of(user), format!("user {}", scope::bare(user))),
         Target::Connection(id) => (None, format!("connection {id}")),
         Target::Topic(topic) => (scope::app_of(topic), format!("topic {}", scope::bare(topic))),
@@ -101,7 +101,7 @@ impl Counts {
         let mut counts = Self::default();
         for result in results {
             match result {
-                Ok(PushReport { spread: Some(all), .. }) => counts.add_broadcast(all.delivered, all.failed, all.queued),
+                Ok(PushReport { totals: Some(all), .. }) => counts.add_broadcast(all.delivered, all.failed, all.queued),
                 Ok(report) => report.results.iter().for_each(|result| counts.add(status_word(result.status), 1)),
                 Err(refused) => counts.add(refused.word(), 1),
             }
@@ -142,11 +142,11 @@ fn status_word(status: TargetStatus) -> &'static str {
     }
 }
 
-fn detached_word(whereabouts: Whereabouts, message: &Message) -> &'static str {
-    match whereabouts {
-        Whereabouts::Away if message.keep_ms == 0 => "missed",
-        Whereabouts::Away => "queued",
-        Whereabouts::Moved(_) => "moved",
-        Whereabouts::Unknown => "gone",
+fn detached_word(statuses: DetachedStatus, message: &Message) -> &'static str {
+    match statuses {
+        DetachedStatus::Away if message.keep_ms == 0 => "missed",
+        DetachedStatus::Away => "queued",
+        DetachedStatus::Moved(_) => "moved",
+        DetachedStatus::Unknown => "gone",
     }
 }

@@ -20,14 +20,14 @@ mod attempt;
 mod broadcast;
 mod deliver_url;
 mod detached;
+mod gateway_batch;
 mod gateway_search;
 mod hops;
 pub mod key;
 mod links;
 pub mod listeners;
 pub mod message_backup;
-mod order;
-mod parcel;
+mod request;
 mod router;
 pub mod store;
 pub mod stored;
@@ -41,9 +41,9 @@ pub mod view;
 pub use gateway_search::SearchResult;
 pub use hops::HopLog;
 pub use links::{GatewayPeer, Links, QueryLinks};
-pub use order::{
-    BroadcastTotals, ClientReply, NotStored, Order, PushRefused, PushReport, Replies, Storage, StoredPush, Target,
-    TargetResult,
+pub use request::{
+    BroadcastTotals, ClientReply, NotStored, PushRefused, PushReport, PushRequest, Replies, Storage, StoredPush,
+    Target, TargetResult,
 };
 pub use router::{Local, Router};
 pub use tally::PushTally;

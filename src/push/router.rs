@@ -29,12 +29,12 @@ use switchboard_wire::peer::{Deliver, Delivery, DeliveryReport, TargetStatus, Ta
 
 use crate::attempt::{Outcome, TargetAttempt, unreachable};
 use crate::deliver_url::CustomGateways;
+use crate::gateway_batch::{self, GatewayBatch};
 use crate::gateway_search::GatewaySearch;
 use crate::hops::HopLog;
 use crate::key;
 use crate::links::{GatewayPeer, Links, SentMessage};
-use crate::order::{Order, PushRefused, PushReport, Replies, Target, TargetResult};
-use crate::parcel::{self, Parcel};
+use crate::request::{PushRefused, PushReport, PushRequest, Replies, Target, TargetResult};
 use crate::store::MessageStore;
 use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, LocatedConnection, VIEW_AGE_MAX, View};
 
@@ -89,7 +89,7 @@ pub struct Router<V, L> {
     _tasks: TaskSet,
 }
 
-/// Connections of an order's target, or the reason why they are unknown.
+/// Connections of a request's target, or the reason why they are unknown.
 type Resolved = Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>;
 
 impl<V: View, L: Local> Router<V, L> {
@@ -122,35 +122,39 @@ impl<V: View, L: Local> Router<V, L> {
     ///
     /// # Errors
     /// If nothing was pushed, see [`PushRefused`].
-    pub async fn push(&self, order: Order) -> Result<PushReport, PushRefused> {
-        let is_stale = !self.freshen(std::slice::from_ref(&order)).await;
-        match order.needs_store(&*self.view) {
-            true => only(Box::pin(self.store_and_route(vec![order])).await),
-            false => self.route(&order, is_stale).await,
+    pub async fn push(&self, request: PushRequest) -> Result<PushReport, PushRefused> {
+        let is_stale = !self.freshen(std::slice::from_ref(&request)).await;
+        match request.needs_store(&*self.view) {
+            true => only(Box::pin(self.store_and_route(vec![request])).await),
+            false => self.route(&request, is_stale).await,
         }
     }
 
-    /// Pushes messages in order, with one result for each order. Messages for the same connection
+    /// Pushes messages in order, with one result for each request. Messages for the same connection
     /// arrive there in this order.
-    pub async fn push_many(&self, orders: Vec<Order>) -> Vec<Result<PushReport, PushRefused>> {
-        let is_stale = !self.freshen(&orders).await;
-        match orders.iter().any(|order| order.needs_store(&*self.view)) {
-            true => Box::pin(self.store_and_route(orders)).await,
-            false => self.route_many(orders, is_stale).await,
+    pub async fn push_many(&self, requests: Vec<PushRequest>) -> Vec<Result<PushReport, PushRefused>> {
+        let is_stale = !self.freshen(&requests).await;
+        match requests.iter().any(|request| request.needs_store(&*self.view)) {
+            true => Box::pin(self.store_and_route(requests)).await,
+            false => self.route_many(requests, is_stale).await,
         }
     }
 
-    pub(super) async fn route(&self, order: &Order, is_stale: bool) -> Result<PushReport, PushRefused> {
-        let pushed = match order.target.is_many() {
-            true => only(Box::pin(self.spread(std::slice::from_ref(order))).await),
-            false => self.push_alone(order).await,
+    pub(super) async fn route(&self, request: &PushRequest, is_stale: bool) -> Result<PushReport, PushRefused> {
+        let pushed = match request.target.is_many() {
+            true => only(Box::pin(self.broadcast(std::slice::from_ref(request))).await),
+            false => self.push_alone(request).await,
         };
-        pushed.map(|pushed| PushReport { ack: order.message.ack, is_stale: is_stale || pushed.is_stale, ..pushed })
+        pushed.map(|pushed| PushReport { ack: request.message.ack, is_stale: is_stale || pushed.is_stale, ..pushed })
     }
 
-    pub(super) async fn route_many(&self, orders: Vec<Order>, is_stale: bool) -> Vec<Result<PushReport, PushRefused>> {
-        let acks: Vec<_> = orders.iter().map(|order| order.message.ack).collect();
-        let pushed = self.push_in_order(orders).await.into_iter().zip(acks);
+    pub(super) async fn route_many(
+        &self,
+        requests: Vec<PushRequest>,
+        is_stale: bool,
+    ) -> Vec<Result<PushReport, PushRefused>> {
+        let acks: Vec<_> = requests.iter().map(|request| request.message.ack).collect();
+        let pushed = self.push_in_order(requests).await.into_iter().zip(acks);
         pushed
             .map(|(pushed, ack)| {
                 pushed.map(|pushed| PushReport { ack, is_stale: is_stale || pushed.is_stale, ..pushed })
@@ -160,29 +164,29 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Waits until the view shows every client that is confirmed by now. Returns `false` if no
     /// majority answers.
-    pub(super) async fn freshen(&self, orders: &[Order]) -> bool {
-        if orders.iter().all(|order| order.is_cached) {
+    pub(super) async fn freshen(&self, requests: &[PushRequest]) -> bool {
+        if requests.iter().all(|request| request.is_cached) {
             return true;
         }
         self.view.reachability().note_push();
         let is_young = self.view.staleness().is_some_and(|age| age <= VIEW_AGE_MAX);
-        if (is_young && !self.skips_a_gateway(orders)) || self.view.refresh(FRESH_WITHIN).await.is_ok() {
+        if (is_young && !self.skips_a_gateway(requests)) || self.view.refresh(FRESH_WITHIN).await.is_ok() {
             return true;
         }
         let labels = [("process", Arc::clone(&self.process))];
-        metrics::counter!("switchboard_push_stale_total", &labels).increment(orders.len() as u64);
+        metrics::counter!("switchboard_push_stale_total", &labels).increment(requests.len() as u64);
         false
     }
 
-    async fn push_in_order(&self, orders: Vec<Order>) -> Vec<Result<PushReport, PushRefused>> {
-        if !orders.iter().any(|order| order.target.is_many()) {
-            return self.push_to_users(orders).await;
+    async fn push_in_order(&self, requests: Vec<PushRequest>) -> Vec<Result<PushReport, PushRefused>> {
+        if !requests.iter().any(|request| request.target.is_many()) {
+            return self.push_to_users(requests).await;
         }
         // A broadcast may reach any connection, so later pushes wait for it.
-        let mut answers = Vec::with_capacity(orders.len());
-        for run in orders.chunk_by(|one, next| one.target.is_many() == next.target.is_many()) {
+        let mut answers = Vec::with_capacity(requests.len());
+        for run in requests.chunk_by(|one, next| one.target.is_many() == next.target.is_many()) {
             answers.extend(match run[0].target.is_many() {
-                true => self.spread(run).await,
+                true => self.broadcast(run).await,
                 false => self.push_to_users(run.to_vec()).await,
             });
         }
@@ -190,20 +194,20 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// As `push_many`, without broadcasts.
-    async fn push_to_users(&self, orders: Vec<Order>) -> Vec<Result<PushReport, PushRefused>> {
-        if is_list(&orders) {
-            return self.push_together(&orders).await;
+    async fn push_to_users(&self, requests: Vec<PushRequest>) -> Vec<Result<PushReport, PushRefused>> {
+        if is_list(&requests) {
+            return self.push_together(&requests).await;
         }
-        let owners = self.owners(&orders).await;
-        let subject = |position: &usize| owners.get(&orders[*position].target).unwrap_or(&orders[*position].target);
-        let mut positions: Vec<usize> = (0..orders.len()).collect();
+        let owners = self.owners(&requests).await;
+        let subject = |position: &usize| owners.get(&requests[*position].target).unwrap_or(&requests[*position].target);
+        let mut positions: Vec<usize> = (0..requests.len()).collect();
         positions.sort_by_key(subject);
-        let orders = &orders;
+        let requests = &requests;
         let pushed = positions.chunk_by(|one, next| subject(one) == subject(next)).map(|group| async move {
             match group {
-                [position] => vec![self.push_alone(&orders[*position]).await],
+                [position] => vec![self.push_alone(&requests[*position]).await],
                 _ => {
-                    let group: Vec<Order> = group.iter().map(|position| orders[*position].clone()).collect();
+                    let group: Vec<PushRequest> = group.iter().map(|position| requests[*position].clone()).collect();
                     Box::pin(self.push_together(&group)).await
                 }
             }
@@ -214,16 +218,16 @@ impl<V: View, L: Local> Router<V, L> {
         answers.into_iter().map(|(_, answer)| answer).collect()
     }
 
-    /// Users of the target connections, needed only if some orders are for users: a push to a user
+    /// Users of the target connections, needed only if some requests are for users: a push to a user
     /// also reaches that user's connections, and has to keep its order with pushes to these.
-    async fn owners(&self, orders: &[Order]) -> BTreeMap<Target, Target> {
-        let is_user = |order: &&Order| matches!(order.target, Target::User(_));
+    async fn owners(&self, requests: &[PushRequest]) -> BTreeMap<Target, Target> {
+        let is_user = |request: &&PushRequest| matches!(request.target, Target::User(_));
         let mut owners = BTreeMap::new();
-        let mut is_confirmed = !orders.iter().any(|order| is_user(&order));
+        let mut is_confirmed = !requests.iter().any(|request| is_user(&request));
         if is_confirmed {
             return owners;
         }
-        for Order { target, .. } in orders.iter().filter(|order| !is_user(order)) {
+        for PushRequest { target, .. } in requests.iter().filter(|request| !is_user(request)) {
             let mut found = self.resolve(target).await;
             if !is_confirmed && !found.as_ref().is_ok_and(|at| !at.value.is_empty()) {
                 // A connection that was welcomed a moment ago may be missing in this view, and
@@ -240,62 +244,64 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Carries out pushes for one user, for one connection, or of one message for a list of users.
-    async fn push_together(&self, orders: &[Order]) -> Vec<Result<PushReport, PushRefused>> {
-        let at = self.resolve_all(orders).await;
-        let first = self.attempt(orders.iter().zip(&at).map(|(order, at)| targets_of(order, at))).await;
-        self.finish(orders, &at, first).await
+    async fn push_together(&self, requests: &[PushRequest]) -> Vec<Result<PushReport, PushRefused>> {
+        let at = self.resolve_all(requests).await;
+        let first = self.attempt(requests.iter().zip(&at).map(|(request, at)| targets_of(request, at))).await;
+        self.finish(requests, &at, first).await
     }
 
-    /// Like [`Self::push_together`], for one order. Most pushes go to one gateway and arrive, and
+    /// Like [`Self::push_together`], for one request. Most pushes go to one gateway and arrive, and
     /// these need no lists.
-    async fn push_alone(&self, order: &Order) -> Result<PushReport, PushRefused> {
+    async fn push_alone(&self, request: &PushRequest) -> Result<PushReport, PushRefused> {
         // The large future ends before the wait, so the next push of a batch reuses its memory.
-        let (at, answer) = Box::pin(self.start_alone(order)).await;
+        let (at, answer) = Box::pin(self.start_alone(request)).await;
         let tried = answer.await;
         if let (Ok(at), true) = (&at, tried.iter().all(|(_, outcome)| has_arrived(*outcome)) && !tried.is_empty())
-            && !self.has_departed(order, at.revision)
+            && !self.has_departed(request, at.revision)
         {
             let mut report = pushed(at.revision, tried);
-            order.replies.conclude(&mut report);
+            request.replies.conclude(&mut report);
             return Ok(report);
         }
-        only(Box::pin(self.finish(std::slice::from_ref(order), &[at], vec![tried])).await)
+        only(Box::pin(self.finish(std::slice::from_ref(request), &[at], vec![tried])).await)
     }
 
-    /// Resolves one order and sends its message. The returned future has the answers.
-    async fn start_alone<'a>(&'a self, order: &'a Order) -> (Resolved, BoxFuture<'a, Vec<TargetAttempt>>) {
-        let at = self.resolve(&order.target).await;
-        let (_, resolved, targets) = targets_of(order, &at);
+    /// Resolves one request and sends its message. The returned future has the answers.
+    async fn start_alone<'a>(&'a self, request: &'a PushRequest) -> (Resolved, BoxFuture<'a, Vec<TargetAttempt>>) {
+        let at = self.resolve(&request.target).await;
+        let (_, resolved, targets) = targets_of(request, &at);
         if targets.first().is_some_and(|first| targets.iter().all(|of| of.id.epoch == first.id.epoch)) {
-            return (at, self.start(order, resolved, targets).await);
+            return (at, self.start(request, resolved, targets).await);
         }
-        (at, Box::pin(self.attempt([(order, resolved, targets)].into_iter()).map(only)))
+        (at, Box::pin(self.attempt([(request, resolved, targets)].into_iter()).map(only)))
     }
 
     /// Turns the first attempts into answers, after a retry and a search for detached clients where
     /// these are needed.
     async fn finish(
         &self,
-        orders: &[Order],
+        requests: &[PushRequest],
         at: &[Resolved],
         first: Vec<Vec<TargetAttempt>>,
     ) -> Vec<Result<PushReport, PushRefused>> {
         let mut answers = match at.iter().zip(&first).all(|(at, tried)| at.is_err() || is_settled(tried)) {
-            true => orders.iter().zip(at).zip(first).map(|((order, at), tried)| conclude(order, at, tried)).collect(),
-            false => Box::pin(self.retry(orders, at, first)).await,
+            true => {
+                requests.iter().zip(at).zip(first).map(|((request, at), tried)| conclude(request, at, tried)).collect()
+            }
+            false => Box::pin(self.retry(requests, at, first)).await,
         };
-        if orders.iter().zip(&answers).any(|(order, answer)| self.may_miss_detached(order, answer)) {
+        if requests.iter().zip(&answers).any(|(request, answer)| self.may_miss_detached(request, answer)) {
             // Messages for one client have to keep their order.
-            let at_once = if is_list(orders) { LOOKED_FOR_AT_ONCE } else { 1 };
-            let mut kept = Vec::with_capacity(orders.len());
-            for (order, answer) in orders.iter().zip(answers) {
-                kept.push(self.keep(order, answer).boxed());
+            let at_once = if is_list(requests) { LOOKED_FOR_AT_ONCE } else { 1 };
+            let mut kept = Vec::with_capacity(requests.len());
+            for (request, answer) in requests.iter().zip(answers) {
+                kept.push(self.keep(request, answer).boxed());
             }
             answers = stream::iter(kept).buffered(at_once).collect().await;
         }
-        for (order, answer) in orders.iter().zip(&mut answers) {
+        for (request, answer) in requests.iter().zip(&mut answers) {
             if let Ok(pushed) = answer {
-                order.replies.conclude(pushed);
+                request.replies.conclude(pushed);
             }
         }
         answers
@@ -304,39 +310,39 @@ impl<V: View, L: Local> Router<V, L> {
     /// Reads linearizably, and sends the messages again to targets that did not get them.
     async fn retry(
         &self,
-        orders: &[Order],
+        requests: &[PushRequest],
         before: &[Resolved],
         first: Vec<Vec<TargetAttempt>>,
     ) -> Vec<Result<PushReport, PushRefused>> {
         self.count_reresolve(reason(&first));
         let confirmed = match self.view.refresh(LINEARIZE_MAX).await {
-            Ok(()) => Ok(self.resolve_all(orders).await),
+            Ok(()) => Ok(self.resolve_all(requests).await),
             Err(stale) => Err(stale),
         };
         let at = |position: usize| match &confirmed {
             Ok(at) => at[position].as_ref().map_err(|stale| *stale),
             Err(stale) => Err(*stale),
         };
-        let again = orders.iter().zip(&first).enumerate().map(|(position, (order, tried))| {
+        let again = requests.iter().zip(&first).enumerate().map(|(position, (request, tried))| {
             let settled =
                 |id: ConnectionId| tried.iter().any(|(found, outcome)| found.id == id && !wants_retry(*outcome));
-            let Ok(at) = at(position) else { return (order, 0, Vec::new()) };
-            let wanted = order.select(&at.value).into_iter().filter(|found| !settled(found.id));
-            (order, at.revision, wanted.collect())
+            let Ok(at) = at(position) else { return (request, 0, Vec::new()) };
+            let wanted = request.select(&at.value).into_iter().filter(|found| !settled(found.id));
+            (request, at.revision, wanted.collect())
         });
         let second = self.attempt(again).await;
-        let answers = orders.iter().zip(first.into_iter().zip(second)).enumerate();
+        let answers = requests.iter().zip(first.into_iter().zip(second)).enumerate();
         answers
-            .map(|(position, (order, (first, second)))| {
+            .map(|(position, (request, (first, second)))| {
                 let at = match at(position) {
                     Ok(at) => at,
-                    Err(stale) => return conclude_unconfirmed(order, &before[position], first, stale),
+                    Err(stale) => return conclude_unconfirmed(request, &before[position], first, stale),
                 };
                 // A target that was not reached at first, and does not exist any more, was none.
                 let mut tried: Vec<TargetAttempt> =
                     first.into_iter().filter(|(_, outcome)| !wants_retry(*outcome)).collect();
                 tried.extend(second);
-                conclude_at(order, at, tried)
+                conclude_at(request, at, tried)
             })
             .collect()
     }
@@ -346,23 +352,23 @@ impl<V: View, L: Local> Router<V, L> {
         metrics::counter!("switchboard_push_reresolve_total", &labels).increment(1);
     }
 
-    /// Resolves the target of each order, and each target once.
-    async fn resolve_all(&self, orders: &[Order]) -> Vec<Resolved> {
-        if is_list(orders) {
-            return self.resolve_list(orders).await;
+    /// Resolves the target of each request, and each target once.
+    async fn resolve_all(&self, requests: &[PushRequest]) -> Vec<Resolved> {
+        if is_list(requests) {
+            return self.resolve_list(requests).await;
         }
         let mut resolved: BTreeMap<&Target, Resolved> = BTreeMap::new();
-        for Order { target, .. } in orders {
+        for PushRequest { target, .. } in requests {
             if !resolved.contains_key(target) {
                 resolved.insert(target, self.resolve(target).await);
             }
         }
-        orders.iter().map(|order| resolved[&order.target].clone()).collect()
+        requests.iter().map(|request| resolved[&request.target].clone()).collect()
     }
 
     /// Resolves all users of a list at once.
-    async fn resolve_list(&self, orders: &[Order]) -> Vec<Resolved> {
-        let users = orders.iter().filter_map(|order| match &order.target {
+    async fn resolve_list(&self, requests: &[PushRequest]) -> Vec<Resolved> {
+        let users = requests.iter().filter_map(|request| match &request.target {
             Target::User(user) => Some(&**user),
             _ => None,
         });
@@ -393,29 +399,29 @@ impl<V: View, L: Local> Router<V, L> {
     /// Each gateway gets its messages in order, and none waits for another gateway.
     pub(super) async fn attempt<'o>(
         &self,
-        orders: impl Iterator<Item = (&'o Order, Revision, Vec<LocatedConnection>)>,
+        requests: impl Iterator<Item = (&'o PushRequest, Revision, Vec<LocatedConnection>)>,
     ) -> Vec<Vec<TargetAttempt>> {
-        let mut lanes: BTreeMap<Epoch, Vec<Parcel<'_>>> = BTreeMap::new();
+        let mut lanes: BTreeMap<Epoch, Vec<GatewayBatch<'_>>> = BTreeMap::new();
         let mut count = 0;
-        for (position, (order, resolved, targets)) in orders.enumerate() {
+        for (position, (request, resolved, targets)) in requests.enumerate() {
             for group in by_gateway(targets) {
-                parcel::add(lanes.entry(group[0].id.epoch).or_default(), position, order, resolved, group);
+                gateway_batch::add(lanes.entry(group[0].id.epoch).or_default(), position, request, resolved, group);
             }
             count = position + 1;
         }
         let lanes = lanes.into_values().map(|lane| async move {
             let mut answers = Vec::new();
-            for Parcel { order, resolved, targets, shares } in lane {
-                let answer = self.start(order, resolved, targets).await;
+            for GatewayBatch { request, resolved, targets, shares } in lane {
+                let answer = self.start(request, resolved, targets).await;
                 answers.push(async move { (shares, answer.await) });
             }
             join_all(answers).await
         });
         let mut tried = vec![Vec::new(); count];
-        for (shares, of_parcel) in join_all(lanes).await.into_iter().flatten() {
-            let mut of_parcel = of_parcel.into_iter();
+        for (shares, of_batch) in join_all(lanes).await.into_iter().flatten() {
+            let mut of_batch = of_batch.into_iter();
             for (position, targets) in shares {
-                tried[position].extend(of_parcel.by_ref().take(targets));
+                tried[position].extend(of_batch.by_ref().take(targets));
             }
         }
         tried
@@ -425,17 +431,17 @@ impl<V: View, L: Local> Router<V, L> {
     /// later message can overtake this one.
     async fn start(
         &self,
-        order: &Order,
+        request: &PushRequest,
         resolved: Revision,
         group: Vec<LocatedConnection>,
     ) -> BoxFuture<'_, Vec<TargetAttempt>> {
-        let (message, answers) = (&order.message, order.replies.clone());
+        let (message, answers) = (&request.message, request.replies.clone());
         let session = Arc::clone(&group[0].session);
         let targets: Vec<ConnectionId> = group.iter().map(|found| found.id).collect();
         let here = self.local.epoch() == Some(targets[0].epoch);
         let delivery = Deliver { id: 0, message: Arc::clone(message), targets: Targets::Each(targets), resolved };
         if here {
-            let (entered, log) = (self.local.enter_one(delivery).await, HopLog::of(order));
+            let (entered, log) = (self.local.enter_one(delivery).await, HopLog::of(request));
             return Box::pin(async move {
                 let report = self.local.outcome(entered).await;
                 log.handled(None, &report.delivery);
@@ -443,13 +449,13 @@ impl<V: View, L: Local> Router<V, L> {
             });
         }
         if let (None, Some(url)) = (&session.addresses.peer, &session.addresses.deliver_url) {
-            HopLog::of(order).sending(&session.gateway, "deliver_url");
+            HopLog::of(request).sending(&session.gateway, "deliver_url");
             // Requests by HTTP may overtake each other, and only the answer proves that a request
             // has arrived.
-            let tried = Box::pin(self.custom.deliver(url, order, group)).await;
+            let tried = Box::pin(self.custom.deliver(url, request, group)).await;
             return Box::pin(std::future::ready(tried));
         }
-        match self.send_to(&session, delivery, order).await {
+        match self.send_to(&session, delivery, request).await {
             Some(sent) => Box::pin(async move { known_or_not(group, sent.outcome().await, &answers) }),
             None => Box::pin(async move { unreachable(group) }),
         }
@@ -457,13 +463,18 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Sends a message to a gateway over its link. After the return no later message can overtake
     /// it. `None` if it was not sent.
-    pub(super) async fn send_to(&self, session: &Session, delivery: Deliver, order: &Order) -> Option<SentMessage> {
+    pub(super) async fn send_to(
+        &self,
+        session: &Session,
+        delivery: Deliver,
+        request: &PushRequest,
+    ) -> Option<SentMessage> {
         let to = GatewayPeer::of(session)?;
-        HopLog::of(order).sending(&session.gateway, "link");
+        HopLog::of(request).sending(&session.gateway, "link");
         // A gateway that does not read fills its link. A message that gets no room there before its
         // time-out was not sent.
         let room = Duration::from_millis(delivery.message.timeout_ms.into());
-        Deadline::after(room).limit(self.links.send(&to, delivery, order.trace.as_ref())).await.ok().flatten()
+        Deadline::after(room).limit(self.links.send(&to, delivery, request.trace.as_ref())).await.ok().flatten()
     }
 }
 
@@ -472,9 +483,9 @@ fn only<T>(mut answers: Vec<T>) -> T {
     answers.pop().expect("there is one answer per order")
 }
 
-/// Order with the revision of its resolution and its targets.
-fn targets_of<'o>(order: &'o Order, at: &Resolved) -> (&'o Order, Revision, Vec<LocatedConnection>) {
-    at.as_ref().map_or((order, 0, Vec::new()), |at| (order, at.revision, order.select(&at.value)))
+/// Request with the revision of its resolution and its targets.
+fn targets_of<'o>(request: &'o PushRequest, at: &Resolved) -> (&'o PushRequest, Revision, Vec<LocatedConnection>) {
+    at.as_ref().map_or((request, 0, Vec::new()), |at| (request, at.revision, request.select(&at.value)))
 }
 
 fn has_arrived(outcome: Outcome) -> bool {
@@ -491,11 +502,12 @@ fn by_gateway(mut targets: Vec<LocatedConnection>) -> impl Iterator<Item = Vec<L
     })
 }
 
-/// Whether all orders are for users, and have the same message.
-fn is_list(orders: &[Order]) -> bool {
-    let is_part =
-        |order: &Order| matches!(order.target, Target::User(_)) && Arc::ptr_eq(&order.message, &orders[0].message);
-    orders.len() > 1 && orders.iter().all(is_part)
+/// Whether all requests are for users, and have the same message.
+fn is_list(requests: &[PushRequest]) -> bool {
+    let is_part = |request: &PushRequest| {
+        matches!(request.target, Target::User(_)) && Arc::ptr_eq(&request.message, &requests[0].message)
+    };
+    requests.len() > 1 && requests.iter().all(is_part)
 }
 
 fn known_or_not(
@@ -543,24 +555,24 @@ fn reason(first: &[Vec<TargetAttempt>]) -> &'static str {
     }
 }
 
-fn conclude(order: &Order, at: &Resolved, tried: Vec<TargetAttempt>) -> Result<PushReport, PushRefused> {
+fn conclude(request: &PushRequest, at: &Resolved, tried: Vec<TargetAttempt>) -> Result<PushReport, PushRefused> {
     match at {
-        Ok(at) => conclude_at(order, at, tried),
+        Ok(at) => conclude_at(request, at, tried),
         Err(stale) => Err(PushRefused::Unavailable(*stale)),
     }
 }
 
 /// Result after a reliable resolution: every target took the message, or the view was linearizable.
 fn conclude_at(
-    order: &Order,
+    request: &PushRequest,
     at: &AtRevision<Vec<LocatedConnection>>,
     tried: Vec<TargetAttempt>,
 ) -> Result<PushReport, PushRefused> {
     if tried.is_empty() {
-        if let Some(epoch) = order.other_epoch(&at.value) {
+        if let Some(epoch) = request.other_epoch(&at.value) {
             return Err(PushRefused::Fenced { epoch });
         }
-        if order.is_offline(&at.value) {
+        if request.is_offline(&at.value) {
             return Err(PushRefused::Offline { as_of: at.revision, queued: 0, is_stale: false });
         }
     } else if tried.iter().any(|(_, outcome)| *outcome == Outcome::KeyReused) {
@@ -575,7 +587,7 @@ fn conclude_at(
 /// Result if the second resolution failed. It contains what is known, but never `Offline`. `Fenced`
 /// stays, because the gateway itself has said so and has written nothing.
 fn conclude_unconfirmed(
-    order: &Order,
+    request: &PushRequest,
     at: &Resolved,
     tried: Vec<TargetAttempt>,
     stale: FreshnessError,
@@ -584,7 +596,7 @@ fn conclude_unconfirmed(
     if tried.iter().all(|(_, outcome)| wants_retry(*outcome) && !is_fenced(*outcome)) {
         return Err(PushRefused::Unavailable(stale));
     }
-    conclude(order, at, tried)
+    conclude(request, at, tried)
 }
 
 fn pushed(revision: Revision, tried: Vec<TargetAttempt>) -> PushReport {

@@ -11,7 +11,7 @@ use switchboard_wire::peer::{KEYED_PREFIX, Message};
 use switchboard_wire::stored::{Append, AppendKey, Link, StoreError, account};
 
 use crate::key;
-use crate::order::{BroadcastTotals, NotStored, Order, PushRefused, PushReport, StoredPush, Target};
+use crate::request::{BroadcastTotals, NotStored, PushRefused, PushReport, PushRequest, StoredPush, Target};
 use crate::router::{Local, Router};
 use crate::stored::StoredMessage;
 use crate::view::{LINEARIZE_MAX, View};
@@ -21,8 +21,8 @@ const REQUEST_BYTES_MAX: usize = 64 << 20;
 
 type Pushed = Result<PushReport, PushRefused>;
 
-impl Order {
-    /// Whether the order asks for the store, or a rule stores it.
+impl PushRequest {
+    /// Whether the request asks for the store, or a rule stores it.
     pub fn needs_store(&self, view: &dyn View) -> bool {
         self.storage.wish == Some(true) || self.stream(view).is_some()
     }
@@ -37,19 +37,19 @@ impl Order {
 }
 
 impl<V: View, L: Local> Router<V, L> {
-    fn stream_of(&self, order: &Order) -> Option<Stream> {
-        order.stream(&*self.view)
+    fn stream_of(&self, request: &PushRequest) -> Option<Stream> {
+        request.stream(&*self.view)
     }
 
-    /// Stores the orders that need it, and routes all but those that the store has refused.
-    pub(super) async fn store_and_route(&self, orders: Vec<Order>) -> Vec<Pushed> {
-        let links = self.append(&orders).await;
-        let (mut routed, mut stored) = (Vec::with_capacity(orders.len()), Vec::with_capacity(orders.len()));
-        for (order, link) in orders.into_iter().zip(links) {
+    /// Stores the requests that need it, and routes all but those that the store has refused.
+    pub(super) async fn store_and_route(&self, requests: Vec<PushRequest>) -> Vec<Pushed> {
+        let links = self.append(&requests).await;
+        let (mut routed, mut stored) = (Vec::with_capacity(requests.len()), Vec::with_capacity(requests.len()));
+        for (request, link) in requests.into_iter().zip(links) {
             stored.push(link.map(|link| {
-                let order = link.into_iter().fold(order, linked);
-                let id = Arc::clone(&order.message.id);
-                routed.push(order);
+                let request = link.into_iter().fold(request, linked);
+                let id = Arc::clone(&request.message.id);
+                routed.push(request);
                 link.map(|link| StoredPush { id, position: link.position, is_routed: true })
             }));
         }
@@ -70,22 +70,23 @@ impl<V: View, L: Local> Router<V, L> {
         stored.into_iter().map(conclude).collect()
     }
 
-    /// Appends messages in order. The result of an order that is not to be stored is `None`.
-    async fn append(&self, orders: &[Order]) -> Vec<Result<Option<Link>, PushRefused>> {
+    /// Appends messages in order. The result of a request that is not to be stored is `None`.
+    async fn append(&self, requests: &[PushRequest]) -> Vec<Result<Option<Link>, PushRefused>> {
         // The rule may be newer than the view.
-        let lacks_rule = |order: &Order| order.storage.wish == Some(true) && self.stream_of(order).is_none();
-        let confirmed = if orders.iter().any(lacks_rule) { self.view.refresh(LINEARIZE_MAX).await } else { Ok(()) };
+        let lacks_rule =
+            |request: &PushRequest| request.storage.wish == Some(true) && self.stream_of(request).is_none();
+        let confirmed = if requests.iter().any(lacks_rule) { self.view.refresh(LINEARIZE_MAX).await } else { Ok(()) };
         let (mut appends, mut encoder) = (Vec::new(), Encoder::default());
         let rules = self.view.message_rules();
-        let mut plan = |order| match self.stream_of(order) {
+        let mut plan = |request| match self.stream_of(request) {
             Some(stream) => {
-                appends.push(encoder.append(order, stream, account_of(order, &rules))?);
+                appends.push(encoder.append(request, stream, account_of(request, &rules))?);
                 Ok(true)
             }
-            None if order.storage.wish != Some(true) => Ok(false),
+            None if request.storage.wish != Some(true) => Ok(false),
             None => Err(confirmed.map_or_else(PushRefused::Unavailable, |()| NotStored::NoRule.into())),
         };
-        let planned: Vec<Result<bool, PushRefused>> = orders.iter().map(&mut plan).collect();
+        let planned: Vec<Result<bool, PushRefused>> = requests.iter().map(&mut plan).collect();
         let bytes: usize = appends.iter().map(|append| append.body.len()).sum();
         let links: Vec<Result<Link, PushRefused>> = match bytes {
             0 => Vec::new(),
@@ -98,18 +99,18 @@ impl<V: View, L: Local> Router<V, L> {
     }
 }
 
-/// Encoder of appends. The orders of a list share their message, and so its body.
+/// Encoder of appends. The requests of a list share their message, and so its body.
 #[derive(Debug, Default)]
 struct Encoder<'o>(Option<(&'o Message, Bytes, Option<AppendKey>)>);
 
 impl<'o> Encoder<'o> {
-    fn append(&mut self, order: &'o Order, stream: Stream, account: u32) -> Result<Append, NotStored> {
-        if order.rate_per_s > 0 {
+    fn append(&mut self, request: &'o PushRequest, stream: Stream, account: u32) -> Result<Append, NotStored> {
+        if request.rate_per_s > 0 {
             return Err(NotStored::LimitedRate);
         }
-        let message = &*order.message;
+        let message = &*request.message;
         self.0.take_if(|(encoded, ..)| !std::ptr::eq(*encoded, message));
-        let (_, body, key) = self.0.get_or_insert_with(|| (message, body_of(order), key_of(order)));
+        let (_, body, key) = self.0.get_or_insert_with(|| (message, body_of(request), key_of(request)));
         if body.len() > stream.retention.bytes as usize {
             return Err(NotStored::LargeMessage { bytes: body.len(), bytes_max: stream.retention.bytes });
         }
@@ -118,7 +119,7 @@ impl<'o> Encoder<'o> {
 }
 
 /// Account of a message: each pair of a rule and a key has its own.
-fn account_of(Order { target, storage, .. }: &Order, rules: &MessageRules) -> u32 {
+fn account_of(PushRequest { target, storage, .. }: &PushRequest, rules: &MessageRules) -> u32 {
     let rule = match target {
         Target::User(user) => rules.rule(StreamKind::Inbox, user),
         Target::Topic(topic) => rules.rule(StreamKind::Topic, topic),
@@ -127,12 +128,12 @@ fn account_of(Order { target, storage, .. }: &Order, rules: &MessageRules) -> u3
     rule.map_or(0, |rule| account(storage.sender, key::name_digest(&rule.name)))
 }
 
-fn body_of(Order { message, devices, except, .. }: &Order) -> Bytes {
+fn body_of(PushRequest { message, devices, except, .. }: &PushRequest) -> Bytes {
     let (id, event, data) = (Arc::clone(&message.id), message.event.clone(), message.data.clone());
     StoredMessage { id, event, data, devices: devices.clone(), except: except.clone() }.body()
 }
 
-fn key_of(Order { message, storage, .. }: &Order) -> Option<AppendKey> {
+fn key_of(PushRequest { message, storage, .. }: &PushRequest) -> Option<AppendKey> {
     let memory_s = storage.key_memory_s;
     let key = || AppendKey { id: Arc::clone(&message.id), digest: key::digest(message), memory_s };
     message.id.starts_with(KEYED_PREFIX).then(key)
@@ -145,11 +146,11 @@ fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
     })
 }
 
-/// Order for the message under its id in the store.
-fn linked(order: Order, link: Link) -> Order {
-    let message = Message { id: link.message_id(&order.message.id).into(), ..Message::clone(&order.message) };
+/// Request for the message under its id in the store.
+fn linked(request: PushRequest, link: Link) -> PushRequest {
+    let message = Message { id: link.message_id(&request.message.id).into(), ..Message::clone(&request.message) };
     // A broadcast waits for detached clients in any case. They must not count as online.
-    Order { may_wait: order.may_wait && !order.target.is_many(), message: Arc::new(message), ..order }
+    PushRequest { may_wait: request.may_wait && !request.target.is_many(), message: Arc::new(message), ..request }
 }
 
 /// Result of a stored push. No failure of the routing undoes the append, so none is an error.
@@ -157,8 +158,8 @@ fn report(stored: StoredPush, pushed: Pushed, revision: u64) -> PushReport {
     let (report, is_routed) = match pushed {
         Ok(report) => (report, true),
         Err(PushRefused::Offline { as_of, queued, is_stale }) => {
-            let spread = (queued > 0).then(|| BroadcastTotals { queued, ..BroadcastTotals::default() });
-            (PushReport { revision: as_of, spread, is_offline: true, is_stale, ..PushReport::default() }, true)
+            let totals = (queued > 0).then(|| BroadcastTotals { queued, ..BroadcastTotals::default() });
+            (PushReport { revision: as_of, totals, is_offline: true, is_stale, ..PushReport::default() }, true)
         }
         Err(_) => (PushReport { revision, ..PushReport::default() }, false),
     };

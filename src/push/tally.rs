@@ -14,8 +14,8 @@ use switchboard_runtime::clock;
 use switchboard_wire::http::{OutageCause, PushCounts, PushOutage, PushStats};
 use switchboard_wire::peer::{Ack, TargetStatus};
 
-use crate::hops::TracedOrders;
-use crate::order::{NotStored, Order, PushRefused, PushReport, Target};
+use crate::hops::TracedRequests;
+use crate::request::{NotStored, PushRefused, PushReport, PushRequest, Target};
 use crate::router::{Local, Router};
 use crate::view::View;
 use failures::Failures;
@@ -45,20 +45,20 @@ impl PushTally {
     ///
     /// # Errors
     /// Those of the router.
-    pub async fn push<V: View, L: Local>(&self, router: &Router<V, L>, order: Order) -> Pushed {
-        let (target, ack) = (order.target.clone(), order.message.ack);
-        let traced = TracedOrders::new(std::slice::from_ref(&order));
-        let pushed = router.push(order).await;
+    pub async fn push<V: View, L: Local>(&self, router: &Router<V, L>, request: PushRequest) -> Pushed {
+        let (target, ack) = (request.target.clone(), request.message.ack);
+        let traced = TracedRequests::new(std::slice::from_ref(&request));
+        let pushed = router.push(request).await;
         traced.finished(std::slice::from_ref(&pushed));
         self.count(&*router.view, &target, ack, &pushed, clock::wall_ms());
         pushed
     }
 
     /// As [`Router::push_many`], and counts and logs the results.
-    pub async fn push_many<V: View, L: Local>(&self, router: &Router<V, L>, orders: Vec<Order>) -> Vec<Pushed> {
-        let targets: Vec<_> = orders.iter().map(|order| (order.target.clone(), order.message.ack)).collect();
-        let traced = TracedOrders::new(&orders);
-        let results = router.push_many(orders).await;
+    pub async fn push_many<V: View, L: Local>(&self, router: &Router<V, L>, requests: Vec<PushRequest>) -> Vec<Pushed> {
+        let targets: Vec<_> = requests.iter().map(|request| (request.target.clone(), request.message.ack)).collect();
+        let traced = TracedRequests::new(&requests);
+        let results = router.push_many(requests).await;
         traced.finished(&results);
         let now_ms = clock::wall_ms();
         for ((target, ack), pushed) in targets.iter().zip(&results) {
@@ -128,7 +128,7 @@ impl PushTally {
 
     /// Ends the failures of the gateways that answered a push.
     fn note_recoveries(&self, view: &dyn View, target: &Target, report: &PushReport, faults: &[Fault]) {
-        let answered = match report.spread {
+        let answered = match report.totals {
             // The report of a broadcast names only some of its connections.
             Some(_) => gateways_of(view, target),
             None => {
@@ -150,7 +150,7 @@ fn faults(view: &dyn View, target: &Target, pushed: &Pushed) -> Vec<Fault> {
             let results = report.results.iter();
             let failed =
                 results.filter(|result| matches!(result.status, TargetStatus::Unreachable | TargetStatus::Fenced));
-            let unanswered = report.spread.iter().flat_map(|spread| &spread.unanswered).map(unreachable);
+            let unanswered = report.totals.iter().flat_map(|totals| &totals.unanswered).map(unreachable);
             failed.map(|result| (Arc::clone(&result.gateway), result.status)).chain(unanswered).collect()
         }
         Err(PushRefused::Unreached { gateways, .. }) => gateways.iter().map(unreachable).collect(),
@@ -190,8 +190,8 @@ fn is_missed(report: &PushReport, ack: Ack) -> bool {
         TargetStatus::Written => ack != Ack::Client,
         status => matches!(status, TargetStatus::Acked | TargetStatus::Queued),
     };
-    match &report.spread {
-        Some(spread) => spread.failed > 0 && spread.delivered + spread.queued == 0,
+    match &report.totals {
+        Some(totals) => totals.failed > 0 && totals.delivered + totals.queued == 0,
         None => !report.results.is_empty() && !report.results.iter().any(|result| has_it(result.status)),
     }
 }

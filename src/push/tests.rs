@@ -1,11 +1,11 @@
 //! Resolve rule against a view that lags behind the directory, and sockets that record their
 //! messages.
 
+mod broadcasts;
 mod lists;
 mod moves;
 mod no_store;
 mod reachability;
-mod spread;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
@@ -20,7 +20,7 @@ use switchboard_directory::{
 use switchboard_peer::streams::Routes;
 use switchboard_runtime::net::http::Client;
 use switchboard_wire::peer::{
-    Ack, Deliver, Delivery, DeliveryReport, Message, Payload, Reached, TargetStatus, Targets, Whereabouts,
+    Ack, BroadcastResult, Deliver, Delivery, DeliveryReport, DetachedStatus, Message, Payload, TargetStatus, Targets,
 };
 
 use super::*;
@@ -195,7 +195,7 @@ struct Sockets {
     /// Revision that the sender of the latest broadcast knew.
     resolved: Mutex<Revision>,
     /// Clients that are detached or have moved. `kept` has the messages that wait for them.
-    away: Mutex<BTreeMap<u64, Whereabouts>>,
+    away: Mutex<BTreeMap<u64, DetachedStatus>>,
     kept: Mutex<Vec<(u64, Arc<str>)>>,
     /// Number of messages that arrived, each for any number of targets.
     taken: Mutex<usize>,
@@ -213,15 +213,15 @@ impl Sockets {
             Targets::Each(targets) => targets,
             Targets::Many(_) => {
                 *self.resolved.lock().unwrap() = delivery.resolved;
-                return self.spread(&delivery.message);
+                return self.broadcast(&delivery.message);
             }
             Targets::Away(_, targets) => {
                 let keep = |target: &ConnectionId| {
-                    let whereabouts = self.away.lock().unwrap().get(&target.serial).copied();
-                    if whereabouts == Some(Whereabouts::Away) {
+                    let statuses = self.away.lock().unwrap().get(&target.serial).copied();
+                    if statuses == Some(DetachedStatus::Away) {
                         self.kept.lock().unwrap().push((target.serial, Arc::clone(&delivery.message.id)));
                     }
-                    whereabouts.unwrap_or(Whereabouts::Unknown)
+                    statuses.unwrap_or(DetachedStatus::Unknown)
                 };
                 return Delivery::Away(targets.iter().map(keep).collect());
             }
@@ -300,11 +300,11 @@ impl Bench {
     }
 }
 
-fn order(target: Target, id: &str) -> Order {
+fn request(target: Target, id: &str) -> PushRequest {
     let data = Payload::Json(Bytes::from_static(b"1"));
     let message =
         Message { id: id.into(), topic: None, event: None, data, ack: Ack::Written, timeout_ms: 200, keep_ms: 0 };
-    Order {
+    PushRequest {
         target,
         message: Arc::new(message),
         devices: Vec::new(),
@@ -319,8 +319,8 @@ fn order(target: Target, id: &str) -> Order {
     }
 }
 
-fn to_user(user: &str, id: &str) -> Order {
-    order(Target::User(user.into()), id)
+fn to_user(user: &str, id: &str) -> PushRequest {
+    request(Target::User(user.into()), id)
 }
 
 fn statuses(pushed: &PushReport) -> Vec<(u64, TargetStatus)> {
@@ -360,16 +360,19 @@ async fn offline_is_said_after_a_linearizable_read_only() {
     bench.view.catch_up();
     bench.leaves(id);
     *bench.view.no_quorum.lock().unwrap() = true;
-    for order in [to_user("a", "m"), to_user("nobody", "m"), order(Target::Connection(id), "m")] {
-        assert_eq!(bench.router.push(order).await, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
+    for request in [to_user("a", "m"), to_user("nobody", "m"), request(Target::Connection(id), "m")] {
+        assert_eq!(bench.router.push(request).await, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
     }
     *bench.view.no_quorum.lock().unwrap() = false;
     *bench.view.nobody_to_ask.lock().unwrap() = Some(FreshnessError::NoQuorum);
     let unknown = bench.router.push(to_user("nobody", "m")).await;
     assert_eq!(unknown, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)), "who is not in memory is not offline");
     *bench.view.nobody_to_ask.lock().unwrap() = None;
-    for order in [to_user("a", "m"), to_user("nobody", "m"), order(Target::Connection(id), "m")] {
-        assert_eq!(bench.router.push(order).await, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false }));
+    for request in [to_user("a", "m"), to_user("nobody", "m"), request(Target::Connection(id), "m")] {
+        assert_eq!(
+            bench.router.push(request).await,
+            Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false })
+        );
     }
     assert_eq!(bench.sent(), []);
 }
@@ -408,8 +411,8 @@ async fn a_batch_keeps_its_order_also_when_its_target_has_to_be_found_again() {
     bench.view.catch_up();
     bench.leaves(old);
     bench.client(3, "a", "web");
-    let orders = (0..20).map(|n| to_user(if n % 4 == 0 { "b" } else { "a" }, &format!("m-{n:02}"))).collect();
-    let pushed = bench.router.push_many(orders).await;
+    let requests = (0..20).map(|n| to_user(if n % 4 == 0 { "b" } else { "a" }, &format!("m-{n:02}"))).collect();
+    let pushed = bench.router.push_many(requests).await;
     let written = |pushed: &Result<PushReport, PushRefused>| {
         pushed.as_ref().is_ok_and(|p| p.results[0].status == TargetStatus::Written)
     };
@@ -432,8 +435,8 @@ async fn a_batch_keeps_its_order_for_a_connection_however_that_is_named() {
         }
         bench.leaves(gone);
         let targets = [Target::Connection(id), Target::User("a".into()), Target::Connection(gone)];
-        let orders = (0..20).map(|n| order(targets[n % 3].clone(), &format!("m-{n:02}"))).collect();
-        let pushed = bench.router.push_many(orders).await;
+        let requests = (0..20).map(|n| request(targets[n % 3].clone(), &format!("m-{n:02}"))).collect();
+        let pushed = bench.router.push_many(requests).await;
         for (n, pushed) in pushed.into_iter().enumerate() {
             match pushed {
                 Ok(pushed) => assert_eq!(statuses(&pushed), [(1, TargetStatus::Written)]),
@@ -470,7 +473,7 @@ async fn devices_exceptions_and_epochs_choose_among_the_connections() {
     let web = bench.client(1, "a", "web");
     bench.client(2, "a", "ios");
     bench.view.catch_up();
-    let devices = |device: &str| Order { devices: vec![device.into()], ..to_user("a", "m") };
+    let devices = |device: &str| PushRequest { devices: vec![device.into()], ..to_user("a", "m") };
     assert_eq!(statuses(&bench.router.push(devices("ios")).await.unwrap()), [(2, TargetStatus::Written)]);
     assert_eq!(
         bench.router.push(devices("tv")).await,
@@ -478,11 +481,11 @@ async fn devices_exceptions_and_epochs_choose_among_the_connections() {
     );
     let except = |except: Vec<u64>| {
         let except = except.into_iter().map(|serial| ConnectionId { epoch: bench.here, serial }).collect();
-        Order { except, ..to_user("a", "m") }
+        PushRequest { except, ..to_user("a", "m") }
     };
     assert_eq!(statuses(&bench.router.push(except(vec![2])).await.unwrap()), [(1, TargetStatus::Written)]);
     assert_eq!(statuses(&bench.router.push(except(vec![1, 2])).await.unwrap()), [], "excepted is not offline");
-    let if_match = |epoch| Order { if_match: Some(epoch), ..order(Target::Connection(web), "m") };
+    let if_match = |epoch| PushRequest { if_match: Some(epoch), ..request(Target::Connection(web), "m") };
     assert!(bench.router.push(if_match(bench.here)).await.is_ok());
     assert_eq!(bench.router.push(if_match(77)).await, Err(PushRefused::Fenced { epoch: bench.here }));
 }
@@ -492,14 +495,14 @@ async fn what_may_wait_is_kept_for_a_client_that_is_away_and_nothing_else_is() {
     let bench = Bench::new();
     let (web, _ios) = (bench.client(1, "a", "web"), bench.client(2, "a", "ios"));
     bench.leaves(web);
-    bench.sockets.away.lock().unwrap().insert(1, Whereabouts::Away);
-    let patient = |user, id| Order { may_wait: true, ..to_user(user, id) };
+    bench.sockets.away.lock().unwrap().insert(1, DetachedStatus::Away);
+    let patient = |user, id| PushRequest { may_wait: true, ..to_user(user, id) };
     assert_eq!(statuses(&bench.router.push(to_user("a", "m-1")).await.unwrap()), [(2, TargetStatus::Written)]);
     let both = bench.router.push(patient("a", "m-2")).await.unwrap();
     assert_eq!(statuses(&both), [(2, TargetStatus::Written), (1, TargetStatus::Queued)]);
-    let named = Order { may_wait: true, ..order(Target::Connection(web), "m-3") };
+    let named = PushRequest { may_wait: true, ..request(Target::Connection(web), "m-3") };
     assert_eq!(statuses(&bench.router.push(named).await.unwrap()), [(1, TargetStatus::Queued)]);
-    let excepted = Order { except: vec![web], ..patient("a", "m-4") };
+    let excepted = PushRequest { except: vec![web], ..patient("a", "m-4") };
     assert_eq!(statuses(&bench.router.push(excepted).await.unwrap()), [(2, TargetStatus::Written)]);
     assert!(matches!(bench.router.push(patient("b", "m-5")).await, Err(PushRefused::Offline { .. })));
     assert_eq!(*bench.sockets.kept.lock().unwrap(), [(1, "m-missed".into()), (1, "m-2".into()), (1, "m-3".into())]);
@@ -518,16 +521,16 @@ async fn a_message_follows_a_client_that_comes_back_and_reaches_it_once() {
     let second = bench.client(2, "a", "web");
     bench.leaves(second);
     bench.client(3, "a", "web");
-    let moved = |serial| Whereabouts::Moved(ConnectionId { epoch: here, serial });
+    let moved = |serial| DetachedStatus::Moved(ConnectionId { epoch: here, serial });
     bench.sockets.away.lock().unwrap().extend([(1, moved(2)), (2, moved(3))]);
-    let order = |id| Order { may_wait: true, ..to_user("a", id) };
+    let request = |id| PushRequest { may_wait: true, ..to_user("a", id) };
     let pushed = bench
         .router
-        .keep(&order("m-1"), Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false }))
+        .keep(&request("m-1"), Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false }))
         .await
         .unwrap();
     assert_eq!(statuses(&pushed), [(3, TargetStatus::Written)]);
-    assert_eq!(statuses(&bench.router.push(order("m-2")).await.unwrap()), [(3, TargetStatus::Written)]);
+    assert_eq!(statuses(&bench.router.push(request("m-2")).await.unwrap()), [(3, TargetStatus::Written)]);
     assert_eq!(bench.sent(), [(3, "m-1".to_owned()), (3, "m-2".to_owned())]);
 }
 
@@ -538,9 +541,10 @@ async fn an_old_view_is_confirmed_first_unless_the_caller_accepts_it() {
     bench.view.catch_up();
     bench.client(2, "a", "ios");
     *bench.view.age.lock().unwrap() = 2 * view::VIEW_AGE_MAX;
-    let reached = async |order| bench.router.push(order).await.map(|pushed| (pushed.results.len(), pushed.is_stale));
+    let reached =
+        async |request| bench.router.push(request).await.map(|pushed| (pushed.results.len(), pushed.is_stale));
     assert_eq!(
-        (reached(Order { is_cached: true, ..to_user("a", "m") }).await, bench.linearized()),
+        (reached(PushRequest { is_cached: true, ..to_user("a", "m") }).await, bench.linearized()),
         (Ok((1, false)), 0)
     );
     *bench.view.no_quorum.lock().unwrap() = true;

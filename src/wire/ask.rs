@@ -86,7 +86,7 @@ pub enum GatewayAsk {
         /// `seq` of the last push that the client has.
         seq: u64,
         /// New connection of the client.
-        onward: Onward,
+        onward: ResumeTarget,
     },
     /// Reports broadcasts that came too late to the old gateway of a client that has resumed here.
     /// If this gateway did not get them either, the client starts without replay.
@@ -187,7 +187,7 @@ pub struct CachedEvent {
 
 /// New connection of a client that resumes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Onward {
+pub struct ResumeTarget {
     /// Id of the connection.
     pub connection: ConnectionId,
     /// Name of its gateway.
@@ -311,7 +311,7 @@ pub struct Missed {
     /// Senders that knew this revision have sent the client every broadcast.
     pub since: Revision,
     /// Broadcasts from senders with a revision older than this one came through an even earlier
-    /// gateway; see [`Onward::known_at`].
+    /// gateway; see [`ResumeTarget::known_at`].
     pub known_at: Revision,
     /// Earlier messages that the client has received by now. Some of them may still be on their way
     /// a second time. This does not matter if the client resumes at another gateway.

@@ -29,7 +29,7 @@ pub enum Targets {
     /// Named connections.
     Each(Vec<ConnectionId>),
     /// All subscribers of the message's topic, or all clients if it has none.
-    Many(Pick),
+    Many(BroadcastFilter),
     /// Detached clients of these connections, if they are on one of these devices; without devices,
     /// on any.
     Away(Vec<Arc<str>>, Vec<ConnectionId>),
@@ -37,7 +37,7 @@ pub enum Targets {
 
 /// Filter and rate of a broadcast.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Pick {
+pub struct BroadcastFilter {
     /// Only these devices; empty: all.
     pub devices: Vec<Arc<str>>,
     /// Excluded connections.
@@ -101,9 +101,9 @@ pub enum Delivery {
     /// For named connections: one status for each, in order.
     Each(Vec<TargetStatus>),
     /// For a broadcast.
-    Many(Reached),
+    Many(BroadcastResult),
     /// For detached clients: one result for each, in order.
-    Away(Vec<Whereabouts>),
+    Away(Vec<DetachedStatus>),
     /// The gateway has the maximum number of rate-limited messages. Nothing was written.
     Busy,
     /// Like `Each`, with answers of clients. Since version 5.
@@ -161,7 +161,7 @@ impl ReplyErrors {
 
 /// Result of a message to a detached client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Whereabouts {
+pub enum DetachedStatus {
     /// The client is detached, and gets the message if it resumes in time.
     Away,
     /// The client has already resumed with this connection. The message was not stored.
@@ -175,7 +175,7 @@ pub const RESULTS_MAX: usize = 100;
 
 /// Result of a broadcast at one gateway.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Reached {
+pub struct BroadcastResult {
     /// Connections that got the message. For a rate-limited message: connections that will get it.
     pub delivered: u64,
     /// Existing connections that did not get the message.

@@ -11,13 +11,18 @@ use serde::{Deserialize, Serialize};
 
 pub use super::ask::{
     CachedEvent, ClientPost, ClientState, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, Missed,
-    Onward, PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, PostOutcome, Proof, Subscribed, TopicDecision,
+    PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed, TopicDecision,
     TopicDecisions,
 };
 pub use super::deliver::{
-    Deliver, Delivered, Delivery, DeliveryReport, KEYED_PREFIX, Message, Payload, Pick, RESULTS_MAX, Reached,
-    ReplyErrors, Targets, Whereabouts,
+    BroadcastFilter, BroadcastResult, Deliver, Delivered, Delivery, DeliveryReport, DetachedStatus, KEYED_PREFIX,
+    Message, Payload, RESULTS_MAX, ReplyErrors, Targets,
 };
+// Names of earlier releases.
+#[doc(hidden)]
+pub use super::ask::ResumeTarget as Onward;
+#[doc(hidden)]
+pub use super::deliver::{BroadcastFilter as Pick, BroadcastResult as Reached, DetachedStatus as Whereabouts};
 pub use super::hello::{
     ClusterMark, DEFAULT_CLUSTER, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, Versions, common_version,
 };

@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use switchboard_directory::pattern::Pattern;
 use switchboard_directory::{ApiKey, ConnectionId, Role, scope};
-use switchboard_push::Order;
+use switchboard_push::PushRequest;
 use switchboard_push::key::name_digest;
 use switchboard_wire::http::ErrorCode;
 
@@ -51,7 +51,7 @@ impl Caller {
     }
 
     /// Order with this caller as its sender, for the shares of the message store.
-    pub(crate) fn sends(&self, mut order: Order) -> Order {
+    pub(crate) fn sends(&self, mut order: PushRequest) -> PushRequest {
         order.storage.sender = self.key.as_ref().map_or(0, |key| name_digest(&key.name));
         order
     }

@@ -7,7 +7,7 @@ use axum::http::{Uri, header};
 use axum::response::{IntoResponse, Response};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Revision;
-use switchboard_push::Order;
+use switchboard_push::PushRequest;
 use switchboard_push::view::{AtRevision, FreshnessError, View};
 use switchboard_wire::http::ErrorCode;
 
@@ -129,7 +129,7 @@ impl Freshness {
     }
 
     /// Waits until the view is fresh enough for these pushes, and tells them if it stays as it is.
-    pub(crate) async fn prepare(&self, view: &dyn View, orders: &mut [Order]) -> Result<(), Error> {
+    pub(crate) async fn prepare(&self, view: &dyn View, orders: &mut [PushRequest]) -> Result<(), Error> {
         orders.iter_mut().for_each(|order| order.is_cached = self.is_any_age_wanted || !self.cached);
         self.freshen(view).await
     }

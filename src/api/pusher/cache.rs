@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use sha2::{Digest, Sha256};
 use switchboard_directory::scope;
-use switchboard_push::{Order, Target};
+use switchboard_push::{PushRequest, Target};
 use switchboard_runtime::clock;
 use switchboard_wire::peer::{CachedEvent, GatewayAnswer, GatewayAsk};
 
@@ -26,10 +26,10 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Stores the last of these messages for each cache channel. Call this before the pushes, so that a
 /// new subscriber gets a message in one of the two ways.
-pub(crate) async fn remember(backend: &dyn Backend, orders: &[Order]) {
+pub(crate) async fn remember(backend: &dyn Backend, orders: &[PushRequest]) {
     let mut last = BTreeMap::new();
     // A message for some devices is not for every new subscriber.
-    for Order { target, message, .. } in orders.iter().filter(|order| order.devices.is_empty()) {
+    for PushRequest { target, message, .. } in orders.iter().filter(|order| order.devices.is_empty()) {
         if let Target::Topic(topic) = target
             && let (Some(_), channel) = scope::split(topic)
             && is_cache(channel)

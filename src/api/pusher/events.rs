@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::de::IgnoredAny;
 use switchboard_directory::{ConnectionId, scope};
-use switchboard_push::{Order, PushRefused, Replies, Storage, Target};
+use switchboard_push::{PushRefused, PushRequest, Replies, Storage, Target};
 use switchboard_runtime::chance;
 use switchboard_wire::peer::{Ack, Message, Payload};
 
@@ -35,7 +35,7 @@ pub struct ChannelEvent<'a> {
 
 impl ChannelEvent<'_> {
     /// Push that carries the event in an app.
-    pub fn order(&self, app: &str) -> Order {
+    pub fn order(&self, app: &str) -> PushRequest {
         let (target, topic) = match self.channel.strip_prefix(USER_CHANNEL) {
             Some(user) => (Target::User(scope::scoped(app, user)), None),
             None => {
@@ -55,7 +55,7 @@ impl ChannelEvent<'_> {
             topic,
         };
         let (message, except, replies) = (Arc::new(message), self.except.into_iter().collect(), Replies::default());
-        Order {
+        PushRequest {
             target,
             message,
             devices: Vec::new(),
@@ -95,7 +95,7 @@ pub fn text_of(json: &str) -> Cow<'_, str> {
 /// # Errors
 /// If an event was not stored although a rule covers it, or if no event reached anybody and the
 /// directory can't say whether there are subscribers.
-pub async fn publish(backend: &dyn Backend, orders: Vec<Order>) -> Result<(), PushRefused> {
+pub async fn publish(backend: &dyn Backend, orders: Vec<PushRequest>) -> Result<(), PushRefused> {
     let results = backend.push_many(orders).await;
     if let Some(Err(refused)) = results.iter().find(|result| matches!(result, Err(PushRefused::NotStored(_)))) {
         return Err(refused.clone());

@@ -22,7 +22,7 @@ use switchboard_directory::Role;
 use switchboard_directory::scope;
 use switchboard_push::store::PAUSE_MAX;
 use switchboard_push::view::View;
-use switchboard_push::{Order, PushRefused, PushReport, Replies, Storage, Target};
+use switchboard_push::{PushRefused, PushReport, PushRequest, Replies, Storage, Target};
 use switchboard_runtime::{chance, clock};
 use switchboard_wire::http::storing::{PushBatch, PushBody, PushItem};
 use switchboard_wire::http::{PushAnswer, PushBatchAnswer, PushOutcome};
@@ -122,7 +122,7 @@ async fn to_user(
     let id = message_id(request.headers(), &["user", &user])?;
     let (trace, body) = (request::trace(&request), body(request, &api.limits).await?);
     let order = caller.sends(order(Target::User(user), body, id, &caller.tenant, &api.limits)?);
-    push(&api, Order { trace, ..order }, &fresh).await
+    push(&api, PushRequest { trace, ..order }, &fresh).await
 }
 
 /// `POST /v1/connections/{id}/push`
@@ -140,7 +140,7 @@ async fn to_connection(
     let (trace, body) = (request::trace(&request), body(request, &api.limits).await?);
     let target = target.ok_or_else(|| no_such_connection(connection.text(), api.backend.view()))?;
     let order = order(Target::Connection(target), body, id, &tenant, &api.limits)?;
-    push(&api, Order { if_match, trace, ..order }, &fresh).await
+    push(&api, PushRequest { if_match, trace, ..order }, &fresh).await
 }
 
 /// `POST /v1/topics/{topic}/push`
@@ -171,7 +171,8 @@ async fn to_many(
     let fresh = Freshness::of_push(&query, &api.limits)?;
     let id = message_id(request.headers(), named)?;
     let (trace, body) = (request::trace(&request), body(request, &api.limits).await?);
-    push(&api, Order { trace, ..caller.sends(order(target, body, id, &caller.tenant, &api.limits)?) }, &fresh).await
+    push(&api, PushRequest { trace, ..caller.sends(order(target, body, id, &caller.tenant, &api.limits)?) }, &fresh)
+        .await
 }
 
 fn body(request: Request, limits: &ApiLimits) -> impl Future<Output = Result<PushBody, Error>> {
@@ -198,7 +199,7 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
             Ok(order) => check_target(&api, &caller, &order.target).await.map(|()| order),
             Err(refused) => Err(refused),
         };
-        results.push(permitted.map(|order| orders.push(Order { trace: trace.clone(), ..caller.sends(order) })));
+        results.push(permitted.map(|order| orders.push(PushRequest { trace: trace.clone(), ..caller.sends(order) })));
     }
     fresh.prepare(api.backend.view(), &mut orders).await?;
     let ids: Vec<_> = orders.iter().map(|order| (Arc::clone(&order.message.id), is_accepted(order))).collect();
@@ -225,7 +226,7 @@ pub(crate) async fn within_or_timeout(
     route: &'static str,
     within: Duration,
     api: &Api,
-    orders: Vec<Order>,
+    orders: Vec<PushRequest>,
 ) -> Vec<Result<PushReport, PushRefused>> {
     let (began, count, within) = (Instant::now(), orders.len(), within + wait_for_store(api, &orders));
     cache::remember(&*api.backend, &orders).await;
@@ -236,11 +237,11 @@ pub(crate) async fn within_or_timeout(
 }
 
 /// Time that orders may wait for a message store that restarts.
-fn wait_for_store(api: &Api, orders: &[Order]) -> Duration {
+fn wait_for_store(api: &Api, orders: &[PushRequest]) -> Duration {
     if orders.iter().any(|order| order.needs_store(api.backend.view())) { PAUSE_MAX } else { Duration::ZERO }
 }
 
-async fn push(api: &Api, mut order: Order, fresh: &Freshness) -> Result<Response, Error> {
+async fn push(api: &Api, mut order: PushRequest, fresh: &Freshness) -> Result<Response, Error> {
     fresh.prepare(api.backend.view(), std::slice::from_mut(&mut order)).await?;
     let route = match order.target {
         Target::User(_) => "user",
@@ -270,7 +271,7 @@ async fn check_target(api: &Api, caller: &Caller, target: &Target) -> Result<(),
     }
 }
 
-fn item_order(item: PushItem, id: Arc<str>, tenant: &Tenant, api: &Api) -> Result<Order, Error> {
+fn item_order(item: PushItem, id: Arc<str>, tenant: &Tenant, api: &Api) -> Result<PushRequest, Error> {
     let target = match (item.user, item.connection, item.topic) {
         (Some(user), None, None) => Target::User(tenant.user(&user)?),
         (None, Some(text), None) => match request::connection(&text)? {
@@ -314,7 +315,7 @@ pub(crate) fn order(
     id: Arc<str>,
     tenant: &Tenant,
     limits: &ApiLimits,
-) -> Result<Order, Error> {
+) -> Result<PushRequest, Error> {
     if body.rate_per_s != 0 && !(target.is_many() && body.ack == Ack::None) {
         let why = "rate_per_s: only with ack `none`, and only of a push to a topic or to all";
         return Err(Error::bad_request(why));
@@ -349,7 +350,7 @@ pub(crate) fn order(
         timeout_ms: u32::try_from(timeout_ms).expect("checked against the longest timeout"),
         keep_ms: u32::try_from(keep_ms).unwrap_or(u32::MAX),
     };
-    Ok(Order {
+    Ok(PushRequest {
         target,
         message: Arc::new(message),
         devices: request::devices(&body.devices)?,

@@ -19,7 +19,8 @@ use switchboard_api::shares::{SharePermit, Shares};
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::peer::{
-    Delivery, DeliveryReport, KEYED_PREFIX, Message, Pick, RESULTS_MAX, Reached, ReplyError, ReplyErrors, TargetStatus,
+    BroadcastFilter, BroadcastResult, Delivery, DeliveryReport, KEYED_PREFIX, Message, RESULTS_MAX, ReplyError,
+    ReplyErrors, TargetStatus,
 };
 use tokio::time::{MissedTickBehavior, interval};
 
@@ -67,7 +68,7 @@ pub(crate) struct Audience {
     detached: Subscribers,
     /// Clients that have moved to other gateways, perhaps unknown to the sender.
     elsewhere: Arc<[Serial]>,
-    pick: Arc<Pick>,
+    filter: Arc<BroadcastFilter>,
     /// Revision that the sender knew.
     resolved: Revision,
 }
@@ -101,7 +102,7 @@ impl YieldCounter {
 }
 
 impl Audience {
-    pub(crate) fn new(sockets: &Sockets, message: &Message, pick: Pick, resolved: Revision) -> Self {
+    pub(crate) fn new(sockets: &Sockets, message: &Message, filter: BroadcastFilter, resolved: Revision) -> Self {
         // The topic without a name stands for all clients of its app.
         let (app, name) = scope::split(message.topic.as_deref().unwrap_or_default());
         let (serials, detached) = match message.topic.as_ref().filter(|_| !name.is_empty()) {
@@ -112,7 +113,7 @@ impl Audience {
         // Also in this order: a client that moves meanwhile is in one of the lists.
         let mut elsewhere = sockets.table.late_broadcasts().passed_by(message.topic.as_ref(), resolved);
         elsewhere.retain(|serial| !serials.contains(*serial) && !detached.contains(*serial));
-        Self { serials, detached, elsewhere: elsewhere.into(), pick: Arc::new(pick), resolved }
+        Self { serials, detached, elsewhere: elsewhere.into(), filter: Arc::new(filter), resolved }
     }
 
     /// Encodes a message for this number of targets.
@@ -124,7 +125,7 @@ impl Audience {
 
     /// Counts the connections that the message is for, and those that the sender has excluded.
     async fn count(&self, sockets: &Sockets) -> (u64, u64) {
-        if self.pick.devices.is_empty() && self.pick.except.is_empty() {
+        if self.filter.devices.is_empty() && self.filter.except.is_empty() {
             return (self.serials.len() as u64, 0);
         }
         let (mut meant, mut excepted, mut turn) = (0, 0, YieldCounter::default());
@@ -182,7 +183,7 @@ impl Audience {
     /// Returns `false` if the client has not moved to another gateway.
     fn pass_by(&self, sockets: &Sockets, serial: Serial, entries: &[OutgoingMessage]) -> bool {
         let ids = entries.iter().map(|entry| &entry.message.id);
-        sockets.table.late_broadcasts().missed(serial, self.resolved, &self.pick, ids)
+        sockets.table.late_broadcasts().missed(serial, self.resolved, &self.filter, ids)
     }
 
     /// Gives messages to a client that has resumed with another connection, perhaps several times
@@ -198,7 +199,7 @@ impl Audience {
             if self.pass_by(sockets, from, entries) {
                 return;
             }
-            let is_excepted = self.pick.except.contains(&ConnectionId { epoch: to.epoch, serial: from });
+            let is_excepted = self.filter.except.contains(&ConnectionId { epoch: to.epoch, serial: from });
             if is_excepted || self.serials.contains(to.serial) || self.detached.contains(to.serial) {
                 return;
             }
@@ -245,11 +246,11 @@ impl Audience {
     }
 
     fn means_device(&self, handle: &Handle) -> bool {
-        self.pick.devices.is_empty() || self.pick.devices.contains(&handle.client.device)
+        self.filter.devices.is_empty() || self.filter.devices.contains(&handle.client.device)
     }
 
     fn excepts(&self, sockets: &Sockets, serial: Serial) -> bool {
-        self.pick.except.iter().any(|id| sockets.table.names(*id, serial))
+        self.filter.except.iter().any(|id| sockets.table.names(*id, serial))
     }
 }
 
@@ -299,7 +300,7 @@ pub(crate) async fn enter(sockets: &Sockets, messages: Vec<Arc<Message>>, audien
 pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> DeliveryReport {
     let PendingBroadcast { answers, ids, message, excepted, queued } = many;
     let statuses = answers.wait(Duration::from_millis(message.timeout_ms.into())).await;
-    let mut reached = Reached { excepted, queued, ..Reached::default() };
+    let mut reached = BroadcastResult { excepted, queued, ..BroadcastResult::default() };
     // The answer to a broadcast has no place for replies.
     let lacking =
         answers.replies().into_iter().map(|(target, reply)| (target, reply.err().unwrap_or(ReplyError::Dropped)));
@@ -370,17 +371,17 @@ impl RateLimitedBroadcasts {
         if delivered > 0 {
             self.tasks.run(write_paced(Arc::clone(sockets), entry, audience, place));
         }
-        Delivery::Many(Reached { delivered, excepted, queued: queued[0], ..Reached::default() })
+        Delivery::Many(BroadcastResult { delivered, excepted, queued: queued[0], ..BroadcastResult::default() })
     }
 }
 
 /// Puts a message into the outboxes of its targets, `rate_per_s` of them per second.
 async fn write_paced(sockets: Arc<Sockets>, mut entry: OutgoingMessage, audience: Audience, _place: SharePermit) {
-    let rate = u64::from(audience.pick.rate_per_s.max(1));
+    let rate = u64::from(audience.filter.rate_per_s.max(1));
     // A slice has at least one connection. Below 50 connections per second the interval is longer.
     let slice = (rate * SLICE_INTERVAL.as_millis() as u64 / 1000).max(1);
     let mut ticks =
-        interval(Duration::from_secs(1) * u32::try_from(slice).unwrap_or(u32::MAX) / audience.pick.rate_per_s.max(1));
+        interval(Duration::from_secs(1) * u32::try_from(slice).unwrap_or(u32::MAX) / audience.filter.rate_per_s.max(1));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut from, mut turn) = (0, YieldCounter::default());
     loop {

@@ -14,8 +14,8 @@ use switchboard_push::{self as push, Local};
 use switchboard_wire::client::PushTail;
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::peer::{
-    Ack, Deliver, Delivery, DeliveryReport, KEYED_PREFIX, Message, Payload, Pick, Reached, TargetStatus, Targets,
-    Whereabouts,
+    Ack, BroadcastFilter, BroadcastResult, Deliver, Delivery, DeliveryReport, DetachedStatus, KEYED_PREFIX, Message,
+    Payload, TargetStatus, Targets,
 };
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -128,11 +128,16 @@ impl Deliveries {
     }
 
     /// Puts broadcasts for the same audience into the outboxes. Their sender knew this revision.
-    async fn enter_many(&self, messages: Vec<Arc<Message>>, pick: Pick, resolved: Revision) -> Vec<PendingDelivery> {
-        let is_paced = pick.rate_per_s > 0;
+    async fn enter_many(
+        &self,
+        messages: Vec<Arc<Message>>,
+        filter: BroadcastFilter,
+        resolved: Revision,
+    ) -> Vec<PendingDelivery> {
+        let is_paced = filter.rate_per_s > 0;
         let late_broadcasts = self.sockets.table.late_broadcasts();
         let is_new: Vec<bool> = messages.iter().map(|message| late_broadcasts.note(&message.id, resolved)).collect();
-        let audience = Audience::new(&self.sockets, &messages[0], pick, resolved);
+        let audience = Audience::new(&self.sockets, &messages[0], filter, resolved);
         let new = messages.into_iter().zip(&is_new).filter_map(|(message, is_new)| is_new.then_some(message));
         let mut entered = Vec::with_capacity(is_new.len());
         if is_paced {
@@ -146,7 +151,7 @@ impl Deliveries {
         }
         for (position, _) in is_new.iter().enumerate().filter(|(_, is_new)| !**is_new) {
             // The first copy has reported its receivers.
-            entered.insert(position, PendingDelivery::Known(Delivery::Many(Reached::default())));
+            entered.insert(position, PendingDelivery::Known(Delivery::Many(BroadcastResult::default())));
         }
         entered
     }
@@ -203,12 +208,12 @@ impl Sockets {
 
     /// Keeps a message for detached clients, or records that they miss it. Returns the location of
     /// every client.
-    fn keep(&self, message: &Arc<Message>, devices: &[Arc<str>], targets: &[ConnectionId]) -> Vec<Whereabouts> {
+    fn keep(&self, message: &Arc<Message>, devices: &[Arc<str>], targets: &[ConnectionId]) -> Vec<DetachedStatus> {
         let tail = Arc::new(tail_of(message));
         let keep = |target: &ConnectionId| {
             // An earlier process with the same name has used the same serials for other clients.
             if !self.table.names(*target, target.serial) {
-                return Whereabouts::Unknown;
+                return DetachedStatus::Unknown;
             }
             let is_meant = |handle: &Arc<Handle>| {
                 handle.belongs_to(target.epoch) && (devices.is_empty() || devices.contains(&handle.client.device))
@@ -217,23 +222,23 @@ impl Sockets {
             let closing = self.table.get(target.serial).filter(|handle| handle.is_about_to_detach());
             let handle = match self.table.detached().find(target.serial).or(closing.map(ClientLocation::Away)) {
                 Some(ClientLocation::Away(handle)) => handle,
-                Some(ClientLocation::Moved(to)) => return Whereabouts::Moved(to),
-                None => return Whereabouts::Unknown,
+                Some(ClientLocation::Moved(to)) => return DetachedStatus::Moved(to),
+                None => return DetachedStatus::Unknown,
             };
             let is_repeated = || message.id.starts_with(KEYED_PREFIX) && !self.remember(&message.id, &handle);
             if message.keep_ms == 0 {
                 if is_meant(&handle) && handle.record_miss_of(&tail) {
-                    return Whereabouts::Away;
+                    return DetachedStatus::Away;
                 }
                 return self.next_connection(*target);
             }
             if is_meant(&handle) && (is_repeated() || handle.store(&tail, message.keep_ms.into())) {
                 // A superseded client is no receiver: only one that has replaced itself returns.
                 if handle.is_superseded() {
-                    return Whereabouts::Unknown;
+                    return DetachedStatus::Unknown;
                 }
                 self.settled(message, *target, TargetStatus::Queued);
-                return Whereabouts::Away;
+                return DetachedStatus::Away;
             }
             self.settled(message, *target, TargetStatus::Gone);
             if is_meant(&handle) {
@@ -245,10 +250,10 @@ impl Sockets {
     }
 
     /// Location of a client that has not taken a message: it may have resumed at that very moment.
-    fn next_connection(&self, former: ConnectionId) -> Whereabouts {
+    fn next_connection(&self, former: ConnectionId) -> DetachedStatus {
         match self.table.detached().find(former.serial) {
-            Some(ClientLocation::Moved(to)) => Whereabouts::Moved(to),
-            _ => Whereabouts::Unknown,
+            Some(ClientLocation::Moved(to)) => DetachedStatus::Moved(to),
+            _ => DetachedStatus::Unknown,
         }
     }
 
@@ -329,10 +334,10 @@ impl Local for Deliveries {
                     entered
                         .push(PendingDelivery::Known(Delivery::Away(self.sockets.keep(&message, &devices, &targets))));
                 }
-                Targets::Many(pick) => {
+                Targets::Many(filter) => {
                     let mut messages = vec![message];
                     let is_for_the_same = |next: &Deliver, topic: &Option<Arc<str>>| {
-                        let is_for_them = matches!(&next.targets, Targets::Many(of) if *of == pick);
+                        let is_for_them = matches!(&next.targets, Targets::Many(of) if *of == filter);
                         let is_next = is_for_them && next.message.topic == *topic && next.resolved == resolved;
                         is_next && !self.sockets.is_key_reused(&next.message, &next.targets)
                     };
@@ -342,7 +347,7 @@ impl Local for Deliveries {
                         bytes += cost(&next.message);
                         messages.push(next.message);
                     }
-                    entered.extend(Box::pin(self.enter_many(messages, pick, resolved)).await);
+                    entered.extend(Box::pin(self.enter_many(messages, filter, resolved)).await);
                 }
             }
             if self.bytes_since_yield.fetch_add(bytes, Ordering::Relaxed) + bytes >= BATCH_BYTES_MAX {

@@ -2,7 +2,7 @@
 
 use switchboard_push::ClientReply;
 use switchboard_wire::peer::{
-    Delivery, DeliveryReport, FRAME_BYTES_MAX, Reached, ReplyError, ReplyErrors, TargetStatus,
+    BroadcastResult, Delivery, DeliveryReport, FRAME_BYTES_MAX, ReplyError, ReplyErrors, TargetStatus,
 };
 use switchboard_wire::versions::{REPLIES, REPLY_ERRORS};
 
@@ -60,7 +60,7 @@ fn in_version(version: u8, delivery: Delivery) -> Delivery {
         Delivery::Each(statuses) => Delivery::Each(statuses.into_iter().map(known).collect()),
         Delivery::Many(reached) => {
             let results = reached.results.into_iter().map(|(id, status)| (id, known(status))).collect();
-            Delivery::Many(Reached { results, ..reached })
+            Delivery::Many(BroadcastResult { results, ..reached })
         }
         other => other,
     }
@@ -79,7 +79,9 @@ mod tests {
     #[test]
     fn an_older_process_gets_a_timeout_for_a_refused_message() {
         let id = ConnectionId { epoch: 1, serial: 1 };
-        let many = |status| Delivery::Many(Reached { failed: 1, results: vec![(id, status)], ..Reached::default() });
+        let many = |status| {
+            Delivery::Many(BroadcastResult { failed: 1, results: vec![(id, status)], ..BroadcastResult::default() })
+        };
         for (version, status) in [(4, TargetStatus::Timeout), (5, TargetStatus::Refused)] {
             let each = in_version(version, Delivery::Each(vec![TargetStatus::Refused, TargetStatus::Written]));
             assert_eq!(each, Delivery::Each(vec![status, TargetStatus::Written]));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use switchboard_directory::ConnectionId;
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
-use switchboard_wire::peer::{Pick, Who};
+use switchboard_wire::peer::{BroadcastFilter, Who};
 
 use super::ConnectionTable;
 use super::detached::{ClientLocation, FormerClient};
@@ -73,7 +73,7 @@ impl ConnectionTable {
             return;
         }
         let Some(ClientLocation::Moved(to)) = self.detached.find(client.serial) else { return };
-        let pick = Pick { devices: push.devices.clone(), ..Pick::default() };
+        let pick = BroadcastFilter { devices: push.devices.clone(), ..BroadcastFilter::default() };
         if self.late_broadcasts.missed(client.serial, push.resolved, &pick, [UNKNOWN_MESSAGE.into()].iter()) {
             return;
         }

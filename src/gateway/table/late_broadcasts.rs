@@ -20,7 +20,7 @@ use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::peer::{KEYED_PREFIX, Onward, Pick};
+use switchboard_wire::peer::{BroadcastFilter, KEYED_PREFIX, ResumeTarget};
 use tokio::sync::Notify;
 
 /// Broadcasts that are remembered, about 30 bytes for each. Nobody knows whether an older one
@@ -69,7 +69,7 @@ pub(crate) struct MovedClient {
     /// Topics of that connection.
     pub(crate) topics: Vec<Arc<str>>,
     /// New connection of the client, and its gateway.
-    pub(crate) onward: Onward,
+    pub(crate) onward: ResumeTarget,
     /// Broadcasts that the client may have missed, and that were not reported yet.
     pub(crate) late: Vec<Arc<str>>,
 }
@@ -78,7 +78,7 @@ pub(crate) struct MovedClient {
 #[derive(Debug)]
 pub(crate) struct LateBroadcastReport {
     pub(crate) user: Arc<str>,
-    pub(crate) onward: Onward,
+    pub(crate) onward: ResumeTarget,
     /// Ids of the broadcasts that the client may have missed.
     pub(crate) messages: Vec<Arc<str>>,
 }
@@ -140,20 +140,20 @@ impl LateBroadcasts {
         }
     }
 
-    /// Records messages that a moved client may have missed, if `pick` selects the client. Returns
+    /// Records messages that a moved client may have missed, if `filter` selects the client. Returns
     /// `false` if the client has not moved to another gateway.
     pub(crate) fn missed<'a>(
         &self,
         serial: Serial,
         resolved: Revision,
-        pick: &Pick,
+        filter: &BroadcastFilter,
         messages: impl Iterator<Item = &'a Arc<str>>,
     ) -> bool {
         let mut elsewhere = self.elsewhere.lock();
         let MovedClients { clients, untold, .. } = &mut *elsewhere;
         let Some(gone) = clients.get_mut(&serial) else { return false };
-        let is_meant = pick.devices.is_empty() || pick.devices.contains(&gone.device);
-        let is_excepted = pick.except.iter().any(|id| *id == gone.id || *id == gone.onward.connection);
+        let is_meant = filter.devices.is_empty() || filter.devices.contains(&gone.device);
+        let is_excepted = filter.except.iter().any(|id| *id == gone.id || *id == gone.onward.connection);
         if resolved >= gone.onward.known_at || !is_meant || is_excepted {
             return true;
         }
@@ -220,7 +220,7 @@ mod tests {
             user: "alice".into(),
             device: "web".into(),
             topics: topics.iter().map(|topic| Arc::from(*topic)).collect(),
-            onward: Onward { connection, gateway: "gw-2".into(), known_at },
+            onward: ResumeTarget { connection, gateway: "gw-2".into(), known_at },
             late: Vec::new(),
         }
     }
@@ -279,18 +279,21 @@ mod tests {
         let late_broadcasts = LateBroadcasts::default();
         late_broadcasts.left(gone(1, &["room"], 10), 100);
         let ids = |count: usize| (0..count).map(|n| Arc::from(n.to_string())).collect::<Vec<Arc<str>>>();
-        let missed = |pick: &Pick, count| late_broadcasts.missed(1, 9, pick, ids(count).iter());
-        assert!(!late_broadcasts.missed(7, 9, &Pick::default(), ids(1).iter()), "it has not moved");
-        assert!(late_broadcasts.missed(1, 10, &Pick::default(), ids(1).iter()), "the sender knew the new gateway");
-        assert!(missed(&Pick { devices: vec!["ios".into()], ..Pick::default() }, 1));
+        let missed = |filter: &BroadcastFilter, count| late_broadcasts.missed(1, 9, filter, ids(count).iter());
+        assert!(!late_broadcasts.missed(7, 9, &BroadcastFilter::default(), ids(1).iter()), "it has not moved");
+        assert!(
+            late_broadcasts.missed(1, 10, &BroadcastFilter::default(), ids(1).iter()),
+            "the sender knew the new gateway"
+        );
+        assert!(missed(&BroadcastFilter { devices: vec!["ios".into()], ..BroadcastFilter::default() }, 1));
         for except in [ConnectionId { epoch: 1, serial: 1 }, ConnectionId { epoch: 9, serial: 1 }] {
-            assert!(missed(&Pick { except: vec![except], ..Pick::default() }, 1));
+            assert!(missed(&BroadcastFilter { except: vec![except], ..BroadcastFilter::default() }, 1));
         }
         assert_eq!(told(&late_broadcasts), []);
-        assert!(missed(&Pick::default(), 2) && missed(&Pick::default(), 3));
+        assert!(missed(&BroadcastFilter::default(), 2) && missed(&BroadcastFilter::default(), 3));
         assert_eq!(told(&late_broadcasts), [(1, 10, 3)]);
         assert_eq!(told(&late_broadcasts), []);
-        assert!(missed(&Pick::default(), MISSED_MAX.get() + 1));
+        assert!(missed(&BroadcastFilter::default(), MISSED_MAX.get() + 1));
         assert_eq!(told(&late_broadcasts), [(1, u64::MAX, MISSED_MAX.get())]);
     }
 }

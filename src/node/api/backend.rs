@@ -13,14 +13,14 @@ use switchboard_peer as client;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{
-    GatewayPeer, Local, Order, PushRefused, PushReport, PushTally, QueryLinks, Router, SearchResult,
+    GatewayPeer, Local, PushRefused, PushReport, PushRequest, PushTally, QueryLinks, Router, SearchResult,
 };
 use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
 use switchboard_wire::peer::{
-    Answer, Deliver, Delivery, DeliveryReport, Failure, GatewayAnswer, GatewayAsk, Reached, TargetStatus, Targets,
-    Whereabouts, Who,
+    Answer, BroadcastResult, Deliver, Delivery, DeliveryReport, DetachedStatus, Failure, GatewayAnswer, GatewayAsk,
+    TargetStatus, Targets, Who,
 };
 use switchboard_wire::request::DirectoryRequest;
 use tokio::time::Instant;
@@ -75,8 +75,8 @@ impl Local for NoSockets {
     async fn outcome(&self, delivery: Deliver) -> DeliveryReport {
         DeliveryReport::from(match delivery.targets {
             Targets::Each(targets) => Delivery::Each(vec![TargetStatus::Gone; targets.len()]),
-            Targets::Away(_, targets) => Delivery::Away(vec![Whereabouts::Unknown; targets.len()]),
-            Targets::Many(_) => Delivery::Many(Reached::default()),
+            Targets::Away(_, targets) => Delivery::Away(vec![DetachedStatus::Unknown; targets.len()]),
+            Targets::Many(_) => Delivery::Many(BroadcastResult::default()),
         })
     }
 }
@@ -157,11 +157,11 @@ impl Backend for NodeBackend {
         })
     }
 
-    fn push(&self, order: Order) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
+    fn push(&self, order: PushRequest) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
         Box::pin(self.pushes.push(&self.router, order))
     }
 
-    fn push_many(&self, orders: Vec<Order>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
+    fn push_many(&self, orders: Vec<PushRequest>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
         Box::pin(self.pushes.push_many(&self.router, orders))
     }
 

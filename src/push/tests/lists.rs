@@ -2,9 +2,9 @@
 
 use super::*;
 
-fn list(users: &[&str]) -> Vec<Order> {
+fn list(users: &[&str]) -> Vec<PushRequest> {
     let first = to_user("", "m");
-    users.iter().map(|user| Order { target: Target::User((*user).into()), ..first.clone() }).collect()
+    users.iter().map(|user| PushRequest { target: Target::User((*user).into()), ..first.clone() }).collect()
 }
 
 #[tokio::test]
@@ -55,7 +55,7 @@ async fn a_key_that_came_with_another_body_refuses_the_message() {
     *bench.sockets.key_reused.lock().unwrap() = true;
     let refused = Err(PushRefused::KeyReused { partly: false });
     assert_eq!(bench.router.push(to_user("a", "m")).await, refused);
-    assert_eq!(bench.router.push(order(Target::All, "m")).await, refused);
+    assert_eq!(bench.router.push(request(Target::All, "m")).await, refused);
     assert_eq!(bench.router.push_many(list(&["a", "b"])).await[0], refused);
     assert_eq!(bench.sent(), []);
 }

@@ -9,9 +9,9 @@ async fn the_sender_is_told_of_a_client_that_moves_too_often() {
     let bench = Bench::new();
     bench.leaves(bench.client(1, "a", "web"));
     bench.view.catch_up();
-    let moved = |serial| (serial, Whereabouts::Moved(ConnectionId { epoch: bench.here, serial: serial + 1 }));
+    let moved = |serial| (serial, DetachedStatus::Moved(ConnectionId { epoch: bench.here, serial: serial + 1 }));
     bench.sockets.away.lock().unwrap().extend((1..9).map(moved));
-    let waiting = bench.router.keep(&Order { may_wait: true, ..to_user("a", "m-1") }, OFFLINE).await;
+    let waiting = bench.router.keep(&PushRequest { may_wait: true, ..to_user("a", "m-1") }, OFFLINE).await;
     assert_eq!(waiting, Err(PushRefused::Unreached { gateways: vec!["here".into()] }));
     bench.view.departed.set_notified(ConnectionId { epoch: bench.here, serial: 1 }, Revision::MAX);
     let passing = bench.router.keep(&to_user("a", "m-2"), OFFLINE).await;
@@ -44,8 +44,8 @@ async fn the_known_past_of_a_client_counts_as_no_moves() {
     (1..9).for_each(|serial| bench.leaves(bench.client(serial, "a", "web")));
     bench.client(9, "a", "web");
     bench.view.catch_up();
-    let moved = |serial| (serial, Whereabouts::Moved(ConnectionId { epoch: bench.here, serial: serial + 1 }));
+    let moved = |serial| (serial, DetachedStatus::Moved(ConnectionId { epoch: bench.here, serial: serial + 1 }));
     bench.sockets.away.lock().unwrap().extend((1..9).map(moved));
-    let pushed = bench.router.push(Order { may_wait: true, ..to_user("a", "m-1") }).await.unwrap();
+    let pushed = bench.router.push(PushRequest { may_wait: true, ..to_user("a", "m-1") }).await.unwrap();
     assert_eq!((statuses(&pushed), pushed.is_stale), (vec![(9, TargetStatus::Written)], false));
 }

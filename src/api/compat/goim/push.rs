@@ -17,7 +17,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_push::trace::{Trace, log_traced};
-use switchboard_push::{Order, PushRefused, PushReport, Target};
+use switchboard_push::{PushRefused, PushReport, PushRequest, Target};
 use switchboard_wire::goim;
 use switchboard_wire::http::storing::PushBody;
 use switchboard_wire::peer::Ack;
@@ -179,7 +179,7 @@ async fn message(
 
 impl Message {
     /// Order for the first receiver. Orders for others can share its message.
-    fn order(&self, target: Target, api: &Api) -> Result<Order, Error> {
+    fn order(&self, target: Target, api: &Api) -> Result<PushRequest, Error> {
         let is_many = target.is_many();
         let tenant = if let Target::Topic(topic) = &target { Tenant::of(topic) } else { Tenant::default() };
         let body = PushBody {
@@ -192,7 +192,10 @@ impl Message {
             rate_per_s: self.rate_per_s,
             ..PushBody::default()
         };
-        Ok(Order { trace: self.trace.clone(), ..order(target, body, Arc::clone(&self.id), &tenant, &api.limits)? })
+        Ok(PushRequest {
+            trace: self.trace.clone(),
+            ..order(target, body, Arc::clone(&self.id), &tenant, &api.limits)?
+        })
     }
 }
 
@@ -206,7 +209,8 @@ async fn to_users(
 ) -> Result<Result<Response, PushRefused>, Refusal> {
     receivers.iter().try_for_each(|(_, user)| caller.check_user(user))?;
     let first = message.order(Target::User(Arc::default()), api)?;
-    let orders = receivers.iter().map(|(_, user)| Order { target: Target::User(Arc::clone(user)), ..first.clone() });
+    let orders =
+        receivers.iter().map(|(_, user)| PushRequest { target: Target::User(Arc::clone(user)), ..first.clone() });
     let pushed = send(api, "users", orders.collect()).await?;
     let names = receivers.into_iter().map(|(name, _)| name);
     Ok(pushed.map(|pushed| done(message.wants_outcome.then(|| totals(names.zip(pushed))))))
@@ -228,7 +232,11 @@ async fn to_many(api: &Api, route: &'static str, target: Target, message: Messag
 type Results = Vec<Result<PushReport, PushRefused>>;
 
 /// Pushes, and returns the reason if the push failed as a whole.
-async fn send(api: &Api, route: &'static str, orders: Vec<Order>) -> Result<Result<Results, PushRefused>, Refusal> {
+async fn send(
+    api: &Api,
+    route: &'static str,
+    orders: Vec<PushRequest>,
+) -> Result<Result<Results, PushRefused>, Refusal> {
     let Some(first) = orders.first() else { return Ok(Ok(Vec::new())) };
     let within = Duration::from_millis(first.message.timeout_ms.into()) + RESOLVE;
     let trace = first.trace.clone();

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 use switchboard_directory::App;
-use switchboard_push::Order;
+use switchboard_push::PushRequest;
 
 use super::parameters::{ANSWERS, APP, FAILURES, SIGNATURE};
 use super::queries::{Attributes, describe};
@@ -66,7 +66,7 @@ impl PostedEvent {
     }
 
     /// Checks the event, and makes a push for each of its channels.
-    fn orders(&self, app: &App, channels_max: usize) -> Result<Vec<Order>, Refusal> {
+    fn orders(&self, app: &App, channels_max: usize) -> Result<Vec<PushRequest>, Refusal> {
         check_event(&self.name)?;
         self.attributes()?;
         let channels = self.channels();
@@ -160,7 +160,7 @@ fn parse<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<T, Refusal> {
     })
 }
 
-async fn send(api: &Api, request: &SignedRequest, mut orders: Vec<Order>) -> Result<(), Refusal> {
+async fn send(api: &Api, request: &SignedRequest, mut orders: Vec<PushRequest>) -> Result<(), Refusal> {
     let SignedRequest { app, trace, .. } = request;
     orders.iter_mut().for_each(|order| order.trace.clone_from(trace));
     let rate = app.settings.events_per_second;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::Serialize;
 use serde_json::value::RawValue;
-use switchboard_push::{Order, PushRefused, PushReport, StoredPush, TargetResult};
+use switchboard_push::{PushRefused, PushReport, PushRequest, StoredPush, TargetResult};
 use switchboard_wire::client::RawValueEq;
 use switchboard_wire::http::{ErrorBody, PushOutcome, PushTarget};
 use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
@@ -100,7 +100,7 @@ pub(super) fn is_stale(pushed: &[Result<PushReport, PushRefused>]) -> bool {
 }
 
 /// Whether the answer is `accepted`: a push to many connections without acknowledgements.
-pub(super) fn is_accepted(order: &Order) -> bool {
+pub(super) fn is_accepted(order: &PushRequest) -> bool {
     order.target.is_many() && order.message.ack == Ack::None
 }
 
@@ -117,8 +117,8 @@ impl Outcome {
         let count = |statuses: &[TargetStatus]| {
             pushed.results.iter().filter(|result| statuses.contains(&result.status)).count() as u64
         };
-        let (delivered, failed, queued) = match &pushed.spread {
-            Some(spread) => (spread.delivered, spread.failed, spread.queued),
+        let (delivered, failed, queued) = match &pushed.totals {
+            Some(totals) => (totals.delivered, totals.failed, totals.queued),
             None => {
                 let written = if pushed.ack == Ack::Client { 0 } else { count(&[TargetStatus::Written]) };
                 let delivered = written + count(&[TargetStatus::Acked]);
@@ -157,8 +157,8 @@ pub(super) fn answer(id: &str, mut pushed: PushReport, accepted: bool) -> WithPo
     let Outcome { delivered, failed, queued, word } = Outcome::of(&pushed);
     let outcome = if accepted && word != PushOutcome::Failed { PushOutcome::Accepted } else { word };
     let results: Vec<_> = std::mem::take(&mut pushed.results).into_iter().map(Receipt::from).collect();
-    let (reply_errors, unanswered) = match pushed.spread.take() {
-        Some(spread) => (spread.reply_errors, spread.unanswered),
+    let (reply_errors, unanswered) = match pushed.totals.take() {
+        Some(totals) => (totals.reply_errors, totals.unanswered),
         None => (results.iter().filter(|result| result.reply_error.is_some()).count() as u64, Vec::new()),
     };
     let answer = Pushed {

@@ -12,7 +12,7 @@ use axum::routing::on;
 use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_directory::scope;
-use switchboard_push::{NotStored, Order, PushRefused, PushReport, Target};
+use switchboard_push::{NotStored, PushRefused, PushReport, PushRequest, Target};
 use switchboard_wire::http::storing::{PushBody, UsersPushBody};
 use switchboard_wire::http::{UserPushed, UsersPushAnswer};
 use switchboard_wire::stored::StoreError;
@@ -94,7 +94,7 @@ fn orders(
     caller: &Caller,
     id: Arc<str>,
     limits: &ApiLimits,
-) -> Result<(Vec<Arc<str>>, Vec<Order>), Error> {
+) -> Result<(Vec<Arc<str>>, Vec<PushRequest>), Error> {
     let UsersPushBody { users, data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store } = body;
     if users.len() > limits.push_users_max {
         let why = format!("users: {}; at most {} a push", users.len(), limits.push_users_max);
@@ -106,7 +106,7 @@ fn orders(
     users.retain(|user| named.insert(Arc::clone(user)));
     let body = PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, rate_per_s: 0, store };
     let first = caller.sends(order(Target::User(Arc::default()), body, id, &caller.tenant, limits)?);
-    let orders = users.iter().map(|user| Order { target: Target::User(Arc::clone(user)), ..first.clone() });
+    let orders = users.iter().map(|user| PushRequest { target: Target::User(Arc::clone(user)), ..first.clone() });
     let orders = orders.collect();
     Ok((users, orders))
 }

@@ -38,7 +38,9 @@ use switchboard_push::view::View;
 use switchboard_runtime::chance;
 use switchboard_runtime::clock::millis;
 use switchboard_wire::client::ResumeFrom;
-use switchboard_wire::peer::{ClientState, GatewayAnswer, GatewayAsk, Missed, Onward, Pick, Proof, TopicDecisions};
+use switchboard_wire::peer::{
+    BroadcastFilter, ClientState, GatewayAnswer, GatewayAsk, Missed, Proof, ResumeTarget, TopicDecisions,
+};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -162,7 +164,7 @@ pub(crate) async fn fetch(
         known_at(&context.table, &context.replica, connection, deadline).await.map(|at| at.max(granted))
     };
     let gateway = context.settings.id.as_str().into();
-    let onward = Onward { connection, gateway, known_at: known_at.unwrap_or_default() };
+    let onward = ResumeTarget { connection, gateway, known_at: known_at.unwrap_or_default() };
     let ask = GatewayAsk::Resume { serial, proof, user: Arc::clone(user), seq, onward };
     // An earlier release does not know whether a push is missing.
     let unknown = ClientState { has_missed: true, ..ClientState::default() };
@@ -272,7 +274,7 @@ pub(crate) async fn hand_over(
     token: (u64, &Proof),
     user: &str,
     seq: u64,
-    onward: Onward,
+    onward: ResumeTarget,
 ) -> HandOver {
     let (lease, stays) = (context.settings.lease, is_here(&context.lease, onward.connection.epoch));
     let deadline = Deadline::after(lease);
@@ -294,7 +296,7 @@ fn end_connection(
     token: (u64, &Proof),
     user: &str,
     seq: u64,
-    onward: Onward,
+    onward: ResumeTarget,
 ) -> Option<HandOver> {
     let (to, stays) = (onward.connection, is_here(&context.lease, onward.connection.epoch));
     let handle = connection_of(context, token, user)?;
@@ -381,7 +383,7 @@ pub(crate) fn look_into(
     loop {
         if let Some(ClientLocation::Moved(to)) = table.detached().find(serial) {
             // The client has moved on to another gateway, which gets the report.
-            if late_broadcasts.missed(serial, 0, &Pick::default(), messages.iter()) {
+            if late_broadcasts.missed(serial, 0, &BroadcastFilter::default(), messages.iter()) {
                 return;
             }
             serial = to.serial;

@@ -10,7 +10,8 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 use switchboard_directory::ConnectionId;
 use switchboard_wire::peer::{
-    Ack, GatewayAnswer, GatewayAsk, Message, Missed, Onward, Payload, Pick, Proof, Targets, Whereabouts,
+    Ack, BroadcastFilter, DetachedStatus, GatewayAnswer, GatewayAsk, Message, Missed, Payload, Proof, ResumeTarget,
+    Targets,
 };
 
 use super::deliver::delivery;
@@ -49,7 +50,7 @@ impl Bench {
     }
 
     /// Pushes to a detached client.
-    async fn leave_word(&self, serial: u64, id: &str) -> Whereabouts {
+    async fn leave_word(&self, serial: u64, id: &str) -> DetachedStatus {
         let Deliver { message, .. } = delivery(self, id, "1", Ack::Written, serial);
         let message = Arc::new(Message { keep_ms: 60_000, ..Message::clone(&message) });
         let targets = Targets::Away(Vec::new(), vec![ConnectionId { epoch: self.epoch, serial }]);
@@ -70,7 +71,7 @@ impl Bench {
 
     /// Pushes to a topic, as a sender that knows the directory up to revision `resolved`.
     async fn push_knowing(&self, resolved: u64, topic: &str, id: &str, ack: Ack) {
-        let targets = Targets::Many(Pick::default());
+        let targets = Targets::Many(BroadcastFilter::default());
         let entered =
             self.deliveries.enter_one(Deliver { id: 0, message: to_topic(topic, id, ack), targets, resolved });
         self.deliveries.outcome(entered.await).await;
@@ -95,7 +96,7 @@ impl Bench {
     /// Fetches the missed messages as another gateway. Senders know of the move from `known_at` on.
     pub(super) async fn hand_over(&self, known: &ConnectedClient, gateway: &str, serial: u64, known_at: u64) -> Missed {
         let connection = ConnectionId { epoch: self.epoch + 1, serial };
-        let onward = Onward { connection, gateway: gateway.into(), known_at };
+        let onward = ResumeTarget { connection, gateway: gateway.into(), known_at };
         let (serial, proof) = (known.serial, known.proof());
         let ask = GatewayAsk::Resume { serial, proof, user: "alice".into(), seq: 0, onward };
         match queries::answer(&self.driver.peers, ask).await {
@@ -140,7 +141,7 @@ async fn a_client_that_resumes_gets_its_missed_messages_in_order_and_once() {
     let ConnectedClient { client, serial, token } = known;
     drop(client);
     bench.held(0).await;
-    assert_eq!(bench.leave_word(serial, "d").await, Whereabouts::Away);
+    assert_eq!(bench.leave_word(serial, "d").await, DetachedStatus::Away);
     bench.push_to_topic("room", "e").await;
     bench.push_to_topic("elsewhere", "f").await;
     assert_eq!(bench.driver.table().subscriptions().count("room"), 0, "no client is connected");
@@ -153,7 +154,7 @@ async fn a_client_that_resumes_gets_its_missed_messages_in_order_and_once() {
     bench.push_to_topic("room", "g").await;
     assert_eq!(known.heard().await, (6, "g".into()), "it is subscribed as before");
     let moved = ConnectionId { epoch: bench.epoch, serial: known.serial };
-    assert_eq!(bench.leave_word(serial, "h").await, Whereabouts::Moved(moved));
+    assert_eq!(bench.leave_word(serial, "h").await, DetachedStatus::Moved(moved));
     let (_, welcome) = bench.come(&format!("resume={token}&seq=1")).await;
     assert_eq!(welcome["resumed"], false, "missed messages are sent once");
     assert_eq!(bench.driver.table().detached().serials(None).len(), 0);
@@ -209,7 +210,7 @@ async fn nothing_is_kept_for_longer_than_it_should_be() {
     });
     over.await.expect("the resume window ends");
     assert!(!bench.driver.table().subscriptions().is_wanted("room"));
-    assert_eq!(bench.leave_word(known.serial, "b").await, Whereabouts::Unknown);
+    assert_eq!(bench.leave_word(known.serial, "b").await, DetachedStatus::Unknown);
 }
 
 #[tokio::test]
@@ -226,7 +227,7 @@ async fn a_gateway_that_keeps_nothing_gives_no_token() {
 async fn a_client_that_resumes_gets_a_message_under_way_once() {
     let bench = Bench::with_itself(|_| {}).await;
     let sockets = &bench.deliveries.sockets;
-    let whom = |message: &Message| Audience::new(sockets, message, Pick::default(), 0);
+    let whom = |message: &Message| Audience::new(sockets, message, BroadcastFilter::default(), 0);
     let (mut known, _) = bench.come("topics=room").await;
     for (seq, ids) in [(0, ["a", "b"]), (2, ["c", "d"])] {
         // The first one is sent while the client is connected, the second one while it is detached.
@@ -251,7 +252,7 @@ async fn a_message_under_way_finds_a_client_that_reconnected_twice() {
     for is_away in [false, true] {
         let message = to_topic("room", "a", Ack::Written);
         let (mut known, _) = bench.come("topics=room").await;
-        let whom = Audience::new(&bench.deliveries.sockets, &message, Pick::default(), 0);
+        let whom = Audience::new(&bench.deliveries.sockets, &message, BroadcastFilter::default(), 0);
         for _ in 0..2 {
             known = bench.come(&format!("resume={}", known.token)).await.0;
         }
@@ -315,7 +316,7 @@ async fn a_message_under_way_finds_a_client_after_any_number_of_reconnects() {
     let bench = Bench::with_itself(|_| {}).await;
     let message = to_topic("room", "a", Ack::Written);
     let (before, _) = bench.come("topics=room").await;
-    let whom = Audience::new(&bench.deliveries.sockets, &message, Pick::default(), 0);
+    let whom = Audience::new(&bench.deliveries.sockets, &message, BroadcastFilter::default(), 0);
     let mut known = bench.come(&format!("resume={}", before.token)).await.0;
     let connections = (FIRST..FIRST + TIMES).chain([known.serial]);
     let mut from = before.serial;
@@ -352,7 +353,7 @@ async fn a_client_that_missed_a_late_broadcast_starts_without_replay() {
             // The message reached the new gateway before, and now also reaches the old one.
             assert!(bench.driver.table().late_broadcasts().note(what, 100));
             let message = to_topic("room", what, Ack::None);
-            let whom = Audience::new(&bench.deliveries.sockets, &message, Pick::default(), resolved);
+            let whom = Audience::new(&bench.deliveries.sockets, &message, BroadcastFilter::default(), resolved);
             fanout::enter(&bench.deliveries.sockets, vec![message], whom).await;
         } else {
             bench.push_knowing(resolved, topic, what, Ack::None).await;
@@ -382,7 +383,7 @@ async fn a_late_broadcast_that_may_not_wait_is_no_silent_loss_either() {
     assert!(bench.hand_over(&before, "gw-1", known.serial, 100).await.complete);
     let mut message = to_topic("room", "now or never", Ack::None);
     Arc::make_mut(&mut message).keep_ms = 0;
-    let late = Deliver { id: 0, message, targets: Targets::Many(Pick::default()), resolved: 99 };
+    let late = Deliver { id: 0, message, targets: Targets::Many(BroadcastFilter::default()), resolved: 99 };
     bench.deliveries.outcome(bench.deliveries.enter_one(late).await).await;
     known.client.expect_end(4201).await;
 }

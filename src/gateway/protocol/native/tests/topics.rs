@@ -2,7 +2,9 @@
 
 use serde_json::json;
 use switchboard_directory::{Batch, Command, ConnectionId, Op};
-use switchboard_wire::peer::{Ack, GatewayAnswer, GatewayAsk, Message, Payload, Pick, Reached, Targets};
+use switchboard_wire::peer::{
+    Ack, BroadcastFilter, BroadcastResult, GatewayAnswer, GatewayAsk, Message, Payload, Targets,
+};
 
 use super::*;
 use crate::connection::handle::{ClientInfo, Handle};
@@ -146,7 +148,7 @@ async fn presence_shows_the_metadata_that_a_connection_has_now_and_a_new_session
 }
 
 /// Builds a message for the subscribers of a topic, or a broadcast.
-fn to_many(topic: Option<&str>, data: u64, ack: Ack, pick: Pick) -> Deliver {
+fn to_many(topic: Option<&str>, data: u64, ack: Ack, pick: BroadcastFilter) -> Deliver {
     let message = Message {
         id: format!("m-{data}").into(),
         topic: topic.map(Arc::from),
@@ -179,7 +181,7 @@ async fn a_message_for_a_topic_reaches_its_subscribers_and_nobody_else() {
     let (mut web, id) = bench.subscribed("alice", "web", "room:7,b").await;
     let (mut ios, _) = bench.subscribed("bob", "ios", "room:7").await;
     let (mut other, _) = bench.subscribed("carol", "web", "b").await;
-    let all = Pick::default;
+    let all = BroadcastFilter::default;
     let Delivery::Many(reached) = bench.spread(to_many(Some("room:7"), 1, Ack::Written, all())).await else { panic!() };
     assert_eq!((reached.delivered, reached.failed, reached.results.len()), (2, 0, 2));
     for client in [&mut web, &mut ios] {
@@ -187,7 +189,11 @@ async fn a_message_for_a_topic_reaches_its_subscribers_and_nobody_else() {
         assert_eq!((&push["topic"], &push["data"], &push["seq"]), (&json!("room:7"), &json!(1), &json!(1)));
     }
     // Only one device, and without this connection.
-    let pick = Pick { devices: vec!["web".into()], except: vec![id.parse().unwrap()], ..Pick::default() };
+    let pick = BroadcastFilter {
+        devices: vec!["web".into()],
+        except: vec![id.parse().unwrap()],
+        ..BroadcastFilter::default()
+    };
     let Delivery::Many(reached) = bench.spread(to_many(Some("b"), 2, Ack::None, pick)).await else { panic!() };
     assert_eq!((reached.delivered, reached.excepted), (1, 1));
     assert_eq!(other.expect("push").await["data"], 2);
@@ -207,7 +213,10 @@ async fn a_message_for_a_topic_reaches_its_subscribers_and_nobody_else() {
     ios.expect("ok").await;
     let Delivery::Many(reached) = bench.spread(to_many(Some("room:7"), 4, Ack::Written, all())).await else { panic!() };
     assert_eq!(reached.delivered, 1);
-    assert_eq!(bench.spread(to_many(Some("x"), 5, Ack::Written, all())).await, Delivery::Many(Reached::default()));
+    assert_eq!(
+        bench.spread(to_many(Some("x"), 5, Ack::Written, all())).await,
+        Delivery::Many(BroadcastResult::default())
+    );
     ios.expect_silence().await;
 }
 
@@ -217,14 +226,14 @@ async fn messages_of_one_batch_arrive_in_order_and_each_has_its_own_answer() {
     let (mut web, id) = bench.subscribed("alice", "web", "a,b").await;
     let (mut ios, _) = bench.subscribed("bob", "ios", "a").await;
     let (_, serial) = bench.welcomed("carol").await;
-    let only_ios = Pick { except: vec![id.parse().unwrap()], ..Pick::default() };
+    let only_ios = BroadcastFilter { except: vec![id.parse().unwrap()], ..BroadcastFilter::default() };
     let together = vec![
-        to_many(Some("a"), 1, Ack::Written, Pick::default()),
-        to_many(Some("a"), 2, Ack::None, Pick::default()),
+        to_many(Some("a"), 1, Ack::Written, BroadcastFilter::default()),
+        to_many(Some("a"), 2, Ack::None, BroadcastFilter::default()),
         to_many(Some("a"), 3, Ack::Written, only_ios),
         deliver::delivery(&bench, "m-4", "4", Ack::Written, serial),
-        to_many(Some("b"), 5, Ack::Written, Pick::default()),
-        to_many(Some("a"), 6, Ack::Written, Pick::default()),
+        to_many(Some("b"), 5, Ack::Written, BroadcastFilter::default()),
+        to_many(Some("a"), 6, Ack::Written, BroadcastFilter::default()),
     ];
     let mut reached = Vec::new();
     for entered in bench.deliveries.enter(together).await {
@@ -249,7 +258,8 @@ async fn a_batch_may_be_larger_than_the_outbox_of_a_client_that_reads() {
     client.say(r#"{"type":"subscribe","id":1,"topics":["a"]}"#).await;
     client.expect("ok").await;
     let text = format!("\"{}\"", "x".repeat(16 << 10));
-    let mut batch: Vec<Deliver> = (0..64).map(|n| to_many(Some("a"), n, Ack::Written, Pick::default())).collect();
+    let mut batch: Vec<Deliver> =
+        (0..64).map(|n| to_many(Some("a"), n, Ack::Written, BroadcastFilter::default())).collect();
     for delivery in &mut batch {
         Arc::make_mut(&mut delivery.message).data = Payload::Json(text.clone().into());
     }
@@ -284,16 +294,16 @@ async fn a_paced_message_is_answered_at_once_and_written_at_its_rate() {
         clients.push(bench.subscribed(&user.to_string(), "", "a").await.0);
     }
     let began = tokio::time::Instant::now();
-    let pick = Pick { rate_per_s: 20, ..Pick::default() };
-    let nobody = Pick { devices: vec!["another".into()], ..pick.clone() };
+    let pick = BroadcastFilter { rate_per_s: 20, ..BroadcastFilter::default() };
+    let nobody = BroadcastFilter { devices: vec!["another".into()], ..pick.clone() };
     let taken = bench.spread(to_many(Some("a"), 0, Ack::None, nobody)).await;
-    assert_eq!(taken, Delivery::Many(Reached::default()));
+    assert_eq!(taken, Delivery::Many(BroadcastResult::default()));
     let except = (1..=4).map(|serial| ConnectionId { epoch: bench.epoch, serial }).collect();
-    let others = Pick { except, ..pick.clone() };
+    let others = BroadcastFilter { except, ..pick.clone() };
     let taken = bench.spread(to_many(Some("a"), 5, Ack::None, others)).await;
-    assert_eq!(taken, Delivery::Many(Reached { excepted: 4, ..Reached::default() }));
+    assert_eq!(taken, Delivery::Many(BroadcastResult { excepted: 4, ..BroadcastResult::default() }));
     let taken = bench.spread(to_many(Some("a"), 1, Ack::None, pick.clone())).await;
-    assert_eq!(taken, Delivery::Many(Reached { delivered: 4, ..Reached::default() }));
+    assert_eq!(taken, Delivery::Many(BroadcastResult { delivered: 4, ..BroadcastResult::default() }));
     assert_eq!(bench.spread(to_many(None, 2, Ack::None, pick.clone())).await, Delivery::Busy);
     for client in &mut clients {
         assert_eq!(client.expect("push").await["data"], 1);

@@ -12,7 +12,7 @@ use crate::view::LocatedConnection;
 
 /// Request for a push.
 #[derive(Debug, Clone)]
-pub struct Order {
+pub struct PushRequest {
     /// Recipients.
     pub target: Target,
     /// Content.
@@ -48,8 +48,8 @@ pub struct Storage {
     pub sender: u32,
 }
 
-impl Order {
-    /// Selects the resolved connections that the order is for.
+impl PushRequest {
+    /// Selects the resolved connections that the request is for.
     pub(super) fn select(&self, resolved: &[LocatedConnection]) -> Vec<LocatedConnection> {
         if self.other_epoch(resolved).is_some() {
             return Vec::new();
@@ -60,7 +60,7 @@ impl Order {
         selected
     }
 
-    /// Epoch of the connection, if the order requires another one.
+    /// Epoch of the connection, if the request requires another one.
     pub(super) fn other_epoch(&self, resolved: &[LocatedConnection]) -> Option<Epoch> {
         let wanted = self.if_match?;
         resolved.iter().map(|found| found.id.epoch).find(|epoch| *epoch != wanted)
@@ -114,7 +114,7 @@ pub struct PushReport {
     /// broadcast reports only some of its targets, failures first.
     pub results: Vec<TargetResult>,
     /// Totals of a broadcast. `None` for other pushes.
-    pub spread: Option<BroadcastTotals>,
+    pub totals: Option<BroadcastTotals>,
     /// Condition under which a target has got the message.
     pub ack: Ack,
     /// Whether the view was too old to show every confirmed client, for lack of a majority, or a

@@ -13,12 +13,16 @@ use super::*;
 
 impl Sockets {
     /// Delivers to all open sockets, as if they were subscribed to every topic.
-    pub(super) fn spread(&self, message: &Message) -> Delivery {
+    pub(super) fn broadcast(&self, message: &Message) -> Delivery {
         let epoch = self.epoch.lock().unwrap().unwrap();
         let open = self.open.lock().unwrap();
         self.sent.lock().unwrap().extend(open.iter().map(|serial| (*serial, Arc::clone(&message.id))));
         let results = open.iter().map(|serial| (ConnectionId { epoch, serial: *serial }, TargetStatus::Written));
-        Delivery::Many(Reached { delivered: open.len() as u64, results: results.collect(), ..Reached::default() })
+        Delivery::Many(BroadcastResult {
+            delivered: open.len() as u64,
+            results: results.collect(),
+            ..BroadcastResult::default()
+        })
     }
 }
 
@@ -32,8 +36,8 @@ impl LaggingView {
     }
 }
 
-fn to_topic(id: &str) -> Order {
-    order(Target::Topic("room".into()), id)
+fn to_topic(id: &str) -> PushRequest {
+    request(Target::Topic("room".into()), id)
 }
 
 /// Address without a listener.
@@ -52,8 +56,8 @@ async fn a_topic_goes_to_the_gateways_that_have_subscribers() {
     bench.view.join(bench.here, "room");
     bench.view.catch_up();
     let pushed = bench.router.push(to_topic("m")).await.unwrap();
-    let spread = BroadcastTotals { delivered: 2, ..BroadcastTotals::default() };
-    assert_eq!((statuses(&pushed).len(), pushed.spread, pushed.revision), (2, Some(spread), 5));
+    let totals = BroadcastTotals { delivered: 2, ..BroadcastTotals::default() };
+    assert_eq!((statuses(&pushed).len(), pushed.totals, pushed.revision), (2, Some(totals), 5));
     assert_eq!((bench.sent().len(), bench.linearized()), (2, 0));
     assert_eq!(*bench.sockets.resolved.lock().unwrap(), 5, "the gateway can tell who has gone elsewhere since");
 }
@@ -91,17 +95,17 @@ async fn a_gateway_that_can_not_be_asked_is_named_and_never_offline() {
     assert_eq!(unreached, Err(PushRefused::Unreached { gateways: vec!["dead".into()] }));
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
-    let spread = |pushed: PushReport| pushed.spread.unwrap();
-    let partial = spread(bench.router.push(to_topic("m")).await.unwrap());
+    let totals = |pushed: PushReport| pushed.totals.unwrap();
+    let partial = totals(bench.router.push(to_topic("m")).await.unwrap());
     assert_eq!(
         partial,
         BroadcastTotals { delivered: 1, failed: 1, queued: 0, reply_errors: 0, unanswered: vec!["dead".into()] }
     );
-    let everybody = spread(bench.router.push(order(Target::All, "m")).await.unwrap());
+    let everybody = totals(bench.router.push(request(Target::All, "m")).await.unwrap());
     assert_eq!(everybody, partial);
     // The end of its session ends its subscriptions, and so the uncertainty.
     bench.view.end(dead);
-    let whole = spread(bench.router.push(to_topic("m")).await.unwrap());
+    let whole = totals(bench.router.push(to_topic("m")).await.unwrap());
     assert_eq!((whole.delivered, whole.unanswered), (1, Vec::new()));
     assert_eq!(bench.sent().len(), 3, "nobody gets anything twice");
 }
@@ -125,15 +129,15 @@ async fn in_a_batch_what_goes_to_many_keeps_its_place_among_the_others() {
     let id = bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
     bench.view.catch_up();
-    let orders = vec![
+    let requests = vec![
         to_user("a", "1"),
         to_topic("2"),
-        order(Target::All, "3"),
-        order(Target::Connection(id), "4"),
+        request(Target::All, "3"),
+        request(Target::Connection(id), "4"),
         to_user("nobody", "5"),
         to_topic("6"),
     ];
-    let answers = bench.router.push_many(orders).await;
+    let answers = bench.router.push_many(requests).await;
     assert_eq!(answers.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, true, true, true, false, true]);
     let sent: Vec<String> = bench.sent().into_iter().map(|(_, id)| id).collect();
     assert_eq!(sent, ["1", "2", "3", "4", "6"]);
@@ -174,15 +178,15 @@ async fn a_gateway_of_ones_own_is_posted_what_is_for_many_and_says_how_many_it_r
     let mut own = CustomGateway::open(&bench, "own", json!({"delivered": 3, "failed": 1})).await;
     bench.view.catch_up();
     let named = |id: &str| {
-        let order = to_topic(id);
-        let message = Message { topic: Some("room".into()), event: Some("e".into()), ..(*order.message).clone() };
-        Order { message: Arc::new(message), devices: vec!["web".into()], ..order }
+        let request = to_topic(id);
+        let message = Message { topic: Some("room".into()), event: Some("e".into()), ..(*request.message).clone() };
+        PushRequest { message: Arc::new(message), devices: vec!["web".into()], ..request }
     };
     let answers = bench.router.push_many(vec![named("m-1"), named("m-2")]).await;
     for (answer, id) in answers.into_iter().zip(["m-1", "m-2"]) {
-        let spread = answer.unwrap().spread.unwrap();
+        let totals = answer.unwrap().totals.unwrap();
         assert_eq!(
-            spread,
+            totals,
             BroadcastTotals { delivered: 4, failed: 1, queued: 0, reply_errors: 0, unanswered: Vec::new() }
         );
         let expected = json!({"id": id, "topic": "room", "event": "e", "data": 1, "devices": ["web"]});
@@ -192,7 +196,7 @@ async fn a_gateway_of_ones_own_is_posted_what_is_for_many_and_says_how_many_it_r
     // broadcast.
     bench.view.register(own.epoch, 9, "z", "web");
     bench.view.catch_up();
-    bench.router.push(order(Target::All, "m-3")).await.unwrap();
+    bench.router.push(request(Target::All, "m-3")).await.unwrap();
     assert_eq!(own.sent.recv().await.unwrap(), json!({"id": "m-3", "all": true, "data": 1}));
     assert_eq!(bench.linearized(), 0);
 }
@@ -206,9 +210,9 @@ async fn one_of_ones_own_that_does_not_say_how_many_counts_as_unanswered() {
     assert!(own.sent.recv().await.is_some() && own.sent.try_recv().is_err(), "it is not sent twice");
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
-    let spread = bench.router.push(to_topic("m")).await.unwrap().spread.unwrap();
+    let totals = bench.router.push(to_topic("m")).await.unwrap().totals.unwrap();
     assert_eq!(
-        spread,
+        totals,
         BroadcastTotals { delivered: 1, failed: 1, queued: 0, reply_errors: 0, unanswered: vec!["own".into()] }
     );
 }
