@@ -28,5 +28,5 @@ pub use {
     switchboard_gateway::{self as gateway, tokens},
     switchboard_node as node,
     switchboard_push::{self as push, view},
-    switchboard_runtime::{chance, clock, net, secrets, threads},
+    switchboard_runtime::{clock, net, random, random as chance, secrets, threads},
 };

@@ -67,7 +67,7 @@ pub(crate) struct ApiState {
     pub(crate) bodies: Arc<shares::Shares>,
     /// Value of the label `process` in metrics.
     pub(crate) process: Arc<str>,
-    pub(crate) meters: RequestMetrics,
+    pub(crate) metrics: RequestMetrics,
     pub(crate) rates: Arc<token_bucket::Rates<KeyHash>>,
     /// Rates of events, by app.
     pub(crate) event_rates: Arc<token_bucket::Rates<Arc<str>>>,
@@ -89,7 +89,7 @@ impl Api {
             asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
             bodies: shares::Shares::new(limits.bodies_bytes_max),
             limits: Arc::new(limits),
-            meters: RequestMetrics::new(Arc::clone(&process)),
+            metrics: RequestMetrics::new(Arc::clone(&process)),
             process,
             rates: Arc::default(),
             event_rates: Arc::default(),

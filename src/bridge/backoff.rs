@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 
 /// First pause. An election of the directory takes several of them.
 const FIRST: Duration = Duration::from_millis(100);
@@ -26,7 +26,7 @@ impl Default for Backoff {
 impl Backoff {
     /// Waits before the next attempt.
     pub(crate) async fn pause(&mut self) {
-        let pause = chance::jittered(self.0, JITTER);
+        let pause = random::jittered(self.0, JITTER);
         self.0 = (self.0 * 2).min(LONGEST);
         tokio::time::sleep(pause).await;
     }

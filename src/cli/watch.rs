@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use clap::Args;
 use serde::Deserialize;
-use switchboard_runtime::chance;
 use switchboard_runtime::net::http::{ClientError, Response, ResponseStream, without_secrets};
+use switchboard_runtime::random;
 use switchboard_wire::http::Stats;
 use tokio::time::sleep;
 
@@ -108,7 +108,7 @@ pub(super) async fn run(args: &WatchArgs) -> Result<(), CommandError> {
         };
         let going_on = from.as_deref().map_or_else(|| String::from("from now on"), |mark| format!("after {mark}"));
         print::note(&format!("switchboard: {why}; going on {going_on}"));
-        sleep(chance::jittered(wait, 0.3)).await;
+        sleep(random::jittered(wait, 0.3)).await;
         wait = (wait * 2).min(WAIT_MAX);
     }
 }

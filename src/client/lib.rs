@@ -25,8 +25,8 @@
 //! It adds the client of directory nodes, `Directory`, with the streams (`peer`) and formats
 //! (`wire`) between the processes of a cluster.
 
-mod chance;
 mod http_api;
+mod random;
 mod worker;
 
 pub use http_api::{

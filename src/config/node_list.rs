@@ -3,8 +3,8 @@
 
 use std::ops::Range;
 
-use switchboard_runtime::chance;
 use switchboard_runtime::net::{check_reachable, is_name_of, split_address};
+use switchboard_runtime::random;
 
 use super::{ConfigError, DirectoryArgs};
 
@@ -31,7 +31,7 @@ pub(super) fn id(args: &DirectoryArgs) -> Result<u64, ConfigError> {
             "--id is required with --peers and --join; or give --nodes, the peer addresses of all directory nodes",
         ))),
         None => Ok(switchboard_node::stored_id(&args.data_dir, args.autopilot)
-            .unwrap_or_else(|| NEW_IDS.start + chance::below(NEW_IDS.end - NEW_IDS.start))),
+            .unwrap_or_else(|| NEW_IDS.start + random::below(NEW_IDS.end - NEW_IDS.start))),
     }
 }
 

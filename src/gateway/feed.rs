@@ -13,8 +13,8 @@ use switchboard_api::nodes::{NodeApi, NodeClients};
 use switchboard_api::{Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, marks};
 use switchboard_directory::{Revision, scope};
 use switchboard_peer::Directory;
-use switchboard_runtime::chance;
 use switchboard_runtime::net::http::{Response, ResponseStream};
+use switchboard_runtime::random;
 use switchboard_wire::http::HistoryBody;
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
@@ -72,7 +72,7 @@ where
         _ => Vec::new(),
     };
     if !members.is_empty() {
-        let first = usize::try_from(chance::below(members.len() as u64)).unwrap_or(0);
+        let first = usize::try_from(random::below(members.len() as u64)).unwrap_or(0);
         members.rotate_left(first);
     }
     let mut why = String::from("no directory node can be reached");

@@ -12,9 +12,9 @@ use switchboard_directory::{GatewayAddresses, OpenSession};
 use switchboard_peer::streams::Identity;
 use switchboard_peer::{self as client, Directory};
 use switchboard_push::{Links, QueryLinks, Router};
-use switchboard_runtime::chance;
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{Client, ServeLimits, serve};
+use switchboard_runtime::random;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_runtime::threads::Threads;
 use switchboard_wire::close::CloseCode;
@@ -315,12 +315,12 @@ impl Drop for AbortOnDrop {
 
 impl Parts {
     fn build(mut settings: Settings, listeners: Listeners, addresses: GatewayAddresses, threads: Threads) -> Self {
-        let nonce: Arc<str> = chance::nonce().into();
+        let nonce: Arc<str> = random::nonce().into();
         let name = format!("gateway {}", settings.id);
         let directory = client_of(&settings, &name);
-        let meters = GatewayMetrics::new(&settings.id);
+        let metrics = GatewayMetrics::new(&settings.id);
         let (table, lease) = (Arc::<ConnectionTable>::default(), Arc::<Lease>::default());
-        let replica = Arc::new(Replica::new(meters.clone(), settings.replica, directory.clone()));
+        let replica = Arc::new(Replica::new(metrics.clone(), settings.replica, directory.clone()));
         let (destinations, nodes) = (&settings.api.destinations, &settings.directory);
         settings.api.key_memory = settings.peers.remembered_for;
         settings.api.destinations =
@@ -329,9 +329,9 @@ impl Parts {
         let (commands, commands_out) = mpsc::channel(COMMANDS_MAX);
         let queries = QueryLinks::for_questions(&settings.cluster, &name, directory.routes().clone());
         let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
-        let peers = Arc::new(PeerContext::new(Arc::clone(&settings), meters.clone(), parts, commands, queries));
+        let peers = Arc::new(PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries));
         let driver = Arc::new(Driver::new(Arc::clone(&peers)));
-        let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), meters.clone()));
+        let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), metrics.clone()));
         let native = Arc::new(Native { driver: Arc::clone(&driver), authenticator, following: Arc::default() });
         let ours =
             Arc::new(DirectoryEventHandler::new(Arc::clone(&table), Arc::clone(&lease), driver.peers.commands.clone()));
@@ -341,7 +341,7 @@ impl Parts {
             lease: Arc::clone(&lease),
             table: Arc::clone(&table),
             ours: Arc::clone(&ours),
-            meters: meters.clone(),
+            metrics: metrics.clone(),
             exclusive: settings.may_be_exclusive(),
             open: asked_for(&settings, Arc::clone(&nonce), addresses),
             taken_wait: settings.lease + settings.taken_slack,
@@ -499,14 +499,14 @@ pub(super) async fn look_after(driver: Arc<Driver>, stop: CancellationToken) {
         if shown.elapsed() >= SHOW_EVERY {
             shown = Instant::now();
             let (settings, is_ready) = (&driver.peers.settings, driver.entrance.readiness.wants_clients().is_ok());
-            driver.meters().state(is_ready, &settings.cluster, driver.replica().directory().cluster_id());
-            driver.meters().connections(driver.entrance.connection_limit.taken(), settings.clients.connections_max);
-            driver.meters().queued_bytes(driver.peers.common.outbox_bytes());
-            driver.meters().pending(driver.peers.common.pending());
-            driver.meters().detached(driver.table().detached().len(), driver.peers.common.replay_bytes());
-            driver.meters().upstream_waiting(driver.upstream.as_ref().map_or(0, |upstream| upstream.waiting()));
-            driver.meters().draining(driver.table().draining.is_draining());
-            driver.meters().subscriptions(driver.table().subscriptions().figures());
+            driver.metrics().state(is_ready, &settings.cluster, driver.replica().directory().cluster_id());
+            driver.metrics().connections(driver.entrance.connection_limit.taken(), settings.clients.connections_max);
+            driver.metrics().queued_bytes(driver.peers.common.outbox_bytes());
+            driver.metrics().pending(driver.peers.common.pending());
+            driver.metrics().detached(driver.table().detached().len(), driver.peers.common.replay_bytes());
+            driver.metrics().upstream_waiting(driver.upstream.as_ref().map_or(0, |upstream| upstream.waiting()));
+            driver.metrics().draining(driver.table().draining.is_draining());
+            driver.metrics().subscriptions(driver.table().subscriptions().figures());
             driver.replica().show_figures();
             driver.peers.event_cache.lock().expire(driver.now_ms());
         }

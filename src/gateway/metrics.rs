@@ -56,7 +56,7 @@ struct Handles {
 
 impl fmt::Debug for GatewayMetrics {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Meters")
+        f.write_str("GatewayMetrics")
     }
 }
 
@@ -73,7 +73,7 @@ impl GatewayMetrics {
         let target = |s: &'static str| counter!("switchboard_push_targets_total", "process" => p(), "status" => s);
         let lookups = |r: &'static str| counter!("switchboard_cache_lookups_total", "process" => p(), "result" => r);
         let reads = |k: &'static str| counter!("switchboard_gateway_stream_reads_total", "process" => p(), "kind" => k);
-        let meters = Self(Arc::new(Handles {
+        let metrics = Self(Arc::new(Handles {
             process: p(),
             connections: gauge!("switchboard_gateway_connections", "process" => p()),
             connections_max: gauge!("switchboard_gateway_connections_max", "process" => p()),
@@ -112,8 +112,8 @@ impl GatewayMetrics {
             page_reads: reads("page"),
             recovered: counter!("switchboard_gateway_recovered_messages_total", "process" => p()),
         }));
-        ["websocket", "sse"].into_iter().for_each(|transport| meters.transport_connections(transport, 0));
-        meters
+        ["websocket", "sse"].into_iter().for_each(|transport| metrics.transport_connections(transport, 0));
+        metrics
     }
 
     /// Counts a client that was told to leave because the gateway is draining.

@@ -13,8 +13,8 @@ use switchboard_peer as client;
 use switchboard_peer::streams::Identity;
 use switchboard_push::{Links, PushTally, QueryLinks, Router};
 use switchboard_raft::Raft;
-use switchboard_runtime::chance;
 use switchboard_runtime::net::{Listener, http};
+use switchboard_runtime::random;
 use switchboard_store::embedded::{ConfirmedRules, DiskSpace, Engine, EngineSettings, FOLDER, Host};
 use switchboard_store::{SelectedStore, StoreEngine, StoreUser};
 use switchboard_wire::http::Info;
@@ -116,7 +116,7 @@ impl Components {
         offline::note_messages(&settings.data_dir, raft.as_ref().err());
         let raft = raft?;
         let (cluster, tls) = (settings.cluster.clone(), settings.tls.clone());
-        let identity = Identity { cluster, name, nonce: chance::nonce().into(), tls };
+        let identity = Identity { cluster, name, nonce: random::nonce().into(), tls };
         let ((proposals, proposals_queue), (leases, renewals)) =
             (Proposals::new(raft.clone(), settings.proposals_max), Leases::new());
         let view = Arc::new(NodeView::new(raft.clone(), Arc::clone(&state)));

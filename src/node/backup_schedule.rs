@@ -17,7 +17,7 @@ use switchboard_deadline::Deadline;
 use switchboard_push::view::View;
 use switchboard_raft::Raft;
 use switchboard_runtime::net::LogThrottle;
-use switchboard_runtime::{chance, clock, threads};
+use switchboard_runtime::{clock, random, threads};
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
@@ -113,7 +113,7 @@ impl BackupTask {
                     pause
                 }
             };
-            sleep(pause + chance::jittered((every / 20).min(JITTER_MAX) / 2, 1.0)).await;
+            sleep(pause + random::jittered((every / 20).min(JITTER_MAX) / 2, 1.0)).await;
         }
     }
 

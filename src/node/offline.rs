@@ -14,7 +14,7 @@ use serde::Serialize;
 use switchboard_directory::{Directory, NoRevisionsLeft, Revision};
 use switchboard_push::message_backup::MAGIC;
 use switchboard_raft::{self as raft, About, Backup, MemberRole, Survey, UpTo};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{INVARIANTS_HOLD, cluster_id, hex};
 
 use crate::backup_schedule::folder;
@@ -259,7 +259,7 @@ fn begin(
     let first = FirstRevision::new(old.revision().max(revision_above), clock::wall_ms());
     let new = old.clone().begin_at(first.revision).map_err(|_| NoRevisionsLeft(old.revision().max(revision_above)))?;
     new.check_invariants().map_err(FilesError::Unsound)?;
-    let (revision, id) = (new.revision(), chance::number().max(1));
+    let (revision, id) = (new.revision(), random::number().max(1));
     let written = raft::write_seed(data_dir, cluster, id, revision, &FrozenDirectory(new));
     written.map_err(|source| FilesError::Write { dir: data_dir.to_owned(), source })?;
     Ok(NewCluster {

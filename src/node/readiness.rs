@@ -7,7 +7,7 @@ use switchboard_directory::KeyHash;
 use switchboard_peer::Cause;
 use switchboard_push::view::View;
 use switchboard_raft::{Absentee, MemberRole, Raft, Role, Standing, Status};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 
 use crate::log::view::NodeView;
 use crate::requests::members;
@@ -98,7 +98,7 @@ impl Readiness {
             let waits_for_others = !self.is_confirmed() && self.raft.standing() != Standing::Joining;
             let absentees = if waits_for_others { Some(self.raft.absentees().await) } else { None };
             *self.absentees() = absentees.map(|absentees| absentees.iter().map(sentence).collect());
-            tokio::time::sleep(chance::jittered(ASK_EVERY, 0.3)).await;
+            tokio::time::sleep(random::jittered(ASK_EVERY, 0.3)).await;
         }
     }
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 use switchboard_api::ApiLimits;
 use switchboard_directory::{ApiKey, MessageRule};
 use switchboard_raft as raft;
-use switchboard_runtime::chance;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::net::tls::PeerTls;
+use switchboard_runtime::random;
 use switchboard_runtime::secrets::ClusterSecrets;
 use switchboard_store::StoreEngine;
 use switchboard_store::embedded::SIZE_MAX_DEFAULT;
@@ -200,7 +200,7 @@ impl Settings {
                 entries_kept_after_snapshot: self.snapshot_every / 4,
                 ..raft::Limits::default()
             },
-            ..raft::Settings::new(self.id, self.cluster.clone(), self.data_dir.clone(), chance::number())
+            ..raft::Settings::new(self.id, self.cluster.clone(), self.data_dir.clone(), random::number())
         }
     }
 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use switchboard_directory::{Command, FORM_9, MessageRule, Outcome, RuleCommand, StoreChoice, scope};
 use switchboard_raft::{Member, MemberRole, MemberState, Raft, Status};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 
 use crate::leases::Leases;
 use crate::log::proposals::Proposals;
@@ -52,7 +52,7 @@ pub(crate) struct StoreChooser {
 impl StoreChooser {
     /// Command that stores a rule, with all that a first rule needs.
     pub(crate) fn put(&self, rule: Arc<MessageRule>) -> RuleCommand {
-        let generation = u64::from_le_bytes(*chance::secret().first_chunk().expect("a secret has 32 bytes"));
+        let generation = u64::from_le_bytes(*random::secret().first_chunk().expect("a secret has 32 bytes"));
         RuleCommand::Put { rule, generation, store: self.choose(None) }
     }
 

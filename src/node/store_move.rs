@@ -11,7 +11,7 @@ use switchboard_directory::{Command, FORM_10, RuleCommand, StoreChoice};
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::View;
 use switchboard_raft::MemberState;
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_store::SelectedStore;
 use switchboard_wire::store_copy::{CopyRequest, CopyState};
 use switchboard_wire::stored::StoreError;
@@ -174,7 +174,7 @@ impl StoreMover {
     /// failure of that copy, or as an error one that no further copy would avoid.
     async fn hand_over(&self, former: StoreChoice, to: u64) -> Result<Option<MoveFailure>, MoveFailure> {
         let of_store = |why| MoveFailure { why, is_of_target: false };
-        let (id, mut latest) = (chance::number(), CopyState::Idle);
+        let (id, mut latest) = (random::number(), CopyState::Idle);
         let (mut heard, mut progressed) = (Instant::now(), Instant::now());
         while self.leads() && self.view.store_choice() == Some(former) {
             if let Some(node) = self.earlier_release() {

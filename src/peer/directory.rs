@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::Batch;
-use switchboard_runtime::chance;
 use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
 use switchboard_runtime::net::tls::{PeerName, PeerTls};
+use switchboard_runtime::random;
 
 use super::apps::AppReplica;
 use super::clusters::{FollowedCluster, ReplacedCluster};
@@ -101,7 +101,7 @@ impl Directory {
 
     /// Like [`Self::new`], with the credentials of this process. All streams are encrypted then.
     pub fn with_tls(settings: Settings, tls: Option<Arc<PeerTls>>) -> Self {
-        let turn = usize::try_from(chance::below(settings.nodes.len() as u64)).unwrap_or(0);
+        let turn = usize::try_from(random::below(settings.nodes.len() as u64)).unwrap_or(0);
         let routes = Routes::new(&settings.cluster, &settings.name).with_tls(tls);
         routes.learn(settings.nodes.clone());
         let known =
@@ -191,7 +191,7 @@ impl Directory {
                 Failure::Unknown if !is_repeatable(&body) => return Err(failure),
                 Failure::NotLeader { leader: Some(_) } => Duration::from_millis(1),
                 _ => {
-                    let pause = chance::jittered(retry_pause, 0.5);
+                    let pause = random::jittered(retry_pause, 0.5);
                     retry_pause = (retry_pause * 2).min(RETRY_PAUSE.1);
                     pause
                 }

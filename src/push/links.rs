@@ -9,9 +9,9 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{GatewayAddresses, Session};
 use switchboard_peer::streams::{BrokenStream, PendingRequest, PersistentStream, RequestStream, Routes, TaggedAnswer};
-use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::net::has_host_name;
 use switchboard_runtime::net::tls::PeerName;
+use switchboard_runtime::random::Hashing;
 use switchboard_wire::frames::{DeliverFrame, DeliveredFrame};
 use switchboard_wire::peer::{
     Deliver, DeliveryReport, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Hello, Purpose,

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use siphasher::sip::SipHasher13;
 use switchboard_directory::limits::{is_app_id, is_user};
 use switchboard_directory::{MessageRules, Stream, StreamKind, StreamName, scope};
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 use switchboard_wire::peer::FRAME_BYTES_MAX;
 use switchboard_wire::store_backup::StreamPart;
 

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
 
-use crate::chance::Hashing;
+use crate::random::Hashing;
 
 /// Map whose entries expire in the order of their insertion, or make room for others at a limit.
 ///

@@ -3,7 +3,7 @@
 use std::collections::{HashMap, VecDeque, vec_deque};
 use std::hash::Hash;
 
-use crate::chance::Hashing;
+use crate::random::Hashing;
 
 /// Queues of items, one for each key. A key without items and without a turn takes up no memory.
 ///

@@ -2,7 +2,7 @@
 //! several parts share.
 //!
 //! - [`net`]: listeners, connections and HTTP
-//! - [`clock`], [`chance`], [`threads`]: time, random numbers, threads
+//! - [`clock`], [`random`], [`threads`]: time, random numbers, threads
 //! - [`limit`]: sizes that tests can shrink
 //! - [`secrets`]: the shared secrets of a cluster
 //! - [`expiring_map`], [`keyed_queue`], [`lock`], [`task_set`]: a map whose entries expire, queues
@@ -10,13 +10,13 @@
 //!
 //! A simulated world can replace all of it (feature `simulation`).
 
-pub mod chance;
 pub mod clock;
 pub mod expiring_map;
 pub mod keyed_queue;
 pub mod limit;
 pub mod lock;
 pub mod net;
+pub mod random;
 pub mod secret_file;
 pub mod secrets;
 #[cfg(feature = "simulation")]

@@ -21,8 +21,8 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use ring::{aead, hkdf};
 use tokio::time::Instant;
 
-use crate::chance;
 use crate::lock::Lock;
+use crate::random;
 use crate::secret_file::is_filler;
 use crate::text_file::{TextFileError, read_text};
 
@@ -165,7 +165,7 @@ impl ClusterSecrets {
     /// Encrypts a text for `purpose`. The result is text, too, and different each time.
     pub fn seal(&self, purpose: &str, text: &str) -> String {
         let key = self.keys(purpose)[0];
-        let nonce: [u8; aead::NONCE_LEN] = *chance::secret().first_chunk().expect("a nonce is shorter than a secret");
+        let nonce: [u8; aead::NONCE_LEN] = *random::secret().first_chunk().expect("a nonce is shorter than a secret");
         let mut sealed = text.as_bytes().to_vec();
         cipher(&key)
             .seal_in_place_append_tag(aead::Nonce::assume_unique_for_key(nonce), aead::Aad::empty(), &mut sealed)
@@ -201,7 +201,7 @@ pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
 
 /// Random text for a secret: 64 hexadecimal digits.
 pub fn random_text() -> String {
-    chance::secret().iter().map(|byte| format!("{byte:02x}")).collect()
+    random::secret().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Whether a text was sealed, by this or another cluster.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use metrics::gauge;
 use switchboard_push::store::state_of;
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::http::StoreState;
 use switchboard_wire::stored::{StoreError, Usage};
 use tokio::time::sleep;
@@ -31,7 +31,7 @@ where
         } else if std::mem::take(&mut is_shown) {
             show(&process, engine, None, None);
         }
-        sleep(chance::jittered(EVERY, 0.2)).await;
+        sleep(random::jittered(EVERY, 0.2)).await;
     }
 }
 

@@ -6,7 +6,7 @@
 
 pub mod embedded;
 mod gauges;
-mod meters;
+mod operation_metrics;
 pub mod redis;
 mod selected;
 #[cfg(test)]

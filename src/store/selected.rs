@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::embedded::{ClusterChoice, EmbeddedClient, Host};
 use crate::gauges;
-use crate::meters::OperationMeters;
+use crate::operation_metrics::OperationMetrics;
 use crate::redis::{RedisAddress, RedisStore};
 
 /// Interval between two looks at the cluster's choice, until that is Redis.
@@ -62,9 +62,9 @@ pub struct SelectedStore {
     /// The same engine, unless that is Redis.
     embedded: Option<Arc<EmbeddedClient>>,
     choice: Arc<ClusterChoice>,
-    appends: OperationMeters,
-    reads: OperationMeters,
-    deletes: OperationMeters,
+    appends: OperationMetrics,
+    reads: OperationMetrics,
+    deletes: OperationMetrics,
     _tasks: JoinSet<()>,
 }
 
@@ -88,7 +88,7 @@ impl SelectedStore {
                 store
             }
         };
-        let [appends, reads, deletes] = ["append", "read", "delete"].map(|name| OperationMeters::new(&process, name));
+        let [appends, reads, deletes] = ["append", "read", "delete"].map(|name| OperationMetrics::new(&process, name));
         let (is_external, asked, view) = (selected.is_external(), Arc::clone(&engine), Arc::clone(&choice.view));
         let name = if is_external { "redis" } else { "embedded" };
         tasks.spawn(gauges::keep(process, name, Arc::clone(&view), move || {

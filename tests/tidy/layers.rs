@@ -26,16 +26,16 @@ const RUNTIME_ARROWS: [(&str, &[&str]); 13] = [
     ("simulation", &[]),
     ("clock", &["simulation"]),
     ("threads", &["clock", "simulation"]),
-    ("chance", &[]),
+    ("random", &[]),
     ("limit", &["simulation"]),
     ("lock", &[]),
     ("task_set", &["lock"]),
-    ("expiring_map", &["chance"]),
-    ("keyed_queue", &["chance"]),
+    ("expiring_map", &["random"]),
+    ("keyed_queue", &["random"]),
     ("text_file", &["threads"]),
     ("secret_file", &["text_file"]),
-    ("secrets", &["chance", "lock", "secret_file", "text_file"]),
-    ("net", &["chance", "clock", "lock", "secrets", "simulation", "text_file", "threads"]),
+    ("secrets", &["random", "lock", "secret_file", "text_file"]),
+    ("net", &["random", "clock", "lock", "secrets", "simulation", "text_file", "threads"]),
 ];
 
 /// Parts of `src/gateway/` that each part may import.

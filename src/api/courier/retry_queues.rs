@@ -17,8 +17,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use switchboard_directory::limits::WEBHOOK_BEHIND_MAX;
 use switchboard_directory::{DeadLetter, Failing, FeedPlace, Revision, WebhookReport, trim_letters};
-use switchboard_runtime::chance::{self, Hashing};
 use switchboard_runtime::keyed_queue::KeyedQueue;
+use switchboard_runtime::random::{self, Hashing};
 use tokio::time::Instant;
 
 /// Maximum requests in flight: enough for a thousand per second to a receiver that is 16 ms away.
@@ -97,7 +97,7 @@ impl RetryPolicy {
         // Short pauses show soon whether a receiver that takes others refuses this one for good.
         let longest =
             if (1..BLOCKING_REFUSALS_MAX).contains(&refused_while_up) { PAUSE_MAX_WHILE_UP } else { self.longest };
-        chance::jittered(doubled.min(longest).min(self.longest), JITTER)
+        random::jittered(doubled.min(longest).min(self.longest), JITTER)
     }
 }
 
@@ -361,7 +361,7 @@ impl RetryQueues {
         let spread_ms = (self.retry_times.len() as u64).saturating_mul(RETRY_INTERVAL_MS);
         for ((due, place), key) in std::mem::take(&mut self.retry_times) {
             let was_down = self.retry_states[&key].refused_while_up == 0;
-            let soon = now + Duration::from_millis(chance::below(spread_ms.max(1)));
+            let soon = now + Duration::from_millis(random::below(spread_ms.max(1)));
             self.retry_times.insert((if was_down { due.min(soon) } else { due }, place), key);
         }
     }

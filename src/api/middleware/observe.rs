@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::Response;
 use switchboard_push::trace::{self, API_LOG, Trace, X_REQUEST_ID, log_hop};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::trace::is_request_id;
 use tokio::time::Instant;
 
@@ -65,7 +65,7 @@ impl Observation {
     pub(crate) fn end(self, api: &Api, mut response: Response) -> Response {
         let route = self.route.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);
         let (status, took) = (response.status().as_u16(), self.began.elapsed());
-        api.meters.http_request(route, status, took);
+        api.metrics.http_request(route, status, took);
         if let Some(Error { limit: Some(limit), .. }) = response.extensions().get() {
             telemetry::limit_exceeded(&api.process, limit);
         }
@@ -101,6 +101,6 @@ fn instruct_proxies(response: &mut Response) {
 fn request_id(headers: &HeaderMap) -> HeaderValue {
     match headers.get(X_REQUEST_ID).filter(|id| is_request_id(id.as_bytes())) {
         Some(id) => id.clone(),
-        None => HeaderValue::try_from(chance::nonce()).expect("letters and digits"),
+        None => HeaderValue::try_from(random::nonce()).expect("letters and digits"),
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::de::IgnoredAny;
 use switchboard_directory::{ConnectionId, scope};
 use switchboard_push::{PushRefused, PushRequest, Replies, Storage, Target};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::peer::{Ack, Message, Payload};
 
 use super::names::USER_CHANNEL;
@@ -45,7 +45,7 @@ impl ChannelEvent<'_> {
         };
         let sender = self.sender.map(|user| format!("{BEFORE_SENDER}{user}")).unwrap_or_default();
         let message = Message {
-            id: format!("m-{}{sender}", chance::nonce()).into(),
+            id: format!("m-{}{sender}", random::nonce()).into(),
             event: Some(self.name.into()),
             data: self.data.clone(),
             ack: Ack::None,

@@ -2,7 +2,7 @@
 
 use switchboard_directory::ConnectionId;
 use switchboard_directory::limits::{CHANNEL_BYTES_MAX, is_user};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 
 /// Prefix of the channel that stands for the signed-in connections of a user.
 pub const USER_CHANNEL: &str = "#server-to-user-";
@@ -76,7 +76,7 @@ pub fn check_event(name: &str) -> Result<(), String> {
 /// Creates the socket id of a connection. Its random end makes the signatures of an earlier cluster
 /// with the same app worthless.
 pub fn socket_id(id: ConnectionId) -> String {
-    let random = chance::below(10_u64.pow(RANDOM_DIGITS as u32));
+    let random = random::below(10_u64.pow(RANDOM_DIGITS as u32));
     format!("{}.{}{random:0RANDOM_DIGITS$}", id.epoch, id.serial)
 }
 

@@ -12,7 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use switchboard_directory::limits::{KEY_PATTERNS_MAX, USER_BYTES_MAX, is_user};
 use switchboard_directory::{ApiKey, KeyHash, Revision, Role, scope};
 use switchboard_push::view::{AtRevision, View};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{Applied, ErrorCode, InApp, KeyBody, KeyCreated, KeyDetails, KeyList};
 use switchboard_wire::peer::{Answer, ChangeRefusal, ChangeRefused};
 use switchboard_wire::request::DirectoryRequest;
@@ -70,7 +70,7 @@ async fn create(
     target.set(body.name.as_str());
     let tenant = owner(app.as_deref(), tenant)?;
     target.set_app(&tenant);
-    let text = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(chance::secret()));
+    let text = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random::secret()));
     let key = key(&body, KeyHash::of(&text), clock::wall_ms())?;
     if tenant.find(&api).await?.is_some() && key.roles.contains(&Role::Gateway) {
         return Err(Error::bad_request("roles: custom gateways exist only in the default app"));

@@ -23,7 +23,7 @@ use switchboard_directory::scope;
 use switchboard_push::store::PAUSE_MAX;
 use switchboard_push::view::View;
 use switchboard_push::{PushRefused, PushReport, PushRequest, Replies, Storage, Target};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::http::storing::{PushBatch, PushBody, PushItem};
 use switchboard_wire::http::{PushAnswer, PushBatchAnswer, PushOutcome};
 use switchboard_wire::peer::{Ack, KEYED_PREFIX, Message, Payload};
@@ -232,7 +232,7 @@ pub(crate) async fn within_or_timeout(
     cache::remember(&*api.backend, &orders).await;
     let pushed = Deadline::after(within).limit(api.backend.push_many(orders)).await;
     let pushed = pushed.unwrap_or_else(|_| vec![Err(PushRefused::Timeout); count]);
-    api.meters.pushes(route, began.elapsed(), pushed.iter().map(outcome_label));
+    api.metrics.pushes(route, began.elapsed(), pushed.iter().map(outcome_label));
     pushed
 }
 
@@ -254,7 +254,7 @@ async fn push(api: &Api, mut order: PushRequest, fresh: &Freshness) -> Result<Re
     let within = within + wait_for_store(api, std::slice::from_ref(&order));
     cache::remember(&*api.backend, std::slice::from_ref(&order)).await;
     let pushed = Deadline::after(within).limit(api.backend.push(order)).await.unwrap_or(Err(PushRefused::Timeout));
-    api.meters.pushes(route, began.elapsed(), [outcome_label(&pushed)]);
+    api.metrics.pushes(route, began.elapsed(), [outcome_label(&pushed)]);
     let (stale, answer) = (is_stale(std::slice::from_ref(&pushed)), answer(&id, pushed?, accepted));
     let status = if answer.answer.outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK };
     Ok(RevisionHeaders::revision(answer.answer.revision).json(status, &WithAge { answer, stale }))
@@ -388,7 +388,7 @@ fn no_such_connection(text: &str, view: &dyn View) -> Error {
 /// target. The receiving gateway recognises repeated messages by it, and whether their body has
 /// changed. A part of the target must be a stored name, so that apps share no ids.
 pub(crate) fn message_id(headers: &HeaderMap, target: &[&str]) -> Result<Arc<str>, Error> {
-    let Some(key) = headers.get("idempotency-key") else { return Ok(chance::nonce_after("m-").into()) };
+    let Some(key) = headers.get("idempotency-key") else { return Ok(random::nonce_after("m-").into()) };
     if key.is_empty() || key.len() > KEY_BYTES_MAX {
         return Err(Error::bad_request(format!(
             "Idempotency-Key: {} bytes; 1 to {KEY_BYTES_MAX} are allowed",

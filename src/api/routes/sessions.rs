@@ -12,10 +12,10 @@ use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_directory::{Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision, Serial};
 use switchboard_peer::lease;
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::check_reachable_url;
 use switchboard_runtime::net::http::check_url;
+use switchboard_runtime::random;
 use switchboard_wire::http::{
     Applied, BatchAnswer, BatchBody, EndSessionBody, ErrorCode, OpBody, OpenSessionBody, ReleaseRequest, RenewAnswer,
     RenewBody, SessionBody,
@@ -138,7 +138,7 @@ fn open_session(body: OpenSessionBody) -> Result<OpenSession, Error> {
     };
     Ok(OpenSession {
         gateway,
-        nonce: nonce.unwrap_or_else(|| chance::nonce().into()),
+        nonce: nonce.unwrap_or_else(|| random::nonce().into()),
         attempt: body.attempt,
         lease_ms: body.lease_ms,
         addresses,

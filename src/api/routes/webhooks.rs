@@ -22,7 +22,7 @@ use switchboard_directory::{
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::net::http::{with_headers, without_password, without_secrets};
 use switchboard_runtime::secrets::is_sealed;
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{
     Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing,
     WebhookList, WebhookStatus,
@@ -120,7 +120,7 @@ async fn create(
     target.set(without_secrets(&url));
     let url = with_headers(&url, &headers).map_err(|why| Error::bad_request(format!("headers: {why}")))?;
     let body = WebhookBody { url, types, user, prefix, offline_after_ms, secret: None };
-    let drawn = given.is_none().then(|| format!("whsec_{}", STANDARD.encode(chance::secret())));
+    let drawn = given.is_none().then(|| format!("whsec_{}", STANDARD.encode(random::secret())));
     let secret = given.or_else(|| drawn.clone()).unwrap_or_default();
     let webhook = webhook(&tenant, &body, &secret)?;
     check_destination(&api, "url", &body.url).await?;
@@ -172,7 +172,7 @@ fn webhook(tenant: &Tenant, body: &WebhookBody, secret: &str) -> Result<Webhook,
         }
     }
     Ok(Webhook {
-        key: chance::number(),
+        key: random::number(),
         url: url.as_str().into(),
         secret: Secret::new(secret),
         types: wanted,

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 
 use crate::delivery::DeliveryLimits;
 use crate::message::Message;
@@ -102,7 +102,7 @@ impl Backlog {
             self.evicted = if self.evicted.is_empty() { oldest } else { self.evicted.start }..oldest + 1;
         }
         let start = self.starts.back().and_then(|start| Some((start.mark.as_ref()?, start.number)));
-        message.identity = start.map_or_else(chance::nonce, |(mark, first)| format!("{mark}\n{}", number - first));
+        message.identity = start.map_or_else(random::nonce, |(mark, first)| format!("{mark}\n{}", number - first));
         self.bytes += message.size();
         self.entries.insert(number, Entry { message: Arc::new(message), has_place: start.is_some() });
         true

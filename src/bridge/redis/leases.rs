@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use redis::{RedisResult, Value, cmd};
 use sha2::{Digest, Sha256};
-use switchboard_runtime::chance;
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::random;
 use switchboard_wire::http::hex;
 use tokio::time::Instant;
 
@@ -68,7 +68,7 @@ impl Leases {
         let peers = hex(&Sha256::digest(sorted.join("\n"))[..8]);
         // Keys with equal braces are on the same node of a Redis cluster.
         let keys = ["bridges", "owners", &peers].map(|name| format!("{{switchboard:{group}}}:{name}"));
-        Self { server, connection: None, id: format!("marks:{}", chance::nonce()), keys, end: LeaseEnd::default() }
+        Self { server, connection: None, id: format!("marks:{}", random::nonce()), keys, end: LeaseEnd::default() }
     }
 
     /// Renews the lease, and returns the sources of this bridge.

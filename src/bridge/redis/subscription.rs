@@ -14,9 +14,9 @@ use metrics::counter;
 use redis::aio::{PubSub, PubSubSink};
 use redis::{Msg, RedisError, RedisResult, Value, cmd};
 use switchboard_deadline::Deadline;
-use switchboard_runtime::chance;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
+use switchboard_runtime::random;
 use tokio::sync::Notify;
 
 use super::backlog::{Backlog, Place};
@@ -113,7 +113,7 @@ impl Subscription {
 
     /// Publishes a new mark, and returns it.
     pub(super) async fn mark(&self, connection: &Connection) -> RedisResult<String> {
-        let mark = chance::nonce();
+        let mark = random::nonce();
         connection.send::<Value>(cmd("PUBLISH").arg(&self.control).arg(format!("mark {mark}"))).await?;
         Ok(mark)
     }

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use clap::Args;
 use switchboard_deadline::Deadline;
-use switchboard_runtime::{chance, net};
+use switchboard_runtime::{net, random};
 use switchboard_wire::http::Gateways;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -113,7 +113,7 @@ pub(super) async fn run(args: &BenchArgs) -> Result<(), CommandError> {
     let credentials = Credentials::new(&args.credentials, args.api.app())?;
     let caller = ApiClient::new(&args.api)?;
     let urls = urls(args, &caller).await?;
-    let users = format!("{USER_PREFIX}-{:016x}", chance::number());
+    let users = format!("{USER_PREFIX}-{:016x}", random::number());
     print::note(&plan(args, &caller, &urls, &users));
 
     let (shutdown, mut tasks) = (Shutdown::default(), JoinSet::new());

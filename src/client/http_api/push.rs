@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 
 use super::{Call, Client, Error, Response, encoded, header, json, query, read};
-use crate::chance;
+use crate::random;
 use switchboard_wire::http::storing::{PushBody, UsersPushBody};
 use switchboard_wire::http::{Ack, PushAnswer, ReplyError, UserPushed, UsersPushAnswer};
 
@@ -168,7 +168,7 @@ impl Push {
 
     fn headers(&self) -> Result<HeaderMap, Error> {
         let mut headers = HeaderMap::new();
-        if let Some(key) = self.key.clone().or_else(|| (self.body.store == Some(true)).then(chance::token)) {
+        if let Some(key) = self.key.clone().or_else(|| (self.body.store == Some(true)).then(random::token)) {
             headers.extend(header("idempotency-key", &key)?);
         }
         if let Some(epoch) = self.epoch {

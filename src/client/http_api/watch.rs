@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::change::{Change, ChangeKind};
 use super::requests::Lines;
 use super::{Call, Client, Error, query};
-use crate::chance;
+use crate::random;
 use switchboard_wire::http::ErrorCode;
 
 /// First and longest pause before a broken watch is opened again.
@@ -236,7 +236,7 @@ impl Watch {
     }
 
     async fn wait(&mut self) {
-        let pause = chance::jittered(self.pause);
+        let pause = random::jittered(self.pause);
         self.pause = (self.pause * 2).min(PAUSE.1);
         sleep(pause).await;
     }

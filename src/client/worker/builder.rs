@@ -15,8 +15,8 @@ use tokio::time::sleep;
 use super::names::Names;
 use super::session::{self, Opener, Session};
 use super::{Worker, deliveries};
-use crate::chance::{jittered, token};
 use crate::http_api::{Client, Error};
+use crate::random::{jittered, token};
 use switchboard_wire::http::{ErrorCode, OpenSessionBody};
 
 /// Default lease. The cluster grants no shorter one.

@@ -24,8 +24,8 @@ pub use claim::{Claim, ClaimError};
 pub use message::Message;
 pub use owned_name::{Loss, OwnedName};
 
-use crate::chance::jittered;
 use crate::http_api::{ChangeKind, Client, Error, WatchItem};
+use crate::random::jittered;
 use names::Names;
 use operation::{Registration, RegistrationResult};
 use session::Session;

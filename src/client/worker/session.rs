@@ -11,8 +11,8 @@ use super::clock;
 use super::names::Names;
 use super::operation::{Batch, Operation};
 use super::owned_name::Loss;
-use crate::chance::jittered;
 use crate::http_api::{Call, Client, Error, json};
+use crate::random::jittered;
 use switchboard_wire::http::{
     BatchAnswer, EndSessionBody, ErrorBody, ErrorCode, OpAnswer, OpenSessionBody, RenewAnswer, RenewBody, SessionBody,
 };

@@ -32,14 +32,14 @@ pub(crate) struct Authenticator {
     /// Authorization service, which replaces tokens.
     pub(crate) admission: Option<Admission>,
     pub(crate) replica: Arc<Replica>,
-    pub(crate) meters: GatewayMetrics,
+    pub(crate) metrics: GatewayMetrics,
 }
 
 impl Authenticator {
-    pub(crate) fn new(settings: &Settings, replica: Arc<Replica>, meters: GatewayMetrics) -> Self {
+    pub(crate) fn new(settings: &Settings, replica: Arc<Replica>, metrics: GatewayMetrics) -> Self {
         let process = telemetry::process_name("gateway", &settings.id);
         let tokens = settings.tokens.clone().map(|tokens| Verifier::new(tokens, &process));
-        Self { tokens, admission: Admission::new(&settings.upstream, &settings.id, &meters), replica, meters }
+        Self { tokens, admission: Admission::new(&settings.upstream, &settings.id, &metrics), replica, metrics }
     }
 
     /// Refreshes the keys that verify tokens, until `end`.

@@ -35,7 +35,7 @@ use refusal::Refusal;
 #[derive(Debug)]
 pub(crate) struct Entrance {
     settings: Arc<Settings>,
-    meters: GatewayMetrics,
+    metrics: GatewayMetrics,
     table: Arc<ConnectionTable>,
     lease: Arc<Lease>,
     pub(crate) readiness: Readiness,
@@ -53,7 +53,7 @@ impl Entrance {
         let clients = &settings.clients;
         Self {
             settings: Arc::clone(settings),
-            meters: common.meters.clone(),
+            metrics: common.metrics.clone(),
             table: Arc::clone(table),
             lease: Arc::clone(lease),
             readiness: Readiness::new(settings, table, lease, replica),
@@ -93,7 +93,7 @@ impl Entrance {
         if origins::is_allowed(self.settings.origins.as_deref(), headers) {
             return Ok(());
         }
-        self.meters.auth_failed("origin");
+        self.metrics.auth_failed("origin");
         if self.refused_origins.is_due() {
             let origin = headers
                 .get("origin")
@@ -110,7 +110,7 @@ impl Entrance {
         if !origins::is_hidden(headers) {
             return self.check_origin(headers);
         }
-        self.meters.auth_failed("origin");
+        self.metrics.auth_failed("origin");
         let why = "a page of another origin connects with EventSource or fetch, which name its origin";
         Err(Refusal::new(StatusCode::FORBIDDEN, ErrorCode::Forbidden, why, "origin"))
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 use arc_swap::ArcSwapOption;
 use switchboard_directory::{DrainPlan, Session};
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
 use switchboard_runtime::clock::millis;
+use switchboard_runtime::random;
 use switchboard_wire::close::CloseCode;
 
 use crate::connection::close_reason::CloseReason;
@@ -63,7 +63,7 @@ impl Redirects {
     pub(crate) fn close_reason(&self, code: CloseCode, jitter: Duration, urls: &[Arc<str>]) -> CloseReason {
         let jitter = millis(jitter);
         let turn = self.turn.fetch_add(1, Ordering::Relaxed).checked_rem(urls.len());
-        let close_reason = CloseReason::from(code).after(Duration::from_millis(chance::below(jitter)));
+        let close_reason = CloseReason::from(code).after(Duration::from_millis(random::below(jitter)));
         close_reason.to(turn.map(|turn| Arc::clone(&urls[turn])))
     }
 

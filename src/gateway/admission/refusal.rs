@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::client::ServerFrame;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::http::{ErrorBody, ErrorCode, ErrorDetail};
@@ -58,7 +58,7 @@ impl Refusal {
     /// Names other gateways that accept clients now. Each refusal starts at a random one and names
     /// a few, because many clients may be refused at once.
     pub(super) fn alternatives(mut self, mut urls: Vec<Arc<str>>) -> Self {
-        let first = usize::try_from(chance::below(urls.len() as u64)).unwrap_or(0);
+        let first = usize::try_from(random::below(urls.len() as u64)).unwrap_or(0);
         urls.rotate_left(first);
         urls.truncate(ALTERNATIVES_MAX);
         self.alternatives = urls;

@@ -87,11 +87,11 @@ pub(crate) struct ConnectionContext {
     exclusive: bool,
     outbox_bytes: AtomicI64,
     pending: AtomicUsize,
-    pub(crate) meters: GatewayMetrics,
+    pub(crate) metrics: GatewayMetrics,
 }
 
 impl ConnectionContext {
-    pub(crate) fn new(settings: &Settings, lease: &Arc<Lease>, meters: GatewayMetrics) -> Self {
+    pub(crate) fn new(settings: &Settings, lease: &Arc<Lease>, metrics: GatewayMetrics) -> Self {
         let clients = &settings.clients;
         Self {
             started: Instant::now(),
@@ -114,7 +114,7 @@ impl ConnectionContext {
             exclusive: settings.is_exclusive(),
             outbox_bytes: AtomicI64::new(0),
             pending: AtomicUsize::new(0),
-            meters,
+            metrics,
         }
     }
 
@@ -317,7 +317,7 @@ impl Handle {
 
     /// Counts a request for more topics than that, and returns the maximum.
     pub(crate) fn exceeds_subscriptions(&self) -> usize {
-        self.context.meters.limit_exceeded("subscriptions_max");
+        self.context.metrics.limit_exceeded("subscriptions_max");
         self.context.subscriptions_max
     }
 
@@ -463,7 +463,7 @@ impl Handle {
     /// Queues a notice that the client asked for, and closes a client that does not read.
     pub(crate) fn notice(&self, notice: Notice) {
         if self.change(|outbox| outbox.notice(notice, self.context.outbox_limits)) {
-            self.context.meters.slow_consumer();
+            self.context.metrics.slow_consumer();
         }
         self.wake();
     }

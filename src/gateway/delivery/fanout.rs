@@ -341,7 +341,7 @@ pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Delive
             }
         }
     }
-    sockets.common.meters.targets(TargetStatus::Written, written);
+    sockets.common.metrics.targets(TargetStatus::Written, written);
     let mut reply_errors = ReplyErrors { count: without_reply.len() as u64, listed: Vec::new() };
     for (id, error) in without_reply.into_iter().take(RESULTS_MAX - reached.results.len()) {
         let index = u32::try_from(reached.results.len()).expect("there are at most RESULTS_MAX results");

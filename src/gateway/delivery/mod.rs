@@ -260,7 +260,7 @@ impl Sockets {
     /// Counts the result of one target. If the target is gone, a repetition of the message counts
     /// as new.
     pub(super) fn settled(&self, message: &Message, target: ConnectionId, status: TargetStatus) {
-        self.common.meters.targets(status, 1);
+        self.common.metrics.targets(status, 1);
         if status == TargetStatus::Gone && message.id.starts_with(KEYED_PREFIX) {
             self.remembered().forget(message, target.serial);
         }

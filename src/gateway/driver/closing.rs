@@ -82,7 +82,7 @@ impl<T: Transport> Connection<'_, T> {
                 upstream::disconnected(driver.upstream.as_ref(), listed, reason, || code(&end));
             }
         } else if matches!(end, DisconnectCause::Closed(_) | DisconnectCause::Cut(_)) {
-            driver.meters().turned_away(turned_away(&end));
+            driver.metrics().turned_away(turned_away(&end));
         }
         let (registrations, mut forgotten) = (self.registrations().cloned().collect::<Vec<_>>(), Vec::new());
         registrations.iter().for_each(|registration| driver.finish(registration, may_return(&end)));
@@ -105,7 +105,7 @@ pub(super) async fn close<T: Transport>(
     protocol: &mut impl Protocol<T>,
     end: &DisconnectCause,
 ) {
-    driver.meters().disconnected(code(end));
+    driver.metrics().disconnected(code(end));
     match protocol.farewell(end) {
         Some(frames) => transport::finish(socket, frames, driver.limits().close_wait).await,
         None => socket.answer_close(driver.limits().close_wait).await,

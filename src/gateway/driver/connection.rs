@@ -55,7 +55,7 @@ pub(crate) fn serve<'a, T: Transport, P: Protocol<T>>(
 ) -> impl Future<Output = ()> + Send {
     async move {
         let Some((_permit, mut connection)) = Box::pin(enter(driver, socket, protocol, arrival)).await else { return };
-        driver.meters().transport_connections(T::NAME, 1);
+        driver.metrics().transport_connections(T::NAME, 1);
         let end = loop {
             let turn = connection.next(protocol).await;
             let step = match turn {
@@ -69,7 +69,7 @@ pub(crate) fn serve<'a, T: Transport, P: Protocol<T>>(
                 break end;
             }
         };
-        driver.meters().transport_connections(T::NAME, -1);
+        driver.metrics().transport_connections(T::NAME, -1);
         Box::pin(connection.end(protocol, end)).await;
     }
 }
@@ -100,7 +100,7 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
             Connection { driver, socket, handle, aliases: None, is_announced: false, has_retried: false, began, rate },
         )),
         Err(end) => {
-            driver.meters().turned_away(closing::turned_away(&end));
+            driver.metrics().turned_away(closing::turned_away(&end));
             closing::close(driver, socket, protocol, &end).await;
             None
         }

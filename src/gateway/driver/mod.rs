@@ -71,7 +71,7 @@ impl Driver {
         let tasks = Arc::new(TaskSet::new("client sockets"));
         let tick =
             (peers.settings.clients.heartbeat / 100).clamp(Duration::from_millis(10), Duration::from_millis(250));
-        let upstream = Upstream::new(&peers.settings, &peers.common.meters, &peers.replica, &tasks);
+        let upstream = Upstream::new(&peers.settings, &peers.common.metrics, &peers.replica, &tasks);
         Self { entrance: Entrance::new(&peers), wheel: TimerWheel::new(clock::millis(tick)), upstream, tasks, peers }
     }
 
@@ -87,8 +87,8 @@ impl Driver {
         &self.peers.replica
     }
 
-    pub(crate) fn meters(&self) -> &GatewayMetrics {
-        &self.peers.common.meters
+    pub(crate) fn metrics(&self) -> &GatewayMetrics {
+        &self.peers.common.metrics
     }
 
     /// Milliseconds since the gateway started.
@@ -185,7 +185,7 @@ impl Driver {
         // This comes first, so that the gateway notices a client that reconnects immediately.
         self.table().draining.told(handle, Instant::now() + close_reason.after);
         if handle.drain(close_reason, close_ms) {
-            self.meters().sent_away();
+            self.metrics().sent_away();
             // A second entry in the timer wheel, which closes the client when its grace is over.
             self.wheel.add(Arc::clone(handle), self.now_ms());
         } else {

@@ -13,8 +13,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Per, Policy, Reason, scope};
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
 use switchboard_runtime::clock::millis;
+use switchboard_runtime::random;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
@@ -99,7 +99,7 @@ pub(super) fn turn_away(driver: &Driver, refused: &Handle, refusal: (CloseReason
 fn later(driver: &Driver, close_reason: CloseReason) -> DisconnectCause {
     let limits = driver.limits();
     let jitter_ms = millis(limits.reconnect_jitter);
-    let jitter = Duration::from_millis(chance::below(jitter_ms.max(1)));
+    let jitter = Duration::from_millis(random::below(jitter_ms.max(1)));
     DisconnectCause::Closed(close_reason.after(limits.heartbeat + limits.pong_timeout + UNREGISTER + jitter))
 }
 

@@ -119,7 +119,7 @@ impl<T: Transport> Connection<'_, T> {
                 self.is_announced = true;
                 protocol.announce(&of, notice, &mut frames).await?;
                 if notice.is_welcome() {
-                    driver.meters().welcomed(self.began.elapsed());
+                    driver.metrics().welcomed(self.began.elapsed());
                 }
             }
             self.compose(protocol, &mut burst, frames)

@@ -52,12 +52,12 @@ pub(crate) struct PeerContext {
 impl PeerContext {
     pub(crate) fn new(
         settings: Arc<Settings>,
-        meters: GatewayMetrics,
+        metrics: GatewayMetrics,
         (table, lease, replica): (Arc<ConnectionTable>, Arc<Lease>, Arc<Replica>),
         commands: mpsc::Sender<RegistrarCommand>,
         links: QueryLinks,
     ) -> Self {
-        let common = Arc::new(ConnectionContext::new(&settings, &lease, meters));
+        let common = Arc::new(ConnectionContext::new(&settings, &lease, metrics));
         let presence =
             Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), links.clone()));
         let (event_cache, resume_key) = (Lock::default(), ResumeTokenKey::default());
@@ -68,7 +68,7 @@ impl PeerContext {
             Arc::clone(&replica),
             Arc::clone(&table),
             Arc::<SelectedStore>::clone(&store),
-            common.meters.clone(),
+            common.metrics.clone(),
         ));
         let pushes = PushTally::default();
         Self {

@@ -56,7 +56,7 @@ pub(super) async fn listen(
             }
             (stream, from) = listener.accept(), if streams.len() < streams_max => {
                 let Some(permit) = strangers.take(from.ip()) else {
-                    context.common.meters.peer_refused(&io::ErrorKind::QuotaExceeded.into());
+                    context.common.metrics.peer_refused(&io::ErrorKind::QuotaExceeded.into());
                     continue;
                 };
                 let (me, context, deliveries) = (Arc::clone(&me), Arc::clone(&context), Arc::clone(&deliveries));
@@ -79,7 +79,7 @@ async fn serve(
 ) -> io::Result<()> {
     let limits = &context.settings.peers;
     let refused = |why: &str| Err(io::Error::new(io::ErrorKind::InvalidInput, why));
-    let greeted = greet(stream, me, None).await.inspect_err(|error| context.common.meters.peer_refused(error))?;
+    let greeted = greet(stream, me, None).await.inspect_err(|error| context.common.metrics.peer_refused(error))?;
     drop(permit);
     match greeted {
         IncomingStream::Http(_) => refused("a gateway serves HTTP on its other listeners"),

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use switchboard_directory::{Event, Revision, Serial, scope};
 use switchboard_push::view::View;
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use papaya::HashMap;
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 
 /// Users in memory, for readers. Each lookup records its time.
 #[derive(Debug, Default)]

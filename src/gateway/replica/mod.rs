@@ -84,11 +84,11 @@ pub struct Replica {
     users_max: Option<usize>,
     pub(super) health: ReplicaHealth,
     directory: Directory,
-    meters: GatewayMetrics,
+    metrics: GatewayMetrics,
 }
 
 impl Replica {
-    pub(super) fn new(meters: GatewayMetrics, mode: ReplicaMode, directory: Directory) -> Self {
+    pub(super) fn new(metrics: GatewayMetrics, mode: ReplicaMode, directory: Directory) -> Self {
         let users_max = match mode {
             ReplicaMode::Full => None,
             ReplicaMode::Lru(users) => Some(users),
@@ -109,7 +109,7 @@ impl Replica {
             users_max,
             health: ReplicaHealth::default(),
             directory,
-            meters,
+            metrics,
         }
     }
 
@@ -142,10 +142,10 @@ impl Replica {
     /// Updates the gauges of the replica.
     pub(super) fn show_figures(&self) {
         if let Some(age) = self.staleness() {
-            self.meters.cache_staleness(age);
+            self.metrics.cache_staleness(age);
         }
-        self.meters.cache_stale(self.health.is_stale());
-        self.meters.cache_users(self.store.load().users_held());
+        self.metrics.cache_stale(self.health.is_stale());
+        self.metrics.cache_users(self.store.load().users_held());
     }
 
     /// Makes the watch of a partial replica show the changes of these users, from the next lookup
@@ -249,7 +249,7 @@ impl Replica {
     /// Connections of a user, if the replica holds the user.
     fn look(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
         let found = self.store.load().user(user);
-        self.meters.looked_up(found.as_ref().is_some_and(|at| self.users_max.is_some() || !at.value.is_empty()));
+        self.metrics.looked_up(found.as_ref().is_some_and(|at| self.users_max.is_some() || !at.value.is_empty()));
         found
     }
 }
@@ -287,7 +287,7 @@ impl View for Replica {
     ) -> BoxFuture<'_, Result<AtRevision<Option<LocatedConnection>>, FreshnessError>> {
         Box::pin(async move {
             let found = self.store.load().connection(id);
-            self.meters.looked_up(found.as_ref().is_some_and(|at| self.users_max.is_some() || at.value.is_some()));
+            self.metrics.looked_up(found.as_ref().is_some_and(|at| self.users_max.is_some() || at.value.is_some()));
             if let Some(found) = found {
                 return Ok(found);
             }

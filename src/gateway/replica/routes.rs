@@ -4,7 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use switchboard_directory::Epoch;
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 
 /// Sessions by topic, for readers. Some of them may have ended.
 #[derive(Debug, Default)]

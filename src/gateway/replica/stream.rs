@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use switchboard_peer::{Directory, WatchStream};
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -117,7 +117,7 @@ pub(crate) async fn follow(
             // A node without a majority holds a watch for a while, and serves it as soon as it can.
             let is_worth_it = replica.revision() > before || began.elapsed() >= PAUSE.1;
             pause = if is_worth_it { PAUSE.0 } else { (pause * 2).min(PAUSE.1) };
-            sleep(chance::jittered(pause, 0.5)).await;
+            sleep(random::jittered(pause, 0.5)).await;
         }
     };
     stop.run_until_cancelled(endless).await;

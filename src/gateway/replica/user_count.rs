@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use switchboard_directory::Epoch;
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 
 /// Counts users by the set of live sessions that hold their connections. There are few such sets:
 /// one for each session, and one for each pair or triple that the devices of some user share.

@@ -15,7 +15,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, OpenSession, Reason};
 use switchboard_peer::lease;
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::{Answer, Failure};
 use switchboard_wire::request::DirectoryRequest;
@@ -94,7 +94,7 @@ pub(super) struct SessionKeeper<A> {
     pub(super) lease: Arc<Lease>,
     pub(super) table: Arc<ConnectionTable>,
     pub(super) ours: Arc<DirectoryEventHandler>,
-    pub(super) meters: GatewayMetrics,
+    pub(super) metrics: GatewayMetrics,
     /// Whether connections may be exclusive, and so be served only under the lease.
     pub(super) exclusive: bool,
     /// Request for a session. The keeper sets the number of the attempt.
@@ -126,7 +126,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
     /// # Errors
     /// If this process must not go on under its name.
     pub(super) async fn run(mut self, ending: CancellationToken) -> Result<(), ExitReason> {
-        let look = watch_deadline(Arc::clone(&self.lease), self.meters.clone());
+        let look = watch_deadline(Arc::clone(&self.lease), self.metrics.clone());
         let grace = close_after_grace(
             Arc::clone(&self.lease),
             Arc::clone(&self.table),
@@ -155,7 +155,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                 RenewalEnd::Lost => {
                     tracing::warn!(gateway = %self.open.gateway, epoch = opened, "the gateway's session is over; opening another one");
                     self.lease.lose();
-                    report_change(&self.lease, &self.meters);
+                    report_change(&self.lease, &self.metrics);
                     self.session.send_replace(None);
                 }
             }
@@ -178,7 +178,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                 Ok(Answer::Opened { epoch, lease_ms }) => {
                     self.lease.hold(epoch, sent + lease::serve(Duration::from_millis(lease_ms.into())));
                     self.obstacles.note(None);
-                    report_change(&self.lease, &self.meters);
+                    report_change(&self.lease, &self.metrics);
                     tracing::info!(gateway = %self.open.gateway, epoch, lease_ms, attempt = self.open.attempt, "the gateway has a session");
                     return Ok(epoch);
                 }
@@ -212,7 +212,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                     OPEN_PAUSE
                 }
             };
-            sleep(chance::jittered(pause, 0.5)).await;
+            sleep(random::jittered(pause, 0.5)).await;
         }
     }
 
@@ -227,7 +227,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
         let told = Deadline::after(END_TIMEOUT).limit(async {
             while let Err(failure) = self.ask.ask_once(body.clone()).await {
                 tracing::debug!(gateway = %self.open.gateway, epoch, %failure, "the gateway's session is not ended yet");
-                sleep(chance::jittered(RENEW_PAUSE, 0.5)).await;
+                sleep(random::jittered(RENEW_PAUSE, 0.5)).await;
             }
         });
         if told.await.is_err() {
@@ -247,7 +247,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
         // The grant has set the deadline to four fifths of the lease, so a quarter of the rest is a
         // fifth of the lease.
         let mut every = (lease.left() / 4).max(RENEW_PAUSE);
-        let mut next = Instant::now() + chance::jittered(every, lease::JITTER);
+        let mut next = Instant::now() + random::jittered(every, lease::JITTER);
         loop {
             tokio::select! {
                 () = ending.cancelled() => return RenewalEnd::Ending,
@@ -261,7 +261,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                         let sent = clock::boottime();
                         (sent, ask.ask_once(DirectoryRequest::Renew { epoch, handled }).await)
                     }));
-                    next = Instant::now() + chance::jittered(every, lease::JITTER);
+                    next = Instant::now() + random::jittered(every, lease::JITTER);
                 }
                 Some((sent, answer)) = under_way.next() => match answer {
                     Ok(Answer::Renewed { lease_ms, release, revision }) => {
@@ -280,7 +280,7 @@ impl<A: DirectoryClient> SessionKeeper<A> {
                         note(&self.no_quorum, &failure);
                         self.obstacles.note(Some(Obstacle::Failed(failure)));
                         (self.on_renewal)(false);
-                        next = next.min(Instant::now() + chance::jittered(RENEW_PAUSE, 0.5));
+                        next = next.min(Instant::now() + random::jittered(RENEW_PAUSE, 0.5));
                     }
                 }
             }
@@ -289,11 +289,11 @@ impl<A: DirectoryClient> SessionKeeper<A> {
 
     /// Extends the lease to `deadline`. Wakes the sockets that have stopped if the lease was over.
     fn extend(&self, deadline: Duration) {
-        report_change(&self.lease, &self.meters);
+        report_change(&self.lease, &self.metrics);
         if self.lease.extend(deadline) {
             self.table.wake_all();
         }
-        report_change(&self.lease, &self.meters);
+        report_change(&self.lease, &self.metrics);
     }
 }
 
@@ -304,31 +304,31 @@ fn note(no_quorum: &Mutex<Option<Instant>>, failure: &Failure) {
 }
 
 /// Reports when the gateway's own deadline has passed, and when the lease is held again.
-fn report_change(lease: &Lease, meters: &GatewayMetrics) {
-    meters.lease_remaining(lease.left());
+fn report_change(lease: &Lease, metrics: &GatewayMetrics) {
+    metrics.lease_remaining(lease.left());
     match lease.turn() {
         Some(LeaseChange::Fenced) => {
-            meters.self_fenced();
+            metrics.self_fenced();
             tracing::warn!(
-                gateway = meters.gateway(),
+                gateway = metrics.gateway(),
                 epoch = lease.epoch(),
                 "the gateway's lease is over; exclusive connections are not served until it is held again"
             );
         }
         Some(LeaseChange::Held) => {
-            tracing::info!(gateway = meters.gateway(), epoch = lease.epoch(), "the gateway's lease is held");
+            tracing::info!(gateway = metrics.gateway(), epoch = lease.epoch(), "the gateway's lease is held");
         }
         None => {}
     }
 }
 
 /// Checks the gateway's own deadline regularly.
-async fn watch_deadline(lease: Arc<Lease>, meters: GatewayMetrics) -> std::convert::Infallible {
+async fn watch_deadline(lease: Arc<Lease>, metrics: GatewayMetrics) -> std::convert::Infallible {
     let mut ticks = interval(LOOK_EVERY);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        report_change(&lease, &meters);
+        report_change(&lease, &metrics);
     }
 }
 

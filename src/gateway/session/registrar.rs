@@ -26,7 +26,7 @@ use switchboard_directory::{
     Batch, BatchDone, BatchRefused, ConnectionId, Epoch, Op, OpOutcome, OpRefused, Policy, Reason, Register, Release,
     Serial, limits,
 };
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::peer::{Answer, Failure};
 use switchboard_wire::request::DirectoryRequest;
@@ -408,7 +408,7 @@ impl<A: DirectoryClient> Registrar<A> {
         self.asked.clear();
         let pause = PAUSE.0.saturating_mul(1 << self.failures.min(10)).min(PAUSE.1);
         self.failures += 1;
-        self.again_at = Some(Instant::now() + chance::jittered(pause, 0.5));
+        self.again_at = Some(Instant::now() + random::jittered(pause, 0.5));
     }
 
     /// Drops a batch that the directory refuses. No later one was applied, so they move up by one.

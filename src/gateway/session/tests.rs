@@ -73,7 +73,7 @@ fn start_late(answers: impl IntoIterator<Item = Result<Answer, Failure>>, late: 
         ours: Arc::new(DirectoryEventHandler::new(Arc::clone(&table), Arc::clone(&lease), mpsc::channel(1).0)),
         table: Arc::clone(&table),
         exclusive: true,
-        meters: GatewayMetrics::new("test"),
+        metrics: GatewayMetrics::new("test"),
         open: OpenSession {
             gateway: "gw-1".into(),
             nonce: "n".into(),

@@ -18,7 +18,7 @@ use switchboard_directory::{Stream, StreamKind, scope};
 use switchboard_push::store::{MessageStore, Pause};
 use switchboard_push::stored::stream_of;
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::store_stream::FirstAppend;
 use switchboard_wire::stored::Position;
 use tokio::time::sleep;
@@ -57,9 +57,9 @@ impl Streams {
         replica: Arc<Replica>,
         table: Arc<ConnectionTable>,
         store: Arc<dyn MessageStore>,
-        meters: GatewayMetrics,
+        metrics: GatewayMetrics,
     ) -> Self {
-        Self { replica, table, reads: Reads::new(store, meters) }
+        Self { replica, table, reads: Reads::new(store, metrics) }
     }
 
     /// Finds the places at which streams begin: the inbox, or topics as the client names them. Call
@@ -149,7 +149,7 @@ impl Streams {
             Need::Routine | Need::Fresh | Need::NextPage => match self.ask_store(handle, check).await {
                 Ok(finding) => finding,
                 Err(NoAnswer) => {
-                    sleep(chance::jittered(RETRY_AFTER, 0.5)).await;
+                    sleep(random::jittered(RETRY_AFTER, 0.5)).await;
                     Finding::Failed
                 }
             },

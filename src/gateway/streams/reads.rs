@@ -12,10 +12,10 @@ use futures_util::FutureExt;
 use futures_util::future::Shared;
 use switchboard_directory::Stream;
 use switchboard_push::store::{MessageStore, Pause};
-use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::random::Hashing;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::store_stream::FirstAppend;
 use switchboard_wire::stored::{Page, Position, Read, ReadFrom};
@@ -75,7 +75,7 @@ pub(super) struct Reads {
 #[derive(Debug)]
 struct SharedState {
     store: Arc<dyn MessageStore>,
-    meters: GatewayMetrics,
+    metrics: GatewayMetrics,
     permits: Semaphore,
     bounds: Lock<BoundsReads>,
     segments: Lock<Segments>,
@@ -97,9 +97,9 @@ struct Segments {
 }
 
 impl Reads {
-    pub(super) fn new(store: Arc<dyn MessageStore>, meters: GatewayMetrics) -> Self {
+    pub(super) fn new(store: Arc<dyn MessageStore>, metrics: GatewayMetrics) -> Self {
         let (permits, bounds, segments) = (Semaphore::new(READS_MAX), Lock::default(), Lock::default());
-        let shared = Arc::new(SharedState { store, meters, permits, bounds, segments });
+        let shared = Arc::new(SharedState { store, metrics, permits, bounds, segments });
         Self { shared, tasks: TaskSet::new("reads of stored messages") }
     }
 
@@ -189,7 +189,7 @@ impl SharedState {
             () = answer.closed() => return None,
             permit = self.permits.acquire() => permit.ok()?,
         };
-        self.meters.stream_read(read.bytes_max > 0);
+        self.metrics.stream_read(read.bytes_max > 0);
         self.store.read(read).await.ok()
     }
 

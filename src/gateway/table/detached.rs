@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
 
 use switchboard_directory::{ConnectionId, Serial, scope};
-use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::random::Hashing;
 use switchboard_wire::detached::UserFilter;
 
 use crate::connection::handle::Handle;

@@ -19,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use switchboard_directory::Serial;
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

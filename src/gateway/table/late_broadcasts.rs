@@ -16,10 +16,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
-use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::random::Hashing;
 use switchboard_wire::peer::{BroadcastFilter, KEYED_PREFIX, ResumeTarget};
 use tokio::sync::Notify;
 

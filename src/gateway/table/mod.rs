@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use papaya::{HashMap, HashSet};
 use switchboard_directory::{ConnectionId, Epoch, Serial, scope};
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;

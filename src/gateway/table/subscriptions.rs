@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use imbl::OrdSet;
 use switchboard_directory::Serial;
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 use tokio::sync::Notify;
 
 /// Maximum number of subscribers in a plain list. Most topics have few, and a node of the set has

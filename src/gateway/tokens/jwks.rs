@@ -10,9 +10,9 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use bytes::Bytes;
 use metrics::counter;
 use switchboard_deadline::Deadline;
-use switchboard_runtime::chance;
 use switchboard_runtime::net::http::{Client, without_secrets};
 use switchboard_runtime::net::{LogThrottle, decode_text, load_text};
+use switchboard_runtime::random;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
@@ -98,7 +98,7 @@ impl JwksCache {
             let rest = if is_read { self.source.refresh } else { retry };
             retry = if is_read { self.pause_min } else { (retry * 2).min(RETRY_MAX) };
             // The set is read again in both cases.
-            let _ = Deadline::after(chance::jittered(rest, 0.1)).limit(self.wanted.notified()).await;
+            let _ = Deadline::after(random::jittered(rest, 0.1)).limit(self.wanted.notified()).await;
         }
     }
 

@@ -35,7 +35,7 @@ pub(crate) struct Admission {
     service: Service,
     gateway: String,
     within: Duration,
-    meters: GatewayMetrics,
+    metrics: GatewayMetrics,
     places: Semaphore,
     turns: Semaphore,
     invalid_responses: LogThrottle,
@@ -135,12 +135,12 @@ impl RequestAttributes {
 
 impl Admission {
     /// Creates the connection, if an authorization service is configured.
-    pub(crate) fn new(settings: &UpstreamSettings, gateway: &str, meters: &GatewayMetrics) -> Option<Self> {
+    pub(crate) fn new(settings: &UpstreamSettings, gateway: &str, metrics: &GatewayMetrics) -> Option<Self> {
         Some(Self {
             service: Service::new(settings.connect_url.clone()?, settings.signer.clone()),
             gateway: gateway.to_owned(),
             within: settings.timeout,
-            meters: meters.clone(),
+            metrics: metrics.clone(),
             places: Semaphore::new(settings.limits.connecting_max),
             turns: Semaphore::new(settings.limits.under_way_max),
             invalid_responses: LogThrottle::default(),
@@ -166,7 +166,7 @@ impl Admission {
         let (began, post) = (Instant::now(), PostContext::new(attributes.trace.as_deref()));
         let decided = self.decide(claimed, attributes, &post, grant).await;
         let result = decided.as_ref().map_or_else(|denied| denied.reason, |_| "ok");
-        self.meters.upstream_asked("authorize", result, Some(began.elapsed()));
+        self.metrics.upstream_asked("authorize", result, Some(began.elapsed()));
         let connection = claimed.connection.as_deref();
         log_hop!(UPSTREAM_LOG, &post.trace, kind = "authorize", connection, result, "asked the upstream");
         decided

@@ -63,7 +63,7 @@ pub(super) struct Upstream {
     settings: UpstreamSettings,
     gateway: String,
     service: Service,
-    meters: GatewayMetrics,
+    metrics: GatewayMetrics,
     replica: Arc<Replica>,
     workers: Arc<TaskSet>,
     queue: Mutex<OrderedQueue<PendingPost>>,
@@ -81,7 +81,7 @@ impl Upstream {
     /// Creates the connection, if an upstream service is configured.
     pub(super) fn new(
         gateway: &Settings,
-        meters: &GatewayMetrics,
+        metrics: &GatewayMetrics,
         replica: &Arc<Replica>,
         workers: &Arc<TaskSet>,
     ) -> Option<Arc<Self>> {
@@ -93,7 +93,7 @@ impl Upstream {
             notice_pace: Lock::default(),
             settings: settings.clone(),
             gateway: gateway.id.clone(),
-            meters: meters.clone(),
+            metrics: metrics.clone(),
             replica: Arc::clone(replica),
             workers: Arc::clone(workers),
         }))

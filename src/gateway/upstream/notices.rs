@@ -13,7 +13,7 @@ use serde_json::value::RawValue;
 use switchboard_directory::{ConnectionId, Epoch, Reason, Serial, scope};
 use switchboard_push::trace::{UPSTREAM_LOG, log_hop};
 use switchboard_runtime::net::http::{ClientError, Response};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{InApp, UpstreamBody, UpstreamKind};
 use tokio::time::{Instant, sleep};
 
@@ -86,7 +86,7 @@ fn tell(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
     let body = json(&InApp::new(scope::app_of(&handle.client.user), body));
     let notice = Notice { post, connection, kind, body, happened: Instant::now(), attempts: 0 };
     if enqueue(upstream, handle.serial(), PendingPost::Notice(notice), PostKind::Notice).is_err() {
-        upstream.meters.upstream_asked(kind.word(), "dropped", None);
+        upstream.metrics.upstream_asked(kind.word(), "dropped", None);
     }
 }
 
@@ -94,7 +94,7 @@ fn tell(upstream: &Arc<Upstream>, handle: &Handle, body: UpstreamBody<'_>) {
 pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice, Duration)> {
     let began = Instant::now();
     let answered = attempt(upstream, &notice).await;
-    let pause = chance::jittered(FIRST_PAUSE * 2_u32.saturating_pow(notice.attempts), 0.5);
+    let pause = random::jittered(FIRST_PAUSE * 2_u32.saturating_pow(notice.attempts), 0.5);
     let result = match &answered {
         Some(Ok(answer)) if answer.status.is_success() => "ok",
         Some(answered) if !is_retryable(answered) => "refused",
@@ -102,7 +102,7 @@ pub(super) async fn post(upstream: &Upstream, notice: Notice) -> Option<(Notice,
         _ => "dropped",
     };
     let (kind, connection) = (notice.kind.word(), &*notice.connection);
-    upstream.meters.upstream_asked(kind, result, answered.map(|_| began.elapsed()));
+    upstream.metrics.upstream_asked(kind, result, answered.map(|_| began.elapsed()));
     log_hop!(UPSTREAM_LOG, &notice.post.trace, kind, connection, result, "asked the upstream");
     (result == "repeated").then(|| (Notice { attempts: notice.attempts + 1, ..notice }, pause))
 }

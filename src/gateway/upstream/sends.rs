@@ -59,7 +59,7 @@ pub(crate) fn take(upstream: Option<&Arc<Upstream>>, handle: &Arc<Handle>, sent:
     let id = sent.id.clone();
     let message = PendingPost::Message(Message { handle: Arc::clone(handle), sent, taken: Instant::now() });
     let full = enqueue(upstream, handle.serial(), message, PostKind::Message { bytes }).err()?;
-    upstream.meters.upstream_asked("send", "overloaded", None);
+    upstream.metrics.upstream_asked("send", "overloaded", None);
     let owner = if full == QueueFull::Connection { "this connection" } else { "this gateway" };
     let message = format!("the queue of {owner} for the upstream is full; wait for answers and try again");
     Some(error(id, "overloaded", message, true))
@@ -74,7 +74,7 @@ pub(super) async fn post(upstream: &Upstream, message: Message) {
     }
     let outcome = pass_on(upstream, &message, &post).await;
     let result = outcome.as_ref().map_or_else(|refused| refused.result, |_| "ok");
-    upstream.meters.upstream_asked("send", result, Some(began.elapsed()));
+    upstream.metrics.upstream_asked("send", result, Some(began.elapsed()));
     let connection = || Some(ConnectionId { epoch: handle.grant()?.epoch, serial: handle.serial() }.to_string());
     log_hop!(UPSTREAM_LOG, &post.trace, kind = "send", connection = connection(), result, "asked the upstream");
     let answer = match (outcome, message.sent.id) {

@@ -10,7 +10,7 @@ use switchboard_api::signature::{SignedPosts, Signer};
 use switchboard_push::trace::{self, Trace, log_traced};
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{Client, ClientError, PeerKind, Response};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 
 /// Maximum size of a response, the same as for the frames of clients.
 pub(super) const ANSWER_BYTES_MAX: usize = 64 << 10;
@@ -28,7 +28,7 @@ impl PostContext {
     /// Names a new post about a client with this trace context. Without a request id of the client,
     /// the id of the post serves as one.
     pub(super) fn new(of_client: Option<&Trace>) -> Self {
-        let id = chance::nonce();
+        let id = random::nonce();
         Self { trace: of_client.cloned().unwrap_or_default().or_request_id(&id), id }
     }
 }

@@ -9,10 +9,10 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use switchboard_directory::{Event, Reason, Revision};
-use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::framed::{self, Encoded};
+use switchboard_runtime::random::Hashing;
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::peer::WatchFrame;
 use tokio::sync::Notify;

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::hash::{DefaultHasher, Hasher};
 
 use switchboard_directory::Revision;
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 
 /// Memory of one event in the index: its step, and its share of the buckets.
 pub(super) const STEP_BYTES: usize = size_of::<Step>() + size_of::<u64>() / EVENTS_PER_BUCKET;
@@ -74,7 +74,7 @@ impl EventIndex {
     /// Creates an index for about this many events.
     pub(super) fn new(events: usize) -> Self {
         let buckets = vec![0; (events / EVENTS_PER_BUCKET).clamp(1, BUCKETS_MAX).next_power_of_two()];
-        Self { key: chance::number(), buckets, steps: VecDeque::new(), runs: VecDeque::new(), first: 1 }
+        Self { key: random::number(), buckets, steps: VecDeque::new(), runs: VecDeque::new(), first: 1 }
     }
 
     /// Adds consecutive events or rows from `place` on: the user of each, if any, and whether it

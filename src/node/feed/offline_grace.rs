@@ -15,9 +15,9 @@ use tokio::time::Instant;
 #[cfg(test)]
 use super::tests::wall_ms;
 use switchboard_directory::FeedPlace;
-use switchboard_runtime::chance::Hashing;
 #[cfg(not(test))]
 use switchboard_runtime::clock::wall_ms;
+use switchboard_runtime::random::Hashing;
 
 /// Maximum absences that wait for one reader, which take some megabytes. Beyond that, the first one
 /// is reported early.

@@ -39,7 +39,7 @@ pub(crate) struct ReplicatedDirectory {
     rules: ArcSwap<MessageRules>,
     awaited: RevisionWaiters,
     hub: Arc<WatchHub>,
-    meters: OpMetrics,
+    metrics: OpMetrics,
     departed: FormerConnections,
     pub(crate) reachability: Reachability,
     pace: ApplyRate,
@@ -70,7 +70,7 @@ pub(crate) fn decode_reply(reply: &[u8]) -> Vec<Outcome> {
 
 impl ReplicatedDirectory {
     pub(crate) fn new(hub: Arc<WatchHub>, process: &Arc<str>, urls: UrlCipher) -> Self {
-        let (meters, departed) = (OpMetrics::new(process), FormerConnections::default());
+        let (metrics, departed) = (OpMetrics::new(process), FormerConnections::default());
         let (directory, awaited, pace) = (RwLock::default(), RevisionWaiters::default(), ApplyRate::default());
         let (unstored, session_ended) = (Lock::default(), watch::Sender::default());
         Self {
@@ -78,7 +78,7 @@ impl ReplicatedDirectory {
             rules: ArcSwap::default(),
             awaited,
             hub,
-            meters,
+            metrics,
             departed,
             reachability: Reachability::default(),
             pace,
@@ -244,7 +244,7 @@ impl StateMachine for ReplicatedDirectory {
             world.applied(index, &entry);
         }
         if let Some(reply) = reply {
-            self.meters.count(&entry, &applied.outcomes);
+            self.metrics.count(&entry, &applied.outcomes);
             *reply = postcard::to_allocvec(&applied.outcomes).expect("outcomes have a binary form");
         }
         if !applied.ends.is_empty() {

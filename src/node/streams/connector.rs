@@ -9,9 +9,9 @@ use futures_util::future::BoxFuture;
 use switchboard_deadline::Deadline;
 use switchboard_peer::streams::{RoutedStream, Routes};
 use switchboard_raft as raft;
-use switchboard_runtime::chance;
 use switchboard_runtime::net::tls::PeerRole;
 use switchboard_runtime::net::{CONNECT_TIMEOUT, Stream};
+use switchboard_runtime::random;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
@@ -34,7 +34,7 @@ impl raft::Connect for Connector {
             if !relayed {
                 return Ok(Box::new(stream) as Box<dyn raft::Stream>);
             }
-            let end = Box::pin(sleep(chance::jittered(RELAYED_FOR, 0.3)));
+            let end = Box::pin(sleep(random::jittered(RELAYED_FOR, 0.3)));
             Ok(Box::new(RelayedStream { stream, end }) as Box<dyn raft::Stream>)
         })
     }

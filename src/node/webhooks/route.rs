@@ -39,7 +39,7 @@ pub(super) struct ChangeRoute {
     post: Arc<Post>,
     source: Source,
     record: ProposeFn,
-    meters: WebhookMetrics,
+    metrics: WebhookMetrics,
     /// Limits the log lines about lost changes. Dead letters and notices report all of them.
     losses: LogThrottle,
 }
@@ -53,7 +53,7 @@ impl CourierContext {
             post: Arc::new(Post::new(self.http.clone(), self.secrets.clone(), id, &registered.webhook)),
             source: Source::new(Arc::clone(&self.feeds), &registered.webhook, grace, from),
             record: Arc::clone(&self.record),
-            meters: WebhookMetrics::new(&self.process),
+            metrics: WebhookMetrics::new(&self.process),
             losses: LogThrottle::default(),
         })
     }
@@ -102,14 +102,14 @@ impl Route for ChangeRoute {
     fn note(&mut self, news: CourierNews<'_>) {
         let webhook = self.post.id();
         match news {
-            CourierNews::Waiting(events) => self.meters.wait(events),
-            CourierNews::Taken(events) => self.meters.taken(events),
+            CourierNews::Waiting(events) => self.metrics.wait(events),
+            CourierNews::Taken(events) => self.metrics.taken(events),
             CourierNews::Refused(_, error) => {
                 tracing::debug!(webhook, %error, "a webhook did not take a request");
-                self.meters.refused();
+                self.metrics.refused();
             }
             CourierNews::Dead(given_up, report) => {
-                self.meters.dead(given_up);
+                self.metrics.dead(given_up);
                 if self.losses.is_due() {
                     tracing::warn!(
                         webhook,

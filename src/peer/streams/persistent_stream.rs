@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
@@ -111,7 +111,7 @@ impl Target {
     /// name may lead to another one.
     async fn keep_connecting<A: TaggedAnswer>(self, name: String, mut pause: Duration) -> RequestStream<A> {
         loop {
-            sleep(chance::jittered(pause, 0.3)).await;
+            sleep(random::jittered(pause, 0.3)).await;
             if let Ok(calls) = self.connect::<A>().await
                 && calls.name() == name
             {

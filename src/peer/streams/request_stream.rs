@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_runtime::chance::Hashing;
 use switchboard_runtime::net::framed::{self, Encoded, Frame, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
+use switchboard_runtime::random::Hashing;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;

@@ -14,10 +14,10 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
-use switchboard_runtime::chance;
 use switchboard_runtime::net::Stream;
 use switchboard_runtime::net::attempts::{AttemptLimit, HeldBack};
 use switchboard_runtime::net::tls::{PeerName, PeerRole, PeerTls};
+use switchboard_runtime::random;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -338,7 +338,7 @@ impl Routes {
             return (Vec::new(), Duration::ZERO);
         }
         let mut relays: Vec<String> = known.nodes.iter().filter(|node| *node != address).cloned().collect();
-        chance::shuffle(&mut relays);
+        random::shuffle(&mut relays);
         let head_start = if note == Some(&Note::Relayed) { Duration::ZERO } else { HEAD_START };
         (relays, head_start)
     }

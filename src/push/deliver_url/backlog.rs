@@ -14,11 +14,11 @@ use serde::Serialize;
 use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Epoch;
-use switchboard_runtime::chance;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{Client, without_secrets};
+use switchboard_runtime::random;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::http::DeliverBody;
 use tokio::sync::watch;
@@ -135,13 +135,13 @@ impl Backlogs {
     /// Posts notices until the gateway has them all, or its session is over.
     async fn tell(self: Arc<Self>, epoch: Epoch, url: String) {
         while let Some(missed) = self.take(epoch) {
-            let id = format!("m-{}", chance::nonce());
+            let id = format!("m-{}", random::nonce());
             let notice = json!({ "id": id, "connections": [], "data": null, "missed": missed });
             let failure = post(&self.http, &url, &notice, None, NOTICE_TIMEOUT).await.err();
             let failure = failure.filter(|failure| *failure != Failure::Unusable);
             self.conclude(epoch, missed, failure);
             if failure.is_some_and(|failure| !failure.is_stall()) {
-                sleep(chance::jittered(PAUSE, 0.2)).await;
+                sleep(random::jittered(PAUSE, 0.2)).await;
             }
         }
     }

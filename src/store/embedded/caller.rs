@@ -9,7 +9,7 @@ use switchboard_directory::StoreChoice;
 use switchboard_peer::streams::Routes;
 use switchboard_push::store::{PAUSE_MAX, Pause, STORE_TIMEOUT};
 use switchboard_runtime::lock::Lock;
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::peer::Hello;
 use switchboard_wire::store_copy::PlannedStop;
 use switchboard_wire::store_stream::{CommitMark, StoreOperation, StoreOutcome, StoreRequest};
@@ -82,7 +82,7 @@ impl Caller {
                 Some(choice) => self.check(choice).await,
                 None => starting.has_passed(),
             };
-            let interval = chance::jittered(if is_settled { CHECK_EVERY } else { RECONNECT_EVERY }, 0.2);
+            let interval = random::jittered(if is_settled { CHECK_EVERY } else { RECONNECT_EVERY }, 0.2);
             sleep(PAUSE_CHECK_EVERY).await;
             let _ = Deadline::after(interval - PAUSE_CHECK_EVERY).limit(self.pauses.begun()).await;
         }

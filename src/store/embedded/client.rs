@@ -8,7 +8,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::Stream;
 use switchboard_peer::streams::Routes;
 use switchboard_push::store::{MessageStore, Pause};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::http::MessageStoreCompacted;
 use switchboard_wire::peer::{FRAME_BYTES_MAX, Hello};
 use switchboard_wire::store_backup::{Export, ExportPage, Import, ImportCounts};
@@ -76,7 +76,7 @@ impl EmbeddedClient {
 
     /// Waits for a compaction that begins after this call, and so after any copy that runs now.
     async fn compact_file(&self) -> Result<MessageStoreCompacted, StoreError> {
-        let id = chance::number();
+        let id = random::number();
         loop {
             match self.call(StoreOperation::Copy(CopyRequest::Begin { id, to: None })).await? {
                 StoreOutcome::Copy(CopyState::Compacted { bytes_before, bytes_after, .. }) => {

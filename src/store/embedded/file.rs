@@ -10,7 +10,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
 use redb::{Database, Error, ReadOnlyTable, ReadableDatabase};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::store_stream::CommitMark;
 
 use super::copy::OutgoingCopy;
@@ -104,7 +104,7 @@ impl StoreFile {
         if known_ns.is_some() && known_ns != created_ns {
             file.begin_era("the file is a copy");
         }
-        file.state.marks.insert(0, CommitMark { incarnation: chance::number(), commit: 0 });
+        file.state.marks.insert(0, CommitMark { incarnation: random::number(), commit: 0 });
         let receipts = receipt::all_in(dir).map_err(Error::Io)?;
         for found in &receipts {
             if found.is_copy {

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 use switchboard_wire::store_stream::{FirstAppend, StoreOperation, StoreOutcome};
 use switchboard_wire::stored::Position;
 use tokio::time::Instant;

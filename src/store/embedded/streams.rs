@@ -2,7 +2,7 @@
 
 use redb::{Error, ReadableTable};
 use switchboard_directory::{Retention, Stream};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::stored::{Append, AppendKey, Entry, Link, Page, Position, Read, ReadFrom, StoreError};
 use switchboard_wire::survey::app_part;
 
@@ -70,7 +70,7 @@ pub(super) fn expiry_max_ms(limits: Retention, now_ms: u64) -> u64 {
 
 /// Position with a new tag.
 pub(super) fn position_at(offset: u64) -> Position {
-    Position { offset, tag: chance::number() as u32 }
+    Position { offset, tag: random::number() as u32 }
 }
 
 /// Answers a read if that needs no write.
@@ -326,7 +326,7 @@ impl StreamWriter<'_> {
         let needed_ms = self.now_ms + life_ms(limits);
         if head.expires_ms < needed_ms {
             // With this margin, reads write a head at most once a day, and not all heads at once.
-            head.expires_ms = needed_ms + DAY_MS + chance::below(DAY_MS);
+            head.expires_ms = needed_ms + DAY_MS + random::below(DAY_MS);
         }
         (head.age_s, head.extra.stamp) = (limits.age_s, self.records.ledger.stamp + 1);
         head

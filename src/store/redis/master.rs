@@ -9,9 +9,9 @@ use std::time::Duration;
 use redis::{Cmd, FromRedisValue, RedisResult};
 use switchboard_deadline::Deadline;
 use switchboard_redis::{Connection, Dialer, Host, Location, SentinelClient};
-use switchboard_runtime::chance;
 use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::attempts::ATTEMPT_INTERVAL;
+use switchboard_runtime::random;
 use switchboard_wire::stored::StoreError;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -203,7 +203,7 @@ impl Keeper<'_> {
         let (shortest, longest) = PROBE_INTERVAL;
         let mut interval = shortest;
         loop {
-            Deadline::after(chance::jittered(interval, 0.2)).passed().await;
+            Deadline::after(random::jittered(interval, 0.2)).passed().await;
             let Ok(Ok((_, info))) = Deadline::after(CHECK_TIMEOUT).limit(self.open()).await else { continue };
             match info.run_id(false) {
                 Ok(other) if other != run_id => return other,

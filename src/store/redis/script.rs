@@ -7,7 +7,7 @@ use bytes::{Buf, Bytes};
 use redis::{Cmd, Value};
 use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use switchboard_directory::Stream;
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::stored::{Append, Entry, Link, Page, Position, Read, ReadFrom, StoreError};
 
 use super::info::Eviction;
@@ -116,7 +116,7 @@ impl Target<'_> {
 
 /// Random tag. Lua's generator starts from the same seed in some versions.
 fn tag() -> u32 {
-    chance::number() as u32
+    random::number() as u32
 }
 
 impl<'a> Call<'a> {

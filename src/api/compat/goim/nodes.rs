@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_directory::{Epoch, Session};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 
 use super::envelope::Envelope;
 use super::envelope::{Refusal, done, unanswered};
@@ -196,7 +196,7 @@ fn choose(mut gateways: Vec<Gateway>) -> Vec<ClientAddress> {
     let weight = |gateway: &Gateway| (WEIGHT_MAX / gateway.connections.saturating_add(1)).max(1);
     let mut chosen: Vec<ClientAddress> = Vec::new();
     while chosen.len() < NODES_MAX && !gateways.is_empty() {
-        let mut point = chance::below(gateways.iter().map(weight).sum());
+        let mut point = random::below(gateways.iter().map(weight).sum());
         let is_at_point = |gateway: &Gateway| {
             let passed = point.checked_sub(weight(gateway));
             point = passed.unwrap_or(point);

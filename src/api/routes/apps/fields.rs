@@ -10,7 +10,7 @@ use switchboard_directory::limits::{
 use switchboard_directory::{App, AppSettings, AppWebhook, Secret};
 use switchboard_runtime::net::http::without_password;
 use switchboard_runtime::secrets::is_sealed;
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{AppBody, AppDetails, AppWebhookBody, RotateBody};
 
 use crate::Error;
@@ -38,7 +38,7 @@ pub(crate) const ROTATION_GRACE_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// New app with the fields of a request.
 pub(super) fn created(body: &AppBody, now_ms: u64) -> Result<App, Error> {
     // Pusher's Python library takes only digits, and nine of them fit into 32 bits.
-    let random_id = || (100_000_000 + chance::below(900_000_000)).to_string();
+    let random_id = || (100_000_000 + random::below(900_000_000)).to_string();
     let id = body.id.as_ref().map_or_else(random_id, ToString::to_string);
     if id == DEFAULT_APP {
         return Err(Error::bad_request(format!("id: {id:?} names the default app; choose another one")));
@@ -46,7 +46,7 @@ pub(super) fn created(body: &AppBody, now_ms: u64) -> Result<App, Error> {
     if !is_app_id(&id) {
         return Err(invalid_name("id", &id, APP_ID_BYTES_MAX));
     }
-    let (random_key, secret) = (hex::encode(&chance::secret()[..10]), secret_or_random(body.secret.as_deref())?);
+    let (random_key, secret) = (hex::encode(&random::secret()[..10]), secret_or_random(body.secret.as_deref())?);
     with_fields(App::new(&id, &random_key, secret.reveal(), now_ms), body)
 }
 
@@ -105,7 +105,7 @@ fn invalid_name(field: &str, text: &str, bytes_max: usize) -> Error {
 }
 
 fn secret_or_random(text: Option<&str>) -> Result<Secret, Error> {
-    text.map_or_else(|| Ok(Secret::new(hex::encode(chance::secret()))), |text| secret("secret", text))
+    text.map_or_else(|| Ok(Secret::new(hex::encode(random::secret()))), |text| secret("secret", text))
 }
 
 /// Checks a secret. The error does not contain it.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -89,7 +89,7 @@ impl EventStream {
             if since.elapsed() >= ENDS_AFTER {
                 return None;
             }
-            sleep(chance::jittered(RETRY, 0.3)).await;
+            sleep(random::jittered(RETRY, 0.3)).await;
         }
         match self.api.backend.feed(self.request.clone()).await {
             Ok(feed) => {

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 
 use super::*;
 
@@ -36,7 +36,7 @@ impl Bench {
     }
 
     fn append(&mut self) -> Link {
-        let position = Position { offset: self.head.offset + 1, tag: chance::number() as u32 };
+        let position = Position { offset: self.head.offset + 1, tag: random::number() as u32 };
         let link = Link { position, previous_tag: std::mem::replace(&mut self.head, position).tag };
         self.retained.push_back(link);
         link
@@ -148,27 +148,27 @@ fn a_rejected_message_does_not_come_back_from_the_store() {
 #[test]
 fn a_client_sees_an_unbroken_chain_up_to_the_head_whatever_happens() {
     for seed in 0..300 {
-        chance::seed(seed);
+        random::seed(seed);
         let (mut bench, mut in_flight, mut asked) = (Bench::new(), Vec::new(), None);
         let (mut position, loses) = (bench.head, seed % 2 == 1);
         for _ in 0..400 {
-            match chance::below(12) {
+            match random::below(12) {
                 0..=2 => in_flight.push(bench.append()),
                 // A sender routes its message, perhaps not for the last time, or dies.
                 3..=5 if !in_flight.is_empty() => {
-                    let at = chance::below(in_flight.len() as u64) as usize;
+                    let at = random::below(in_flight.len() as u64) as usize;
                     bench.route(in_flight[at]);
-                    in_flight.retain(|_| chance::below(3) > 0);
+                    in_flight.retain(|_| random::below(3) > 0);
                 }
                 6 | 7 => bench.write(),
                 8 if asked.is_none() => asked = bench.cursors.next_check().map(|check| (bench.answer(&check), check)),
                 9 if !bench.cursors.is_feeding() => match asked.take() {
-                    Some((_, check)) if chance::below(5) == 0 => bench.apply(&check, Finding::Failed),
+                    Some((_, check)) if random::below(5) == 0 => bench.apply(&check, Finding::Failed),
                     Some((finding, check)) => bench.apply(&check, finding),
                     None => {}
                 },
                 10 if loses => drop(bench.retained.pop_front()),
-                11 if loses && chance::below(9) == 0 => {
+                11 if loses && random::below(9) == 0 => {
                     bench.retained.pop_back();
                     bench.head = Position { offset: bench.head.offset + 50, tag: 1 };
                 }

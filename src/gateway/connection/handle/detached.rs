@@ -142,7 +142,7 @@ impl Handle {
         let (id, bytes, attempts) = (message.id(), message.bytes(), message.attempt());
         let serial = self.serial();
         tracing::warn!(id, bytes, attempts, close_code, serial, "message dropped, because its client rejects it");
-        self.context.meters.message_dropped();
+        self.context.metrics.message_dropped();
     }
 
     /// Whether the client closed its socket because a frame other than a push was too large.

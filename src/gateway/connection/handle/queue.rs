@@ -51,7 +51,7 @@ impl<'a> OutboxWriter<'a> {
             EnqueueOutcome::Elsewhere => TargetStatus::Queued,
             EnqueueOutcome::Full => {
                 self.outbox.close(CloseReason::slow(limits));
-                self.context.meters.slow_consumer();
+                self.context.metrics.slow_consumer();
                 TargetStatus::Slow
             }
         }

@@ -35,8 +35,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Policy, Revision, Serial};
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
 use switchboard_runtime::clock::millis;
+use switchboard_runtime::random;
 use switchboard_wire::client::ResumeFrom;
 use switchboard_wire::peer::{
     BroadcastFilter, ClientState, GatewayAnswer, GatewayAsk, Missed, Proof, ResumeTarget, TopicDecisions,
@@ -363,7 +363,7 @@ async fn send(context: &PeerContext, LateBroadcastReport { user, onward, message
             tracing::warn!(%gateway, %connection, "a client may have missed a broadcast, and its gateway could not be told");
             return;
         }
-        sleep(chance::jittered(RETRY_PAUSE, 0.3)).await;
+        sleep(random::jittered(RETRY_PAUSE, 0.3)).await;
     }
 }
 

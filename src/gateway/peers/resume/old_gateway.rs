@@ -9,9 +9,9 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, Session};
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::random;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 use tokio::time::{Instant, sleep};
 
@@ -78,7 +78,7 @@ impl OldGateway {
             if Self::named(context, gateway).is_none_or(|now| now.epoch != self.epoch) {
                 return Err(ResumeFailure::GatewayGone);
             }
-            sleep(chance::jittered(RETRY_PAUSE, 0.3)).await;
+            sleep(random::jittered(RETRY_PAUSE, 0.3)).await;
         }
         if !context.silent_gateways.contains(self.epoch) {
             tracing::warn!(%gateway, "clients of this gateway start without replay, because it does not answer");

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
 use switchboard_directory::Serial;
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::peer::Proof;
 
 /// Key of this process for resume tokens. Tokens take no memory, because they are verified by their
@@ -15,7 +15,7 @@ pub(crate) struct ResumeTokenKey(Hmac<Sha256>);
 
 impl Default for ResumeTokenKey {
     fn default() -> Self {
-        Self(Hmac::new_from_slice(&chance::secret()).expect("a key of any length will do"))
+        Self(Hmac::new_from_slice(&random::secret()).expect("a key of any length will do"))
     }
 }
 

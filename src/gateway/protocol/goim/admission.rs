@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Map, Value};
 use switchboard_directory::limits::{is_name, is_optional_name};
 use switchboard_directory::{Handover, Per, Policy};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::goim::{CLIENTS_TOPIC, user_of_key, user_of_mid};
 
 use super::Goim;
@@ -64,7 +64,7 @@ pub(super) async fn admit(
     };
     let claimed = ClientClaims { foreign: Some((PROTOCOL, body)), ..ClientClaims::default() };
     let granted = service.ask_for(&claimed, attributes, read_grant).await.map_err(|denied| {
-        driver.meters().auth_failed(denied.reason);
+        driver.metrics().auth_failed(denied.reason);
         denied.to_string()
     })?;
     let GoimGrant { identity, grant, is_anonymous, silence_max } = granted;
@@ -179,7 +179,7 @@ fn admitted(
 
 /// Random UUID, version 4.
 fn uuid() -> String {
-    let (high, low) = (chance::number(), chance::number());
+    let (high, low) = (random::number(), random::number());
     let (first, second, third) = (high >> 32, (high >> 16) & 0xffff, high & 0x0fff);
     let (fourth, fifth) = (((low >> 48) & 0x3fff) | 0x8000, low & 0xffff_ffff_ffff);
     format!("{first:08x}-{second:04x}-4{third:03x}-{fourth:04x}-{fifth:012x}")

@@ -32,7 +32,7 @@ pub(crate) async fn listen(listener: Listener, goim: Arc<Goim>, stop: Cancellati
         let permit = Arc::clone(&handshakes).try_acquire_owned().ok();
         // Trusted proxies forward the connections of all clients.
         if permit.is_none() || (place.is_none() && !settings.proxies.trusts(from.ip())) {
-            goim.driver.meters().limit_exceeded("handshakes_max");
+            goim.driver.metrics().limit_exceeded("handshakes_max");
             continue;
         }
         let joining = Arc::clone(&goim);
@@ -64,18 +64,18 @@ async fn enter(
             return None;
         }
         Err(_) => {
-            driver.meters().limit_exceeded("handshake_timeout");
+            driver.metrics().limit_exceeded("handshake_timeout");
             return None;
         }
     };
     driver.entrance.await_lease().await;
     if driver.entrance.readiness.takes_clients().is_err() {
-        driver.meters().turned_away("unavailable");
+        driver.metrics().turned_away("unavailable");
         return None;
     }
     let address = client.ip().to_canonical();
     let permit = driver.entrance.connection_limit.take(address).map_err(|full| {
-        driver.meters().turned_away(match full {
+        driver.metrics().turned_away(match full {
             ExceededLimit::Gateway => "gateway_full",
             ExceededLimit::Address => "address_full",
         });

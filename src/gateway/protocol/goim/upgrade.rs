@@ -43,7 +43,7 @@ async fn upgrade(State(goim): State<Arc<Goim>>, mut request: Request) -> Respons
             accept
         }
         Err(refusal) => {
-            driver.meters().turned_away(refusal.result);
+            driver.metrics().turned_away(refusal.result);
             refusal.response()
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::Either;
 use switchboard_directory::{ConnectionId, scope};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::client::ServerFrame;
 use switchboard_wire::close::CloseCode;
 
@@ -94,13 +94,13 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         };
         let authenticated = credentials::authenticate(authenticator, connect, attributes.as_deref()).await;
         let mut connect = authenticated
-            .map_err(|denied| DisconnectCause::Closed(credentials::rejection(driver.meters(), &denied)))?;
+            .map_err(|denied| DisconnectCause::Closed(credentials::rejection(driver.metrics(), &denied)))?;
         let who = identify(&connect, newcomer.remote.take()).map_err(DisconnectCause::Closed)?;
         let mut handle = driver.handle_of(who, connect.grant.as_deref()).with_heartbeat(connect.options.heartbeat_ms);
         let liveness = match newcomer.socket.return_path() {
             ReturnPath::Socket => Liveness::Pinged,
             ReturnPath::Posts => Liveness::Posting,
-            ReturnPath::Absent => Liveness::one_way(chance::jittered(driver.limits().one_way_lifetime, 0.1)),
+            ReturnPath::Absent => Liveness::one_way(random::jittered(driver.limits().one_way_lifetime, 0.1)),
         };
         handle = handle.speaking(ClientKind::Native, liveness);
         self.is_one_way = handle.is_one_way();
@@ -109,7 +109,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             let policy = handle.policy(driver.peers.settings.policy);
             match resume::look(&driver.peers, from, &handle.client.user, policy).await {
                 Ok(earlier) => self.resumed = Some(Box::new(earlier)),
-                Err(failure) => driver.meters().resume_failed(failure.word()),
+                Err(failure) => driver.metrics().resume_failed(failure.word()),
             }
             // The wait for the old gateway does not count for the timeouts of the client.
             handle = handle.for_retry(driver.now_ms());
@@ -281,8 +281,8 @@ async fn resume_here(
     let (start, missed, state) = resume::fetch(peers, earlier, &handle.client.user, to, grant.granted).await;
     let resumed = missed.complete;
     match start {
-        Ok(_) => peers.common.meters.resumed(),
-        Err(failure) => peers.common.meters.resume_failed(failure.word()),
+        Ok(_) => peers.common.metrics.resumed(),
+        Err(failure) => peers.common.metrics.resume_failed(failure.word()),
     }
     handle.resume(start.unwrap_or_default(), missed);
     let lacks_pushes = service_topics::catch_up(peers, handle, &known, state.decisions).await;

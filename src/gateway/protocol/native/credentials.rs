@@ -94,8 +94,8 @@ pub(super) async fn authenticate(
 }
 
 /// Close reason for a client that was rejected after its upgrade.
-pub(super) fn rejection(meters: &GatewayMetrics, denied: &AdmissionError) -> CloseReason {
-    meters.auth_failed(denied.reason);
+pub(super) fn rejection(metrics: &GatewayMetrics, denied: &AdmissionError) -> CloseReason {
+    metrics.auth_failed(denied.reason);
     let code = if denied.kind == AdmissionErrorKind::ForNow { CloseCode::Overloaded } else { CloseCode::Unauthorized };
     CloseReason::because(code, denied.to_string())
 }
@@ -162,7 +162,7 @@ pub(super) async fn check_while_open(
     };
     // The wait for the end has consumed wake-ups that were meant for the socket task.
     handle.wake();
-    Some(checked?.inspect_err(|denied| authenticator.meters.auth_failed(denied.reason)))
+    Some(checked?.inspect_err(|denied| authenticator.metrics.auth_failed(denied.reason)))
 }
 
 /// Error frame for credentials that were refused.

@@ -68,7 +68,7 @@ fn is_on(value: &str) -> bool {
 pub(super) async fn answer(native: &Arc<Native>, request: Request) -> Response<Body> {
     if let Err(refusal) = native.driver.entrance.check_page(request.headers()) {
         if request.method() == Method::GET {
-            native.driver.meters().turned_away(refusal.result);
+            native.driver.metrics().turned_away(refusal.result);
         }
         return refusal.response();
     }
@@ -119,7 +119,7 @@ async fn open(native: &Arc<Native>, request: Request) -> Response<Body> {
         Ok(response) => return (STREAM_HEADERS, response).into_response(),
         Err(refusal) => refusal,
     };
-    native.driver.meters().turned_away(refusal.result);
+    native.driver.metrics().turned_away(refusal.result);
     let is_draining = native.driver.table().draining.is_draining();
     let retry = if is_draining { sse::retry_elsewhere_delay() } else { sse::retry_delay() };
     match refusal.goodbye(retry).filter(|_| !(fails_over && refusal.is_unavailable())) {

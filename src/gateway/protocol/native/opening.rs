@@ -31,10 +31,10 @@ pub(super) fn admit(
     if !driver.peers.settings.asks_who_clients_are()
         && (query.token.is_some() || headers.contains_key(header::AUTHORIZATION))
     {
-        return Err(unauthorized(driver.meters(), TokenError::NotConfigured));
+        return Err(unauthorized(driver.metrics(), TokenError::NotConfigured));
     }
     if authenticator.tokens.is_some() && query.user.is_some() && query.token.is_none() {
-        return Err(unauthorized(driver.meters(), TokenError::Missing));
+        return Err(unauthorized(driver.metrics(), TokenError::Missing));
     }
     if query.user.as_deref().is_some_and(|user| !is_user(user)) {
         return Err(bad(&format!("a user is 1 to {USER_BYTES_MAX} bytes of text without control characters")));
@@ -61,7 +61,7 @@ pub(super) fn admit(
 pub(super) async fn authenticate(native: &Native, request: &mut OpeningRequest) -> Result<(), Refusal> {
     let OpeningRequest { attributes, connect } = request;
     let checked = credentials::authenticate(&native.authenticator, std::mem::take(connect), attributes.as_deref());
-    *connect = checked.await.map_err(|denied| unauthorized(native.driver.meters(), denied))?;
+    *connect = checked.await.map_err(|denied| unauthorized(native.driver.metrics(), denied))?;
     if connect.is_identified() { Ok(()) } else { Err(bad("the request names no user; add ?user=NAME")) }
 }
 
@@ -119,9 +119,9 @@ impl UpgradeQuery {
 }
 
 /// Refusal of a client whose credentials were rejected.
-fn unauthorized(meters: &GatewayMetrics, denied: impl Into<AdmissionError>) -> Refusal {
+fn unauthorized(metrics: &GatewayMetrics, denied: impl Into<AdmissionError>) -> Refusal {
     let denied: AdmissionError = denied.into();
-    meters.auth_failed(denied.reason);
+    metrics.auth_failed(denied.reason);
     let why = denied.to_string();
     match denied.kind {
         AdmissionErrorKind::ForNow => Refusal::unavailable(&why),

@@ -120,6 +120,6 @@ fn gone() -> Refusal {
 }
 
 fn too_large(peers: &PeerContext, why: &str) -> Refusal {
-    peers.common.meters.limit_exceeded("frame_bytes_max");
+    peers.common.metrics.limit_exceeded("frame_bytes_max");
     refusal(StatusCode::PAYLOAD_TOO_LARGE, ErrorCode::TooLarge, why)
 }

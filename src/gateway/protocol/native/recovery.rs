@@ -61,12 +61,12 @@ pub(super) fn apply(peers: &PeerContext, handle: &Handle, (check, finding): (Che
     // A service may have unsubscribed the client during the read.
     let finding = if peers.streams.is_subscribed(handle, &check.name) { finding } else { Finding::Left };
     if let Finding::Messages(messages, _) = &finding {
-        peers.common.meters.recovered(messages.iter().filter(|(_, is_meant)| *is_meant).count());
+        peers.common.metrics.recovered(messages.iter().filter(|(_, is_meant)| *is_meant).count());
     }
     let notices = handle.apply(&check, finding);
     for notice in &notices {
         if let NoticeKind::Gap(reason) = notice.kind {
-            peers.common.meters.stream_gap(reason.word());
+            peers.common.metrics.stream_gap(reason.word());
         }
     }
     notices

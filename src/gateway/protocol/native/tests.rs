@@ -82,7 +82,7 @@ impl Bench {
         change(&mut settings);
         let settings = Arc::new(settings);
         let world = TestDirectory::new(1);
-        let meters = GatewayMetrics::new("test");
+        let metrics = GatewayMetrics::new("test");
         let (table, lease) = (Arc::<ConnectionTable>::default(), Arc::<Lease>::default());
         let replica = Arc::new(Replica::alone(ReplicaMode::Full));
         let (commands, commands_out) = mpsc::channel(1000);
@@ -92,9 +92,9 @@ impl Bench {
         world.watched_by(Some(Arc::clone(&ours)));
         let queries = QueryLinks::for_questions("test", "a test", Routes::new("test", "a test"));
         let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
-        let peers = PeerContext::new(Arc::clone(&settings), meters.clone(), parts, commands, queries);
+        let peers = PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries);
         let driver = Arc::new(Driver::new(Arc::new(peers)));
-        let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), meters.clone()));
+        let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), metrics.clone()));
         let native = Arc::new(Native { driver: Arc::clone(&driver), authenticator, following: Arc::default() });
         let registrar =
             Registrar::new(world.clone(), Arc::clone(&table), settings.registrar.clone(), settings.policy, channels);

@@ -97,7 +97,7 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
             accept
         }
         Err(refusal) => {
-            driver.meters().turned_away(refusal.result);
+            driver.metrics().turned_away(refusal.result);
             refusal.response()
         }
     }

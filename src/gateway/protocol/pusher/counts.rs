@@ -10,7 +10,7 @@ use switchboard_api::pusher::counts::subscribers;
 use switchboard_api::pusher::names::ChannelKind;
 use switchboard_directory::{App, AppEvent, scope};
 use switchboard_push::view::View;
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -29,7 +29,7 @@ pub(crate) async fn keep_counting(pusher: Arc<Pusher>, end: CancellationToken) {
     let endless = async {
         let mut counts = Counts::new();
         loop {
-            sleep(chance::jittered(EVERY, 0.1)).await;
+            sleep(random::jittered(EVERY, 0.1)).await;
             counts = count(&pusher, &counts).await;
         }
     };

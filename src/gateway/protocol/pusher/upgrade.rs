@@ -55,7 +55,7 @@ async fn upgrade(
             driver.tasks.run(client::serve(Arc::clone(&state.pusher), upgraded, app, Box::new(arrival)));
         }
         Err((close, result)) => {
-            driver.meters().turned_away(result);
+            driver.metrics().turned_away(result);
             driver.tasks.run(refuse(Arc::clone(&state), upgraded, close));
         }
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{Op, OpOutcome, Revision};
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 use switchboard_wire::close::CloseCode;
 use tokio::time::Instant;
 

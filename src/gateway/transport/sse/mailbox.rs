@@ -6,8 +6,8 @@ use std::task::{Context, Poll, Waker};
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use switchboard_runtime::chance::{self, Hashing};
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::random::{self, Hashing};
 use switchboard_wire::peer::{ClientPost, FRAME_BYTES_MAX, PostOutcome, Proof};
 
 use crate::settings::ClientLimits;
@@ -50,7 +50,7 @@ struct Queue {
 
 impl Mailboxes {
     pub(crate) fn open(self: &Arc<Self>) -> Mailbox {
-        let key = *chance::secret().first_chunk().expect("a secret is longer than a key");
+        let key = *random::secret().first_chunk().expect("a secret is longer than a key");
         let queue = Arc::default();
         self.0.lock().insert(key, Arc::clone(&queue));
         Mailbox { all: Arc::clone(self), key, queue }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use serde_json::json;
 use switchboard_deadline::Deadline;
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::close::{self, CloseCode};
 use switchboard_wire::lines;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
@@ -67,12 +67,12 @@ impl<S: AsyncWrite + Unpin> EventStream<S> {
 
 /// Random delay before the next attempt of a client.
 pub(crate) fn retry_delay() -> Duration {
-    chance::jittered(RETRY, 0.5)
+    random::jittered(RETRY, 0.5)
 }
 
 /// Random delay before the next attempt of a client that a draining gateway refuses.
 pub(crate) fn retry_elsewhere_delay() -> Duration {
-    chance::jittered(RETRY_ELSEWHERE, 0.2)
+    random::jittered(RETRY_ELSEWHERE, 0.2)
 }
 
 /// First bytes of a stream, perhaps with a first frame. They repeat the id of the client, which a
@@ -133,7 +133,7 @@ fn fields_of<'a>(marks: impl Iterator<Item = &'a Mark>, id: &mut EventId, writes
             Mark::Position(stream, position) => id.set_position(*stream, *position),
             Mark::Goodbye(code, after) if close::reconnect(*code) => {
                 let is_at_once = code / 100 == CloseCode::Drain.code() / 100;
-                let delay = if is_at_once { chance::jittered(RETRY_AT_ONCE, 0.5) } else { retry_delay() };
+                let delay = if is_at_once { random::jittered(RETRY_AT_ONCE, 0.5) } else { retry_delay() };
                 return format!("retry: {}\n", (*after + delay).as_millis());
             }
             Mark::Goodbye(..) => prefix = FINAL_PREFIX,

@@ -10,7 +10,7 @@ use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use switchboard_directory::{ConnectionId, Epoch, Revision};
-use switchboard_runtime::chance::Hashing;
+use switchboard_runtime::random::Hashing;
 
 /// Ends in a chunk, the unit in which memory is taken and freed.
 const CHUNK: u64 = 1024;

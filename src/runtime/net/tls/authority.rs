@@ -27,7 +27,7 @@ use x509_cert::time::{Time, Validity};
 
 use crate::net::{TextFileError, read_text};
 use crate::secrets::DerivedKey;
-use crate::{chance, clock};
+use crate::{clock, random};
 
 /// Subject of every authority.
 const AUTHORITY: &str = "CN=Switchboard cluster authority";
@@ -255,13 +255,13 @@ fn validity(lifetime: Lifetime) -> Validity {
 
 /// Random serial number. It begins with a bit that keeps the number positive and its length fixed.
 fn serial() -> SerialNumber {
-    let mut bytes: [u8; 16] = *chance::secret().first_chunk().expect("a serial number is shorter than a secret");
+    let mut bytes: [u8; 16] = *random::secret().first_chunk().expect("a serial number is shorter than a secret");
     bytes[0] = bytes[0] & 0x3f | 0x40;
     SerialNumber::new(&bytes).expect("16 bytes are no more than 20")
 }
 
 fn random_key() -> SecretKey {
-    usable(chance::secret())
+    usable(random::secret())
 }
 
 /// Key with this number. One number in 2^32 is beyond the order of the curve; the next one that is

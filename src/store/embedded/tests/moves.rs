@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use switchboard_directory::{Retention, Stream};
-use switchboard_runtime::chance;
+use switchboard_runtime::random;
 use switchboard_wire::store_copy::{CopyRequest, CopyState};
 use switchboard_wire::store_stream::FirstAppend;
 use switchboard_wire::stored::Link;
@@ -19,7 +19,7 @@ async fn two_nodes() -> (StoreNode, StoreNode) {
 
 /// Asks for a copy until it has ended.
 async fn copy_to(client: &EmbeddedClient, to: u64) -> CopyState {
-    let (id, mut last) = (chance::number(), CopyState::Idle);
+    let (id, mut last) = (random::number(), CopyState::Idle);
     wait_until("the copy ends", async || {
         last = client.copy(CopyRequest::Begin { id, to: Some(to) }).await.unwrap_or_default();
         !matches!(last, CopyState::Running { .. } | CopyState::Idle)

@@ -16,7 +16,7 @@ use switchboard_api::pusher::names::socket_id;
 use switchboard_api::token_bucket::TokenBucket;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{App, ConnectionId, Per, Policy, scope};
-use switchboard_runtime::{chance, clock};
+use switchboard_runtime::{clock, random};
 use switchboard_wire::close::CloseCode;
 
 use super::authorization::User;
@@ -118,7 +118,7 @@ impl Protocol<Socket> for Client<'_> {
 
     async fn admit(&mut self, newcomer: &mut Newcomer<'_, Socket>, (): ()) -> Step<(Handle, Vec<Arc<str>>)> {
         let (limits, remote) = (self.pusher.driver.limits(), newcomer.remote.take());
-        let user = scope::scoped(&self.app.id, &format!("{ANONYMOUS}{}", chance::nonce()));
+        let user = scope::scoped(&self.app.id, &format!("{ANONYMOUS}{}", random::nonce()));
         let who = ClientInfo { user, device: Arc::default(), remote, meta: None, connected_at_ms: clock::wall_ms() };
         let liveness = Liveness::expected(Duration::from_secs(activity_timeout_s(limits) + 1), limits.pong_timeout);
         let handle = self.pusher.driver.handle_of(who, None).speaking(ClientKind::Pusher, liveness);

@@ -7,16 +7,16 @@ use switchboard_runtime::net::LogThrottle;
 use switchboard_wire::stored::StoreError;
 use tokio::time::Instant;
 
-/// Meters of one operation, looked up once.
+/// Metrics of one operation, looked up once.
 #[derive(Debug)]
-pub(crate) struct OperationMeters {
+pub(crate) struct OperationMetrics {
     operation: &'static str,
     results: [Counter; 5],
     duration: Histogram,
     failures: LogThrottle,
 }
 
-impl OperationMeters {
+impl OperationMetrics {
     pub(crate) fn new(process: &Arc<str>, operation: &'static str) -> Self {
         let process = || Arc::clone(process);
         let results = ["ok", "key_reused", "unavailable", "unknown", "full"].map(|result| {
