@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use switchboard::directory::{Batch, Epoch, Op};
-use switchboard::peer::{Reply, RequestStream, Routes};
+use switchboard::peer::{Reply, RequestLink, Routes};
 use switchboard::wire::peer::{Answer, Hello, Purpose, Request, RequestBody, Response};
 use switchboard_deadline::Deadline;
 use tokio::time::Instant;
@@ -19,7 +19,7 @@ const LEASE_MS: u32 = 60_000;
 
 /// Gateway with its own stream to the leader.
 struct Caller {
-    calls: RequestStream<Reply>,
+    calls: RequestLink<Reply>,
     epoch: Epoch,
     n: usize,
     seq: u64,
@@ -61,7 +61,7 @@ pub(crate) async fn run(table: &mut Table) {
             0 => routes.dial(to, &hello, deadline).await,
             _ => routes.dial_through(relay, to, &hello, deadline).await,
         };
-        let calls = RequestStream::over(dialed.expect("the leader answers"), to);
+        let calls = RequestLink::over(dialed.expect("the leader answers"), to);
         let epoch = open_session(&cluster.directory(name), name, LEASE_MS).await;
         callers.push(Caller { calls, epoch, n, seq: 0, times: Default::default() });
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use axum::http::HeaderName;
 use switchboard_deadline::Deadline;
-use switchboard_peer::streams::Routes;
+use switchboard_peer::links::Routes;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::CONNECT_TIMEOUT;
 use switchboard_runtime::net::http::{Client, PeerKind};

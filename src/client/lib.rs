@@ -35,8 +35,7 @@ pub use http_api::{
 };
 #[cfg(feature = "directory")]
 pub use switchboard_peer::{
-    AppReplica, Cause, Directory, KeyRing, RevokedTokens, Settings, Stamper, Trouble, WatchStream, lease,
-    streams as peer,
+    AppReplica, Cause, Directory, KeyRing, RevokedTokens, Settings, Stamper, Trouble, WatchStream, lease, links as peer,
 };
 pub use switchboard_wire as wire;
 pub use wire::http::{

@@ -29,7 +29,7 @@ use switchboard_wire::later::{KeyChanges, LaterRequest};
 use switchboard_wire::peer::{
     Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, Request, Response, Stamp, WatchFrame,
 };
-use switchboard_wire::store_stream::{StoreRequest, StoreResponse};
+use switchboard_wire::store_link::{StoreRequest, StoreResponse};
 
 use crate::command_line::CommandLine;
 use crate::config;

@@ -9,7 +9,7 @@ use switchboard_api::nodes::NodeClients;
 use switchboard_api::telemetry;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{GatewayAddresses, OpenSession};
-use switchboard_peer::streams::Identity;
+use switchboard_peer::links::Identity;
 use switchboard_peer::{self as client, Directory};
 use switchboard_push::{Links, QueryLinks, Router};
 use switchboard_runtime::net::Listener;

@@ -10,7 +10,7 @@ use switchboard_api::nodes::NodeClients;
 use switchboard_api::pusher::webhooks::WebhookPoster;
 use switchboard_api::telemetry;
 use switchboard_peer as client;
-use switchboard_peer::streams::Identity;
+use switchboard_peer::links::Identity;
 use switchboard_push::{Links, PushTally, QueryLinks, Router};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::{Listener, http};
@@ -38,6 +38,10 @@ use crate::leases::crash_detection::{CrashDetector, Suspects};
 use crate::leases::expiry::Expiry;
 use crate::leases::release_callbacks::ReleaseCallbacks;
 use crate::leases::{self, Leases, Renewal};
+use crate::links::connector::Connector;
+use crate::links::relay::{self, Relay};
+use crate::links::watch::Watches;
+use crate::links::{PeerListener, ProcessApi};
 use crate::log::adoption::Adoption;
 use crate::log::hash::StateHasher;
 use crate::log::proposals::{self, Proposals, QueuedProposal};
@@ -49,10 +53,6 @@ use crate::requests::{Requests, members};
 use crate::settings::{Settings, StartError};
 use crate::store_choice::{StoreChooser, StoreUpkeep};
 use crate::store_move::StoreMover;
-use crate::streams::connector::Connector;
-use crate::streams::relay::{self, Relay};
-use crate::streams::watch::Watches;
-use crate::streams::{ProcessApi, Streams};
 use crate::upkeep::Upkeep;
 use crate::webhook_secrets::WebhookSecrets;
 use crate::webhooks::Webhooks;
@@ -181,7 +181,7 @@ impl Components {
         let backups = self.scheduled_backups(&backend.backups);
         let router = api::router(backend, self.settings.api.clone());
         let limits = self.settings.api.listener(&self.process);
-        let streams = Streams {
+        let listener = PeerListener {
             raft: raft(),
             threads: self.threads.clone(),
             identity: Arc::clone(&self.identity),
@@ -223,7 +223,7 @@ impl Components {
         tasks.spawn(hashes.keep(process()));
         tasks.spawn(relay::keep_resolving(others.routes().clone(), state()));
         tasks.spawn(members::keep_learning(raft(), others));
-        tasks.spawn(streams.serve(peer, stop.clone()));
+        tasks.spawn(listener.serve(peer, stop.clone()));
         tasks.spawn(http::serve(api, router, limits, stop.clone()));
         tasks
     }

@@ -37,6 +37,7 @@ mod gauges;
 #[cfg(test)]
 mod golden;
 mod leases;
+mod links;
 mod log;
 mod metrics;
 pub mod offline;
@@ -47,7 +48,6 @@ mod requests;
 mod settings;
 mod store_choice;
 mod store_move;
-mod streams;
 #[cfg(any(test, feature = "testing"))]
 #[allow(missing_docs, reason = "tests of this project use it")]
 mod testing;

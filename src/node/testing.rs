@@ -11,7 +11,7 @@ use crate::changes::hub::RetentionStats;
 use crate::changes::hub::{Retention, WatchHub};
 use crate::changes::interests::Interest;
 use crate::feed::{Feeds, history};
-use crate::streams::watch::{lookups, snapshot};
+use crate::links::watch::{lookups, snapshot};
 use switchboard_api::{Feed, FeedError, FeedRequest, History};
 use switchboard_directory::{Applied, Directory, Entry, Revision};
 use switchboard_push::view::FormerConnections;

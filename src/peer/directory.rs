@@ -17,13 +17,13 @@ use super::revoked::RevokedTokens;
 use super::rules::RuleReplica;
 use super::trouble::{Cause, Trouble};
 use super::watch::WatchStream;
-use crate::streams::{BrokenStream, PersistentStream, Reply, RequestStream, Routes};
+use crate::links::{BrokenLink, PersistentLink, Reply, RequestLink, Routes};
 use switchboard_wire::peer::{
     Answer, ChangeRefusal, ClusterMark, Failure, GroupChange, Hello, Leader, Purpose, WatchFrom,
 };
 use switchboard_wire::request::{DirectoryRequest, RequestFrame};
 
-type Control = RequestStream<Reply>;
+type Control = RequestLink<Reply>;
 
 /// Maximum wait for one answer. Longer than an election, so that a request which waits for the
 /// first commit of a new leader is not given up.
@@ -57,7 +57,7 @@ pub struct Settings {
     pub nodes: Vec<String>,
 }
 
-/// Client of the directory. Clones are cheap and share one control stream.
+/// Client of the directory. Clones are cheap and share one control link.
 #[derive(Debug, Clone)]
 pub struct Directory {
     settings: Arc<Settings>,
@@ -76,11 +76,11 @@ pub struct Directory {
     rules: Arc<RuleReplica>,
 }
 
-/// Open control stream, reused for the next request.
+/// Open control link, reused for the next request.
 #[derive(Debug)]
 struct ControlStream {
-    line: PersistentStream<Reply>,
-    /// Newest term with a known leader when the stream was opened.
+    line: PersistentLink<Reply>,
+    /// Newest term with a known leader when the link was opened.
     term: u64,
 }
 
@@ -99,7 +99,7 @@ impl Directory {
         Self::with_tls(settings, None)
     }
 
-    /// Like [`Self::new`], with the credentials of this process. All streams are encrypted then.
+    /// Like [`Self::new`], with the credentials of this process. All links are encrypted then.
     pub fn with_tls(settings: Settings, tls: Option<Arc<PeerTls>>) -> Self {
         let turn = usize::try_from(random::below(settings.nodes.len() as u64)).unwrap_or(0);
         let routes = Routes::new(&settings.cluster, &settings.name).with_tls(tls);
@@ -153,7 +153,7 @@ impl Directory {
         &self.trouble
     }
 
-    /// The same directory over a separate stream for opening, renewing and ending sessions, so that
+    /// The same directory over a separate link for opening, renewing and ending sessions, so that
     /// these requests never queue behind others. The client leaves a node that sends nothing for
     /// `answer_timeout` while a request waits.
     #[must_use]
@@ -161,7 +161,7 @@ impl Directory {
         Self { purpose: Purpose::Leases, ..self.separate(answer_timeout) }
     }
 
-    /// The same directory over a separate control stream.
+    /// The same directory over a separate control link.
     fn separate(&self, answer_timeout: Duration) -> Self {
         Self { control: Arc::default(), answer_timeout, ..self.clone() }
     }
@@ -215,7 +215,7 @@ impl Directory {
     }
 
     /// Changes the membership of the cluster. This takes longer than other requests, so it has a
-    /// separate stream.
+    /// separate link.
     pub async fn change(&self, change: GroupChange) -> Result<Answer, Failure> {
         self.separate(CHANGE_ANSWER_TIMEOUT).ask(DirectoryRequest::Change(change), CHANGE_TIMEOUT).await
     }
@@ -265,11 +265,11 @@ impl Directory {
         };
         let answered = tokio::select! {
             answered = control.answer(sent, self.answer_timeout) => answered,
-            () = self.elected.instead_of(control.address(), term) => Err(BrokenStream),
+            () = self.elected.instead_of(control.address(), term) => Err(BrokenLink),
         };
         let result = match answered {
             Ok(Reply { response, term }) => response.result.map_err(|failure| self.elected.judge(failure, term)),
-            Err(BrokenStream) => {
+            Err(BrokenLink) => {
                 if !control.is_open() {
                     self.trouble.note(control.address(), Cause::Silent);
                 }
@@ -293,8 +293,8 @@ impl Directory {
         result
     }
 
-    /// Returns the control stream, and the newest term with a known leader when it was opened.
-    /// Opens a new stream if there is none, if it broke, or if another node was elected since.
+    /// Returns the control link, and the newest term with a known leader when it was opened.
+    /// Opens a new link if there is none, if it broke, or if another node was elected since.
     async fn open(&self, slot: &mut Option<ControlStream>) -> Result<(Arc<Control>, u64), Failure> {
         if let Some(ControlStream { line, term }) = slot
             && let Some(control) = line.calls()
@@ -343,11 +343,11 @@ impl Directory {
         Hello::new(&self.settings.cluster, &self.settings.name, purpose)
     }
 
-    async fn connect(&self) -> Result<PersistentStream<Reply>, Failure> {
+    async fn connect(&self) -> Result<PersistentLink<Reply>, Failure> {
         let leader = self.known().leader.take();
         let address = leader.unwrap_or_else(|| self.next_node());
         let hello = self.hello(self.purpose.clone());
-        match PersistentStream::open(&self.routes, &address, &hello, CONNECT_TIMEOUT).await {
+        match PersistentLink::open(&self.routes, &address, &hello, CONNECT_TIMEOUT).await {
             Ok(line) if self.meet(&address, line.cluster()).is_ok() => {
                 self.trouble.reached(&address);
                 return Ok(line);
@@ -360,7 +360,7 @@ impl Directory {
         Err(NOT_SENT)
     }
 
-    /// Closes the stream to a node that does not lead, unless another caller has done so already.
+    /// Closes the link to a node that does not lead, unless another caller has done so already.
     async fn turn_away(&self, control: &Arc<Control>, leader: Option<String>) {
         let mut slot = self.control.lock().await;
         if slot.as_ref().is_some_and(|kept| kept.line.is(control)) {

@@ -11,9 +11,9 @@ mod directory;
 mod elected;
 mod keys;
 pub mod lease;
+pub mod links;
 mod revoked;
 mod rules;
-pub mod streams;
 mod trouble;
 mod watch;
 

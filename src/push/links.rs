@@ -1,5 +1,5 @@
-//! Long-lived, multiplexed streams to gateways. The first message opens the stream; each gateway
-//! has one stream for messages and one for queries.
+//! Long-lived, multiplexed links to gateways. The first message opens the link; each gateway
+//! has one link for messages and one for queries.
 
 use std::collections::HashMap;
 use std::io;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{GatewayAddresses, Session};
-use switchboard_peer::streams::{BrokenStream, PendingRequest, PersistentStream, RequestStream, Routes, TaggedAnswer};
+use switchboard_peer::links::{BrokenLink, PendingRequest, PersistentLink, RequestLink, Routes, TaggedAnswer};
 use switchboard_runtime::net::has_host_name;
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::random::Hashing;
@@ -33,11 +33,11 @@ const FAILURE_REMEMBERED: Duration = Duration::from_millis(100);
 /// back.
 const ANSWER_GRACE: Duration = Duration::from_millis(500);
 
-/// Streams for messages.
-pub type Links = Streams<DeliveredFrame>;
+/// Links for messages.
+pub type Links = GatewayLinks<DeliveredFrame>;
 
-/// Streams for queries.
-pub type QueryLinks = Streams<GatewayResponse>;
+/// Links for queries.
+pub type QueryLinks = GatewayLinks<GatewayResponse>;
 
 /// Reason why a query has no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,9 +48,9 @@ pub(crate) enum QueryFailure {
     Unsupported,
 }
 
-/// Streams to gateways that answer with `A`. Cheap to clone; clones share the streams.
+/// Links to gateways that answer with `A`. Cheap to clone; clones share the links.
 #[derive(Debug)]
-pub struct Streams<A: TaggedAnswer> {
+pub struct GatewayLinks<A: TaggedAnswer> {
     hello: Arc<Hello>,
     routes: Routes,
     slots: Arc<Mutex<Slots<A>>>,
@@ -59,7 +59,7 @@ pub struct Streams<A: TaggedAnswer> {
 /// Slots of all gateways.
 type Slots<A> = HashMap<GatewayPeer, Arc<Slot<A>>, Hashing>;
 
-/// Gateway at the other end of a stream.
+/// Gateway at the other end of a link.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct GatewayPeer {
     id: Arc<str>,
@@ -89,13 +89,13 @@ impl GatewayPeer {
     }
 }
 
-impl<A: TaggedAnswer> Clone for Streams<A> {
+impl<A: TaggedAnswer> Clone for GatewayLinks<A> {
     fn clone(&self) -> Self {
         Self { hello: Arc::clone(&self.hello), routes: self.routes.clone(), slots: Arc::clone(&self.slots) }
     }
 }
 
-/// Slot for the stream to one gateway. The first caller opens the stream; the others wait for the
+/// Slot for the link to one gateway. The first caller opens the link; the others wait for the
 /// result.
 #[derive(Debug)]
 struct Slot<A: TaggedAnswer>(tokio::sync::Mutex<State<A>>);
@@ -103,14 +103,14 @@ struct Slot<A: TaggedAnswer>(tokio::sync::Mutex<State<A>>);
 #[derive(Debug)]
 enum State<A: TaggedAnswer> {
     None,
-    Open(PersistentStream<A>),
+    Open(PersistentLink<A>),
     FailedAt(Instant),
 }
 
 /// Message that was sent and has no result yet.
 #[derive(Debug)]
 pub struct SentMessage {
-    link: Arc<RequestStream<DeliveredFrame>>,
+    link: Arc<RequestLink<DeliveredFrame>>,
     sent: PendingRequest<DeliveredFrame>,
     within: Duration,
 }
@@ -165,23 +165,18 @@ impl QueryLinks {
     }
 }
 
-impl<A: TaggedAnswer> Streams<A> {
+impl<A: TaggedAnswer> GatewayLinks<A> {
     fn with(hello: Hello, routes: Routes) -> Self {
         Self { hello: Arc::new(hello), routes, slots: Arc::default() }
     }
 
-    /// Creates query links of the same process, with streams of their own.
+    /// Creates query links of the same process, with links of their own.
     pub(crate) fn another(&self) -> QueryLinks {
-        Streams::with(Hello { purpose: Purpose::Ask, ..Hello::clone(&self.hello) }, self.routes.clone())
+        GatewayLinks::with(Hello { purpose: Purpose::Ask, ..Hello::clone(&self.hello) }, self.routes.clone())
     }
 
-    /// Returns the stream to a gateway, and opens one if necessary.
-    async fn open(
-        &self,
-        state: &mut State<A>,
-        to: &GatewayPeer,
-        trace: Option<&Trace>,
-    ) -> Option<Arc<RequestStream<A>>> {
+    /// Returns the link to a gateway, and opens one if necessary.
+    async fn open(&self, state: &mut State<A>, to: &GatewayPeer, trace: Option<&Trace>) -> Option<Arc<RequestLink<A>>> {
         match state {
             State::Open(line) => {
                 if let Some(link) = line.calls() {
@@ -204,8 +199,8 @@ impl<A: TaggedAnswer> Streams<A> {
         }
     }
 
-    async fn connect(&self, to: &GatewayPeer) -> io::Result<PersistentStream<A>> {
-        let mut line = PersistentStream::<A>::open(&self.routes, &to.address, &self.hello, CONNECT_TIMEOUT).await?;
+    async fn connect(&self, to: &GatewayPeer) -> io::Result<PersistentLink<A>> {
+        let mut line = PersistentLink::<A>::open(&self.routes, &to.address, &self.hello, CONNECT_TIMEOUT).await?;
         match line.calls() {
             Some(link) if to.is_mistaken_for(link.name()) => {
                 Err(io::Error::other(format!("{} answers there", link.name())))
@@ -214,7 +209,7 @@ impl<A: TaggedAnswer> Streams<A> {
         }
     }
 
-    /// Returns the slot of a gateway. Creating a slot drops all slots without a working stream, so
+    /// Returns the slot of a gateway. Creating a slot drops all slots without a working link, so
     /// that those of former gateways do not pile up.
     fn slot(&self, to: &GatewayPeer) -> Arc<Slot<A>> {
         let mut slots = self.slots.lock().expect("no code panics while holding this lock");
@@ -234,7 +229,7 @@ impl SentMessage {
     pub async fn outcome(self) -> Option<DeliveryReport> {
         match self.link.answer(self.sent, self.within).await {
             Ok(delivered) => Some(delivered.report),
-            Err(BrokenStream) => None,
+            Err(BrokenLink) => None,
         }
     }
 }

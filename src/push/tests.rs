@@ -17,7 +17,7 @@ use switchboard_directory::{
     Batch, Command, ConnectionId, Directory, Entry, Epoch, GatewayAddresses, Op, OpenSession, Policy, Reason, Register,
     Revision, Session,
 };
-use switchboard_peer::streams::Routes;
+use switchboard_peer::links::Routes;
 use switchboard_runtime::net::http::Client;
 use switchboard_wire::peer::{
     Ack, BroadcastResult, Deliver, Delivery, DeliveryReport, DetachedStatus, Message, Payload, TargetStatus, Targets,

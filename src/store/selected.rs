@@ -12,7 +12,7 @@ use switchboard_wire::http::MessageStoreCompacted;
 use switchboard_wire::peer::Purpose;
 use switchboard_wire::store_backup::{Export, ExportPage, Import, ImportCounts};
 use switchboard_wire::store_copy::{CopyRequest, CopyState, PlannedStop};
-use switchboard_wire::store_stream::FirstAppend;
+use switchboard_wire::store_link::FirstAppend;
 use switchboard_wire::stored::{Append, Link, Page, Read, StoreError, Usage};
 use switchboard_wire::survey::{Survey, SurveyQuery};
 use tokio::task::JoinSet;

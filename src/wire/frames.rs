@@ -1,8 +1,8 @@
-//! Frame types of all streams of the internal protocol.
+//! Frame types of all links of the internal protocol.
 //!
-//! | stream | from the caller | to the caller |
+//! | link | from the caller | to the caller |
 //! |---|---|---|
-//! | start of every stream | [`Hello`] | [`HelloAnswer`] |
+//! | start of every link | [`Hello`] | [`HelloAnswer`] |
 //! | control, leases | [`RequestFrame`](super::request::RequestFrame) | [`Reply`] |
 //! | watch | [`WatchRequest`], before version 11 [`Stamp`] | [`WatchMessage`] |
 //! | link | [`DeliverFrame`] | [`DeliveredFrame`] |
@@ -19,7 +19,7 @@ use super::peer::{
     Deliver, Delivered, DeliveryReport, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader,
     ReplyErrors, Response, Stamp, Term, WatchFrame,
 };
-use super::store_stream::{StoreRequest, StoreResponse};
+use super::store_link::{StoreRequest, StoreResponse};
 use super::trace::Trace;
 use super::watch::{
     ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, RULES_FRAME, Revocations,

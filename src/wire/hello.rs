@@ -1,4 +1,4 @@
-//! Start of a stream of the internal protocol: caller, purpose and versions.
+//! Start of a link of the internal protocol: caller, purpose and versions.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use switchboard_directory::Revision;
 
 use super::peer::WatchFrom;
 
-/// First bytes of a stream: four letters, and the format of the [`Hello`], which hardly ever
+/// First bytes of a link: four letters, and the format of the [`Hello`], which hardly ever
 /// changes.
 pub const PREAMBLE: [u8; 5] = *b"SWBP\x02";
 
@@ -19,7 +19,7 @@ pub type Versions = (u8, u8);
 pub const SPEAKS: Versions = (3, 14);
 
 /// First version with these additions: each process sends a heartbeat every half second on each
-/// stream, a `Term` follows a `Response`, and watches contain `Leader` frames.
+/// link, a `Term` follows a `Response`, and watches contain `Leader` frames.
 pub const LIVELY: u8 = 4;
 
 /// Newest version that both sides support, if any.
@@ -39,7 +39,7 @@ pub struct Hello {
     pub cluster: String,
     /// Role and name of the caller, for logs: `node 2`, `gateway gw-1`.
     pub from: String,
-    /// Purpose of the stream.
+    /// Purpose of the link.
     pub purpose: Purpose,
     /// Versions that the caller supports.
     pub speaks: Versions,
@@ -53,7 +53,7 @@ impl Hello {
     }
 }
 
-/// Purpose of a stream.
+/// Purpose of a link.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Purpose {
     /// `Request`s to a directory node, each answered with a `Response`.
@@ -70,7 +70,7 @@ pub enum Purpose {
     /// `GatewayRequest`s to a gateway, each answered with a `GatewayResponse`. Since version 13
     /// also `StoreRequest`s to a directory node, each answered with a `StoreResponse`.
     Ask,
-    /// Stream to another process of the cluster that the caller can't reach directly. A second
+    /// Link to another process of the cluster that the caller can't reach directly. A second
     /// [`HelloAnswer`] confirms that the process was reached. From then on all bytes are passed on
     /// in both directions. Since version 4.
     Relay {
@@ -86,7 +86,7 @@ pub enum Purpose {
 /// Answer to a [`Hello`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HelloAnswer {
-    /// The stream is accepted.
+    /// The link is accepted.
     Accepted {
         /// Role and name of the process, as in [`Hello::from`].
         name: String,
@@ -97,7 +97,7 @@ pub enum HelloAnswer {
         /// For a directory node with a state: its cluster and revision.
         cluster: Option<ClusterMark>,
     },
-    /// The stream is refused, and closed after this frame.
+    /// The link is refused, and closed after this frame.
     Refused {
         /// Reason for the log of the caller.
         why: String,

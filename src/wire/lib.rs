@@ -11,7 +11,7 @@
 //! - `request`, `watch`, `versions`: its requests, further frames of watches, and its versions
 //! - `frames`: the one type that both ends of each of its streams use
 //! - `stored`: positions of stored messages, and the requests of their store
-//! - `store_stream`: frames between a process and the embedded store
+//! - `store_link`: frames between a process and the embedded store
 //! - `store_backup`: its requests for backups
 //! - `survey`: the largest streams of a store, and the room of each app
 //! - `trace`: trace context of pushes and of requests to the upstream
@@ -56,7 +56,7 @@ pub mod store_backup;
 pub mod store_copy;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
-pub mod store_stream;
+pub mod store_link;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod stored;
@@ -70,6 +70,13 @@ pub mod trace;
 pub mod versions;
 #[cfg(feature = "directory")]
 pub mod watch;
+
+/// Path of release 0.3.0.
+#[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod store_stream {
+    pub use crate::store_link::*;
+}
 
 /// Paths of release 0.2.0.
 #[cfg(feature = "directory")]

@@ -98,7 +98,7 @@ pub struct Append {
     /// Set if the sender may repeat the message.
     pub key: Option<AppendKey>,
     /// Result of [`account`]; 0 if unknown. Each has a share of its app's room. It travels in
-    /// [`StoreOperation::AppendFor`](crate::store_stream::StoreOperation).
+    /// [`StoreOperation::AppendFor`](crate::store_link::StoreOperation).
     #[serde(skip)]
     pub account: u32,
 }

@@ -22,7 +22,7 @@ const NAMESPACES: [&str; 3] = ["--user", "--map-root-user", "--mount"];
 /// Script that puts the files of a folder in the place of those in /etc, and runs a program.
 const WITH_FILES: &str = r#"for file in "$0"/*; do mount --bind "$file" "/etc/${file##*/}"; done; exec "$@""#;
 
-const LOG: &str = "info,openraft=error,switchboard_peer::streams::names=debug,switchboard_node::streams=debug";
+const LOG: &str = "info,openraft=error,switchboard_peer::links::names=debug,switchboard_node::streams=debug";
 
 /// Secured cluster whose processes know each other only by name. A host is the last byte of its
 /// address.

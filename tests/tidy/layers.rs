@@ -264,7 +264,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
         ],
     ),
     ("readiness", &["log", "requests"]),
-    ("streams", &["app_secrets", "changes", "leases", "log", "metrics", "requests"]),
+    ("links", &["app_secrets", "changes", "leases", "log", "metrics", "requests"]),
     ("webhooks", &["feed", "leases", "log", "webhook_secrets"]),
     ("api", &["feed", "log", "readiness", "requests"]),
     ("backup_schedule", &["api", "log"]),
@@ -276,7 +276,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
     // For simulations, for jepsen/fuzz and for tests.
     ("probe", &["log", "settings"]),
     ("fuzz", &["log"]),
-    ("testing", &["changes", "feed", "log", "requests", "streams"]),
+    ("testing", &["changes", "feed", "log", "requests", "links"]),
     (
         "assemble",
         &[
@@ -298,7 +298,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
             "settings",
             "store_choice",
             "store_move",
-            "streams",
+            "links",
             "upkeep",
             "webhook_secrets",
             "webhooks",

@@ -21,8 +21,8 @@ pub(crate) use credentials::end_of_key;
 use super::{parameters, unrouted};
 use crate::audit::{AuditTarget, AuditedRequest};
 use crate::extract::caller::Caller;
-use crate::extract::event_stream;
 use crate::extract::request::{self, Segment};
+use crate::extract::sse;
 use crate::extract::tenant;
 use crate::extract::unknown_names::UnknownNames;
 use crate::route::RouteTable;
@@ -83,7 +83,7 @@ fn admit(api: &Api, table: &RouteTable, request: &mut Request) -> Result<Unknown
     let path = request.uri().path();
     if (path.starts_with("/v1/") || is_goim_path(path))
         && path != ABOUT_ITSELF
-        && !event_stream::is_watch(request)
+        && !sse::is_watch(request)
         && let Some(why) = api.backend.shut_out()
     {
         return Err(Error::new(ErrorCode::Unavailable, why).temporary(false).applied(Applied::No));

@@ -24,8 +24,8 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use crate::extract::caller::Caller;
-use crate::extract::event_stream::{self, NDJSON};
 use crate::extract::request::Query;
+use crate::extract::sse::{self, NDJSON};
 use crate::extract::tenant::Tenant;
 use crate::middleware::access;
 use crate::route::parameter::{Parameter, header, query, user};
@@ -74,7 +74,7 @@ async fn watch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     let permit = api.watches.try_take(caller.tenant.app(), 1);
     let end_of_key = access::end_of_key(Arc::clone(&api.backend), caller);
     let full = || Error::new(ErrorCode::RateLimited, "too many watches are open on this process").beyond("watches_max");
-    if event_stream::is_asked_for(request.headers()) {
+    if sse::is_asked_for(request.headers()) {
         let frames = match permit {
             Some(permit) => event_source::frames(api, wanted, stop, permit).boxed(),
             None => event_source::refusal(full()).boxed(),
@@ -153,7 +153,7 @@ enum StreamFormat {
 
 impl StreamFormat {
     fn accepted(headers: &HeaderMap) -> Self {
-        if event_stream::accepts(headers, NDJSON) { Self::Lines } else { Self::ServerSentEvents }
+        if sse::accepts(headers, NDJSON) { Self::Lines } else { Self::ServerSentEvents }
     }
 
     fn content_type(self) -> HeaderValue {

@@ -5,7 +5,7 @@ use axum::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Policy;
-use switchboard_peer::streams::Routes;
+use switchboard_peer::links::Routes;
 use switchboard_wire::peer::{Hello, Purpose};
 
 use super::*;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_peer::streams::{CallerLimit, CallerPermit, Identity, IncomingStream, TaggedAnswer, greet};
+use switchboard_peer::links::{CallerLimit, CallerPermit, Identity, IncomingLink, TaggedAnswer, greet};
 use switchboard_push::{HopLog, Local};
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{Listener, ReadHalf, Stream, WriteHalf};
@@ -35,7 +35,7 @@ const STRANGERS_PER_ADDRESS_MAX: u32 = 256;
 /// Longest time of one write. A longer one means that the other side does not read.
 const WRITE_STALL: Duration = Duration::from_secs(5);
 
-/// Accepts streams until `stop`.
+/// Accepts links until `stop`.
 pub(super) async fn listen(
     listener: Listener,
     me: Arc<Identity>,
@@ -82,9 +82,9 @@ async fn serve(
     let greeted = greet(stream, me, None).await.inspect_err(|error| context.common.metrics.peer_refused(error))?;
     drop(permit);
     match greeted {
-        IncomingStream::Http(_) => refused("a gateway serves HTTP on its other listeners"),
-        IncomingStream::Raft(_) => refused("a gateway takes no part in replication"),
-        IncomingStream::Peer { hello, reader, writer, version, .. } => match hello.purpose {
+        IncomingLink::Http(_) => refused("a gateway serves HTTP on its other listeners"),
+        IncomingLink::Raft(_) => refused("a gateway takes no part in replication"),
+        IncomingLink::Peer { hello, reader, writer, version, .. } => match hello.purpose {
             Purpose::Link => {
                 serve_link((reader, writer), &hello.from, version, deliveries, limits.deliveries_max).await
             }
@@ -98,7 +98,7 @@ async fn serve(
     }
 }
 
-/// Serves a stream of deliveries. They enter the outboxes in the order in which they arrive, and
+/// Serves a link of deliveries. They enter the outboxes in the order in which they arrive, and
 /// are answered in any order.
 async fn serve_link(
     (reader, writer): (FrameReader<ReadHalf>, WriteHalf),
@@ -120,9 +120,9 @@ async fn serve_link(
     answer_each(reader, writer, deliveries_max, begin, finish).await
 }
 
-/// Begins the requests of a stream in the order in which they arrive, and answers each when it is
+/// Begins the requests of a link in the order in which they arrive, and answers each when it is
 /// done. `begin` gets all requests that have arrived by now. With `open_max` open requests the
-/// stream is not read.
+/// link is not read.
 pub(super) async fn answer_each<A, B, I, F>(
     mut reader: FrameReader<ReadHalf>,
     writer: WriteHalf,

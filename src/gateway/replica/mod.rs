@@ -20,12 +20,12 @@ mod members;
 mod requests;
 mod routes;
 mod store;
-mod stream;
 #[cfg(any(test, feature = "testing"))]
 mod testing;
 #[cfg(test)]
 mod tests;
 mod user_count;
+mod watcher;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -42,9 +42,9 @@ use health::ReplicaHealth;
 pub(super) use members::MemberChange;
 use requests::PendingRequests;
 use store::{Store, Writer};
-pub(super) use stream::{Owner, follow};
 #[cfg(any(test, feature = "testing"))]
 pub use testing::LoneReplica;
+pub(super) use watcher::{Owner, follow};
 
 use crate::metrics::GatewayMetrics;
 use crate::settings::ReplicaMode;

@@ -19,7 +19,7 @@ use switchboard_push::store::{MessageStore, Pause};
 use switchboard_push::stored::stream_of;
 use switchboard_push::view::View;
 use switchboard_runtime::random;
-use switchboard_wire::store_stream::FirstAppend;
+use switchboard_wire::store_link::FirstAppend;
 use switchboard_wire::stored::Position;
 use tokio::time::sleep;
 

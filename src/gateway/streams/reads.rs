@@ -17,7 +17,7 @@ use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::random::Hashing;
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::store_stream::FirstAppend;
+use switchboard_wire::store_link::FirstAppend;
 use switchboard_wire::stored::{Page, Position, Read, ReadFrom};
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::{Instant, sleep, sleep_until};

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, Reason};
-use switchboard_peer::streams::Routes;
+use switchboard_peer::links::Routes;
 use switchboard_push::GatewayPeer;
 use switchboard_wire::peer::{Hello, Purpose};
 use switchboard_wire::request::DirectoryRequest;

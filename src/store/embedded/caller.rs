@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::StoreChoice;
-use switchboard_peer::streams::Routes;
+use switchboard_peer::links::Routes;
 use switchboard_push::store::{PAUSE_MAX, Pause, STORE_TIMEOUT};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::{clock, random};
 use switchboard_wire::peer::Hello;
 use switchboard_wire::store_copy::PlannedStop;
-use switchboard_wire::store_stream::{CommitMark, StoreOperation, StoreOutcome, StoreRequest};
+use switchboard_wire::store_link::{CommitMark, StoreOperation, StoreOutcome, StoreRequest};
 use switchboard_wire::stored::StoreError;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{Instant, sleep};

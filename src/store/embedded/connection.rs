@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_peer::streams::{PersistentStream, RequestStream, Routes};
+use switchboard_peer::links::{PersistentLink, RequestLink, Routes};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::attempts::ATTEMPT_INTERVAL;
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_wire::peer::Hello;
 use switchboard_wire::store_copy::{CopyRequest, CopyState};
-use switchboard_wire::store_stream::{StoreOperation, StoreOutcome, StoreRequest, StoreResponse};
+use switchboard_wire::store_link::{StoreOperation, StoreOutcome, StoreRequest, StoreResponse};
 use switchboard_wire::versions::{STORE_MOVES, STORED_MESSAGES};
 use tokio::time::{Instant, sleep_until};
 
@@ -26,7 +26,7 @@ const LOOKUP_EVERY: Duration = Duration::from_secs(2);
 
 const EARLIER_RELEASE: &str = "it runs an earlier release; upgrade it";
 
-pub(super) type Calls = Arc<RequestStream<StoreResponse>>;
+pub(super) type Calls = Arc<RequestLink<StoreResponse>>;
 
 /// Stream to the chosen node.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ struct NodeLink {
     name: String,
     /// Peer address, and the time of the latest lookup.
     address: Option<(String, Instant)>,
-    stream: Option<PersistentStream<StoreResponse>>,
+    stream: Option<PersistentLink<StoreResponse>>,
     failure: Option<FailedAttempt>,
 }
 
@@ -133,12 +133,12 @@ impl Connection {
         }
     }
 
-    async fn open(&self, node: u64) -> Result<PersistentStream<StoreResponse>, String> {
+    async fn open(&self, node: u64) -> Result<PersistentLink<StoreResponse>, String> {
         let address = match self.with(node, |link| link.address.clone()) {
             Some((address, _)) => address,
             None => self.look_up(node).await?,
         };
-        let opened = PersistentStream::open(&self.routes, &address, &self.hello, CONNECT_WITHIN).await;
+        let opened = PersistentLink::open(&self.routes, &address, &self.hello, CONNECT_WITHIN).await;
         opened.map_err(|error| format!("{address}: {error}"))
     }
 
@@ -161,7 +161,7 @@ impl Connection {
 
 impl NodeLink {
     /// Keeps a new stream if it leads to the store.
-    fn accept(&mut self, mut stream: PersistentStream<StoreResponse>) -> Result<Calls, String> {
+    fn accept(&mut self, mut stream: PersistentLink<StoreResponse>) -> Result<Calls, String> {
         let calls = stream.calls().cloned().ok_or("it has closed the stream")?;
         if calls.name() != self.name {
             return Err(format!("{} answers at {}", calls.name(), calls.address()));

@@ -5,7 +5,7 @@ use std::fs;
 
 use redb::Database;
 use switchboard_wire::store_copy::CopyPiece;
-use switchboard_wire::store_stream::FirstAppend;
+use switchboard_wire::store_link::FirstAppend;
 
 use super::copy::{IncomingCopy, OutgoingCopy};
 use super::file::{DAMAGED, NAME, StoreFile, guarded};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::threads::Threads;
-use switchboard_wire::store_stream::{CommitMark, StoreOperation};
+use switchboard_wire::store_link::{CommitMark, StoreOperation};
 use switchboard_wire::stored::{Append, StoreError};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;

@@ -11,7 +11,7 @@ use std::path::Path;
 
 use redb::{Database, Error, ReadOnlyTable, ReadableDatabase};
 use switchboard_runtime::{clock, random};
-use switchboard_wire::store_stream::CommitMark;
+use switchboard_wire::store_link::CommitMark;
 
 use super::copy::OutgoingCopy;
 use super::first_appends::FirstAppends;

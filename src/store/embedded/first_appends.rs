@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_runtime::random::Hashing;
-use switchboard_wire::store_stream::{FirstAppend, StoreOperation, StoreOutcome};
+use switchboard_wire::store_link::{FirstAppend, StoreOperation, StoreOutcome};
 use switchboard_wire::stored::Position;
 use tokio::time::Instant;
 

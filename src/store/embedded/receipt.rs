@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use switchboard_runtime::clock;
-use switchboard_wire::store_stream::CommitMark;
+use switchboard_wire::store_link::CommitMark;
 
 /// Start of the name, with the number of its format. Incarnation, commit and the creation time of
 /// the receipt in ns follow, in hexadecimal digits.

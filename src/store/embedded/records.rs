@@ -5,7 +5,7 @@
 use redb::{ReadableTable, Table, TableDefinition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
-use switchboard_wire::store_stream::CommitMark;
+use switchboard_wire::store_link::CommitMark;
 use switchboard_wire::stored::{Link, Position};
 
 use super::copy::OutgoingCopy;

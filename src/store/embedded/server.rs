@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
-use switchboard_wire::store_stream::{STOP_NOTICE, StoreRequest, StoreResponse};
+use switchboard_wire::store_link::{STOP_NOTICE, StoreRequest, StoreResponse};
 use switchboard_wire::stored::StoreError;
 use switchboard_wire::versions::STORE_MOVES;
 use tokio::sync::{Semaphore, mpsc};

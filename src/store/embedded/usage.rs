@@ -1,6 +1,6 @@
 //! Use of the embedded store's room, and whether the store counts as full.
 
-use switchboard_wire::store_stream::{StoreOperation, StoreOutcome};
+use switchboard_wire::store_link::{StoreOperation, StoreOutcome};
 use switchboard_wire::stored::{StoreError, Usage};
 
 use super::ledger::Ledger;

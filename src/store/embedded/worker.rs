@@ -8,7 +8,7 @@ use metrics::{counter, gauge};
 use redb::Error;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
-use switchboard_wire::store_stream::{CommitMark, StoreOperation, StoreOutcome};
+use switchboard_wire::store_link::{CommitMark, StoreOperation, StoreOutcome};
 use switchboard_wire::stored::{StoreError, Usage};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;

@@ -21,7 +21,7 @@ use crate::connection::handle::Handle;
 use crate::transport::marks::StreamKey;
 use crate::transport::sse::body_coding::BodyCoding;
 use crate::transport::sse::event_id::{EventId, FINAL_PREFIX};
-use crate::transport::sse::{self, EventStream, mailbox};
+use crate::transport::sse::{self, SseTransport, mailbox};
 
 /// Path of event streams and of posts.
 pub(super) const PATH: &str = "/sse";
@@ -153,7 +153,7 @@ async fn admit(native: &Arc<Native>, request: Request, options: StreamOptions) -
         if !posts {
             socket.limit_unacknowledged(native.driver.limits().write_stall);
         }
-        let events = EventStream::new(socket, coding, mailbox, last_id.unwrap_or_default(), writes_ids);
+        let events = SseTransport::new(socket, coding, mailbox, last_id.unwrap_or_default(), writes_ids);
         native.driver.tasks.run(client::serve(Arc::clone(&native), events, arrival));
     });
     Ok((headers, response).into_response())

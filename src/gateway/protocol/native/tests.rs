@@ -21,7 +21,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use switchboard_peer::streams::Routes;
+use switchboard_peer::links::Routes;
 use switchboard_push::{Local, QueryLinks};
 use switchboard_runtime::clock;
 use switchboard_runtime::net::Listener;

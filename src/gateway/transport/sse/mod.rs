@@ -40,7 +40,7 @@ const RETRY_AT_ONCE: Duration = Duration::from_millis(100);
 
 /// Event stream of a client, after the head of the response.
 #[derive(Debug)]
-pub(crate) struct EventStream<S> {
+pub(crate) struct SseTransport<S> {
     stream: S,
     coding: BodyCoding,
     /// `None` if the client only receives.
@@ -51,14 +51,14 @@ pub(crate) struct EventStream<S> {
     is_torn: bool,
 }
 
-impl<S> EventStream<S> {
+impl<S> SseTransport<S> {
     /// Creates the stream of a client that came with this id.
     pub(crate) fn new(stream: S, coding: BodyCoding, mailbox: Option<Mailbox>, id: EventId, writes_ids: bool) -> Self {
         Self { stream, coding, mailbox, id, writes_ids, is_torn: false }
     }
 }
 
-impl<S: AsyncWrite + Unpin> EventStream<S> {
+impl<S: AsyncWrite + Unpin> SseTransport<S> {
     /// Marks the body as complete, unless it ends within an event.
     async fn end_body(&mut self) -> io::Result<()> {
         if self.is_torn { Ok(()) } else { self.stream.write_all(self.coding.end()).await }
@@ -142,7 +142,7 @@ fn fields_of<'a>(marks: impl Iterator<Item = &'a Mark>, id: &mut EventId, writes
     if writes_ids { format!("id: {prefix}{id}\n") } else { String::new() }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for EventStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
     const NAME: &str = "sse";
 
     const FRAMING: Framing = |bytes, kind, parts| match kind {
@@ -226,7 +226,7 @@ mod tests {
     use super::*;
 
     fn pushes(seqs: std::ops::Range<u64>) -> Frames {
-        let mut frames = EventStream::<DuplexStream>::frames();
+        let mut frames = SseTransport::<DuplexStream>::frames();
         for seq in seqs {
             let mut one = frames.empty_copy();
             one.text(&seq.to_string());
@@ -246,7 +246,7 @@ mod tests {
     #[tokio::test]
     async fn each_write_is_one_chunk_however_little_the_socket_takes() {
         let (stream, mut client) = duplex(3);
-        let mut events = EventStream::new(stream, BodyCoding::Chunked, None, EventId::read("t.0"), true);
+        let mut events = SseTransport::new(stream, BodyCoding::Chunked, None, EventId::read("t.0"), true);
         let mut probe = pushes(0..0);
         probe.ping();
         let write = async {
@@ -265,7 +265,7 @@ mod tests {
     async fn frames_that_are_taken_back_leave_the_id_as_it_was() {
         let expected = "data: 1\nid: t.1\n\ndata: 2\nid: t.2\n\n";
         let (stream, mut client) = duplex(expected.len());
-        let mut events = EventStream::new(stream, BodyCoding::Identity, None, EventId::read("t.0"), true);
+        let mut events = SseTransport::new(stream, BodyCoding::Identity, None, EventId::read("t.0"), true);
         let mut write = |mut frames| poll_fn(|context| events.poll_write(&mut frames, context)).now_or_never();
         assert!(write(pushes(1..3)).is_some() && write(pushes(3..5)).is_none());
         let mut read = vec![0; expected.len()];

@@ -9,7 +9,7 @@ use switchboard_push::message_backup::{BackupEncoder, BackupError, BackupReader,
 use switchboard_push::store::MessageStore;
 use switchboard_test_support::golden;
 use switchboard_wire::store_backup::{Export, ExportCursor, ExportPage, Import, ImportCounts, StreamPart};
-use switchboard_wire::store_stream::{StoreOperation, StoreOutcome};
+use switchboard_wire::store_link::{StoreOperation, StoreOutcome};
 use switchboard_wire::stored::{Entry, Link, Page, Position};
 
 use super::StoreNode;

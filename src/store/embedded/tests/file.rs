@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use redb::ReadableTableMetadata;
 use switchboard_directory::{Retention, Stream};
 use switchboard_test_support::golden;
-use switchboard_wire::store_stream::CommitMark;
+use switchboard_wire::store_link::CommitMark;
 use switchboard_wire::stored::{Page, ReadFrom};
 
 use crate::embedded::file::{DAMAGED, NAME, OpenError, StoreFile};

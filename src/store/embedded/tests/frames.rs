@@ -4,7 +4,7 @@ use std::path::Path;
 
 use switchboard_test_support::golden::check_messages;
 use switchboard_wire::store_copy::{CopyPiece, CopyRequest, CopyState};
-use switchboard_wire::store_stream::{
+use switchboard_wire::store_link::{
     CommitMark, FirstAppend, StoreOperation, StoreOutcome, StoreRequest, StoreResponse,
 };
 use switchboard_wire::stored::{Append, Entry, Link, Page, Position, ReadFrom, StoreError, Usage};

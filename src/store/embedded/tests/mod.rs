@@ -16,14 +16,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, join_all, ready};
 use switchboard_directory::StoreChoice;
-use switchboard_peer::streams::{Identity, IncomingStream, Routes, greet};
+use switchboard_peer::links::{Identity, IncomingLink, Routes, greet};
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::FreshnessError;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::Listener;
 use switchboard_wire::peer::{Hello, Purpose, SPEAKS};
 use switchboard_wire::store_copy::PlannedStop;
-use switchboard_wire::store_stream::StoreOperation;
+use switchboard_wire::store_link::StoreOperation;
 use switchboard_wire::stored::{ReadFrom, StoreError};
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -98,7 +98,7 @@ async fn accept(listener: Listener, state: watch::Receiver<NodeState>) {
             let thawed = state.wait_for(|state| !matches!(state, NodeState::Frozen)).await.map(|state| state.clone());
             let Ok(NodeState::Running(host, name)) = thawed else { return };
             let identity = Identity { cluster: "test".into(), name: name.into(), nonce: "n".into(), tls: None };
-            let Ok(IncomingStream::Peer { reader, writer, .. }) = greet(socket, &identity, None).await else { return };
+            let Ok(IncomingLink::Peer { reader, writer, .. }) = greet(socket, &identity, None).await else { return };
             let mut serving = Box::pin(serve(&host, SPEAKS.1, reader, writer));
             tokio::select! {
                 biased;

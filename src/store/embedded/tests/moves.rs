@@ -5,7 +5,7 @@ use std::cell::Cell;
 use switchboard_directory::{Retention, Stream};
 use switchboard_runtime::random;
 use switchboard_wire::store_copy::{CopyRequest, CopyState};
-use switchboard_wire::store_stream::FirstAppend;
+use switchboard_wire::store_link::FirstAppend;
 use switchboard_wire::stored::Link;
 
 use super::*;

@@ -6,7 +6,7 @@ use crate::driver::Arrival;
 use crate::protocol::native::client::{self, OpeningRequest};
 use crate::protocol::native::json_frames::ConnectRequest;
 use crate::transport::Transport;
-use crate::transport::sse::EventStream;
+use crate::transport::sse::SseTransport;
 use crate::transport::sse::body_coding::BodyCoding;
 use crate::transport::sse::event_id::EventId;
 use crate::transport::websocket::WebSocket;
@@ -26,7 +26,7 @@ fn task_bytes(bench: &Bench, socket: impl Transport) -> usize {
 async fn an_idle_event_stream_is_no_larger_than_a_websocket() {
     let (bench, stream) = (Bench::start(|_| {}).await, || tokio::io::duplex(1).0);
     let socket = task_bytes(&bench, WebSocket::new(stream(), bench.driver.limits()));
-    let events = task_bytes(&bench, EventStream::new(stream(), BodyCoding::Chunked, None, EventId::default(), true));
+    let events = task_bytes(&bench, SseTransport::new(stream(), BodyCoding::Chunked, None, EventId::default(), true));
     // Token and mailbox take the place of the read buffer.
     assert!(events <= socket, "{events} bytes for an event stream, {socket} for a WebSocket");
 }

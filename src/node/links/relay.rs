@@ -1,4 +1,4 @@
-//! Relay for streams between processes that can't reach each other directly.
+//! Relay for links between processes that can't reach each other directly.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use switchboard_deadline::Deadline;
-use switchboard_peer::streams::{Identity, Routes};
+use switchboard_peer::links::{Identity, Routes};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
@@ -18,20 +18,20 @@ use tokio::time::Instant;
 use crate::log::replicated::ReplicatedDirectory;
 use crate::requests::members;
 
-/// Maximum relayed streams. Each process that lost another one needs a handful.
+/// Maximum relayed links. Each process that lost another one needs a handful.
 const STREAMS_MAX: usize = 2048;
 
 /// Longest time to reach the other process, whatever the caller asks for.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 
-/// Silence in both directions after which a stream is closed. All protocols on relayed streams send
+/// Silence in both directions after which a link is closed. All protocols on relayed links send
 /// more often than that.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 
 /// Bytes of the buffer for each direction.
 const BUFFER: usize = 16 << 10;
 
-/// Relay that copies bytes between two streams.
+/// Relay that copies bytes between two links.
 #[derive(Debug, Clone)]
 pub(crate) struct Relay {
     raft: Raft,

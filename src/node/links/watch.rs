@@ -49,7 +49,7 @@ const GATHER: usize = 256;
 /// Maximum revisions that a watcher waits for. It learns of further ones with the next stamp.
 const AWAITED_MAX: usize = 1024;
 
-/// Longest silence on a watch, so that the watcher can tell an idle stream from a dead one.
+/// Longest silence on a watch, so that the watcher can tell an idle link from a dead one.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
 
 /// Pause after a read that was not confirmed.
@@ -93,7 +93,7 @@ struct Watcher<'a> {
 }
 
 impl Watches {
-    /// Serves one watch until its stream ends or this node can't go on.
+    /// Serves one watch until its link ends or this node can't go on.
     pub(crate) async fn serve(
         &self,
         start: WatchFrom,

@@ -1,5 +1,5 @@
-//! Peer listener of a node: control streams, watches, relayed streams, requests to the embedded
-//! message store, and the streams of `raft/`.
+//! Peer listener of a node: control links, watches, relayed links, requests to the embedded
+//! message store, and the links of `raft/`.
 
 pub(super) mod connector;
 pub(super) mod relay;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use axum::{Extension, Router};
 use switchboard_api::{TrustedProcess, telemetry};
-use switchboard_peer::streams::{CallerLimit, Identity, IncomingStream, Reply, TaggedAnswer, greet};
+use switchboard_peer::links::{CallerLimit, Identity, IncomingLink, Reply, TaggedAnswer, greet};
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::http::{Proxies, ServeLimits, serve_stream};
@@ -35,10 +35,10 @@ use crate::requests::Requests;
 use relay::Relay;
 use watch::Watches;
 
-/// Maximum concurrent streams. Each gateway holds up to four, each node a handful.
+/// Maximum concurrent links. Each gateway holds up to four, each node a handful.
 const STREAMS_MAX: usize = 8192;
 
-/// Maximum requests in flight on one stream. The node reads on when some are answered.
+/// Maximum requests in flight on one link. The node reads on when some are answered.
 const REQUESTS_IN_FLIGHT_MAX: usize = 1024;
 
 /// Maximum answers that wait to be written.
@@ -60,9 +60,9 @@ const REFUSALS_LOGGED_MAX: usize = 64;
 
 /// Server of the peer listener.
 #[derive(Debug, Clone)]
-pub(super) struct Streams {
+pub(super) struct PeerListener {
     pub(super) raft: Raft,
-    /// Runtime for the streams of the log and of leases.
+    /// Runtime for the links of the log and of leases.
     pub(super) threads: Handle,
     pub(super) identity: Arc<Identity>,
     pub(super) requests: Requests,
@@ -71,7 +71,7 @@ pub(super) struct Streams {
     pub(super) relay: Relay,
     pub(super) store: Arc<embedded::Host>,
     pub(super) refusals: Arc<Refusals>,
-    /// HTTP API for gateways, whose requests come over their authenticated streams.
+    /// HTTP API for gateways, whose requests come over their authenticated links.
     pub(super) api: ProcessApi,
 }
 
@@ -108,8 +108,8 @@ impl Refusals {
     }
 }
 
-impl Streams {
-    /// Accepts streams until `stop`, then closes all of them.
+impl PeerListener {
+    /// Accepts links until `stop`, then closes all of them.
     pub(super) async fn serve(self, listener: Listener, stop: CancellationToken) {
         let mut streams = JoinSet::new();
         let strangers = CallerLimit::new(STRANGERS_MAX, STRANGERS_PER_ADDRESS_MAX);
@@ -147,19 +147,19 @@ impl Streams {
         status.cluster_id.map(|id| ClusterMark { id, revision: status.applied })
     }
 
-    async fn serve_stream(&self, greeted: IncomingStream, from: SocketAddr, stop: CancellationToken) -> io::Result<()> {
+    async fn serve_stream(&self, greeted: IncomingLink, from: SocketAddr, stop: CancellationToken) -> io::Result<()> {
         let (hello, caller, version, reader, writer) = match greeted {
-            IncomingStream::Raft(stream) => {
+            IncomingLink::Raft(stream) => {
                 let _on_them = self.threads.enter();
                 self.raft.accept(Box::new(net::moved_here(stream)?));
                 return Ok(());
             }
-            IncomingStream::Http(stream) => {
+            IncomingLink::Http(stream) => {
                 let ProcessApi { router, limits } = self.api.clone();
                 serve_stream(stream, from, router, limits, stop).await;
                 return Ok(());
             }
-            IncomingStream::Peer { hello, caller, version, reader, writer } => (hello, caller, version, reader, writer),
+            IncomingLink::Peer { hello, caller, version, reader, writer } => (hello, caller, version, reader, writer),
         };
         let Hello { from, purpose, .. } = hello;
         tracing::debug!(%from, ?purpose, "a peer stream begins");
@@ -176,7 +176,7 @@ impl Streams {
             Purpose::Watch(start) => self.watches.serve(start, version, reader, writer).await,
             Purpose::Relay { to, hops, within_ms } => {
                 let (relay, within) = (self.relay.clone(), Duration::from_millis(within_ms.into()));
-                // Leases and the log's own streams may depend on this one.
+                // Leases and the log's own links may depend on this one.
                 self.on_threads(async move {
                     let (reader, writer) = moved_here(reader, writer)?;
                     relay.serve((&to, hops, within), version, reader, writer).await
@@ -191,12 +191,12 @@ impl Streams {
         }
     }
 
-    /// Serves a stream on the runtime of the log.
+    /// Serves a link on the runtime of the log.
     async fn on_threads(&self, serve: impl Future<Output = io::Result<()>> + Send + 'static) -> io::Result<()> {
         AbortOnDropHandle::new(self.threads.spawn(serve)).await.map_err(io::Error::other)?
     }
 
-    /// Serves requests. When the stream ends, reports its sessions as suspects, because their
+    /// Serves requests. When the link ends, reports its sessions as suspects, because their
     /// process may be gone.
     async fn keep(
         &self,
@@ -211,7 +211,7 @@ impl Streams {
     }
 
     /// Reads requests, begins them in order, and writes each answer as soon as it is there. Records
-    /// the sessions that depend on the stream in `kept`.
+    /// the sessions that depend on the link in `kept`.
     async fn control(
         &self,
         caller: Option<&PeerName>,
@@ -240,7 +240,7 @@ impl Streams {
                         };
                         let term = Some(Term(requests.raft.status().term));
                         let answer = Reply { response: Response { id, result }, term };
-                        // The stream may have ended.
+                        // The link may have ended.
                         let _ = answers.send(framed::encode(&answer)).await;
                     });
                 }
@@ -263,7 +263,7 @@ fn check_name(caller: Option<&PeerName>, request: &DirectoryRequest) -> Result<(
     }
 }
 
-/// Moves both halves of a stream from the runtime that greeted it to the current one.
+/// Moves both halves of a link from the runtime that greeted it to the current one.
 fn moved_here(reader: FrameReader<ReadHalf>, writer: WriteHalf) -> io::Result<(FrameReader<ReadHalf>, WriteHalf)> {
     let mut moved = None;
     let reader = reader.replaced(|read| {

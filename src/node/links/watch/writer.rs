@@ -11,7 +11,7 @@ use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::peer::WatchFrame;
 use tokio::time::Instant;
 
-/// Longest time for a write. A watcher that takes longer does not read. It loses only its stream,
+/// Longest time for a write. A watcher that takes longer does not read. It loses only its link,
 /// and can come back.
 const WRITE_STALL: Duration = Duration::from_secs(10);
 
@@ -44,7 +44,7 @@ impl WatchWriter {
         if self.gathered.len() < GATHER_BYTES { Ok(()) } else { self.flush().await }
     }
 
-    /// Ends the watch with this frame. Returns the error that ends the stream.
+    /// Ends the watch with this frame. Returns the error that ends the link.
     pub(super) async fn end_with<T>(&mut self, frame: WatchFrame, why: &str) -> io::Result<T> {
         self.send(frame).await?;
         self.flush().await?;

@@ -1,9 +1,9 @@
 //! Routes to other processes of the cluster: directly, or relayed by a directory node.
 //!
 //! Networks fail in parts: a gateway may lose the leader and reach all others. As long as one
-//! directory node reaches both sides, it relays the stream (`node/streams/relay`). Relays copy
-//! bytes, so a relayed stream has the same order, deadlines and heartbeats as a direct one, and no
-//! request is repeated on the way. An encrypted stream is encrypted between its two ends: relays
+//! directory node reaches both sides, it relays the link (`node/streams/relay`). Relays copy
+//! bytes, so a relayed link has the same order, deadlines and heartbeats as a direct one, and no
+//! request is repeated on the way. An encrypted link is encrypted between its two ends: relays
 //! can't read it.
 
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ use switchboard_runtime::random;
 use tokio::io::AsyncWriteExt;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::greeting::{HTTP_PREAMBLE, OutgoingStream, check_peer, greet_at, taken_up};
+use super::greeting::{HTTP_PREAMBLE, OutgoingLink, check_peer, greet_at, taken_up};
 use super::names::Names;
 use switchboard_wire::peer::{Hello, HelloAnswer, Purpose};
 
@@ -29,7 +29,7 @@ use switchboard_wire::peer::{Hello, HelloAnswer, Purpose};
 /// a round trip between distant sites.
 const HEAD_START: Duration = Duration::from_millis(150);
 
-/// Largest number of nodes that relay one stream. With two, a process that reaches one node of a
+/// Largest number of nodes that relay one link. With two, a process that reaches one node of a
 /// majority reaches all of the majority.
 const HOPS_MAX: u8 = 2;
 
@@ -53,15 +53,15 @@ type Attempts = AttemptLimit<Arc<io::Error>>;
 /// Routes from this process to others. Cheap to clone; clones share what they learn.
 #[derive(Debug, Clone)]
 pub struct Routes {
-    /// Hello to the directory nodes that relay a stream.
+    /// Hello to the directory nodes that relay a link.
     caller: Arc<Hello>,
     known: Arc<Mutex<RouteTable>>,
     names: Arc<Names>,
-    /// Credentials of this process. Without them all streams are plain.
+    /// Credentials of this process. Without them all links are plain.
     tls: Option<Arc<PeerTls>>,
     /// Limit for direct connections, whatever their purpose.
     connects: Arc<Attempts>,
-    /// Limit for streams with a hello, which also fail if a process is frozen or refuses them.
+    /// Limit for links with a hello, which also fail if a process is frozen or refuses them.
     dials: Arc<Attempts>,
 }
 
@@ -92,14 +92,14 @@ enum Way<'a> {
     Relay(&'a str),
 }
 
-/// Stream to another process.
+/// Link to another process.
 #[derive(Debug)]
-pub struct RoutedStream {
-    /// The stream. Apart from a TLS handshake, no bytes have been sent or received.
+pub struct RoutedLink {
+    /// The link. Apart from a TLS handshake, no bytes have been sent or received.
     pub stream: Stream,
-    /// Name in the certificate of the process, on an encrypted stream.
+    /// Name in the certificate of the process, on an encrypted link.
     pub peer: Option<PeerName>,
-    /// Whether a directory node relays the stream.
+    /// Whether a directory node relays the link.
     pub relayed: bool,
 }
 
@@ -122,7 +122,7 @@ impl Routes {
         }
     }
 
-    /// Encrypts all streams with these credentials, if there are any.
+    /// Encrypts all links with these credentials, if there are any.
     #[must_use]
     pub fn with_tls(self, tls: Option<Arc<PeerTls>>) -> Self {
         Self { tls, ..self }
@@ -131,7 +131,7 @@ impl Routes {
     /// Routes with the same credentials, which are all direct.
     #[must_use]
     pub fn without_relays(&self) -> Self {
-        // A failure without relays says nothing about streams that may use them.
+        // A failure without relays says nothing about links that may use them.
         Self { known: Arc::default(), dials: attempts(), ..self.clone() }
     }
 
@@ -161,7 +161,7 @@ impl Routes {
     /// # Errors
     /// `PermissionDenied` with the reason of the other side if it refuses; otherwise the network
     /// error of the direct route.
-    pub async fn dial(&self, address: &str, hello: &Hello, deadline: Deadline) -> io::Result<OutgoingStream> {
+    pub async fn dial(&self, address: &str, hello: &Hello, deadline: Deadline) -> io::Result<OutgoingLink> {
         let dialed = async { greet(self.encrypted(address, Way::Best, deadline).await?, hello).await };
         deadline.limit(limited(&self.dials, address, dialed.boxed())).await?
     }
@@ -169,14 +169,14 @@ impl Routes {
     /// As [`Self::dial`], relayed by the directory node at `relay`.
     ///
     /// # Errors
-    /// As there, and if that node can't or won't relay the stream.
+    /// As there, and if that node can't or won't relay the link.
     pub async fn dial_through(
         &self,
         relay: &str,
         address: &str,
         hello: &Hello,
         deadline: Deadline,
-    ) -> io::Result<OutgoingStream> {
+    ) -> io::Result<OutgoingLink> {
         let connected = deadline.limit(self.encrypted(address, Way::Relay(relay), deadline)).await??;
         deadline.limit(greet(connected, hello)).await?
     }
@@ -185,17 +185,17 @@ impl Routes {
     ///
     /// # Errors
     /// The network error of the direct route.
-    pub async fn connect(&self, address: &str, deadline: Deadline) -> io::Result<RoutedStream> {
+    pub async fn connect(&self, address: &str, deadline: Deadline) -> io::Result<RoutedLink> {
         deadline.limit(self.encrypted(address, Way::Best, deadline)).await?
     }
 
-    /// Opens a stream for HTTP requests to the directory node with this id and peer address. They
+    /// Opens a link for HTTP requests to the directory node with this id and peer address. They
     /// need no key, because the node knows this process by its certificate.
     ///
     /// # Errors
-    /// Those of [`Self::connect`], and `Unsupported` if the stream is not encrypted.
+    /// Those of [`Self::connect`], and `Unsupported` if the link is not encrypted.
     pub async fn connect_http(&self, node: u64, address: &str, deadline: Deadline) -> io::Result<Stream> {
-        let RoutedStream { mut stream, peer, .. } = self.connect(address, deadline).await?;
+        let RoutedLink { mut stream, peer, .. } = self.connect(address, deadline).await?;
         let Some(peer) = peer.filter(|peer| peer.role == PeerRole::Node) else {
             return Err(io::Error::new(io::ErrorKind::Unsupported, "no directory node proves itself there"));
         };
@@ -207,15 +207,15 @@ impl Routes {
         Ok(stream)
     }
 
-    /// Opens an encrypted stream to `address`. A process without TLS closes the first one. If such
+    /// Opens an encrypted link to `address`. A process without TLS closes the first one. If such
     /// processes are accepted, the next one stays plain.
-    async fn encrypted(&self, address: &str, way: Way<'_>, deadline: Deadline) -> io::Result<RoutedStream> {
+    async fn encrypted(&self, address: &str, way: Way<'_>, deadline: Deadline) -> io::Result<RoutedLink> {
         let routed = self.open(address, way, deadline).await?;
         let Some(tls) = self.tls.as_ref().filter(|tls| !tls.accepts_plain() || !self.is_plain(address)) else {
             return Ok(routed);
         };
         match tls.connect(routed.stream).await {
-            Ok((stream, peer)) => Ok(RoutedStream { stream, peer: Some(peer), relayed: routed.relayed }),
+            Ok((stream, peer)) => Ok(RoutedLink { stream, peer: Some(peer), relayed: routed.relayed }),
             Err(error) if tls.accepts_plain() && is_closed(&error) => {
                 tracing::debug!(%address, "a process speaks no TLS yet");
                 self.known().plain.insert(address.to_owned(), Instant::now());
@@ -229,13 +229,8 @@ impl Routes {
         }
     }
 
-    /// Opens a stream without encryption.
-    fn open<'a>(
-        &'a self,
-        address: &'a str,
-        way: Way<'a>,
-        deadline: Deadline,
-    ) -> BoxFuture<'a, io::Result<RoutedStream>> {
+    /// Opens a link without encryption.
+    fn open<'a>(&'a self, address: &'a str, way: Way<'a>, deadline: Deadline) -> BoxFuture<'a, io::Result<RoutedLink>> {
         match way {
             Way::Best => self.connect_within(address, HOPS_MAX, deadline).boxed(),
             Way::Direct => self.direct(address).boxed(),
@@ -255,7 +250,7 @@ impl Routes {
     ///
     /// # Errors
     /// As there.
-    pub async fn connect_within(&self, address: &str, hops: u8, deadline: Deadline) -> io::Result<RoutedStream> {
+    pub async fn connect_within(&self, address: &str, hops: u8, deadline: Deadline) -> io::Result<RoutedLink> {
         let (mut relays, head_start) = self.relays_to(address, hops);
         let tries_relays = !relays.is_empty();
         let direct: BoxFuture<'_, Attempt> = self.direct(address).map(|ended| (ended, true)).boxed();
@@ -293,14 +288,14 @@ impl Routes {
         let connected = first.await;
         drop(attempts);
         let mut connected = connected.ok().flatten();
-        // The process may have started since the direct attempt. A relayed stream would break when
+        // The process may have started since the direct attempt. A relayed link would break when
         // its relay is the next one to restart.
         if connected.is_some()
             && why.is_some()
             && let Ok(Ok(stream)) =
                 Deadline::after(HEAD_START.min(deadline.left() / 2)).limit(self.names.connect(address)).await
         {
-            connected = Some(RoutedStream { stream, peer: None, relayed: false });
+            connected = Some(RoutedLink { stream, peer: None, relayed: false });
         }
         // A failure of the direct route alone must not prolong the time without relays.
         if tries_relays || connected.is_some() {
@@ -309,28 +304,28 @@ impl Routes {
         connected.ok_or_else(|| why.unwrap_or_else(|| io::ErrorKind::TimedOut.into()))
     }
 
-    async fn direct(&self, address: &str) -> io::Result<RoutedStream> {
+    async fn direct(&self, address: &str) -> io::Result<RoutedLink> {
         let stream = limited(&self.connects, address, self.names.connect(address)).await?;
-        Ok(RoutedStream { stream, peer: None, relayed: false })
+        Ok(RoutedLink { stream, peer: None, relayed: false })
     }
 
-    /// Asks the directory node at `relay` to relay a stream to `to`, through at most `hops` further
+    /// Asks the directory node at `relay` to relay a link to `to`, through at most `hops` further
     /// nodes.
-    async fn through(&self, relay: String, to: &str, hops: u8, deadline: Deadline) -> io::Result<RoutedStream> {
+    async fn through(&self, relay: String, to: &str, hops: u8, deadline: Deadline) -> io::Result<RoutedLink> {
         let within_ms = u32::try_from(deadline.left().as_millis()).unwrap_or(u32::MAX);
         let purpose = Purpose::Relay { to: to.to_owned(), hops, within_ms };
         let hello = Hello { purpose, ..Hello::clone(&self.caller) };
         let connected = self.encrypted(&relay, Way::Direct, deadline).await?;
-        let OutgoingStream { mut reader, writer, .. } = greet(connected, &hello).await?;
+        let OutgoingLink { mut reader, writer, .. } = greet(connected, &hello).await?;
         taken_up(reader.expect::<HelloAnswer>().await?)?;
         let (read, early) = reader.into_parts();
         if !early.is_empty() {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "the other side spoke first"));
         }
-        Ok(RoutedStream { stream: read.reunite(writer)?, peer: None, relayed: true })
+        Ok(RoutedLink { stream: read.reunite(writer)?, peer: None, relayed: true })
     }
 
-    /// Nodes that may relay a stream, in random order, and the lead of the direct route.
+    /// Nodes that may relay a link, in random order, and the lead of the direct route.
     fn relays_to(&self, address: &str, hops: u8) -> (Vec<String>, Duration) {
         let known = self.known();
         let note = known.notes.get(address);
@@ -343,10 +338,10 @@ impl Routes {
         (relays, head_start)
     }
 
-    fn note(&self, address: &str, connected: Option<&RoutedStream>) {
+    fn note(&self, address: &str, connected: Option<&RoutedLink>) {
         let note = match connected {
-            Some(RoutedStream { relayed: false, .. }) => None,
-            Some(RoutedStream { relayed: true, .. }) => Some(Note::Relayed),
+            Some(RoutedLink { relayed: false, .. }) => None,
+            Some(RoutedLink { relayed: true, .. }) => Some(Note::Relayed),
             None => Some(Note::Unreachable(Instant::now())),
         };
         let mut known = self.known();
@@ -392,18 +387,18 @@ fn copy(error: &io::Error) -> io::Error {
     error.raw_os_error().map_or_else(|| io::Error::new(error.kind(), error.to_string()), io::Error::from_raw_os_error)
 }
 
-async fn greet(connected: RoutedStream, hello: &Hello) -> io::Result<OutgoingStream> {
-    let RoutedStream { stream, peer, relayed } = connected;
+async fn greet(connected: RoutedLink, hello: &Hello) -> io::Result<OutgoingLink> {
+    let RoutedLink { stream, peer, relayed } = connected;
     let greeted = greet_at(stream, hello).await?;
     check_peer(peer.as_ref(), &hello.purpose, &greeted.name)?;
-    Ok(OutgoingStream { relayed, ..greeted })
+    Ok(OutgoingLink { relayed, ..greeted })
 }
 
-/// Whether the other side has closed the stream, as processes without TLS do.
+/// Whether the other side has closed the link, as processes without TLS do.
 fn is_closed(error: &io::Error) -> bool {
     use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | UnexpectedEof)
 }
 
 /// Result of an attempt, and whether it was the direct one.
-type Attempt = (io::Result<RoutedStream>, bool);
+type Attempt = (io::Result<RoutedLink>, bool);

@@ -1,4 +1,4 @@
-//! Start of a stream of the internal protocol, on both sides: preamble, hello, answer.
+//! Start of a link of the internal protocol, on both sides: preamble, hello, answer.
 
 use std::io;
 use std::net::IpAddr;
@@ -16,13 +16,13 @@ use switchboard_wire::peer::{
     ClusterMark, FRAME_BYTES_MAX, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, common_version,
 };
 
-/// First bytes of a stream that belongs to `raft/`.
+/// First bytes of a link that belongs to `raft/`.
 pub const RAFT_PREAMBLE: [u8; 5] = *b"SWBR\x01";
 
-/// First bytes of a stream that carries HTTP requests of a gateway to a directory node.
+/// First bytes of a link that carries HTTP requests of a gateway to a directory node.
 pub const HTTP_PREAMBLE: [u8; 5] = *b"SWBH\x01";
 
-/// Longest time for the start of a stream. A slower caller does not speak the protocol.
+/// Longest time for the start of a link. A slower caller does not speak the protocol.
 const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Largest hello. The process reads nothing larger from an unknown caller.
@@ -37,7 +37,7 @@ pub struct Identity {
     pub name: String,
     /// Random id of the process, chosen at its start.
     pub nonce: Arc<str>,
-    /// Credentials of the process. Without them all streams are plain.
+    /// Credentials of the process. Without them all links are plain.
     pub tls: Option<Arc<PeerTls>>,
 }
 
@@ -70,9 +70,9 @@ pub struct CallerPermit {
     _of_address: AddressPermit,
 }
 
-/// Outgoing stream that the other side has accepted.
+/// Outgoing link that the other side has accepted.
 #[derive(Debug)]
-pub struct OutgoingStream {
+pub struct OutgoingLink {
     /// Frames from the other side.
     pub reader: FrameReader<ReadHalf>,
     /// Frames to the other side.
@@ -86,24 +86,24 @@ pub struct OutgoingStream {
     pub cluster: Option<ClusterMark>,
     /// Version of the protocol for all further frames.
     pub version: u8,
-    /// Whether a directory node relays the stream.
+    /// Whether a directory node relays the link.
     pub relayed: bool,
 }
 
-/// Incoming stream that was accepted.
+/// Incoming link that was accepted.
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "each stream has one, for a moment; streams of simulations are larger")]
-pub enum IncomingStream {
-    /// The stream belongs to `raft/`. Only its preamble has been read.
+pub enum IncomingLink {
+    /// The link belongs to `raft/`. Only its preamble has been read.
     Raft(Stream),
-    /// The stream carries HTTP requests of an authenticated process. Only its preamble has been
+    /// The link carries HTTP requests of an authenticated process. Only its preamble has been
     /// read.
     Http(Stream),
-    /// The stream speaks the internal protocol, and its hello has been answered.
+    /// The link speaks the internal protocol, and its hello has been answered.
     Peer {
         /// Hello of the caller.
         hello: Hello,
-        /// Name in the certificate of the caller, on an encrypted stream.
+        /// Name in the certificate of the caller, on an encrypted link.
         caller: Option<PeerName>,
         /// Version of the protocol for all further frames.
         version: u8,
@@ -114,8 +114,8 @@ pub enum IncomingStream {
     },
 }
 
-/// Sends a hello on a new stream, and reads the answer.
-pub(super) async fn greet_at(stream: Stream, hello: &Hello) -> io::Result<OutgoingStream> {
+/// Sends a hello on a new link, and reads the answer.
+pub(super) async fn greet_at(stream: Stream, hello: &Hello) -> io::Result<OutgoingLink> {
     let (read, mut writer) = stream.into_split();
     let mut start = PREAMBLE.to_vec();
     start.extend_from_slice(&framed::encode(hello));
@@ -126,10 +126,10 @@ pub(super) async fn greet_at(stream: Stream, hello: &Hello) -> io::Result<Outgoi
     if version >= LIVELY {
         reader.set_silence_max(LIVELY_SILENCE_MAX);
     }
-    Ok(OutgoingStream { reader, writer, name, nonce, cluster, version, relayed: false })
+    Ok(OutgoingLink { reader, writer, name, nonce, cluster, version, relayed: false })
 }
 
-/// Name, random id, version and cluster of the process that accepted a stream.
+/// Name, random id, version and cluster of the process that accepted a link.
 type PeerDetails = (String, Arc<str>, u8, Option<ClusterMark>);
 
 pub(super) fn taken_up(answer: HelloAnswer) -> io::Result<PeerDetails> {
@@ -151,14 +151,14 @@ pub(super) fn taken_up(answer: HelloAnswer) -> io::Result<PeerDetails> {
 /// # Errors
 /// If the caller does not speak the protocol, takes too long, or belongs to another cluster. In the
 /// last case it is told.
-pub async fn greet(stream: Stream, me: &Identity, cluster: Option<ClusterMark>) -> io::Result<IncomingStream> {
+pub async fn greet(stream: Stream, me: &Identity, cluster: Option<ClusterMark>) -> io::Result<IncomingLink> {
     Deadline::after(START_TIMEOUT)
         .limit(greet_in_time(stream, me, cluster))
         .await
         .unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "the caller did not say hello in time")))
 }
 
-async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<ClusterMark>) -> io::Result<IncomingStream> {
+async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<ClusterMark>) -> io::Result<IncomingLink> {
     let mut preamble = [0; 5];
     stream.read_exact(&mut preamble).await?;
     let caller = match &me.tls {
@@ -174,11 +174,11 @@ async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<Cluste
     if preamble == RAFT_PREAMBLE {
         return match caller {
             Some(PeerName { role: PeerRole::Gateway, .. }) => Err(denied("only directory nodes replicate the log")),
-            _ => Ok(IncomingStream::Raft(stream)),
+            _ => Ok(IncomingLink::Raft(stream)),
         };
     }
     if preamble == HTTP_PREAMBLE && caller.is_some() {
-        return Ok(IncomingStream::Http(stream));
+        return Ok(IncomingLink::Http(stream));
     }
     let (read, mut writer) = stream.into_split();
     if preamble[..4] == PREAMBLE[..4] && preamble != PREAMBLE {
@@ -207,11 +207,11 @@ async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<Cluste
     let answer = HelloAnswer::Accepted { name: me.name.clone(), nonce: Arc::clone(&me.nonce), version, cluster };
     framed::write(&mut writer, &answer).await?;
     reader.set_limit(FRAME_BYTES_MAX);
-    Ok(IncomingStream::Peer { hello, caller, version, reader, writer })
+    Ok(IncomingLink::Peer { hello, caller, version, reader, writer })
 }
 
 /// Refuses a caller without TLS, and tells it why if it speaks the protocol.
-async fn refuse_plain(stream: Stream, me: &Identity, preamble: [u8; 5]) -> io::Result<IncomingStream> {
+async fn refuse_plain(stream: Stream, me: &Identity, preamble: [u8; 5]) -> io::Result<IncomingLink> {
     if preamble != PREAMBLE {
         return Err(denied("the caller speaks no TLS"));
     }
@@ -242,7 +242,7 @@ pub(super) fn check_peer(peer: Option<&PeerName>, purpose: &Purpose, name: &str)
 }
 
 /// Refuses a caller, and tells it why.
-async fn refuse(writer: &mut WriteHalf, caller: &str, why: String) -> io::Result<IncomingStream> {
+async fn refuse(writer: &mut WriteHalf, caller: &str, why: String) -> io::Result<IncomingLink> {
     framed::write(writer, &HelloAnswer::Refused { why: why.clone() }).await?;
     Err(io::Error::new(io::ErrorKind::PermissionDenied, format!("{caller}: {why}")))
 }

@@ -1,4 +1,4 @@
-//! Persistent stream for requests to one process.
+//! Persistent link for requests to one process.
 
 use std::io;
 use std::sync::Arc;
@@ -9,23 +9,23 @@ use switchboard_runtime::random;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::{RequestStream, Routes, TaggedAnswer};
+use super::{RequestLink, Routes, TaggedAnswer};
 use switchboard_wire::peer::{ClusterMark, Hello};
 
 /// First and longest pause between attempts to open a replacement, before jitter. It doubles.
 const LOOK_FIRST: Duration = Duration::from_millis(250);
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 
-/// Persistent stream for requests to one process. A relayed stream is replaced by a direct one when
-/// the direct route works again, and every stream after a change of this process's credentials.
+/// Persistent link for requests to one process. A relayed link is replaced by a direct one when
+/// the direct route works again, and every link after a change of this process's credentials.
 #[derive(Debug)]
-pub struct PersistentStream<A: TaggedAnswer> {
-    calls: Arc<RequestStream<A>>,
+pub struct PersistentLink<A: TaggedAnswer> {
+    calls: Arc<RequestLink<A>>,
     target: Target,
-    /// Version of the credentials with which the newest stream is opened.
+    /// Version of the credentials with which the newest link is opened.
     credentials: u64,
-    /// Task that returns the next stream.
-    replacement: JoinSet<RequestStream<A>>,
+    /// Task that returns the next link.
+    replacement: JoinSet<RequestLink<A>>,
 }
 
 /// Process at the other end, and the way to it.
@@ -37,7 +37,7 @@ struct Target {
     connect_within: Duration,
 }
 
-impl<A: TaggedAnswer> PersistentStream<A> {
+impl<A: TaggedAnswer> PersistentLink<A> {
     /// Connects to `address`.
     ///
     /// # Errors
@@ -59,30 +59,30 @@ impl<A: TaggedAnswer> PersistentStream<A> {
         }
     }
 
-    /// Cluster id and revision of a directory node at the start of the stream. `None` for other
+    /// Cluster id and revision of a directory node at the start of the link. `None` for other
     /// processes.
     pub fn cluster(&self) -> Option<ClusterMark> {
         self.calls.cluster()
     }
 
-    /// Whether `calls` is the current stream.
-    pub fn is(&self, calls: &Arc<RequestStream<A>>) -> bool {
+    /// Whether `calls` is the current link.
+    pub fn is(&self, calls: &Arc<RequestLink<A>>) -> bool {
         Arc::ptr_eq(&self.calls, calls)
     }
 
-    /// Whether the stream works, as far as this process knows.
+    /// Whether the link works, as far as this process knows.
     pub fn is_open(&self) -> bool {
         self.calls.is_open()
     }
 
-    /// See [`RequestStream::farewell`].
+    /// See [`RequestLink::farewell`].
     pub fn farewell(&self) -> Option<Instant> {
         self.calls.farewell()
     }
 
-    /// Current stream, unless it broke. A stream is replaced only while no request is in flight, so
+    /// Current link, unless it broke. A link is replaced only while no request is in flight, so
     /// that no request overtakes another.
-    pub fn calls(&mut self) -> Option<&Arc<RequestStream<A>>> {
+    pub fn calls(&mut self) -> Option<&Arc<RequestLink<A>>> {
         let credentials = self.target.credentials();
         if std::mem::replace(&mut self.credentials, credentials) != credentials {
             self.replacement = JoinSet::new();
@@ -103,13 +103,13 @@ impl Target {
         self.routes.tls().map_or(0, |tls| tls.version())
     }
 
-    async fn connect<A: TaggedAnswer>(&self) -> io::Result<RequestStream<A>> {
-        RequestStream::connect(&self.routes, &self.address, &self.hello, Deadline::after(self.connect_within)).await
+    async fn connect<A: TaggedAnswer>(&self) -> io::Result<RequestLink<A>> {
+        RequestLink::connect(&self.routes, &self.address, &self.hello, Deadline::after(self.connect_within)).await
     }
 
     /// Connects after a pause, and again until the process with this `name` answers. A stale host
     /// name may lead to another one.
-    async fn keep_connecting<A: TaggedAnswer>(self, name: String, mut pause: Duration) -> RequestStream<A> {
+    async fn keep_connecting<A: TaggedAnswer>(self, name: String, mut pause: Duration) -> RequestLink<A> {
         loop {
             sleep(random::jittered(pause, 0.3)).await;
             if let Ok(calls) = self.connect::<A>().await

@@ -1,4 +1,4 @@
-//! Requests multiplexed over one stream: many are in flight, and the answers arrive in any order.
+//! Requests multiplexed over one link: many are in flight, and the answers arrive in any order.
 
 use std::collections::HashMap;
 use std::fmt::Debug;
@@ -15,13 +15,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::{OutgoingStream, Routes};
+use super::{OutgoingLink, Routes};
 use switchboard_wire::frames::{DeliverFrame, DeliveredFrame, Reply};
 use switchboard_wire::peer::{ClusterMark, Delivered, GatewayRequest, GatewayResponse, Hello};
 use switchboard_wire::request::RequestFrame;
-use switchboard_wire::store_stream::{STOP_NOTICE, StoreRequest, StoreResponse};
+use switchboard_wire::store_link::{STOP_NOTICE, StoreRequest, StoreResponse};
 
-/// Requests that wait to be written: enough to fill a write, few enough to notice a stalled stream.
+/// Requests that wait to be written: enough to fill a write, few enough to notice a stalled link.
 const QUEUE: usize = 256;
 
 /// Longest time of one write. A longer one means that the other side does not read.
@@ -29,13 +29,13 @@ const WRITE_STALL: Duration = Duration::from_secs(5);
 
 /// Answer that carries the id of its request.
 pub trait TaggedAnswer: Frame + Send + 'static {
-    /// Frames in the other direction of the stream.
+    /// Frames in the other direction of the link.
     type Request: Frame + Debug + 'static;
 
     /// Id of the request.
     fn id(&self) -> u64;
 
-    /// Whether the other side ends the stream with this frame, and carries out no request that it
+    /// Whether the other side ends the link with this frame, and carries out no request that it
     /// has not answered.
     fn is_farewell(&self) -> bool {
         false
@@ -87,15 +87,15 @@ impl TaggedAnswer for StoreResponse {
     }
 }
 
-/// The stream broke, or no answer came in time. The other side may have carried out requests that
+/// The link broke, or no answer came in time. The other side may have carried out requests that
 /// were sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct BrokenStream;
+pub struct BrokenLink;
 
-/// Stream for requests that are answered by `A`. Dropping it closes the stream.
+/// Link for requests that are answered by `A`. Dropping it closes the link.
 #[derive(Debug)]
-pub struct RequestStream<A: TaggedAnswer> {
-    shared: Arc<StreamState<A>>,
+pub struct RequestLink<A: TaggedAnswer> {
+    shared: Arc<LinkState<A>>,
     queue: mpsc::Sender<Encoded<A::Request>>,
     address: String,
     name: String,
@@ -106,7 +106,7 @@ pub struct RequestStream<A: TaggedAnswer> {
 }
 
 #[derive(Debug)]
-struct StreamState<A> {
+struct LinkState<A> {
     waiting: Mutex<HashMap<u64, oneshot::Sender<A>, Hashing>>,
     next: AtomicU64,
     received: AtomicU64,
@@ -122,7 +122,7 @@ pub struct PendingRequest<A> {
     id: u64,
 }
 
-impl<A: TaggedAnswer> RequestStream<A> {
+impl<A: TaggedAnswer> RequestLink<A> {
     /// Connects to `address`.
     ///
     /// # Errors
@@ -131,10 +131,10 @@ impl<A: TaggedAnswer> RequestStream<A> {
         Ok(Self::over(routes.dial(address, hello, deadline).await?, address))
     }
 
-    /// Sends requests over a stream to `address` that the other side has accepted.
-    pub fn over(dialed: OutgoingStream, address: &str) -> Self {
+    /// Sends requests over a link to `address` that the other side has accepted.
+    pub fn over(dialed: OutgoingLink, address: &str) -> Self {
         let (queue, writes) = mpsc::channel(QUEUE);
-        let shared = Arc::new(StreamState {
+        let shared = Arc::new(LinkState {
             waiting: Mutex::default(),
             next: AtomicU64::new(1),
             received: AtomicU64::new(0),
@@ -148,7 +148,7 @@ impl<A: TaggedAnswer> RequestStream<A> {
         Self { shared, queue, address: address.to_owned(), name: dialed.name, cluster, version, relayed, _tasks: tasks }
     }
 
-    /// Cluster id and revision of a directory node at the start of the stream. `None` for other
+    /// Cluster id and revision of a directory node at the start of the link. `None` for other
     /// processes.
     pub fn cluster(&self) -> Option<ClusterMark> {
         self.cluster
@@ -159,18 +159,18 @@ impl<A: TaggedAnswer> RequestStream<A> {
         self.version
     }
 
-    /// Whether the stream still works, as far as this process knows.
+    /// Whether the link still works, as far as this process knows.
     pub fn is_open(&self) -> bool {
         !self.shared.broken.load(Ordering::Acquire)
     }
 
-    /// Time at which the stream has ended with a [farewell](TaggedAnswer::is_farewell). Callers
+    /// Time at which the link has ended with a [farewell](TaggedAnswer::is_farewell). Callers
     /// that waited then have got all answers, and their other requests had no effect.
     pub fn farewell(&self) -> Option<Instant> {
         self.shared.farewell.get().copied()
     }
 
-    /// Whether a directory node relays the stream.
+    /// Whether a directory node relays the link.
     pub fn is_relayed(&self) -> bool {
         self.relayed
     }
@@ -185,7 +185,7 @@ impl<A: TaggedAnswer> RequestStream<A> {
         &self.address
     }
 
-    /// Role and name of the other side. On an encrypted stream, its certificate has that name.
+    /// Role and name of the other side. On an encrypted link, its certificate has that name.
     pub fn name(&self) -> &str {
         &self.name
     }
@@ -204,46 +204,46 @@ impl<A: TaggedAnswer> RequestStream<A> {
         PendingRequest { answer, received_before, id }
     }
 
-    /// Waits for an answer. The reading task detects a silent stream by itself, whatever the
-    /// callers do. A caller with less time gives up the whole stream earlier, if no answer to any
+    /// Waits for an answer. The reading task detects a silent link by itself, whatever the
+    /// callers do. A caller with less time gives up the whole link earlier, if no answer to any
     /// request arrived in `within`.
     ///
     /// # Errors
     /// If there is no answer in time.
-    pub async fn answer(&self, sent: PendingRequest<A>, within: Duration) -> Result<A, BrokenStream> {
+    pub async fn answer(&self, sent: PendingRequest<A>, within: Duration) -> Result<A, BrokenLink> {
         match Deadline::after(within).limit(sent.answer).await {
-            Ok(answer) => answer.map_err(|_| BrokenStream),
+            Ok(answer) => answer.map_err(|_| BrokenLink),
             Err(_) => {
                 self.shared.waiting.lock().expect("no code panics while holding this lock").remove(&sent.id);
                 if self.shared.received.load(Ordering::Acquire) == sent.received_before {
                     self.shared.give_up();
                 }
-                Err(BrokenStream)
+                Err(BrokenLink)
             }
         }
     }
 }
 
-impl<A> StreamState<A> {
-    /// Marks the stream as broken. Dropping the senders ends the wait of all callers.
+impl<A> LinkState<A> {
+    /// Marks the link as broken. Dropping the senders ends the wait of all callers.
     fn give_up(&self) {
         self.broken.store(true, Ordering::Release);
         self.waiting.lock().expect("no code panics while holding this lock").clear();
     }
 }
 
-async fn write<Q, A>(to: WriteHalf, mut queue: mpsc::Receiver<Encoded<Q>>, shared: Arc<StreamState<A>>) {
+async fn write<Q, A>(to: WriteHalf, mut queue: mpsc::Receiver<Encoded<Q>>, shared: Arc<LinkState<A>>) {
     if let Err(error) = framed::write_all(to, &mut queue, WRITE_STALL).await {
         tracing::debug!(%error, "a stream of requests broke while writing");
     }
     shared.give_up();
 }
 
-async fn read<A: TaggedAnswer>(mut from: FrameReader<ReadHalf>, shared: Arc<StreamState<A>>, writing: AbortHandle) {
+async fn read<A: TaggedAnswer>(mut from: FrameReader<ReadHalf>, shared: Arc<LinkState<A>>, writing: AbortHandle) {
     loop {
         match from.next::<A>().await {
             Ok(Some(answer)) if answer.is_farewell() => {
-                // A broken stream may have dropped answers.
+                // A broken link may have dropped answers.
                 if !shared.broken.load(Ordering::Acquire) {
                     shared.farewell.get_or_init(Instant::now);
                 }

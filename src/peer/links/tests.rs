@@ -1,4 +1,4 @@
-//! Tests of encrypted and plain streams between processes.
+//! Tests of encrypted and plain links between processes.
 
 use std::io;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use switchboard_runtime::secrets::ClusterSecrets;
 use tokio::io::AsyncWriteExt;
 use tokio::task::JoinSet;
 
-use super::{HTTP_PREAMBLE, Identity, IncomingStream, RAFT_PREAMBLE, RoutedStream, Routes, greet};
+use super::{HTTP_PREAMBLE, Identity, IncomingLink, RAFT_PREAMBLE, RoutedLink, Routes, greet};
 use switchboard_wire::peer::{Hello, HelloAnswer, Purpose};
 
 /// Credentials of a process.
@@ -62,9 +62,9 @@ impl Process {
                 let (stream, _) = listener.accept().await;
                 let greeted = greet(stream, &identity, None).await;
                 let outcome = match &greeted {
-                    Ok(IncomingStream::Raft(_)) => String::from("raft"),
-                    Ok(IncomingStream::Http(_)) => String::from("http"),
-                    Ok(IncomingStream::Peer { caller, .. }) => {
+                    Ok(IncomingLink::Raft(_)) => String::from("raft"),
+                    Ok(IncomingLink::Http(_)) => String::from("http"),
+                    Ok(IncomingLink::Peer { caller, .. }) => {
                         caller.as_ref().map_or_else(|| String::from("plain"), ToString::to_string)
                     }
                     Err(error) => error.to_string(),
@@ -114,7 +114,7 @@ async fn processes_reach_each_other_while_their_cluster_is_secured() {
         match heard {
             Some(heard) => {
                 assert_eq!(dialed.unwrap(), "node 1");
-                // The first stream of a migrating process may have been refused.
+                // The first link of a migrating process may have been refused.
                 let mut greeting = node.greeting().await;
                 if greeting != heard {
                     greeting = node.greeting().await;
@@ -140,7 +140,7 @@ async fn a_gateway_neither_replicates_nor_answers_for_the_directory() {
         (&gateway, HTTP_PREAMBLE, "http"),
     ] {
         let connected = routes(name.clone(), Kind::Secure).connect(&other.address, within()).await.unwrap();
-        let RoutedStream { mut stream, peer, .. } = connected;
+        let RoutedLink { mut stream, peer, .. } = connected;
         assert_eq!(peer, Some(PeerName::node(1)));
         stream.write_all(&preamble).await.unwrap();
         stream.flush().await.unwrap();
@@ -192,7 +192,7 @@ async fn a_process_that_starts_between_two_attempts_is_reached_directly() {
     let relayed = async {
         let identity = Identity { cluster: "test".into(), name: "node 1".into(), nonce: "nonce".into(), tls: None };
         let greeted = greet(relay.accept().await.0, &identity, None).await.unwrap();
-        let IncomingStream::Peer { version, reader, mut writer, .. } = greeted else { panic!("no hello") };
+        let IncomingLink::Peer { version, reader, mut writer, .. } = greeted else { panic!("no hello") };
         let started = starting.listen(1).unwrap();
         let answer = HelloAnswer::Accepted { name: identity.name, nonce: identity.nonce, version, cluster: None };
         framed::write(&mut writer, &answer).await.unwrap();

@@ -1,4 +1,4 @@
-//! Streams of the log to other directory nodes.
+//! Links of the log to other directory nodes.
 
 use std::io;
 use std::pin::Pin;
@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use switchboard_deadline::Deadline;
-use switchboard_peer::streams::{RoutedStream, Routes};
+use switchboard_peer::links::{RoutedLink, Routes};
 use switchboard_raft as raft;
 use switchboard_runtime::net::tls::PeerRole;
 use switchboard_runtime::net::{CONNECT_TIMEOUT, Stream};
@@ -15,18 +15,18 @@ use switchboard_runtime::random;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Sleep, sleep};
 
-/// Lifetime of a relayed stream, before jitter. The log replaces an ended stream within
+/// Lifetime of a relayed link, before jitter. The log replaces an ended link within
 /// milliseconds, by a direct one if that works again.
 const RELAYED_FOR: Duration = Duration::from_secs(20);
 
-/// Opens streams to other nodes, through a third one if there is no direct way.
+/// Opens links to other nodes, through a third one if there is no direct way.
 pub(crate) struct Connector(pub(crate) Routes);
 
 impl raft::Connect for Connector {
     fn connect<'a>(&'a self, address: &'a str) -> BoxFuture<'a, io::Result<Box<dyn raft::Stream>>> {
         Box::pin(async move {
             let routed = self.0.connect(address, Deadline::after(CONNECT_TIMEOUT)).await?;
-            let RoutedStream { stream, peer, relayed } = routed;
+            let RoutedLink { stream, peer, relayed } = routed;
             if let Some(peer) = peer.filter(|peer| peer.role != PeerRole::Node) {
                 let why = format!("{peer} answers at {address}, and only directory nodes replicate the log");
                 return Err(io::Error::new(io::ErrorKind::PermissionDenied, why));
@@ -40,7 +40,7 @@ impl raft::Connect for Connector {
     }
 }
 
-/// Stream through a third node, which ends by itself.
+/// Link through a third node, which ends by itself.
 struct RelayedStream {
     stream: Stream,
     end: Pin<Box<Sleep>>,
