@@ -75,7 +75,7 @@ pub mod watch;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod store_stream {
-    pub use crate::store_link::*;
+    pub use crate::store_link::{Checkpoint as CommitMark, *};
 }
 
 /// Paths of release 0.2.0.

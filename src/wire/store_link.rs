@@ -17,7 +17,7 @@ pub const STOP_NOTICE: u64 = 0;
 
 /// State of the store's file. A file that does not contain a reported state was rolled back.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CommitMark {
+pub struct Checkpoint {
     /// Random id, drawn each time that the file is opened.
     pub incarnation: u64,
     /// Number of commits in that incarnation.
@@ -29,8 +29,8 @@ pub struct CommitMark {
 pub struct StoreRequest {
     /// Number that the answer repeats.
     pub id: u64,
-    /// Latest mark that the caller has received.
-    pub seen: Option<CommitMark>,
+    /// Latest checkpoint that the caller has received.
+    pub seen: Option<Checkpoint>,
     /// Work for the store.
     pub operation: StoreOperation,
 }
@@ -38,7 +38,7 @@ pub struct StoreRequest {
 /// Work for the embedded store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum StoreOperation {
-    /// Exchanges marks, and nothing else.
+    /// Exchanges checkpoints, and nothing else.
     Check,
     /// Appends messages in this order.
     Append(Vec<Append>),
@@ -56,11 +56,11 @@ pub enum StoreOperation {
     Import(Vec<Import>),
     /// Reads the use of the room. Since version 14.
     Usage,
-    /// Begins, feeds or reports a copy of the store. Its answer has no valid mark. Since version
-    /// 14.
+    /// Begins, feeds or reports a copy of the store. Its answer has no valid checkpoint. Since
+    /// version 14.
     Copy(CopyRequest),
     /// Finds the first message of a stream since the store was opened. Its answer has no valid
-    /// mark. Since version 14.
+    /// checkpoint. Since version 14.
     FirstAppend {
         /// Key of the stream.
         key: Arc<str>,
@@ -97,8 +97,8 @@ impl StoreOperation {
 pub struct StoreResponse {
     /// Number of the request.
     pub id: u64,
-    /// Outcome, with a mark that includes it.
-    pub result: Result<(StoreOutcome, CommitMark), StoreError>,
+    /// Outcome, with a checkpoint that includes it.
+    pub result: Result<(StoreOutcome, Checkpoint), StoreError>,
 }
 
 /// Outcome of a [`StoreOperation`].

@@ -22,7 +22,7 @@ const SLOT_BYTES: usize = 24;
 const BLOCK_BYTES: u64 = 4096;
 
 /// The file of the end mark, locked for this process.
-pub(super) struct EndMark {
+pub(super) struct DurableEnd {
     file: File,
     times: u64,
 }
@@ -31,14 +31,14 @@ pub(super) fn path_in(dir: &Path) -> PathBuf {
     dir.join("end-mark")
 }
 
-impl EndMark {
+impl DurableEnd {
     /// Creates the file atomically: it is there as a whole, or not at all.
-    pub(super) fn create(dir: &Path, end: u64) -> io::Result<EndMark> {
+    pub(super) fn create(dir: &Path, end: u64) -> io::Result<DurableEnd> {
         let aside = dir.join("end-mark.tmp");
         let file = File::options().create(true).truncate(true).read(true).write(true).open(&aside)?;
         file.try_lock()?;
         file.set_len(2 * BLOCK_BYTES)?;
-        let mut mark = EndMark { file, times: 0 };
+        let mut mark = DurableEnd { file, times: 0 };
         mark.reached(end)?;
         mark.reached(end)?;
         mark.file.sync_all()?;
@@ -48,7 +48,7 @@ impl EndMark {
     }
 
     /// Opens and locks the file. Also returns how far the log was durable.
-    pub(super) fn open(dir: &Path) -> Result<(EndMark, u64), RecoveryError> {
+    pub(super) fn open(dir: &Path) -> Result<(DurableEnd, u64), RecoveryError> {
         let path = &path_in(dir);
         let fail = |source| RecoveryError::Io { path: path.clone(), source };
         let damaged = |what: &str| RecoveryError::Damaged { file: path.clone(), offset: None, what: what.to_owned() };
@@ -70,7 +70,7 @@ impl EndMark {
             }
         }
         let (times, end) = newest.ok_or_else(|| damaged("neither of its two slots can be read"))?;
-        Ok((EndMark { file, times }, end))
+        Ok((DurableEnd { file, times }, end))
     }
 
     /// Records that the log is durable up to `end`.

@@ -13,7 +13,7 @@ use crate::settings::LogEngine;
 
 /// Single values of a log, as of the last record written.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Marks {
+pub(super) struct LogState {
     pub(super) vote: Option<DiskVote>,
     /// Last entry, or the last purged one if there is no entry.
     pub(super) last: Option<DiskLogId>,
@@ -22,14 +22,14 @@ pub(super) struct Marks {
     pub(super) owner: Option<Owner>,
 }
 
-impl Marks {
+impl LogState {
     /// Whether neither a vote nor an entry was ever stored.
     pub(super) fn is_pristine(&self) -> bool {
         self.vote.is_none() && self.last.is_none()
     }
 }
 
-/// Record to be written. The caller has checked it against the marks.
+/// Record to be written. The caller has checked it against the log state.
 #[cfg_attr(feature = "simulation", derive(Clone))]
 pub(super) enum Record {
     Owner(Owner),
@@ -51,7 +51,7 @@ pub(super) type Entries<'a> = Box<dyn Iterator<Item = io::Result<(DiskLogId, Dis
 
 /// Storage of one log. After an error nothing is retried: the log is dropped and its process ends.
 pub(super) trait Engine: Send {
-    fn marks(&self) -> Marks;
+    fn log_state(&self) -> LogState;
 
     /// Adds a record behind all earlier ones. A durable record implies that every one before it is
     /// durable.

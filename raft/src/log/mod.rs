@@ -1,4 +1,4 @@
-//! Log of one member: votes, entries, and the marks of what is committed and purged, in one
+//! Log of one member: votes, entries, and the committed and purged positions, in one
 //! ordered, durable stream.
 //!
 //! [`LogStore`] implements openraft's `RaftLogStorage` once, for all engines. The newest entries
@@ -44,7 +44,7 @@ use crate::disk::failure::contradiction;
 use crate::disk::space::Headroom;
 use crate::entry::{Entry, LogId, TypeConfig, Vote};
 use crate::settings::{Limits, LogEngine};
-use end::EndMark;
+use end::DurableEnd;
 use engine::{Engine, Record};
 pub(crate) use engine::{RecoveryError, dir_in};
 #[cfg(test)]
@@ -134,14 +134,14 @@ pub(crate) fn open(options: LogOptions<'_>) -> Result<OpenedLog, RecoveryError> 
         clear(dir)?;
         (None, None)
     } else {
-        EndMark::open(dir).map(|(mark, end)| (Some(mark), Some(end)))?
+        DurableEnd::open(dir).map(|(mark, end)| (Some(mark), Some(end)))?
     };
     let mut log = open_engine(engine, dir, durable, limits, &options.counters)?;
     let mark = match mark {
         Some(mark) => mark,
         None => create_in(data_dir, dir, log.as_mut(), owner).map_err(fail)?,
     };
-    let found = log.marks();
+    let found = log.log_state();
     match found.owner {
         Some(found) if found == owner => {}
         // The log was created completely, but its directory was not: the identity, which is written
@@ -208,21 +208,21 @@ fn bytes_below(dir: &Path) -> io::Result<u64> {
 }
 
 /// Completes a new log: writes its owner and then its end mark, each durable before the next.
-fn create_in(data_dir: &Path, dir: &Path, log: &mut dyn Engine, owner: Owner) -> io::Result<EndMark> {
+fn create_in(data_dir: &Path, dir: &Path, log: &mut dyn Engine, owner: Owner) -> io::Result<DurableEnd> {
     log.write(Record::Owner(owner))?;
     log.flush(true)?()?;
-    let mark = EndMark::create(dir, log.end())?;
+    let mark = DurableEnd::create(dir, log.end())?;
     File::open(data_dir)?.sync_all()?;
     Ok(mark)
 }
 
 /// Reads every entry once, so that a missing or damaged one is found now and not when it is needed.
 fn load(log: &dyn Engine, cache_bytes: usize) -> Result<Window, String> {
-    let marks = log.marks();
+    let log_state = log.log_state();
     let mut window = Window::new(cache_bytes);
-    window.vote = marks.vote.as_ref().map(Vote::from);
-    window.committed = marks.committed.as_ref().map(LogId::from);
-    let purged = marks.purged.as_ref().map(LogId::from);
+    window.vote = log_state.vote.as_ref().map(Vote::from);
+    window.committed = log_state.committed.as_ref().map(LogId::from);
+    let purged = log_state.purged.as_ref().map(LogId::from);
     if let Some(purged) = purged {
         window.purge(purged);
     }
@@ -237,7 +237,7 @@ fn load(log: &dyn Engine, cache_bytes: usize) -> Result<Window, String> {
         next = id.index + 1;
         window.written_below(next);
     }
-    let last = marks.last.as_ref().map(LogId::from);
+    let last = log_state.last.as_ref().map(LogId::from);
     if window.last != last {
         return Err(format!("the entries end at {:?}, but the log's own mark is {last:?}", window.last));
     }

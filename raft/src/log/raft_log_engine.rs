@@ -13,7 +13,7 @@ use raft_log::api::raft_log_writer::RaftLogWriter;
 use raft_log::codeq::Span;
 use raft_log::{RaftLog, Segment};
 
-use super::engine::{Engine, Entries, FlushCompletion, Marks, Record, RecoveryError};
+use super::engine::{Engine, Entries, FlushCompletion, LogState, Record, RecoveryError};
 use super::record::{DiskLogId, DiskPayload, FlushCallback, RaftLogTypes};
 use super::recovery;
 use crate::counters::LogCounters;
@@ -87,9 +87,9 @@ impl RaftLogEngine {
 }
 
 impl Engine for RaftLogEngine {
-    fn marks(&self) -> Marks {
+    fn log_state(&self) -> LogState {
         let state = self.log.log_state();
-        Marks {
+        LogState {
             vote: state.vote().copied(),
             last: state.last().copied(),
             committed: state.committed().copied(),

@@ -1,4 +1,4 @@
-//! Newest part of the log in memory, with the marks of the whole log.
+//! Newest part of the log in memory, with the state of the whole log.
 //!
 //! The window runs ahead of the disk: an entry can be read here as soon as the writer has it.
 //! Entries leave only after the engine has them, oldest first, when they exceed the size limit.

@@ -17,7 +17,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tracing::error;
 
-use super::end::EndMark;
+use super::end::DurableEnd;
 use super::engine::{Engine, FlushCompletion, Record};
 use super::record::{DiskLogId, DiskPayload, DiskVote};
 use super::shared_log::SharedLog;
@@ -68,7 +68,7 @@ impl FlushWaiter {
 /// closes the engine and notifies `closed`.
 pub(super) fn spawn(
     shared: Arc<SharedLog>,
-    durable: EndMark,
+    durable: DurableEnd,
     closed: oneshot::Sender<()>,
 ) -> io::Result<UnboundedSender<Operation>> {
     let (operations, queue) = unbounded_channel();
@@ -102,7 +102,7 @@ fn close(shared: &SharedLog, closed: oneshot::Sender<()>) {
 
 struct Writer {
     shared: Arc<SharedLog>,
-    durable: EndMark,
+    durable: DurableEnd,
     queue: UnboundedReceiver<Operation>,
     /// The engine has every entry below this index.
     written: u64,
@@ -295,8 +295,8 @@ impl Writer {
             }
             Operation::Committed(id) => {
                 // This mark only shortens a restart. It must not run ahead of the entries.
-                let marks = log.marks();
-                if Some(id) <= marks.last && Some(id) > marks.committed {
+                let log_state = log.log_state();
+                if Some(id) <= log_state.last && Some(id) > log_state.committed {
                     log.write(Record::Committed(id))?;
                 }
             }
@@ -332,9 +332,9 @@ fn next_index(id: Option<DiskLogId>) -> u64 {
 }
 
 fn truncate_after(log: &mut dyn Engine, keep: Option<DiskLogId>) -> io::Result<()> {
-    let marks = log.marks();
-    let next = next_index(keep).max(next_index(marks.purged));
-    if next < next_index(marks.last) {
+    let log_state = log.log_state();
+    let next = next_index(keep).max(next_index(log_state.purged));
+    if next < next_index(log_state.last) {
         log.write(Record::TruncateFrom(next))?;
     }
     Ok(())
@@ -344,12 +344,12 @@ fn truncate_after(log: &mut dyn Engine, keep: Option<DiskLogId>) -> io::Result<(
 /// snapshot. If the last entry is then of a later term than `upto`, uncommitted entries are left
 /// over from a leader that never got a majority, and go too.
 fn purge(log: &mut dyn Engine, upto: DiskLogId) -> io::Result<()> {
-    let marks = log.marks();
-    let leftover = marks.last.is_some_and(|last| last.index <= upto.index && last > upto);
+    let log_state = log.log_state();
+    let leftover = log_state.last.is_some_and(|last| last.index <= upto.index && last > upto);
     if leftover {
-        truncate_after(log, marks.committed.max(marks.purged))?;
+        truncate_after(log, log_state.committed.max(log_state.purged))?;
     }
-    if Some(upto.index) > marks.purged.map(|purged| purged.index) {
+    if Some(upto.index) > log_state.purged.map(|purged| purged.index) {
         log.write(Record::PurgeUpto(upto))?;
     }
     Ok(())

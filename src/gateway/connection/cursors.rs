@@ -16,7 +16,7 @@ use switchboard_wire::peer::TargetStatus;
 use switchboard_wire::stored::{Link, Position};
 
 use super::outbox::{Origin, Push, settle};
-use crate::transport::marks::StreamKey;
+use crate::transport::labels::StreamKey;
 
 /// Early messages that wait for their predecessors, for each stream. Further ones are read from the
 /// store.

@@ -6,7 +6,7 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::AsyncWrite;
 
-use super::marks::Mark;
+use super::labels::FrameLabel;
 
 /// Bytes that a transport adds to a message as a rule.
 const HEADER_BYTES: usize = 10;
@@ -33,16 +33,16 @@ pub(crate) struct Frames {
     /// Number of bytes that are in the socket.
     written: usize,
     /// Boxed, because most transports have none.
-    marks: Option<Box<Marks>>,
+    labels: Option<Box<Marks>>,
 }
 
-/// Marks in order, each with the end of its frame.
+/// Labels in order, each with the end of its frame.
 #[derive(Debug, Default)]
-struct Marks(Vec<(usize, Mark)>);
+struct Marks(Vec<(usize, FrameLabel)>);
 
 impl Frames {
     pub(crate) fn new(framing: Framing) -> Self {
-        Self { bytes: Vec::new(), framing, written: 0, marks: None }
+        Self { bytes: Vec::new(), framing, written: 0, labels: None }
     }
 
     /// Empty buffer for the same transport.
@@ -50,14 +50,14 @@ impl Frames {
         Self::new(self.framing)
     }
 
-    /// Marks the last frame. Without a frame, the mark shows with the next marked one.
-    pub(crate) fn mark(&mut self, mark: Mark) {
-        self.marks.get_or_insert_default().0.push((self.bytes.len(), mark));
+    /// Labels the last frame. Without a frame, the label shows with the next labelled one.
+    pub(crate) fn label(&mut self, label: FrameLabel) {
+        self.labels.get_or_insert_default().0.push((self.bytes.len(), label));
     }
 
-    /// Marks in order, each with the end of its frame.
-    pub(super) fn marks(&self) -> &[(usize, Mark)] {
-        self.marks.as_ref().map_or(&[], |marks| &marks.0)
+    /// Labels in order, each with the end of its frame.
+    pub(super) fn labels(&self) -> &[(usize, FrameLabel)] {
+        self.labels.as_ref().map_or(&[], |labels| &labels.0)
     }
 
     /// Removes all frames, and returns them.
@@ -81,13 +81,13 @@ impl Frames {
 
     /// Adds the frames of another buffer.
     pub(crate) fn append(&mut self, others: Self) {
-        if self.is_empty() && self.marks.is_none() {
+        if self.is_empty() && self.labels.is_none() {
             *self = others;
             return;
         }
-        if let Some(marks) = others.marks {
-            let moved = marks.0.into_iter().map(|(end, mark)| (self.bytes.len() + end, mark));
-            self.marks.get_or_insert_default().0.extend(moved);
+        if let Some(labels) = others.labels {
+            let moved = labels.0.into_iter().map(|(end, label)| (self.bytes.len() + end, label));
+            self.labels.get_or_insert_default().0.extend(moved);
         }
         self.bytes.extend_from_slice(&others.bytes);
     }

@@ -4,7 +4,7 @@
 //! cycle.
 
 pub(crate) mod frames;
-pub(crate) mod marks;
+pub(crate) mod labels;
 mod read_ahead;
 pub(crate) mod read_throttle;
 pub(crate) mod sse;
@@ -82,8 +82,8 @@ pub(crate) trait Transport: Send {
     /// Whether a client sees where a message ends.
     const KEEPS_MESSAGES: bool;
 
-    /// Whether the transport evaluates the [`marks`] of frames.
-    const TAKES_MARKS: bool = false;
+    /// Whether the transport evaluates the [`labels`] of frames.
+    const READS_LABELS: bool = false;
 
     /// Way by which the frames of the client arrive.
     fn return_path(&self) -> ReturnPath {

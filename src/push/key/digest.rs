@@ -13,7 +13,7 @@ use switchboard_wire::peer::{Message, Payload};
 /// End of a text. UTF-8 never has this byte.
 const TEXT_END: &[u8] = &[0xff];
 
-/// Digest of the content for the client. It does not depend on the request of JSON fields, because a
+/// Digest of the content for the client. It does not depend on the order of JSON fields, because a
 /// service that encodes a message again may write them in another order.
 pub fn digest(message: &Message) -> u64 {
     let JsonDigest(data) = match &message.data {
@@ -105,7 +105,7 @@ impl<'de> Visitor<'de> for Value {
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<JsonDigest, A::Error> {
         let mut digest = 0_u64;
         while let Some((JsonDigest(name), JsonDigest(value))) = fields.next_entry()? {
-            // A sum does not depend on the request.
+            // A sum does not depend on the order.
             digest = digest.wrapping_add(JsonDigest::of_pair("field", name, value).0);
         }
         Ok(JsonDigest::of("object", &[&digest.to_le_bytes()]))

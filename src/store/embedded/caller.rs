@@ -12,7 +12,7 @@ use switchboard_runtime::lock::Lock;
 use switchboard_runtime::{clock, random};
 use switchboard_wire::peer::Hello;
 use switchboard_wire::store_copy::PlannedStop;
-use switchboard_wire::store_link::{CommitMark, StoreOperation, StoreOutcome, StoreRequest};
+use switchboard_wire::store_link::{Checkpoint, StoreOperation, StoreOutcome, StoreRequest};
 use switchboard_wire::stored::StoreError;
 use tokio::sync::{OnceCell, Semaphore};
 use tokio::time::{Instant, sleep};
@@ -27,7 +27,7 @@ use super::worker::Answer;
 /// Time limit of an attempt, with a margin for timers that fire late.
 pub(super) const CALL_WITHIN: Duration = STORE_TIMEOUT.saturating_sub(Duration::from_millis(200));
 
-/// Interval between two exchanges of marks while the store answers.
+/// Interval between two exchanges of checkpoints while the store answers.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 /// Interval of the checks while the node is out of reach, and after the start of this process.
@@ -50,8 +50,8 @@ pub(super) struct Caller {
     /// Store of this process, if it is a node.
     local: Option<Arc<Host>>,
     connection: Connection,
-    /// Latest mark, with the generation of the store that it came from.
-    seen: Lock<Option<(u32, CommitMark)>>,
+    /// Latest checkpoint, with the generation of the store that it came from.
+    seen: Lock<Option<(u32, Checkpoint)>>,
     pauses: Pauses,
     waiting: Semaphore,
     /// Set when this process has asked for a stop that was announced before its start.
@@ -124,7 +124,7 @@ impl Caller {
 
     fn read_notice(&self, choice: StoreChoice) {
         if let Some(at) = self.connection.stopped_at(choice.node) {
-            self.pauses.note_stop(choice.generation, at, self.seen_in(choice).map(|mark| mark.incarnation));
+            self.pauses.note_stop(choice.generation, at, self.seen_in(choice).map(|checkpoint| checkpoint.incarnation));
         }
     }
 
@@ -184,7 +184,7 @@ impl Caller {
         if deadline.has_passed() {
             return Err(unavailable("the message store is too slow for this many messages"));
         }
-        let has_mark = !matches!(operation, StoreOperation::Copy(_) | StoreOperation::FirstAppend { .. });
+        let has_checkpoint = !matches!(operation, StoreOperation::Copy(_) | StoreOperation::FirstAppend { .. });
         let answer = match self.host(choice) {
             Some(host) if host.stopping.is_cancelled() => {
                 return Err(unavailable("this node has the message store, and stops; ask another process"));
@@ -197,17 +197,20 @@ impl Caller {
         };
         match &answer {
             Err(StoreError::Paused(_)) => self.pauses.note_refusal(choice.generation),
-            _ if has_mark => {
+            _ if has_checkpoint => {
                 self.pauses.end();
                 // The answer may be the last one before a notice.
                 self.read_notice(choice);
             }
             _ => {}
         }
-        let (outcome, mark) = answer?;
+        let (outcome, checkpoint) = answer?;
         let mut seen = self.seen.lock();
-        if has_mark && seen.is_none_or(|(_, seen)| seen.incarnation != mark.incarnation || seen.commit < mark.commit) {
-            *seen = Some((choice.generation, mark));
+        if has_checkpoint
+            && seen
+                .is_none_or(|(_, seen)| seen.incarnation != checkpoint.incarnation || seen.commit < checkpoint.commit)
+        {
+            *seen = Some((choice.generation, checkpoint));
         }
         Ok(outcome)
     }
@@ -237,7 +240,11 @@ impl Caller {
                     (Ok(Ok(response)), _) => return Ok(response.result),
                     // After the deadline, the answer may have come before the notice and unseen.
                     (Ok(Err(_)), Some(at)) if !deadline.has_passed() => {
-                        self.pauses.note_stop(choice.generation, at, self.seen_in(choice).map(|mark| mark.incarnation));
+                        self.pauses.note_stop(
+                            choice.generation,
+                            at,
+                            self.seen_in(choice).map(|checkpoint| checkpoint.incarnation),
+                        );
                         String::from("stops")
                     }
                     _ => return Err(silence(node)),
@@ -258,7 +265,7 @@ impl Caller {
         })
     }
 
-    fn seen_in(&self, choice: StoreChoice) -> Option<CommitMark> {
-        self.seen.lock().filter(|(generation, _)| *generation == choice.generation).map(|(_, mark)| mark)
+    fn seen_in(&self, choice: StoreChoice) -> Option<Checkpoint> {
+        self.seen.lock().filter(|(generation, _)| *generation == choice.generation).map(|(_, checkpoint)| checkpoint)
     }
 }

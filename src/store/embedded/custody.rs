@@ -168,7 +168,8 @@ impl Worker {
     }
 
     pub(super) fn first_append(&self, key: &str, after: u64) -> FirstAppend {
-        let follows = |file: &&StoreFile| file.state.marks.get(1).is_some_and(|mark| mark.incarnation == after);
+        let follows =
+            |file: &&StoreFile| file.state.checkpoints.get(1).is_some_and(|checkpoint| checkpoint.incarnation == after);
         self.file.as_ref().filter(follows).map_or(FirstAppend::Unknown, |file| file.first_appends.of(key))
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use switchboard_deadline::Deadline;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::threads::Threads;
-use switchboard_wire::store_link::{CommitMark, StoreOperation};
+use switchboard_wire::store_link::{Checkpoint, StoreOperation};
 use switchboard_wire::stored::{Append, StoreError};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
@@ -116,7 +116,7 @@ impl Engine {
     /// Queues a request, and returns the wait for its answer. Requests take effect in this order.
     pub(super) async fn submit(
         &self,
-        seen: Option<CommitMark>,
+        seen: Option<Checkpoint>,
         operation: StoreOperation,
     ) -> impl Future<Output = Answer> + use<> {
         let deadline = Deadline::after(ANSWER_WITHIN);
@@ -147,7 +147,7 @@ impl Engine {
 
     async fn enqueue(
         &self,
-        seen: Option<CommitMark>,
+        seen: Option<Checkpoint>,
         operation: StoreOperation,
     ) -> Result<oneshot::Receiver<Answer>, StoreError> {
         let thread = self.thread.get_or_init(|| self.start()).as_ref().map_err(|why| unavailable(why))?;

@@ -1,7 +1,7 @@
 //! Database file of the embedded store, with its incarnations and eras.
 //!
 //! A restart loses nothing, so it begins no era. A rollback shows in one of two ways: a caller or a
-//! [`Receipt`] has a [`CommitMark`] that the file does not contain, or a file is a copy.
+//! [`Receipt`] has a [`Checkpoint`] that the file does not contain, or a file is a copy.
 
 use std::fs::{self, DirBuilder, File};
 use std::io;
@@ -11,7 +11,7 @@ use std::path::Path;
 
 use redb::{Database, Error, ReadOnlyTable, ReadableDatabase};
 use switchboard_runtime::{clock, random};
-use switchboard_wire::store_link::CommitMark;
+use switchboard_wire::store_link::Checkpoint;
 
 use super::copy::OutgoingCopy;
 use super::first_appends::FirstAppends;
@@ -29,7 +29,7 @@ pub(super) const DAMAGED: &str = "store.damaged";
 pub(super) const CACHE_BYTES: usize = 32 << 20;
 
 /// Incarnations that the file remembers. A caller that missed more causes a needless era.
-const MARKS_MAX: usize = 64;
+const CHECKPOINTS_MAX: usize = 64;
 
 /// Reason why the file can't be opened.
 #[derive(Debug, thiserror::Error)]
@@ -104,35 +104,35 @@ impl StoreFile {
         if known_ns.is_some() && known_ns != created_ns {
             file.begin_era("the file is a copy");
         }
-        file.state.marks.insert(0, CommitMark { incarnation: random::number(), commit: 0 });
+        file.state.checkpoints.insert(0, Checkpoint { incarnation: random::number(), commit: 0 });
         let receipts = receipt::all_in(dir).map_err(Error::Io)?;
         for found in &receipts {
             if found.is_copy {
                 file.begin_era("the folder of the file is a copy");
             }
-            file.compare(found.mark);
+            file.compare(found.checkpoint);
         }
         file.write(|mut records| Ok(records.table.insert(FORMAT_KEY, &*encode(&FORMAT)).map(drop)?))?;
         file.ledger = Ledger::of(&file.snapshot()?)?;
-        file.receipt = Some(Receipt::replace(dir, file.mark(), &receipts).map_err(Error::Io)?);
+        file.receipt = Some(Receipt::replace(dir, file.checkpoint(), &receipts).map_err(Error::Io)?);
         Ok(file)
     }
 
-    /// Mark of the latest commit.
-    pub(super) fn mark(&self) -> CommitMark {
-        self.state.marks[0]
+    /// Checkpoint of the latest commit.
+    pub(super) fn checkpoint(&self) -> Checkpoint {
+        self.state.checkpoints[0]
     }
 
-    /// Begins an era unless the file contains the mark. Returns whether a commit has to follow.
-    pub(super) fn compare(&mut self, seen: CommitMark) -> bool {
-        let known = self.state.marks.iter().position(|mark| mark.incarnation == seen.incarnation);
-        if known.is_some_and(|at| at == 0 || seen.commit <= self.state.marks[at].commit) {
+    /// Begins an era unless the file contains the checkpoint. Returns whether a commit has to follow.
+    pub(super) fn compare(&mut self, seen: Checkpoint) -> bool {
+        let known = self.state.checkpoints.iter().position(|checkpoint| checkpoint.incarnation == seen.incarnation);
+        if known.is_some_and(|at| at == 0 || seen.commit <= self.state.checkpoints[at].commit) {
             return false;
         }
         self.begin_era("the file lacks a state that it once had");
         // The era covers all that this incarnation has lost, whoever reports it after a restart.
-        self.state.marks.retain(|mark| mark.incarnation != seen.incarnation);
-        self.state.marks.insert(1, CommitMark { commit: u64::MAX, ..seen });
+        self.state.checkpoints.retain(|checkpoint| checkpoint.incarnation != seen.incarnation);
+        self.state.checkpoints.insert(1, Checkpoint { commit: u64::MAX, ..seen });
         true
     }
 
@@ -156,12 +156,12 @@ impl StoreFile {
         let (ledger, copy) = (&mut self.ledger, self.copy.as_mut());
         work(Records { table: transaction.open_table(TABLE)?, state, ledger, copy })?;
         state.bytes_peak = state.bytes_peak.max(state.bytes);
-        state.marks.truncate(MARKS_MAX);
-        state.marks[0].commit += 1;
+        state.checkpoints.truncate(CHECKPOINTS_MAX);
+        state.checkpoints[0].commit += 1;
         transaction.open_table(TABLE)?.insert(STATE_KEY, &*encode(state))?;
         transaction.commit()?;
         if let Some(receipt) = &mut self.receipt {
-            receipt.advance(state.marks[0])?;
+            receipt.advance(state.checkpoints[0])?;
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use switchboard_runtime::lock::Lock;
 use switchboard_runtime::threads::apart;
 use switchboard_wire::peer::{Hello, Purpose};
 use switchboard_wire::store_copy::{CopyRequest, CopyState};
-use switchboard_wire::store_link::{CommitMark, StoreOperation, StoreOutcome};
+use switchboard_wire::store_link::{Checkpoint, StoreOperation, StoreOutcome};
 use switchboard_wire::stored::StoreError;
 use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -47,8 +47,8 @@ const SERVES_FOR: Duration = Duration::from_secs(1);
 /// Longest wait of a node that stops until its callers have read the notice.
 const NOTICE_WITHIN: Duration = Duration::from_millis(700);
 
-/// Mark of an answer that says nothing about the file.
-const NO_MARK: CommitMark = CommitMark { incarnation: 0, commit: 0 };
+/// Checkpoint of an answer that says nothing about the file.
+const NO_CHECKPOINT: Checkpoint = Checkpoint { incarnation: 0, commit: 0 };
 
 /// Embedded store of a node. It stays closed unless the directory chooses this node.
 #[derive(Debug)]
@@ -134,12 +134,12 @@ impl Host {
     /// Queues a request, and returns the wait for its answer.
     pub(super) async fn submit(
         self: &Arc<Self>,
-        seen: Option<CommitMark>,
+        seen: Option<Checkpoint>,
         operation: StoreOperation,
     ) -> BoxFuture<'static, Answer> {
         let host = || Arc::clone(self);
         if let StoreOperation::Copy(request) = operation {
-            return host().answer(request).map(|state| Ok((StoreOutcome::Copy(state?), NO_MARK))).boxed();
+            return host().answer(request).map(|state| Ok((StoreOutcome::Copy(state?), NO_CHECKPOINT))).boxed();
         }
         match (self.check_service(), operation) {
             (Err(refusal), _) => ready(Err(refusal)).boxed(),
@@ -147,7 +147,7 @@ impl Host {
                 let host = host();
                 Box::pin(async move {
                     let first = host.engine.run(move |worker| Ok(worker.first_append(&key, after))).await;
-                    Ok((StoreOutcome::FirstAppend(first.map_err(StoreError::Unavailable)?), NO_MARK))
+                    Ok((StoreOutcome::FirstAppend(first.map_err(StoreError::Unavailable)?), NO_CHECKPOINT))
                 })
             }
             (Ok(()), operation) => self.engine.submit(seen, operation).await.boxed(),

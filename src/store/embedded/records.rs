@@ -5,7 +5,7 @@
 use redb::{ReadableTable, Table, TableDefinition};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
-use switchboard_wire::store_link::CommitMark;
+use switchboard_wire::store_link::Checkpoint;
 use switchboard_wire::stored::{Link, Position};
 
 use super::copy::OutgoingCopy;
@@ -47,7 +47,7 @@ pub(super) struct FileState {
     /// Creation time of the file in the file system, in ns. A copy has another one.
     pub(super) created_ns: Option<u64>,
     /// Last commit of each recent incarnation, with the current one first.
-    pub(super) marks: Vec<CommitMark>,
+    pub(super) checkpoints: Vec<Checkpoint>,
 }
 
 /// End of a stream, with a summary of its messages.

@@ -128,7 +128,7 @@ impl StoppedStore {
         drop(database);
         File::open(&draft)?.sync_all()?;
         fs::rename(&draft, dir.join(NAME))?;
-        state.marks.first().map(|mark| Receipt::replace(dir, *mark, &[])).transpose()?;
+        state.checkpoints.first().map(|checkpoint| Receipt::replace(dir, *checkpoint, &[])).transpose()?;
         [dir, &dir.join("..")].into_iter().try_for_each(|folder| File::open(folder)?.sync_all())?;
         Ok(is_current)
     }
@@ -138,10 +138,9 @@ impl StoppedStore {
         let created_ns = clock::created_ns(&fs::metadata(&self.path)?);
         let receipts = receipt::all_in(self.path.parent().expect("the file is in a folder"))?;
         let is_contained = |found: &receipt::FormerReceipt| {
-            state
-                .marks
-                .iter()
-                .any(|mark| mark.incarnation == found.mark.incarnation && mark.commit >= found.mark.commit)
+            state.checkpoints.iter().any(|checkpoint| {
+                checkpoint.incarnation == found.checkpoint.incarnation && checkpoint.commit >= found.checkpoint.commit
+            })
         };
         Ok(self.path.ends_with(NAME)
             && (state.created_ns.is_none() || state.created_ns == created_ns)

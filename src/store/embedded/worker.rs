@@ -8,7 +8,7 @@ use metrics::{counter, gauge};
 use redb::Error;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::LogThrottle;
-use switchboard_wire::store_link::{CommitMark, StoreOperation, StoreOutcome};
+use switchboard_wire::store_link::{Checkpoint, StoreOperation, StoreOutcome};
 use switchboard_wire::stored::{StoreError, Usage};
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::time::Instant;
@@ -31,13 +31,13 @@ const SWEEP_RECORDS: u64 = 1000;
 /// Pause after a failure of the file, before the next attempt to open it.
 const REOPEN_PAUSE: Duration = Duration::from_secs(1);
 
-/// Outcome of a request, with a mark that includes it.
-pub(super) type Answer = Result<(StoreOutcome, CommitMark), StoreError>;
+/// Outcome of a request, with a checkpoint that includes it.
+pub(super) type Answer = Result<(StoreOutcome, Checkpoint), StoreError>;
 
 /// Request in the queue.
 #[derive(Debug)]
 pub(super) struct Job {
-    pub(super) seen: Option<CommitMark>,
+    pub(super) seen: Option<Checkpoint>,
     pub(super) operation: StoreOperation,
     pub(super) answer: oneshot::Sender<Answer>,
     /// Share of the queue's bytes.
@@ -200,7 +200,7 @@ fn serve(
     for seen in jobs.iter().filter_map(|job| job.seen) {
         has_changed |= file.compare(seen);
     }
-    // A caller forgets its mark with the answer, so the consequences of the mark are synced first.
+    // A caller forgets its checkpoint with the answer, so the consequences of the checkpoint are synced first.
     if !has_changed {
         answer_reads(file, jobs, now_ms, || refusals.usage(&file.state, &file.ledger, &room))?;
     }
@@ -218,7 +218,7 @@ fn serve(
     for (job, outcome) in jobs.drain(..).zip(outcomes) {
         refusals.note(&job.operation, &outcome);
         file.first_appends.note(&job.operation, &outcome);
-        job.finish(Ok((outcome, file.mark())));
+        job.finish(Ok((outcome, file.checkpoint())));
     }
     Ok(sweeps)
 }
@@ -244,7 +244,7 @@ fn answer_reads(
     let outcomes = jobs.iter().map(outcome).collect::<Result<Vec<_>, Error>>()?;
     for (job, outcome) in std::mem::take(jobs).into_iter().zip(outcomes) {
         match outcome {
-            Some(outcome) => job.finish(Ok((outcome, file.mark()))),
+            Some(outcome) => job.finish(Ok((outcome, file.checkpoint()))),
             None => jobs.push(job),
         }
     }

@@ -11,7 +11,7 @@ use super::{Entries, Write, append};
 use crate::counters::LogCounters;
 use crate::damage::Damage;
 use crate::entry::{Vote, log_id};
-use crate::log::engine::{Engine, Marks, Record, RecoveryError};
+use crate::log::engine::{Engine, LogState, Record, RecoveryError};
 use crate::log::record::{DiskLogId, DiskPayload, DiskVote, Owner};
 use crate::log::recovery::chunks;
 use crate::log::{load, open_engine};
@@ -33,7 +33,7 @@ struct DamagedLog {
 /// Contents of a log.
 #[derive(Debug, PartialEq)]
 struct LogContents {
-    marks: Marks,
+    log_state: LogState,
     entries: Entries,
 }
 
@@ -71,7 +71,7 @@ fn write(dir: &Path, writes: &[Write]) -> Vec<(u64, LogContents)> {
     put(log.as_mut(), Record::Owner(Owner { id: 1, nonce: 7 }));
     let mut after = vec![(log.end(), held(log.as_ref()))];
     for write in writes {
-        let Some(record) = record(write, &after[after.len() - 1].1.marks) else { continue };
+        let Some(record) = record(write, &after[after.len() - 1].1.log_state) else { continue };
         put(log.as_mut(), record);
         let flushing = log.flush(true).expect("the disk takes it");
         flushing().expect("the disk takes it");
@@ -83,12 +83,12 @@ fn write(dir: &Path, writes: &[Write]) -> Vec<(u64, LogContents)> {
 }
 
 /// Record for a write, if a user of the log would write it in this state.
-fn record(write: &Write, marks: &Marks) -> Option<Record> {
-    let last = marks.last.map(|last| last.index);
-    let purged = marks.purged.map(|purged| purged.index);
+fn record(write: &Write, log_state: &LogState) -> Option<Record> {
+    let last = log_state.last.map(|last| last.index);
+    let purged = log_state.purged.map(|purged| purged.index);
     let next = last.map_or(0, |last| last + 1);
     let back = |back: u8| last?.checked_sub(u64::from(back) % 8).filter(|index| Some(*index) > purged);
-    let is_open = |index: &u64| marks.committed.is_none_or(|id| id.index < *index);
+    let is_open = |index: &u64| log_state.committed.is_none_or(|id| id.index < *index);
     let entry = |bytes: Vec<u8>| {
         let mut entries = Entries::new();
         append(7, next, bytes, &mut entries);
@@ -98,7 +98,7 @@ fn record(write: &Write, marks: &Marks) -> Option<Record> {
         Write::Vote { term, committed } => {
             let leader_id = log_id((*term).into(), 0).leader_id;
             let vote = DiskVote::from(&Vote { leader_id, committed: *committed });
-            marks.vote.is_none_or(|former| former <= vote).then_some(Record::Vote(vote))
+            log_state.vote.is_none_or(|former| former <= vote).then_some(Record::Vote(vote))
         }
         Write::Append { bytes, .. } => Some(entry(bytes.clone())),
         Write::Fill { byte, count } => Some(entry(vec![*byte; usize::from(*count) % 1024])),
@@ -107,7 +107,7 @@ fn record(write: &Write, marks: &Marks) -> Option<Record> {
         Write::Truncate { back: count } => back(*count).filter(is_open).map(Record::TruncateFrom),
         Write::Commit { back: count } => back(*count).filter(is_open).map(|index| Record::Committed(id(index))),
         Write::Purge { back: count } => {
-            let committed = marks.committed.map(|id| id.index);
+            let committed = log_state.committed.map(|id| id.index);
             back(*count).filter(|index| Some(*index) <= committed).map(|index| Record::PurgeUpto(id(index)))
         }
     }
@@ -119,7 +119,7 @@ fn id(index: u64) -> DiskLogId {
 
 fn held(log: &dyn Engine) -> LogContents {
     let entries: Result<Vec<(DiskLogId, DiskPayload)>, _> = log.read(0..u64::MAX).collect();
-    LogContents { marks: log.marks(), entries: entries.expect("what is written is read").into() }
+    LogContents { log_state: log.log_state(), entries: entries.expect("what is written is read").into() }
 }
 
 fn open(dir: &Path, durable: Option<u64>) -> Result<Box<dyn Engine>, RecoveryError> {

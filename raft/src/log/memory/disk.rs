@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use crate::log::engine::{Marks, Record, dir_in};
+use crate::log::engine::{LogState, Record, dir_in};
 use crate::log::record::{DiskLogId, DiskPayload};
 use crate::settings::LogEngine;
 
@@ -17,7 +17,7 @@ thread_local! {
 /// Contents of a log.
 #[derive(Clone, Debug, Default)]
 pub(super) struct LogContents {
-    pub(super) marks: Marks,
+    pub(super) log_state: LogState,
     pub(super) entries: BTreeMap<u64, (DiskLogId, DiskPayload)>,
     /// Number that grows with every write.
     pub(super) end: u64,
@@ -27,24 +27,24 @@ impl LogContents {
     pub(super) fn apply(&mut self, record: Record) {
         self.end += 1;
         match record {
-            Record::Owner(owner) => self.marks.owner = Some(owner),
-            Record::Vote(vote) => self.marks.vote = Some(vote),
+            Record::Owner(owner) => self.log_state.owner = Some(owner),
+            Record::Vote(vote) => self.log_state.vote = Some(vote),
             Record::Append(entries) => {
                 for (id, payload) in entries {
-                    self.marks.last = Some(id);
+                    self.log_state.last = Some(id);
                     self.entries.insert(id.index, (id, payload));
                 }
             }
             Record::TruncateFrom(index) => {
                 self.entries.split_off(&index);
-                self.marks.last = self.entries.last_key_value().map(|(_, (id, _))| *id).or(self.marks.purged);
+                self.log_state.last = self.entries.last_key_value().map(|(_, (id, _))| *id).or(self.log_state.purged);
             }
             Record::PurgeUpto(upto) => {
                 self.entries = self.entries.split_off(&(upto.index + 1));
-                self.marks.purged = Some(upto);
-                self.marks.last = self.marks.last.filter(|last| last.index > upto.index).or(Some(upto));
+                self.log_state.purged = Some(upto);
+                self.log_state.last = self.log_state.last.filter(|last| last.index > upto.index).or(Some(upto));
             }
-            Record::Committed(id) => self.marks.committed = Some(id),
+            Record::Committed(id) => self.log_state.committed = Some(id),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::io;
 use std::ops::Range;
 use std::path::Path;
 
-use super::engine::{Engine, Entries, FlushCompletion, Marks, Record, RecoveryError};
+use super::engine::{Engine, Entries, FlushCompletion, LogState, Record, RecoveryError};
 use disk::LogContents;
 pub use disk::{Disk, Flaw};
 
@@ -42,8 +42,8 @@ impl MemoryEngine {
 }
 
 impl Engine for MemoryEngine {
-    fn marks(&self) -> Marks {
-        self.written.marks
+    fn log_state(&self) -> LogState {
+        self.written.log_state
     }
 
     fn write(&mut self, record: Record) -> io::Result<()> {
@@ -123,7 +123,7 @@ mod tests {
         drop(log);
         disk.crash(2);
         let log = MemoryEngine::open(dir, Some(durable)).unwrap();
-        assert_eq!((indices(&log), log.marks().last.map(|last| last.index)), ((0..5).collect(), Some(4)));
+        assert_eq!((indices(&log), log.log_state().last.map(|last| last.index)), ((0..5).collect(), Some(4)));
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Log engine on the `sled` crate: a tree of entries by index, and the marks of the log as one
+//! Log engine on the `sled` crate: a tree of entries by index, and the state of the log as one
 //! value.
 //!
 //! sled appends every change of its pages to one file, `db`. A start follows that file for as long
@@ -9,9 +9,9 @@
 //!
 //! - Every entry has the checksum of the one before it (`stored`), so none can be missing or of
 //!   another time.
-//! - The marks have the checksum of the last entry, and a number that grows with every write: the
+//! - The log state has the checksum of the last entry, and a number that grows with every write: the
 //!   end of this log.
-//! - The end mark has the newest number that was durable. The marks must not be older.
+//! - The end mark has the newest number that was durable. The log state must not be older.
 //!
 //! Three more make the log durable:
 //!
@@ -34,12 +34,12 @@ use std::time::Duration;
 
 use tracing::warn;
 
-use super::engine::{Engine, Entries, FlushCompletion, Marks, Record, RecoveryError};
+use super::engine::{Engine, Entries, FlushCompletion, LogState, Record, RecoveryError};
 use super::record::{DiskLogId, DiskPayload};
 use crate::counters::LogCounters;
 use crate::settings::Limits;
 use errors::{damaged, guarded, refusal};
-use stored::{Reader, StoredMarks, key};
+use stored::{Reader, StoredLogState, key};
 
 /// Size of the segments in sled's file, unless the settings ask for smaller log files. Space is
 /// reused by whole segments.
@@ -69,10 +69,10 @@ pub(super) struct SledEngine {
     entries: sled::Tree,
     /// One value in a tree of its own, because every flush writes it, together with the page that
     /// it is on.
-    marks: sled::Tree,
+    log_state: sled::Tree,
     /// File of sled, needed to sync it.
     file: Arc<File>,
-    state: StoredMarks,
+    state: StoredLogState,
     /// Whether the state in memory is newer than the one in the tree.
     changed: bool,
     /// Whether purged entries may still be in the tree.
@@ -96,10 +96,10 @@ impl SledEngine {
         }
         let segment_bytes = limits.log_chunk_bytes.next_power_of_two().clamp(SEGMENT_BYTES_MIN, SEGMENT_BYTES_MAX);
         let db = open(dir, segment_bytes).map_err(|e| refusal(dir, e))?;
-        let marks = guarded(|| db.open_tree(MARKS)).map_err(|e| refusal(dir, e))?;
-        let state = match guarded(|| marks.get(MARKS)).map_err(|e| refusal(dir, e))? {
-            Some(value) => StoredMarks::decode(&value).map_err(|e| refusal(dir, e))?,
-            None if durable.is_none() => StoredMarks::default(),
+        let log_state = guarded(|| db.open_tree(MARKS)).map_err(|e| refusal(dir, e))?;
+        let state = match guarded(|| log_state.get(MARKS)).map_err(|e| refusal(dir, e))? {
+            Some(value) => StoredLogState::decode(&value).map_err(|e| refusal(dir, e))?,
+            None if durable.is_none() => StoredLogState::default(),
             None => return Err(refusal(dir, damaged("the marks of the log are gone".to_owned()))),
         };
         if Some(state.sequence) < durable {
@@ -117,16 +117,16 @@ impl SledEngine {
         let mut tree = SledEngine {
             entries: (*db).clone(),
             db,
-            marks,
+            log_state,
             file: Arc::new(file),
-            untidy: state.marks.purged.is_some(),
+            untidy: state.log_state.purged.is_some(),
             state,
             changed: false,
             part_bytes: segment_bytes / PARTS_PER_SEGMENT,
             unsynced: 0,
             unsynced_max: segment_bytes / 2 / AMPLIFICATION,
         };
-        let cut = tree.remove_from(next_index(tree.state.marks.last)).map_err(|e| refusal(dir, e))?;
+        let cut = tree.remove_from(next_index(tree.state.log_state.last)).map_err(|e| refusal(dir, e))?;
         // Reads the purged entries that are still there, so that damage in them ends the start and
         // not a later commit.
         while tree.tidy().map_err(|e| refusal(dir, e))? {}
@@ -145,42 +145,42 @@ impl SledEngine {
                 self.wrote(value.len())?;
             }
             self.state.chain = sum;
-            self.state.marks.last = Some(id);
+            self.state.log_state.last = Some(id);
         }
         Ok(())
     }
 
     fn truncate_from(&mut self, index: u64) -> io::Result<()> {
-        let purged = self.state.marks.purged;
+        let purged = self.state.log_state.purged;
         if index == next_index(purged) {
-            (self.state.marks.last, self.state.chain) = (purged, 0);
+            (self.state.log_state.last, self.state.chain) = (purged, 0);
         } else {
             let mut reader = Reader::new(&self.entries, index - 1..index, None);
             let ((id, _), sum) = reader.next().unwrap_or_else(|| Err(stored::missing(index - 1)))?;
-            (self.state.marks.last, self.state.chain) = (Some(id), sum);
+            (self.state.log_state.last, self.state.chain) = (Some(id), sum);
         }
-        // The marks come first, before the entries go and others take their places: entries beyond
+        // The log state comes first, before the entries go and others take their places: entries beyond
         // the last one do not count.
-        self.save_marks()?;
+        self.save_log_state()?;
         self.remove_from(index).map(drop)
     }
 
     fn purge_upto(&mut self, upto: DiskLogId) -> io::Result<()> {
-        let marks = &mut self.state.marks;
-        marks.purged = Some(upto);
-        if marks.last.is_none_or(|last| last.index <= upto.index) {
-            marks.last = Some(upto);
+        let log_state = &mut self.state.log_state;
+        log_state.purged = Some(upto);
+        if log_state.last.is_none_or(|last| last.index <= upto.index) {
+            log_state.last = Some(upto);
             self.state.chain = 0;
         }
         self.untidy = true;
-        // The marks come first, before any entry goes, so that no restart finds a gap.
-        self.save_marks()
+        // The log state comes first, before any entry goes, so that no restart finds a gap.
+        self.save_log_state()
     }
 
-    fn save_marks(&mut self) -> io::Result<()> {
+    fn save_log_state(&mut self) -> io::Result<()> {
         self.state.sequence += 1;
         let value = self.state.encode()?;
-        guarded(|| self.marks.insert(MARKS, value.as_slice()))?;
+        guarded(|| self.log_state.insert(MARKS, value.as_slice()))?;
         self.changed = false;
         self.wrote(value.len())
     }
@@ -223,16 +223,16 @@ impl SledEngine {
 }
 
 impl Engine for SledEngine {
-    fn marks(&self) -> Marks {
-        self.state.marks
+    fn log_state(&self) -> LogState {
+        self.state.log_state
     }
 
     fn write(&mut self, record: Record) -> io::Result<()> {
         self.changed = true;
         match record {
-            Record::Owner(owner) => self.state.marks.owner = Some(owner),
-            Record::Vote(vote) => self.state.marks.vote = Some(vote),
-            Record::Committed(id) => self.state.marks.committed = Some(id),
+            Record::Owner(owner) => self.state.log_state.owner = Some(owner),
+            Record::Vote(vote) => self.state.log_state.vote = Some(vote),
+            Record::Committed(id) => self.state.log_state.committed = Some(id),
             Record::Append(entries) => self.append(entries)?,
             Record::TruncateFrom(index) => self.truncate_from(index)?,
             Record::PurgeUpto(upto) => self.purge_upto(upto)?,
@@ -246,7 +246,7 @@ impl Engine for SledEngine {
             return Ok(Box::new(|| Ok(())));
         }
         if self.changed {
-            self.save_marks()?;
+            self.save_log_state()?;
         }
         self.unsynced = 0;
         let (db, file) = (self.db.clone(), self.file.clone());
@@ -258,16 +258,16 @@ impl Engine for SledEngine {
 
     fn tidy(&mut self) -> io::Result<bool> {
         if self.untidy {
-            let (keys, _) = self.remove_some(0..next_index(self.state.marks.purged))?;
+            let (keys, _) = self.remove_some(0..next_index(self.state.log_state.purged))?;
             self.untidy = keys == TIDY_KEYS;
         }
         Ok(self.untidy)
     }
 
     fn read(&self, range: Range<u64>) -> Entries<'_> {
-        let marks = &self.state.marks;
-        let range = range.start.max(next_index(marks.purged))..range.end.min(next_index(marks.last));
-        let last = marks.last.map(|last| (last.index, self.state.chain));
+        let log_state = &self.state.log_state;
+        let range = range.start.max(next_index(log_state.purged))..range.end.min(next_index(log_state.last));
+        let last = log_state.last.map(|last| (last.index, self.state.chain));
         Box::new(Reader::new(&self.entries, range, last).map(|item| item.map(|(entry, _)| entry)))
     }
 

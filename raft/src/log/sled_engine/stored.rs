@@ -1,4 +1,4 @@
-//! Format of entries and marks as values of the tree, and their checks.
+//! Format of entries and log state as values of the tree, and their checks.
 //!
 //! An entry is `previous sum | sum | log id | kind, length, checksum of both | data`, cut into
 //! parts. Its sum covers the previous one, so an entry that is missing or from another time breaks
@@ -12,7 +12,7 @@ use raft_log::codeq::{Decode, Encode};
 use sled::IVec;
 
 use super::errors::{damaged, guarded};
-use crate::log::engine::Marks;
+use crate::log::engine::LogState;
 use crate::log::record::{DiskLogId, DiskPayload, DiskVote, HEAD_BYTES, LOG_ID_BYTES, Owner, length_in_head};
 
 /// Length of a key: index and part, both big-endian, so that the order of keys is the order of the
@@ -127,22 +127,22 @@ impl Iterator for Reader {
     }
 }
 
-/// Marks as they are stored, with the fields that prove that they are the newest.
+/// Log state as it is stored, with the fields that prove that it is the newest.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct StoredMarks {
-    pub(super) marks: Marks,
-    /// Number that grows with every write of the marks.
+pub(super) struct StoredLogState {
+    pub(super) log_state: LogState,
+    /// Number that grows with every write of the log state.
     pub(super) sequence: u64,
     /// Sum of the last entry; 0 if there is none.
     pub(super) chain: u32,
 }
 
-impl StoredMarks {
+impl StoredLogState {
     pub(super) fn encode(&self) -> io::Result<Vec<u8>> {
         let mut bytes = vec![STATE_FORMAT];
         bytes.extend_from_slice(&self.sequence.to_be_bytes());
         bytes.extend_from_slice(&self.chain.to_be_bytes());
-        let Marks { vote, last, committed, purged, owner } = self.marks;
+        let LogState { vote, last, committed, purged, owner } = self.log_state;
         vote.encode(&mut bytes)?;
         for id in [last, committed, purged] {
             id.encode(&mut bytes)?;
@@ -152,7 +152,7 @@ impl StoredMarks {
         Ok(bytes)
     }
 
-    pub(super) fn decode(bytes: &[u8]) -> io::Result<StoredMarks> {
+    pub(super) fn decode(bytes: &[u8]) -> io::Result<StoredLogState> {
         let bad = |what: &str| damaged(format!("the marks of the log {what}"));
         let (covered, sum) = bytes.split_last_chunk().ok_or_else(|| bad("are too short"))?;
         if crc32fast::hash(covered) != u32::from_be_bytes(*sum) {
@@ -169,6 +169,6 @@ impl StoredMarks {
         let mut id = || Option::<DiskLogId>::decode(&mut *rest);
         let (last, committed, purged) = (id()?, id()?, id()?);
         let owner = Option::<Owner>::decode(&mut *rest)?;
-        Ok(StoredMarks { marks: Marks { vote, last, committed, purged, owner }, sequence, chain })
+        Ok(StoredLogState { log_state: LogState { vote, last, committed, purged, owner }, sequence, chain })
     }
 }

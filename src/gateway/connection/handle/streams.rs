@@ -9,7 +9,7 @@ use switchboard_wire::stored::Position;
 
 use super::Handle;
 use crate::connection::cursors::{Check, Cursors, Finding, Need, Opening, Request, Start, StreamNotice};
-use crate::transport::marks::StreamKey;
+use crate::transport::labels::StreamKey;
 
 impl Handle {
     /// Makes a new client follow its inbox and every stored topic that it has or gets.

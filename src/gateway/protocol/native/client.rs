@@ -27,7 +27,7 @@ use crate::peers::context::PeerContext;
 use crate::peers::resume::{self, ResumableClient};
 use crate::peers::service_topics;
 use crate::transport::frames::Frames;
-use crate::transport::marks::{Mark, StreamKey};
+use crate::transport::labels::{FrameLabel, StreamKey};
 use crate::transport::{ClientMessage, ReturnPath, Transport};
 use crate::upstream::{self, RequestAttributes};
 
@@ -153,9 +153,9 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             handle.record_unknown_topics();
         }
         frames.text(&json_frames::announce(peers, handle, notice, continuity));
-        if T::TAKES_MARKS && notice.is_welcome() {
-            frames.mark(Mark::Token(resume::token_for(peers, handle).unwrap_or_default().into()));
-            frames.mark(Mark::Seq(seq.filter(|_| continuity.resumed).unwrap_or(0)));
+        if T::READS_LABELS && notice.is_welcome() {
+            frames.label(FrameLabel::Token(resume::token_for(peers, handle).unwrap_or_default().into()));
+            frames.label(FrameLabel::Seq(seq.filter(|_| continuity.resumed).unwrap_or(0)));
         }
         if self.wants_topic_events && self.is_returning && notice.is_welcome() {
             for changes in subscribe::standing_decisions(peers, handle).iter().filter(|of| !of.topics.is_empty()) {
@@ -167,10 +167,10 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
 
     fn add_push(&mut self, _: &Handle, push: OutgoingPush<'_>, frames: &mut Frames) -> bool {
         let is_wanted = json_frames::add_push(frames, push);
-        if T::TAKES_MARKS {
-            frames.mark(Mark::Seq(push.seq));
+        if T::READS_LABELS {
+            frames.label(FrameLabel::Seq(push.seq));
             if let Some((topic, link)) = push.tail.stored() {
-                frames.mark(Mark::Position(StreamKey::of(topic), Some(link.position)));
+                frames.label(FrameLabel::Position(StreamKey::of(topic), Some(link.position)));
             }
         }
         is_wanted
@@ -189,7 +189,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         if let Some(goodbye) = &burst.goodbye {
             frames.text(&json_frames::goodbye(goodbye).to_json());
             // The socket stays open until the delay is over.
-            frames.mark(Mark::Goodbye(goodbye.number(), Duration::ZERO));
+            frames.label(FrameLabel::Goodbye(goodbye.number(), Duration::ZERO));
         }
         Ok(())
     }
@@ -240,7 +240,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             DisconnectCause::Closed(close_reason) => {
                 if !close_reason.is_goodbye_sent() {
                     frames.text(&json_frames::goodbye(close_reason).to_json());
-                    frames.mark(Mark::Goodbye(close_reason.number(), close_reason.after));
+                    frames.label(FrameLabel::Goodbye(close_reason.number(), close_reason.after));
                 }
                 if !self.is_one_way {
                     frames.close(close_reason.number(), close_reason.close_text());
@@ -264,8 +264,8 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
 
 fn add_stream_notice<T: Transport>(frames: &mut Frames, notice: &StreamNotice) {
     frames.text(&recovery::frame(notice));
-    if T::TAKES_MARKS {
-        frames.mark(Mark::Position(StreamKey::of(notice.topic.as_deref()), notice.position));
+    if T::READS_LABELS {
+        frames.label(FrameLabel::Position(StreamKey::of(notice.topic.as_deref()), notice.position));
     }
 }
 
@@ -300,7 +300,7 @@ async fn answer<T: Transport>(native: &Native, connection: &mut Connection<'_, T
         ClientRequest::Pong | ClientRequest::Ack(..) => None,
         ClientRequest::Answer(answer) => Some(*answer),
         ClientRequest::Topics(request) => {
-            let ended = (T::TAKES_MARKS && !request.begins).then(|| request.topics.clone());
+            let ended = (T::READS_LABELS && !request.begins).then(|| request.topics.clone());
             let answer = subscribe::take(native, handle, request).await;
             if !matches!(answer, Some(ServerFrame::Error { .. })) {
                 ended.iter().flatten().for_each(|topic| forget_position(&mut frames, topic));
@@ -320,12 +320,12 @@ async fn answer<T: Transport>(native: &Native, connection: &mut Connection<'_, T
 
 /// Frees the place of a topic in the event id.
 fn forget_position(frames: &mut Frames, topic: &str) {
-    frames.mark(Mark::Position(StreamKey::of(Some(topic)), None));
+    frames.label(FrameLabel::Position(StreamKey::of(Some(topic)), None));
 }
 
 fn add_reply<T: Transport>(frames: &mut Frames, reply: Reply, wants_topic_events: bool) {
     if let Reply::Notice(Notice::Topics(changes)) = &reply
-        && T::TAKES_MARKS
+        && T::READS_LABELS
         && !changes.begins
     {
         changes.topics.iter().for_each(|topic| forget_position(frames, scope::bare(topic)));

@@ -18,7 +18,7 @@ use super::recovery_request::RecoveryRequest;
 use super::{Native, client, posts};
 use crate::admission::refusal::Refusal;
 use crate::connection::handle::Handle;
-use crate::transport::marks::StreamKey;
+use crate::transport::labels::StreamKey;
 use crate::transport::sse::body_coding::BodyCoding;
 use crate::transport::sse::event_id::{EventId, FINAL_PREFIX};
 use crate::transport::sse::{self, SseTransport, mailbox};

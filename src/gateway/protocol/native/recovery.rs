@@ -18,7 +18,7 @@ use crate::connection::handle::Handle;
 use crate::peers::context::PeerContext;
 use crate::peers::resume::ResumableClient;
 use crate::streams::Streams;
-use crate::transport::marks::StreamKey;
+use crate::transport::labels::StreamKey;
 use crate::transport::sse::event_id::EventId;
 
 /// Streams of one client that ask the store at the same time.

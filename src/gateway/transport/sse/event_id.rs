@@ -12,7 +12,7 @@ use std::sync::Arc;
 use switchboard_wire::client::ResumeFrom;
 use switchboard_wire::stored::Position;
 
-use crate::transport::marks::StreamKey;
+use crate::transport::labels::StreamKey;
 
 /// Start of the id after a `goodbye` that forbids a reconnect.
 pub(crate) const FINAL_PREFIX: &str = "end.";

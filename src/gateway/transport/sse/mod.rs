@@ -22,7 +22,7 @@ use switchboard_wire::lines;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 
 use super::frames::{FrameKind, Frames, Framing};
-use super::marks::Mark;
+use super::labels::FrameLabel;
 use super::{ReturnPath, SocketEvent, Transport, linger};
 use body_coding::BodyCoding;
 use event_id::{EventId, FINAL_PREFIX};
@@ -103,13 +103,13 @@ fn add_event(bytes: &mut Vec<u8>, parts: &[&[u8]]) {
     bytes.extend_from_slice(b"\n\n");
 }
 
-/// Copies events into one piece of the body, and turns their marks into fields.
+/// Copies events into one piece of the body, and turns their labels into fields.
 fn encode(frames: &Frames, id: &mut EventId, writes_ids: bool, coding: BodyCoding) -> Frames {
     let (events, mut fields) = (frames.as_bytes(), Vec::new());
-    for marks in frames.marks().chunk_by(|a, b| a.0 == b.0) {
-        let text = fields_of(marks.iter().map(|(_, mark)| mark), id, writes_ids);
+    for labels in frames.labels().chunk_by(|a, b| a.0 == b.0) {
+        let text = fields_of(labels.iter().map(|(_, label)| label), id, writes_ids);
         // The fields stand before the empty line that ends the event.
-        fields.extend(marks[0].0.checked_sub(1).map(|end| (end, text)));
+        fields.extend(labels[0].0.checked_sub(1).map(|end| (end, text)));
     }
     let length = events.len() + fields.iter().map(|(_, text)| text.len()).sum::<usize>();
     let ((head, tail), mut complete, mut copied) = (coding.around(length), frames.empty_copy(), 0);
@@ -123,20 +123,20 @@ fn encode(frames: &Frames, id: &mut EventId, writes_ids: bool, coding: BodyCodin
     complete
 }
 
-/// Applies the marks of one event, and returns its fields.
-fn fields_of<'a>(marks: impl Iterator<Item = &'a Mark>, id: &mut EventId, writes_ids: bool) -> String {
+/// Applies the labels of one event, and returns its fields.
+fn fields_of<'a>(labels: impl Iterator<Item = &'a FrameLabel>, id: &mut EventId, writes_ids: bool) -> String {
     let mut prefix = "";
-    for mark in marks {
-        match mark {
-            Mark::Token(token) => id.set_token(token),
-            Mark::Seq(seq) => id.set_seq(*seq),
-            Mark::Position(stream, position) => id.set_position(*stream, *position),
-            Mark::Goodbye(code, after) if close::reconnect(*code) => {
+    for label in labels {
+        match label {
+            FrameLabel::Token(token) => id.set_token(token),
+            FrameLabel::Seq(seq) => id.set_seq(*seq),
+            FrameLabel::Position(stream, position) => id.set_position(*stream, *position),
+            FrameLabel::Goodbye(code, after) if close::reconnect(*code) => {
                 let is_at_once = code / 100 == CloseCode::Drain.code() / 100;
                 let delay = if is_at_once { random::jittered(RETRY_AT_ONCE, 0.5) } else { retry_delay() };
                 return format!("retry: {}\n", (*after + delay).as_millis());
             }
-            Mark::Goodbye(..) => prefix = FINAL_PREFIX,
+            FrameLabel::Goodbye(..) => prefix = FINAL_PREFIX,
         }
     }
     if writes_ids { format!("id: {prefix}{id}\n") } else { String::new() }
@@ -158,7 +158,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin + Send> Transport for SseTransport<S> {
 
     const KEEPS_MESSAGES: bool = true;
 
-    const TAKES_MARKS: bool = true;
+    const READS_LABELS: bool = true;
 
     fn return_path(&self) -> ReturnPath {
         if self.mailbox.is_some() { ReturnPath::Posts } else { ReturnPath::Absent }
@@ -230,7 +230,7 @@ mod tests {
         for seq in seqs {
             let mut one = frames.empty_copy();
             one.text(&seq.to_string());
-            one.mark(Mark::Seq(seq));
+            one.label(FrameLabel::Seq(seq));
             frames.append(one);
         }
         frames
@@ -273,7 +273,7 @@ mod tests {
         assert_eq!(String::from_utf8_lossy(&read), expected);
         let mut goodbye = pushes(0..0);
         goodbye.text("0");
-        goodbye.mark(Mark::Goodbye(4003, Duration::ZERO));
+        goodbye.label(FrameLabel::Goodbye(4003, Duration::ZERO));
         assert!(write(goodbye).is_some());
         let count = client.read(&mut read).await.unwrap();
         assert_eq!(String::from_utf8_lossy(&read[..count]), "data: 0\nid: end.t.2\n\n");

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use redb::ReadableTableMetadata;
 use switchboard_directory::{Retention, Stream};
 use switchboard_test_support::golden;
-use switchboard_wire::store_link::CommitMark;
+use switchboard_wire::store_link::Checkpoint;
 use switchboard_wire::stored::{Page, ReadFrom};
 
 use crate::embedded::file::{DAMAGED, NAME, OpenError, StoreFile};
@@ -98,13 +98,13 @@ fn a_stream_at_its_limits_reuses_the_space_of_the_file() {
 fn only_a_mark_that_the_file_lacks_begins_an_era_and_only_once() {
     let dir = tempfile::tempdir().unwrap();
     let open = || StoreFile::open(dir.path()).unwrap();
-    let first = open().mark();
-    let later = CommitMark { commit: first.commit + 1, ..first };
-    let stranger = CommitMark { incarnation: !first.incarnation, commit: 1 };
-    let era_after = |marks: &[CommitMark]| {
+    let first = open().checkpoint();
+    let later = Checkpoint { commit: first.commit + 1, ..first };
+    let stranger = Checkpoint { incarnation: !first.incarnation, commit: 1 };
+    let era_after = |checkpoints: &[Checkpoint]| {
         let mut file = open();
-        for mark in marks {
-            file.compare(*mark);
+        for checkpoint in checkpoints {
+            file.compare(*checkpoint);
         }
         after(&mut file, 0, |_| ());
         file.state.era
@@ -112,7 +112,7 @@ fn only_a_mark_that_the_file_lacks_begins_an_era_and_only_once() {
     assert_eq!(era_after(&[first]), 0);
     assert_eq!(era_after(&[later, stranger]), 1);
     assert_eq!(era_after(&[first, later, stranger]), 1, "late witnesses of the same loss");
-    assert_eq!(era_after(&[CommitMark { incarnation: first.incarnation ^ 1, commit: 1 }]), 2);
+    assert_eq!(era_after(&[Checkpoint { incarnation: first.incarnation ^ 1, commit: 1 }]), 2);
 }
 
 #[test]
@@ -159,7 +159,7 @@ fn golden_receipts_of_format_1_are_read_and_written() {
     // A receipt may lag. The last number is its creation time, or 0 if that is unknown.
     for (end, eras) in [("0-0", 0), ("1-0", 0), ("a-0", 1), ("1-1f", 1)] {
         let file = open();
-        let (era, incarnation) = (file.state.era, file.mark().incarnation);
+        let (era, incarnation) = (file.state.era, file.checkpoint().incarnation);
         drop(file);
         let (start, written) = (format!("receipt-1-{incarnation:x}"), receipts(dir.path()).remove(0));
         let created = written.to_str().unwrap().split_once(&format!("/{start}-1-")).unwrap().1;
@@ -210,7 +210,7 @@ fn the_golden_file_of_format_1_opens() {
     let mut file = StoreFile::open(dir.path()).unwrap();
     let page = read(&mut file, 1, &room);
     assert_eq!((page.oldest.offset, bodies(&page), page.entries[1].at_ms), (START_MS * 1000, vec!["a", "b"], START_MS));
-    assert_eq!((page.head, file.state.marks.len()), (page.entries[1].link.position, 2));
+    assert_eq!((page.head, file.state.checkpoints.len()), (page.entries[1].link.position, 2));
     let repeated = after(&mut file, 1, |writer| writer.append(&keyed(&room, "a", "k", 9)).unwrap());
     assert_eq!(repeated, Ok(page.entries[0].link));
     assert_eq!((sweep(&mut file, 9 * DAY_MS), file.state.bytes), (2, 0));

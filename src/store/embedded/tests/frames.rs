@@ -5,7 +5,7 @@ use std::path::Path;
 use switchboard_test_support::golden::check_messages;
 use switchboard_wire::store_copy::{CopyPiece, CopyRequest, CopyState};
 use switchboard_wire::store_link::{
-    CommitMark, FirstAppend, StoreOperation, StoreOutcome, StoreRequest, StoreResponse,
+    Checkpoint, FirstAppend, StoreOperation, StoreOutcome, StoreRequest, StoreResponse,
 };
 use switchboard_wire::stored::{Append, Entry, Link, Page, Position, ReadFrom, StoreError, Usage};
 use switchboard_wire::survey::{StreamSize, Survey, SurveyQuery};
@@ -15,7 +15,7 @@ use crate::suite::{keyed, message, request, stream};
 #[test]
 fn golden_frames_of_version_13() {
     let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/golden");
-    let (room, mark) = (stream("room"), CommitMark { incarnation: u64::MAX, commit: 300 });
+    let (room, checkpoint) = (stream("room"), Checkpoint { incarnation: u64::MAX, commit: 300 });
     let operations = [
         StoreOperation::Check,
         StoreOperation::Append(vec![message(&room, "a"), keyed(&room, "b", "k", 9)]),
@@ -23,7 +23,7 @@ fn golden_frames_of_version_13() {
         StoreOperation::Read(request(&room, ReadFrom::Last(6))),
         StoreOperation::Delete(room),
     ];
-    let requests = operations.map(|operation| StoreRequest { id: 1, seen: Some(mark), operation });
+    let requests = operations.map(|operation| StoreRequest { id: 1, seen: Some(checkpoint), operation });
     check_messages(&golden.join("store-request-13.hex"), &requests);
 
     let link = Link { position: Position { offset: 1 << 50, tag: 7 }, previous_tag: 8 };
@@ -36,7 +36,7 @@ fn golden_frames_of_version_13() {
         Err(StoreError::Unavailable("a".into())),
         Err(StoreError::Unknown("b".into())),
     ];
-    let responses = results.map(|result| StoreResponse { id: 1, result: result.map(|outcome| (outcome, mark)) });
+    let responses = results.map(|result| StoreResponse { id: 1, result: result.map(|outcome| (outcome, checkpoint)) });
     check_messages(&golden.join("store-response-13.hex"), &responses);
 }
 
@@ -88,7 +88,7 @@ fn golden_frames_of_moves_and_pauses() {
     ];
     let firsts = [FirstAppend::None, FirstAppend::After(Position { offset: 5, tag: 6 }), FirstAppend::Unknown];
     let outcomes = states.map(StoreOutcome::Copy).into_iter().chain(firsts.map(StoreOutcome::FirstAppend));
-    let results = outcomes.map(|outcome| Ok((outcome, CommitMark { incarnation: 0, commit: 0 })));
+    let results = outcomes.map(|outcome| Ok((outcome, Checkpoint { incarnation: 0, commit: 0 })));
     let results = results.chain([Err(StoreError::Paused("p".into()))]);
     let responses: Vec<_> = results.map(|result| StoreResponse { id: 1, result }).collect();
     check_messages(&golden.join("store-move-response-14.hex"), &responses);

@@ -210,7 +210,7 @@ impl Fixture for StoreNode {
         self.restart(|node| node.copy = fs::read(node.file()).unwrap()).await;
     }
 
-    /// Leaves no trace, like a disk snapshot: only the marks of the client show the rollback.
+    /// Leaves no trace, like a disk snapshot: only the checkpoints of the client show the rollback.
     async fn roll_back(&mut self) {
         self.restart(|node| {
             fs::write(node.file(), &node.copy).unwrap();

@@ -1,7 +1,7 @@
-//! Marks on frames: what a client has reached when it has received a frame.
+//! Labels on frames: what a client has reached when it has received a frame.
 //!
 //! Pushes are encoded before the frames that precede them, and may be taken back. So a protocol
-//! only marks its frames, and the transport evaluates the marks in the order in which it writes.
+//! only labels its frames, and the transport evaluates the labels in the order in which it writes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ const KEY_BITS: u32 = 48;
 
 /// Effect of a frame on the next connection of its client.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Mark {
+pub(crate) enum FrameLabel {
     /// The client resumes with this token, which is empty if resumption is disabled.
     Token(Box<str>),
     /// The client has the pushes up to this `seq`.
