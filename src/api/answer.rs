@@ -30,12 +30,7 @@ impl RevisionHeaders {
 
     /// Creates a JSON answer with these headers.
     pub(super) fn json(self, status: StatusCode, body: &impl Serialize) -> Response {
-        let mut text = Vec::with_capacity(BODY_BYTES_USUAL);
-        serde_json::to_writer(&mut text, body).expect("bodies of ours have a JSON form");
-        let mut response = Response::new(text.into());
-        *response.status_mut() = status;
-        response.headers_mut().insert(header::CONTENT_TYPE, JSON);
-        self.onto(response)
+        self.onto(sized_json(status, body, BODY_BYTES_USUAL))
     }
 
     /// Adds these headers to an answer.
@@ -55,4 +50,14 @@ impl RevisionHeaders {
 /// Creates a JSON answer without a revision.
 pub(super) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     RevisionHeaders::default().json(status, body)
+}
+
+/// Like [`json`], for a body of about this many bytes.
+pub(super) fn sized_json(status: StatusCode, body: &impl Serialize, bytes: usize) -> Response {
+    let mut text = Vec::with_capacity(bytes);
+    serde_json::to_writer(&mut text, body).expect("bodies of ours have a JSON form");
+    let mut response = Response::new(text.into());
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, JSON);
+    response
 }

@@ -12,7 +12,8 @@ use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope};
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{PushRefused, PushReport, PushRequest, PushTally, SearchResult};
+use switchboard_push::{PushRequest, PushResult, PushTally, SearchResult};
+use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
 use switchboard_wire::request::DirectoryRequest;
@@ -72,11 +73,8 @@ pub trait Backend: Send + Sync + 'static {
     /// leader. Changes of the leader are followed until the request is no longer useful.
     fn ask(&self, request: DirectoryRequest) -> BoxFuture<'_, Result<Answer, Failure>>;
 
-    /// Delivers a push.
-    fn push(&self, order: PushRequest) -> BoxFuture<'_, Result<PushReport, PushRefused>>;
-
     /// Delivers pushes in order, and returns a result for each.
-    fn push_many(&self, orders: Vec<PushRequest>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>>;
+    fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>>;
 
     /// Asks the gateways for detached clients that [`View::departed`] may lack. A caller reads that
     /// memory first.

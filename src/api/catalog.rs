@@ -19,7 +19,11 @@ use crate::{Api, openapi};
 
 /// Groups in the order of the OpenAPI description.
 pub(crate) const GROUPS: &[Group] = &[
-    Group { name: "Pushes", description: "Messages to clients", routes: &[push::ROUTES, push::users::ROUTES] },
+    Group {
+        name: "Pushes",
+        description: "Messages to clients",
+        routes: &[push::ROUTES, push::batch::ROUTES, push::users::ROUTES],
+    },
     Group {
         name: "Users",
         description: "Lookups, disconnects and bans of users",

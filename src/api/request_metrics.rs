@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use metrics::{Counter, Histogram, counter, histogram};
-use switchboard_runtime::lock::Lock;
 
 use crate::telemetry::PROCESS_LABEL;
 
@@ -14,8 +14,8 @@ use crate::telemetry::PROCESS_LABEL;
 #[derive(Debug)]
 pub(crate) struct RequestMetrics {
     process: Arc<str>,
-    requests: Lock<ByRoute<u16>>,
-    pushes: Lock<ByRoute<&'static str>>,
+    requests: ArcSwap<ByRoute<u16>>,
+    pushes: ArcSwap<ByRoute<&'static str>>,
 }
 
 /// Duration of each route, and its counters by result.
@@ -23,7 +23,7 @@ type ByRoute<R> = BTreeMap<Box<str>, (Histogram, BTreeMap<R, Counter>)>;
 
 impl RequestMetrics {
     pub(crate) fn new(process: Arc<str>) -> Self {
-        Self { process, requests: Lock::default(), pushes: Lock::default() }
+        Self { process, requests: ArcSwap::default(), pushes: ArcSwap::default() }
     }
 
     /// Records an answered HTTP request.
@@ -40,24 +40,30 @@ impl RequestMetrics {
 
     fn record<R: Ord + Copy + ToString>(
         &self,
-        by_route: &Lock<ByRoute<R>>,
+        by_route: &ArcSwap<ByRoute<R>>,
         (duration, total, label): (&'static str, &'static str, &'static str),
         route: &str,
         took: Duration,
         results: impl IntoIterator<Item = R>,
     ) {
-        let (process, by_route) = (|| Arc::clone(&self.process), &mut *by_route.lock());
-        let (durations, counters) = match by_route.get_mut(route) {
-            Some(known) => known,
-            None => by_route.entry(route.into()).or_insert((
-                histogram!(duration, PROCESS_LABEL => process(), "route" => route.to_owned()),
-                BTreeMap::new(),
-            )),
-        };
-        durations.record(took);
+        let mut known = by_route.load();
+        let labels = || [(PROCESS_LABEL, self.process.to_string()), ("route", route.to_owned())];
         for result in results {
-            let new = || counter!(total, PROCESS_LABEL => process(), "route" => route.to_owned(), label => result.to_string());
-            counters.entry(result).or_insert_with(new).increment(1);
+            if let Some(counter) = known.get(route).and_then(|(_, counters)| counters.get(&result)) {
+                counter.increment(1);
+                continue;
+            }
+            let counter = counter!(total, &[&labels()[..], &[(label, result.to_string())]].concat());
+            counter.increment(1);
+            by_route.rcu(|all| {
+                let mut all = ByRoute::clone(all);
+                let of_route =
+                    all.entry(route.into()).or_insert_with(|| (histogram!(duration, &labels()), BTreeMap::new()));
+                of_route.1.insert(result, counter.clone());
+                all
+            });
+            known = by_route.load();
         }
+        known.get(route).into_iter().for_each(|(durations, _)| durations.record(took));
     }
 }

@@ -19,7 +19,8 @@ use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Outage, Reachability,
     View,
 };
-use switchboard_push::{BroadcastTotals, PushRefused, PushReport, PushRequest, Target, TargetResult};
+use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, Target};
+use switchboard_wire::delivery::{Batch, BroadcastTotals, Receipt};
 use switchboard_wire::http::{Cluster, Info, Member};
 use switchboard_wire::peer::{
     Answer, ChangeRefusal, ChangeRefused, Failure, GatewayAnswer, GatewayAsk, GroupChange, TargetStatus,
@@ -136,13 +137,13 @@ impl TestBackend {
         self.view.revision()
     }
 
-    fn resolve(&self, order: &PushRequest) -> Result<PushReport, PushRefused> {
-        self.pushed.lock().unwrap().push(order.clone());
+    fn resolve(&self, push: &PushRequest) -> Result<PushReport, PushRefused> {
+        self.pushed.lock().unwrap().push(push.clone());
         let told = self.told.lock().unwrap();
         if let Some(refused) = &told.refused {
             return Err(refused.clone());
         }
-        let AtRevision { value, revision } = match &order.target {
+        let AtRevision { value, revision } = match &push.target {
             Target::User(user) => self.view.look(user),
             Target::Connection(id) => {
                 let AtRevision { value, revision } = self.view.look_for(*id);
@@ -160,23 +161,21 @@ impl TestBackend {
         if value.is_empty() {
             return Err(PushRefused::Offline { as_of: revision, queued: 0, is_stale: false });
         }
-        if let Some(epoch) = value.iter().map(|f| f.id.epoch).find(|e| order.if_match.is_some_and(|m| m != *e)) {
+        if let Some(epoch) = value.iter().map(|f| f.id.epoch).find(|e| push.if_match.is_some_and(|m| m != *e)) {
             return Err(PushRefused::Fenced { epoch });
         }
         let status = told.status.unwrap_or(TargetStatus::Written);
-        let result = |found: &LocatedConnection| TargetResult {
-            id: found.id,
+        let result = |found: &LocatedConnection| Receipt {
             gateway: found.session.gateway.clone(),
-            status,
-            reply: None,
+            ..Receipt::new(found.id, status)
         };
-        let meant = value.iter().filter(|found| !order.except.contains(&found.id));
-        let results: Vec<_> = meant.map(result).collect();
-        let totals = order
+        let meant = value.iter().filter(|found| !push.except.contains(&found.id));
+        let results: Batch<_> = meant.map(result).collect();
+        let totals = push
             .target
             .is_many()
-            .then(|| BroadcastTotals { delivered: results.len() as u64, ..BroadcastTotals::default() });
-        Ok(PushReport { revision, results, totals, ack: order.message.ack, is_stale: false, ..PushReport::default() })
+            .then(|| Box::new(BroadcastTotals { delivered: results.len() as u64, ..BroadcastTotals::default() }));
+        Ok(PushReport { revision, results, totals, ack: push.message.ack, is_stale: false, ..PushReport::default() })
     }
 }
 
@@ -502,10 +501,6 @@ impl Backend for TestBackend {
         })
     }
 
-    fn push(&self, order: PushRequest) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
-        Box::pin(ready(self.resolve(&order)))
-    }
-
     fn store(&self) -> &dyn switchboard_push::store::MessageStore {
         &absent_store::AbsentStore
     }
@@ -514,8 +509,8 @@ impl Backend for TestBackend {
         &self.tally
     }
 
-    fn push_many(&self, orders: Vec<PushRequest>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
-        Box::pin(ready(orders.iter().map(|order| self.resolve(order)).collect()))
+    fn push<'a>(&'a self, pushes: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
+        Box::pin(ready(pushes.iter().map(|push| self.resolve(push)).collect()))
     }
 
     fn pass_on<'a>(&'a self, path: &'a str) -> BoxFuture<'a, Result<ForwardedResponse, FeedError>> {

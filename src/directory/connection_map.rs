@@ -1,6 +1,8 @@
 //! Connections by id and by user, without the rules of the state machine.
 
-use super::ids::{ConnectionId, Epoch, Serial};
+use std::sync::Arc;
+
+use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::outcome::Connection;
 use super::pages::Pages;
 use super::users::{UserIndex, hash_of};
@@ -50,6 +52,16 @@ impl ConnectionMap {
     pub fn of_user<T>(&self, user: &str, mut select: impl FnMut(ConnectionId, Connection) -> Option<T>) -> Vec<T> {
         let Some(held) = self.users.get(hash_of(user), user, &self.pages) else { return Vec::new() };
         held.places(&self.pages).filter_map(|(id, place)| select(id, self.pages.at(place).to_connection())).collect()
+    }
+
+    /// Visits the id, grant and device of each connection of a user. This allocates nothing for
+    /// usual devices.
+    pub fn grants_of(&self, user: &str, mut visit: impl FnMut(ConnectionId, Revision, Arc<str>)) {
+        let Some(held) = self.users.get(hash_of(user), user, &self.pages) else { return };
+        for (id, place) in held.places(&self.pages) {
+            let connection = self.pages.at(place);
+            visit(id, connection.granted, connection.shared_device());
+        }
     }
 
     /// Sessions with connections of a user, in order.

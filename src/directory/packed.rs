@@ -135,13 +135,17 @@ impl<'a> PackedConnection<'a> {
         }
     }
 
+    pub(super) fn shared_device(&self) -> Arc<str> {
+        match self.device {
+            Device::Known(text) => Arc::clone(text),
+            Device::Own(text) => text.into(),
+        }
+    }
+
     pub(super) fn to_connection(self) -> Connection {
         Connection {
             user: self.user.into(),
-            device: match self.device {
-                Device::Known(text) => Arc::clone(text),
-                Device::Own(text) => text.into(),
-            },
+            device: self.shared_device(),
             granted: self.granted,
             connected_at_ms: self.connected_at_ms,
             remote: self.remote.print(&mut AddressText::default()).map(Arc::from),

@@ -24,7 +24,9 @@ use switchboard_directory::Directory;
 use switchboard_gateway as gateway;
 use switchboard_gateway::tokens;
 use switchboard_node as node;
+use switchboard_runtime::net::framed::{self, Frame};
 use switchboard_runtime::net::http::Proxies;
+use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use switchboard_wire::later::{KeyChanges, LaterRequest};
 use switchboard_wire::peer::{
     Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, Request, Response, Stamp, WatchFrame,
@@ -78,10 +80,24 @@ pub fn client_tokens(data: &[u8]) {
     tokens::fuzz::tokens(data);
 }
 
+/// Checks that a frame in either of its forms is read without a panic, and can be sent on.
+fn frame_reads_back<T: Frame + PartialEq + std::fmt::Debug>(bytes: &[u8]) {
+    // A positional frame whose id is 0 in two bytes would read back as a tagged one.
+    let check = |bytes: &[u8]| match framed::decode::<T>(bytes) {
+        Ok(frame) if bytes[0] == 0 => assert_eq!(framed::encode(&frame).decoded(), frame),
+        _ => {}
+    };
+    check(bytes);
+    // A list of frames has the length before each.
+    if let Some((length, rest)) = bytes.split_first_chunk() {
+        rest.get(..u32::from_be_bytes(*length) as usize).into_iter().for_each(check);
+    }
+}
+
 /// Messages between processes of the cluster. The first byte selects their type.
 pub fn peer_messages(data: &[u8]) {
     let Some((kind, messages)) = data.split_first() else { return };
-    match kind % 14 {
+    match kind % 18 {
         0 => read_back::<Hello>(messages),
         1 => read_back::<HelloAnswer>(messages),
         2 => read_back::<Request>(messages),
@@ -95,7 +111,11 @@ pub fn peer_messages(data: &[u8]) {
         10 => read_back::<(u64, u8, LaterRequest)>(messages),
         11 => read_back::<(u8, KeyChanges)>(messages),
         12 => read_back::<StoreRequest>(messages),
-        _ => read_back::<StoreResponse>(messages),
+        13 => read_back::<StoreResponse>(messages),
+        14 => frame_reads_back::<LinkRequest>(messages),
+        15 => frame_reads_back::<LinkAnswer>(messages),
+        16 => frame_reads_back::<QueryRequest>(messages),
+        _ => frame_reads_back::<QueryAnswer>(messages),
     }
 }
 

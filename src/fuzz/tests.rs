@@ -8,7 +8,7 @@ use switchboard_test_support::golden as fixture;
 use switchboard_test_support::fuzz;
 
 /// Types of messages, in the order of `peer_messages`.
-const MESSAGES: [&str; 14] = [
+const MESSAGES: [&str; 18] = [
     "hello-3",
     "hello-answer-3",
     "request-3",
@@ -23,6 +23,10 @@ const MESSAGES: [&str; 14] = [
     "keys-6",
     "store-request-13",
     "store-response-13",
+    "deliveries-14",
+    "results-14",
+    "queries-14",
+    "query-answers-14",
 ];
 
 const FRAMES: [&str; 10] = [

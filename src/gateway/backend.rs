@@ -10,8 +10,9 @@ use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Ses
 use switchboard_peer::Directory;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::View;
-use switchboard_push::{PushRefused, PushReport, PushRequest, PushTally, Router, SearchResult};
+use switchboard_push::{PushRequest, PushResult, PushTally, Router, SearchResult};
 use switchboard_runtime::clock::millis;
+use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, cluster_id};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
 use switchboard_wire::request::DirectoryRequest;
@@ -125,12 +126,8 @@ impl Backend for GatewayBackend {
         })
     }
 
-    fn push(&self, order: PushRequest) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
-        Box::pin(self.pushes().push(&self.router, order))
-    }
-
-    fn push_many(&self, orders: Vec<PushRequest>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
-        Box::pin(self.pushes().push_many(&self.router, orders))
+    fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
+        Box::pin(self.pushes().push(&self.router, requests))
     }
 
     fn search_detached<'a>(&'a self, who: &'a Who) -> BoxFuture<'a, SearchResult> {

@@ -1,13 +1,15 @@
-//! Results of one delivery, collected from the sockets of its targets without a task for any of
-//! them.
+//! Results of a batch or of a broadcast, collected from the sockets of its targets without a task
+//! for any of them.
 
-use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::atomic::{AtomicU8, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
+use smallvec::SmallVec;
 use switchboard_deadline::Deadline;
-use switchboard_push::ClientReply;
 use switchboard_runtime::limit::Limit;
+use switchboard_wire::delivery::ClientReply;
 use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 use tokio::sync::Notify;
 
@@ -27,27 +29,24 @@ const STATUSES: [TargetStatus; TargetStatus::Refused as usize + 1] = {
 /// Code of a target that is not settled.
 const OPEN: u8 = u8::MAX;
 
-/// Results of one delivery. Thousands of sockets settle theirs at once, so there is no lock.
+/// Results of all targets. Thousands of sockets settle theirs at once, so there is no lock.
 #[derive(Debug)]
-pub(super) struct DeliveryResults {
+pub(super) struct PendingResults {
     /// Position of each status in [`STATUSES`], or [`OPEN`].
-    statuses: Box<[AtomicU8]>,
+    statuses: SmallVec<[AtomicU8; 16]>,
     open: AtomicUsize,
     /// Replies of clients, by target. Few clients send one.
-    replies: Mutex<Vec<(usize, ClientReply)>>,
-    /// Whether nobody waits any more.
-    over: AtomicBool,
+    replies: Mutex<BTreeMap<usize, ClientReply>>,
     complete: Notify,
 }
 
-impl DeliveryResults {
+impl PendingResults {
     /// Creates the results of this number of targets, none of which is settled.
     pub(super) fn new(targets: usize) -> Arc<Self> {
         Arc::new(Self {
             statuses: (0..targets).map(|_| AtomicU8::new(OPEN)).collect(),
             open: AtomicUsize::new(targets),
             replies: Mutex::default(),
-            over: AtomicBool::new(false),
             complete: Notify::new(),
         })
     }
@@ -57,36 +56,43 @@ impl DeliveryResults {
         Ticket { answers: Arc::clone(self), target, otherwise: TargetStatus::Gone, progress: None }
     }
 
-    /// Settles one target. The first status counts.
-    pub(super) fn settle(&self, target: usize, status: TargetStatus) {
+    /// Settles one target. The first status counts, and returns `true`.
+    pub(super) fn settle(&self, target: usize, status: TargetStatus) -> bool {
         let is_first = self.statuses[target].compare_exchange(OPEN, status as u8, Ordering::AcqRel, Ordering::Acquire);
         if is_first.is_ok() && self.open.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.complete.notify_one();
         }
+        is_first.is_ok()
+    }
+
+    /// Ends the wait for these targets. Open ones have timed out.
+    pub(super) fn expire(&self, targets: Range<usize>) {
+        for target in targets {
+            self.settle(target, TargetStatus::Timeout);
+        }
     }
 
     /// Takes the replies of clients that have arrived by now, by target.
-    pub(super) fn replies(&self) -> Vec<(usize, ClientReply)> {
+    pub(super) fn replies(&self) -> BTreeMap<usize, ClientReply> {
         std::mem::take(&mut *self.replies.lock().expect("no code panics while holding this lock"))
     }
 
-    /// Waits until all targets are settled, for `within` at most. Returns their statuses in order;
-    /// open targets have timed out.
-    pub(super) async fn wait(&self, within: Duration) -> Vec<TargetStatus> {
-        if self.open.load(Ordering::Acquire) > 0 {
-            // Complete or not, the present statuses are the result.
-            let _ = Deadline::after(within).limit(self.complete.notified()).await;
-        }
-        self.over.store(true, Ordering::Release);
-        let status = |code: &AtomicU8| STATUSES.get(usize::from(code.load(Ordering::Acquire))).copied();
-        self.statuses.iter().map(|code| status(code).unwrap_or(TargetStatus::Timeout)).collect()
+    /// Waits until all targets are settled. Returns `false` if the deadline comes first.
+    pub(super) async fn is_complete_by(&self, deadline: Deadline) -> bool {
+        self.open.load(Ordering::Acquire) == 0 || deadline.limit(self.complete.notified()).await.is_ok()
+    }
+
+    /// Status of a target; `Timeout` while it is open.
+    pub(super) fn status(&self, target: usize) -> TargetStatus {
+        let code = self.statuses[target].load(Ordering::Acquire);
+        STATUSES.get(usize::from(code)).copied().unwrap_or(TargetStatus::Timeout)
     }
 }
 
 /// Duty to settle one target. A dropped ticket settles it as gone: nothing was written.
 #[derive(Debug)]
 pub(super) struct Ticket {
-    answers: Arc<DeliveryResults>,
+    answers: Arc<PendingResults>,
     target: usize,
     otherwise: TargetStatus,
     /// Progress of a message that may be repeated.
@@ -113,7 +119,7 @@ impl Ticket {
             if let Some(progress) = &self.progress {
                 progress.replied(reply.clone());
             }
-            self.answers.replies.lock().expect("no code panics while holding this lock").push((self.target, reply));
+            self.answers.replies.lock().expect("no code panics while holding this lock").insert(self.target, reply);
         }
         self.settle(status);
     }
@@ -130,7 +136,7 @@ impl Ticket {
     /// Gives up the ticket of a message that was not written. Returns whether its sender learns
     /// that. Otherwise the sender has stopped waiting, and the message stays for the client.
     pub(super) fn withdraw(self) -> bool {
-        let is_awaited = !self.answers.over.load(Ordering::Acquire);
+        let is_awaited = self.answers.settle(self.target, TargetStatus::Gone);
         self.settle(if is_awaited { TargetStatus::Gone } else { TargetStatus::Queued });
         is_awaited
     }
@@ -138,7 +144,7 @@ impl Ticket {
     /// Whether nobody waits for the result any more, nor may ask for it again.
     pub(super) fn is_over(&self) -> bool {
         let is_remembered = self.progress.as_ref().is_some_and(|progress| Arc::strong_count(progress) > 1);
-        self.answers.over.load(Ordering::Acquire) && !is_remembered
+        self.answers.statuses[self.target].load(Ordering::Acquire) != OPEN && !is_remembered
     }
 }
 
@@ -253,11 +259,22 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
+
+    impl PendingResults {
+        /// Statuses of all targets, after a wait for them.
+        pub(crate) async fn wait(&self, within: Duration) -> Vec<TargetStatus> {
+            self.is_complete_by(Deadline::after(within)).await;
+            self.expire(0..self.statuses.len());
+            (0..self.statuses.len()).map(|target| self.status(target)).collect()
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn statuses_come_in_order_and_open_targets_time_out() {
-        let answers = DeliveryResults::new(4);
+        let answers = PendingResults::new(4);
         let mut tickets: Vec<_> = (0..4).map(|target| answers.ticket(target)).collect();
         let open = tickets.remove(1);
         tickets.remove(1).settle(TargetStatus::Acked);
@@ -272,14 +289,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_last_ticket_ends_the_wait() {
-        let answers = DeliveryResults::new(1);
+        let answers = PendingResults::new(1);
         let ticket = answers.ticket(0);
         let (got, ()) = tokio::join!(answers.wait(Duration::from_secs(3600)), async {
             tokio::task::yield_now().await;
             ticket.settle(TargetStatus::Written);
         });
         assert_eq!(got, [TargetStatus::Written]);
-        let none = DeliveryResults::new(0).wait(Duration::from_secs(3600)).await;
+        let none = PendingResults::new(0).wait(Duration::from_secs(3600)).await;
         assert!(none.is_empty());
     }
 }

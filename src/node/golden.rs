@@ -29,6 +29,7 @@ use switchboard_wire::watch::{ANSWER_FRAME, EndedConnection, WatchAnswer, WatchR
 use crate::log::replicated::{decode_entry, encode_entry};
 
 mod later;
+mod tagged;
 
 use switchboard_test_support::golden as fixture;
 

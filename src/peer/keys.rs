@@ -1,14 +1,15 @@
 //! Keys of services, as received by watches.
 
-use std::sync::{Arc, RwLock};
+use std::sync::Arc;
 
 use switchboard_directory::{ApiKey, ApiKeys, KeyHash};
 
+use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::watch::{KeyChange, KeyChanges};
 
 /// All keys of the directory. Without a connection to the directory, the latest known keys stay.
 #[derive(Debug, Default)]
-pub struct KeyRing(RwLock<KnownKeys>);
+pub struct KeyRing(ReadMostly<KnownKeys>);
 
 #[derive(Debug, Default)]
 struct KnownKeys {
@@ -21,7 +22,7 @@ struct KnownKeys {
 impl KeyRing {
     /// Applies changes from a watch, or replaces all keys.
     pub fn learn(&self, KeyChanges { anew, more, changes }: KeyChanges) {
-        let mut known = self.0.write().expect("no code panics while holding this lock");
+        let mut known = self.0.write();
         let KnownKeys { keys, incomplete } = &mut *known;
         if anew {
             *incomplete = Some(ApiKeys::default());
@@ -45,7 +46,7 @@ impl KeyRing {
 
     /// Records that a node runs an earlier release. There are no keys while such nodes exist.
     pub(crate) fn learn_of_earlier_release(&self) {
-        self.0.write().expect("no code panics while holding this lock").keys.get_or_insert_default();
+        self.0.write().keys.get_or_insert_default();
     }
 
     /// Key with this hash.
@@ -65,7 +66,7 @@ impl KeyRing {
     }
 
     fn read<T>(&self, read: impl FnOnce(&ApiKeys) -> T) -> Result<T, String> {
-        let known = self.0.read().expect("no code panics while holding this lock");
+        let known = self.0.read();
         known.keys.as_ref().map(read).ok_or_else(|| {
             String::from(
                 "this process does not know the keys yet, because it has not reached a directory node since its start",

@@ -8,35 +8,27 @@ use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
-use switchboard_directory::Epoch;
+use switchboard_directory::{ConnectionId, Epoch};
 use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::http::{DeliverAnswer, DeliverBody, DeliverResult};
-use switchboard_wire::peer::{
-    Ack, BroadcastFilter, BroadcastResult, Message, Payload, ReplyError, ReplyErrors, TargetStatus,
+use switchboard_wire::delivery::{
+    Batch, BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryFailure, DeliveryResult, Message, Payload,
+    Receipt, Recipients,
 };
+use switchboard_wire::http::{DeliverAnswer, DeliverBody, DeliverResult};
+use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 
-use crate::attempt::{Outcome, TargetAttempt, unreachable};
-use crate::request::{ClientReply, PushRequest};
 use crate::trace::{self, Trace, log_traced};
-use crate::view::{LocatedConnection, View};
+use crate::view::View;
 use backlog::Backlogs;
 
 /// Session and `deliver_url` of a custom gateway.
 pub(super) type Destination<'a> = (Epoch, &'a str);
-
-/// Reason why there is no answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum NoAnswer {
-    /// The message was not sent.
-    NotSent,
-    /// The message may have been written.
-    Unknown,
-}
 
 /// Reason why a request may not have reached its gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -104,71 +96,82 @@ impl CustomGateways {
         Self { backlogs: Arc::new(Backlogs::new(http, view, process)), tasks }
     }
 
-    /// Posts a message for connections of one gateway. A connection without a result counts as
-    /// gone.
+    /// Posts messages to one gateway, and returns one result for each. Requests may overtake each
+    /// other, so a message waits for the answers to earlier ones with the same recipients. After a
+    /// broadcast without an answer no further one is sent.
     pub(super) async fn deliver(
         &self,
-        url: &str,
-        request: &PushRequest,
-        group: Vec<LocatedConnection>,
-    ) -> Vec<TargetAttempt> {
-        let body = DeliverBody {
-            connections: group.iter().map(|found| found.id.to_string()).collect(),
-            granted: group.iter().map(|found| found.connection.granted).max(),
-            ..body(&request.message)
-        };
-        let answer: DeliverAnswer = match self.post((group[0].id.epoch, url), request, &body).await {
-            Ok(answer) => answer,
-            Err(NoAnswer::Unknown) => return group.into_iter().map(|found| (found, Outcome::Unknown)).collect(),
-            Err(NoAnswer::NotSent) => return unreachable(group),
-        };
-        let results: HashMap<_, _> = answer.results.iter().map(|result| (&*result.connection, result)).collect();
-        let outcome = |found: &LocatedConnection| {
-            let Some(result) = results.get(&*found.id.to_string()) else { return Outcome::Status(TargetStatus::Gone) };
-            if let Some(reply) = reply_of(result) {
-                request.replies.add(found.id, reply);
+        to: Destination<'_>,
+        deliveries: &[Delivery],
+        trace: Option<&Arc<Trace>>,
+    ) -> Batch<DeliveryResult> {
+        let (trace, mut is_lost) = (trace.map(Arc::as_ref), false);
+        let mut results = Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len());
+        for wave in waves(deliveries) {
+            let posts = wave.iter().map(|position| &deliveries[*position]).map(async |delivery| match &delivery.to {
+                Recipients::Broadcast(_) if is_lost => {
+                    let body = broadcast(&delivery.message, DeliverBody::default());
+                    self.backlogs.add(to, &body, trace, Failure::Unreachable, &self.tasks);
+                    Err(DeliveryFailure::NotSent)
+                }
+                Recipients::Broadcast(filter) => self.broadcast(to, &delivery.message, filter, trace).await,
+                _ => self.deliver_to_named(to, delivery, trace).await,
+            });
+            for (position, result) in wave.iter().zip(join_all(posts).await) {
+                is_lost |= result.is_err();
+                results[*position] = result.unwrap_or_else(DeliveryResult::from);
             }
-            Outcome::Status(result.status)
+        }
+        results
+    }
+
+    /// Posts a message for connections. A connection without a result counts as gone.
+    async fn deliver_to_named(
+        &self,
+        to: Destination<'_>,
+        delivery: &Delivery,
+        trace: Option<&Trace>,
+    ) -> Result<DeliveryResult, DeliveryFailure> {
+        let connections = delivery.connections().iter().map(ToString::to_string).collect();
+        let body = DeliverBody { connections, granted: Some(delivery.granted), ..body(&delivery.message) };
+        let answer: DeliverAnswer = self.post(to, &delivery.message, &body, trace).await?;
+        let results: HashMap<_, _> = answer.results.iter().map(|result| (&result.connection, result)).collect();
+        let receipt = |(id, text): (&ConnectionId, &String)| match results.get(text) {
+            Some(result) => Receipt { reply: reply_of(result), ..Receipt::new(*id, result.status) },
+            None => Receipt::new(*id, TargetStatus::Gone),
         };
-        group.into_iter().map(|found| (found.clone(), outcome(&found))).collect()
+        Ok(delivery.connections().iter().zip(&body.connections).map(receipt).collect())
     }
 
     /// Posts a broadcast. The gateway knows the recipients.
-    pub(super) async fn deliver_to_many(
+    async fn broadcast(
         &self,
         to: Destination<'_>,
-        request: &PushRequest,
-        BroadcastFilter { devices, except, rate_per_s }: BroadcastFilter,
-    ) -> Result<(BroadcastResult, ReplyErrors), NoAnswer> {
-        let message = &request.message;
+        message: &Message,
+        BroadcastFilter { devices, except, rate_per_s }: &BroadcastFilter,
+        trace: Option<&Trace>,
+    ) -> Result<DeliveryResult, DeliveryFailure> {
         let body = DeliverBody {
             devices: devices.iter().map(ToString::to_string).collect(),
             except: except.iter().map(ToString::to_string).collect(),
-            rate_per_s: Some(rate_per_s).filter(|rate| *rate > 0),
+            rate_per_s: Some(*rate_per_s).filter(|rate| *rate > 0),
             ..broadcast(message, body(message))
         };
         let BroadcastAnswer { delivered, acked, failed, excepted, reply_errors } =
-            self.post(to, request, &body).await?;
+            self.post(to, message, &body, trace).await?;
         let [written, failed, excepted] = [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
         let delivered = if message.ack == Ack::Client { acked.min(written) } else { written };
-        let reached =
-            BroadcastResult { delivered, failed: failed + written - delivered, excepted, ..BroadcastResult::default() };
-        Ok((reached, ReplyErrors { count: reply_errors.min(acked).min(delivered), listed: Vec::new() }))
-    }
-
-    /// Records a broadcast that is not posted.
-    pub(super) fn skip(&self, to: Destination<'_>, request: &PushRequest) {
-        let body = broadcast(&request.message, DeliverBody::default());
-        self.backlogs.add(to, &body, request.trace.as_deref(), Failure::Unreachable, &self.tasks);
+        let (failed, reply_errors) = (failed + written - delivered, reply_errors.min(acked).min(delivered));
+        Ok(BroadcastTotals { delivered, failed, excepted, reply_errors, ..BroadcastTotals::default() }.into())
     }
 
     async fn post<A: DeserializeOwned>(
         &self,
         to @ (epoch, url): Destination<'_>,
-        request: &PushRequest,
+        &Message { ack, timeout_ms: within, .. }: &Message,
         body: &DeliverBody,
-    ) -> Result<A, NoAnswer> {
-        let (ack, within, trace) = (request.message.ack, request.message.timeout_ms, request.trace.as_deref());
+        trace: Option<&Trace>,
+    ) -> Result<A, DeliveryFailure> {
         let terms = (ack == Ack::Client).then_some(AckTerms { ack, timeout_ms: within - (within / 10).min(100) });
         let request = DeliveryRequest { body, terms };
         let answer = match self.backlogs.is_stalled(epoch).await {
@@ -179,16 +182,30 @@ impl CustomGateways {
             Ok(Some(answer)) => serde_json::from_slice(&answer).map_err(|error| {
                 let url = without_secrets(url);
                 log_traced!(DEBUG, trace, url, %error, "a deliver_url gave an answer that can't be read");
-                NoAnswer::Unknown
+                DeliveryFailure::NoAnswer
             }),
-            Ok(None) => Err(NoAnswer::Unknown),
+            Ok(None) => Err(DeliveryFailure::NoAnswer),
             Err(failure) => {
                 self.backlogs.add(to, body, trace, failure, &self.tasks);
                 let is_unsent = matches!(failure, Failure::Unusable | Failure::Unreachable | Failure::Unaccepted);
-                Err(if is_unsent { NoAnswer::NotSent } else { NoAnswer::Unknown })
+                Err(if is_unsent { DeliveryFailure::NotSent } else { DeliveryFailure::NoAnswer })
             }
         }
     }
+}
+
+/// Positions of deliveries in groups whose members share no recipient. Each recipient has its
+/// messages in the order of the groups.
+fn waves(deliveries: &[Delivery]) -> Vec<Vec<usize>> {
+    let (mut waves, mut next_of) = (Vec::<Vec<usize>>::new(), HashMap::new());
+    for (position, delivery) in deliveries.iter().enumerate() {
+        let after = delivery.connections().iter().map(|id| next_of.get(id).copied().unwrap_or(0)).max();
+        let wave = after.unwrap_or(waves.len());
+        next_of.extend(delivery.connections().iter().map(|id| (id, wave + 1)));
+        waves.resize(waves.len().max(wave + 1), Vec::new());
+        waves[wave].push(position);
+    }
+    waves
 }
 
 /// Reply in the result for one connection, or the reason why an acknowledgement lacks it.

@@ -1,6 +1,6 @@
 //! Detached clients: the gateways that they were connected to keep messages for them, if the caller
-//! allows that. Otherwise they get a message that waits for 0 ms, once, and so the client learns at
-//! its return that it missed something.
+//! allows that. Otherwise they hear of the push once, and so the client learns at its return that
+//! it missed something.
 //!
 //! Detached clients are looked for after the connected ones. If a client has come back meanwhile,
 //! its old gateway names the new connection, which may have got the push already. So each client
@@ -14,19 +14,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::FutureExt;
-use switchboard_directory::{ConnectionId, Revision, Session};
+use switchboard_directory::{ConnectionId, Revision};
 use switchboard_runtime::limit::Limit;
-use switchboard_wire::peer::{Ack, Deliver, Delivery, DetachedStatus, Message, Payload, TargetStatus, Targets, Who};
-use switchboard_wire::stored::Link;
+use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DetachedRecipients, Message, Receipt, Recipients};
+use switchboard_wire::legacy::CONNECTIONS_MAX;
+use switchboard_wire::peer::{TargetStatus, Who};
 
-use crate::attempt::Outcome;
-use crate::gateway_batch::TARGETS_MAX;
 use crate::gateway_search::SearchResult;
-use crate::hops::HopLog;
-use crate::key;
-use crate::request::{PushRefused, PushReport, PushRequest, Target, TargetResult};
-use crate::router::{Local, Router};
-use crate::view::{AtRevision, FormerConnection, LINEARIZE_MAX, LocatedConnection, View};
+use crate::named::Attempt;
+use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
+use crate::router::{GatewayBatch, Local, Router, Terms};
+use crate::view::{Endpoints, FormerConnection, LINEARIZE_MAX, View};
 
 /// Largest number of moves of one client that a push follows.
 const MOVES_MAX: Limit = Limit::new("followed_moves", 4);
@@ -48,7 +46,7 @@ struct Unsettled {
 const NOTICE_TIMEOUT_MS: u32 = 250;
 
 /// Whether the socket of a target is closing or closed, so that its client may be detached.
-fn has_left(result: &TargetResult) -> bool {
+fn has_left(result: &Receipt) -> bool {
     matches!(result.status, TargetStatus::Gone | TargetStatus::Slow)
 }
 
@@ -59,7 +57,7 @@ fn has_result(pushed: &PushReport, id: ConnectionId) -> bool {
 
 impl<V: View, L: Local> Router<V, L> {
     /// Whether a push with this answer may concern detached clients.
-    pub(super) fn may_miss_detached(&self, request: &PushRequest, answer: &Result<PushReport, PushRefused>) -> bool {
+    pub(super) fn may_miss_detached(&self, request: &PushRequest, answer: &PushResult) -> bool {
         match answer {
             Ok(pushed) if pushed.results.iter().any(has_left) => true,
             Ok(pushed) => self.has_departed(request, pushed.revision),
@@ -71,7 +69,7 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Whether gateways of former connections have to hear of a request, resolved at this revision.
-    pub(super) fn has_departed(&self, request: &PushRequest, resolved: Revision) -> bool {
+    fn has_departed(&self, request: &PushRequest, resolved: Revision) -> bool {
         !self.departed(request, resolved).is_empty()
             || (matches!(request.target, Target::User(_)) && self.has_candidates(request))
     }
@@ -89,16 +87,17 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Leaves a message for those targets that are detached, and adds them to the results of the
     /// others.
-    pub(super) async fn keep(
+    pub(super) async fn reach_detached(
         &self,
         request: &PushRequest,
-        answer: Result<PushReport, PushRefused>,
-    ) -> Result<PushReport, PushRefused> {
+        answer: PushResult,
+        terms: Terms<'_>,
+    ) -> PushResult {
         let (mut pushed, is_offline) = match answer {
             Ok(pushed) => (pushed, false),
             Err(PushRefused::Offline { as_of, .. }) => (PushReport { revision: as_of, ..PushReport::default() }, true),
             Err(PushRefused::Unavailable(_)) => {
-                self.report_failure(request).await;
+                self.report_failure(request, terms).await;
                 return answer;
             }
             Err(_) => return answer,
@@ -114,12 +113,12 @@ impl<V: View, L: Local> Router<V, L> {
             if sought.is_empty() || moves_followed == MOVES_MAX.get() {
                 break;
             }
-            let found = self.find_detached(request, std::mem::take(&mut sought), &mut unsettled).await?;
-            let mut moves = note_statuses(request, found, &mut pushed);
+            let found = self.find_detached(request, std::mem::take(&mut sought), &mut unsettled, terms).await?;
+            let mut moves = note_receipts(request, found, &mut pushed);
             if let Some(gateway) = unsettled.ended.take() {
                 moves.extend(self.moves_from_ended(request, &gateway, pushed.revision).await);
             }
-            sought = self.follow(request, moves, &mut pushed, &mut unsettled).await;
+            sought = self.follow(request, moves, &mut pushed, &mut unsettled, terms).await;
         }
         unsettled.gateways.extend(sought.into_values());
         if !unsettled.gateways.is_empty() {
@@ -128,7 +127,7 @@ impl<V: View, L: Local> Router<V, L> {
         match is_offline && pushed.results.is_empty() {
             true => Err(PushRefused::Offline { as_of: pushed.revision, queued: 0, is_stale: pushed.is_stale }),
             false => {
-                let is_waiting = |result: &TargetResult| result.status == TargetStatus::Queued;
+                let is_waiting = |result: &Receipt| result.status == TargetStatus::Queued;
                 Ok(PushReport { is_offline: is_offline && pushed.results.iter().all(is_waiting), ..pushed })
             }
         }
@@ -141,7 +140,7 @@ impl<V: View, L: Local> Router<V, L> {
             return Vec::new();
         }
         let all = self.resolve(&request.target).await.map(|at| at.value).unwrap_or_default();
-        let later = all.iter().filter(|found| found.connection.granted > resolved);
+        let later = all.iter().filter(|found| found.granted > resolved);
         later.map(|found| Move { from: None, gateway: Arc::clone(gateway), to: found.id }).collect()
     }
 
@@ -180,15 +179,15 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Reports a push that failed for lack of a majority. The directory can't remove connections
     /// then, so it still lists those whose clients are detached.
-    async fn report_failure(&self, request: &PushRequest) {
+    async fn report_failure(&self, request: &PushRequest, terms: Terms<'_>) {
         let request = PushRequest { may_wait: false, ..request.clone() };
-        let listed = self.resolve(&request.target).now_or_never().and_then(Result::ok).map(|at| at.value);
-        let listed = request.select(&listed.unwrap_or_default()).into_iter();
+        let listed =
+            self.resolve(&request.target).now_or_never().and_then(Result::ok).map(|at| at.value).unwrap_or_default();
         let mut unsettled = Unsettled::default();
         let mut sought = self.sought(&request, 0, &mut unsettled).await;
-        sought.extend(listed.map(|found| (found.id, Arc::clone(&found.session.gateway))));
+        sought.extend(request.select(&listed).map(|found| (found.id, Arc::clone(&found.session.gateway))));
         // The caller learns of the failure in any case.
-        let _ = self.find_detached(&request, sought, &mut unsettled).await;
+        let _ = self.find_detached(&request, sought, &mut unsettled, terms).await;
     }
 
     /// Former connections whose gateways have to hear of a request, resolved at this revision.
@@ -210,16 +209,16 @@ impl<V: View, L: Local> Router<V, L> {
         request: &PushRequest,
         sought: DetachedCandidates,
         unsettled: &mut Unsettled,
-    ) -> Result<Vec<(ConnectionId, Arc<str>, DetachedStatus)>, PushRefused> {
+        terms: Terms<'_>,
+    ) -> Result<Vec<Receipt>, PushRefused> {
         let mut by_gateway: BTreeMap<Arc<str>, Vec<ConnectionId>> = BTreeMap::new();
         for (id, gateway) in sought {
             by_gateway.entry(gateway).or_default().push(id);
         }
         let mut found = Vec::new();
         for (gateway, ids) in by_gateway {
-            for ids in ids.chunks(TARGETS_MAX) {
-                let statuses = self.keep_at(request, &gateway, ids, unsettled).await?;
-                found.extend(ids.iter().zip(statuses).map(|(id, of)| (*id, Arc::clone(&gateway), of)));
+            for ids in ids.chunks(CONNECTIONS_MAX) {
+                found.extend(self.queue_at(request, &gateway, ids, unsettled, terms).await?);
             }
         }
         Ok(found)
@@ -227,72 +226,48 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Asks a gateway to keep a message for clients that were connected to it. A gateway without a
     /// session keeps nothing, and its clients resume without replay.
-    async fn keep_at(
+    async fn queue_at(
         &self,
         request: &PushRequest,
         gateway: &Arc<str>,
         ids: &[ConnectionId],
         unsettled: &mut Unsettled,
-    ) -> Result<Vec<DetachedStatus>, PushRefused> {
-        let unknown = vec![DetachedStatus::Unknown; ids.len()];
+        terms: Terms<'_>,
+    ) -> Result<Batch<Receipt>, PushRefused> {
         let sessions = self.view.sessions().value.into_iter();
         // The same process may have a new session by now, so the name counts and not the epoch.
         let Some((epoch, session, _)) = sessions.into_iter().find(|(_, session, _)| session.gateway == *gateway) else {
             unsettled.ended = Some(Arc::clone(gateway));
-            return Ok(unknown);
+            return Ok(Batch::new());
         };
-        let is_here = self.local.epoch() == Some(epoch);
-        if !is_here && session.addresses.peer.is_none() {
-            return Ok(unknown);
+        if self.local.epoch() != Some(epoch) && session.addresses.peer.is_none() {
+            return Ok(Batch::new());
         }
         if !request.may_wait && self.search.is_silent(epoch) {
             unsettled.gateways.insert(Arc::clone(gateway));
-            return Ok(unknown);
+            return Ok(Batch::new());
         }
-        let targets = Targets::Away(request.devices.clone(), ids.to_vec());
-        let link = Link::of_message_id(&request.message.id);
-        let message = if request.may_wait { Arc::clone(&request.message) } else { Arc::new(notice_of_miss(link)) };
-        let delivery = Deliver { id: 0, message, targets, resolved: 0 };
-        let kept = match is_here {
-            true => Some(self.kept_here(delivery, request).await),
-            false => self.kept_by(&session, delivery, request, unsettled).await,
-        };
-        match kept {
-            Some(Delivery::Away(statuses)) if statuses.len() == ids.len() => {
-                // A client that recovers a stored message has still missed nothing.
-                if !request.may_wait && request.devices.is_empty() && link.is_none() {
-                    let stayed = ids.iter().zip(&statuses).filter(|(_, of)| !matches!(of, DetachedStatus::Moved(_)));
-                    stayed.for_each(|(id, _)| self.view.departed().set_notified(*id, 0));
-                }
-                Ok(statuses)
-            }
+        let mut batches = Batch::new();
+        let batch = GatewayBatch::of(&mut batches, epoch, &session);
+        batch.deliveries.push(for_detached(request, ids));
+        self.send(batch, terms).await;
+        let result = batch.results.remove(0);
+        match result.failure {
             // Other gateways may have the message already, because connected clients come first.
-            Some(delivery) if key::is_refusal(&delivery) => Err(PushRefused::KeyReused { partly: true }),
-            _ => {
+            Some(DeliveryFailure::KeyReused) => return Err(PushRefused::KeyReused { partly: true }),
+            Some(failure) => {
                 self.search.note_silence(epoch);
                 unsettled.gateways.insert(Arc::clone(gateway));
-                Ok(unknown)
+                unsettled.is_in_doubt |= failure == DeliveryFailure::NoAnswer;
+            }
+            // A client that recovers a stored message has still missed nothing.
+            None if request.may_wait || !request.devices.is_empty() || request.message.link.is_some() => {}
+            None => {
+                let stayed = result.receipts.iter().filter(|receipt| receipt.moved_to.is_none());
+                stayed.for_each(|receipt| self.view.departed().set_notified(receipt.id, 0));
             }
         }
-    }
-
-    async fn kept_here(&self, delivery: Deliver, request: &PushRequest) -> Delivery {
-        let log = HopLog::new(request.trace.as_ref(), &delivery.message);
-        let kept = self.local.outcome(self.local.enter_one(delivery).await).await.delivery;
-        log.handled(None, &kept);
-        kept
-    }
-
-    async fn kept_by(
-        &self,
-        session: &Session,
-        delivery: Deliver,
-        request: &PushRequest,
-        unsettled: &mut Unsettled,
-    ) -> Option<Delivery> {
-        let kept = self.send_to(session, delivery, request).await?.outcome().await;
-        unsettled.is_in_doubt |= kept.is_none();
-        Some(kept?.delivery)
+        Ok(result.receipts)
     }
 
     /// Pushes to the new connections of clients that have moved. Returns those that are gone again,
@@ -303,6 +278,7 @@ impl<V: View, L: Local> Router<V, L> {
         moves: Vec<Move>,
         pushed: &mut PushReport,
         unsettled: &mut Unsettled,
+        terms: Terms<'_>,
     ) -> DetachedCandidates {
         let mut sought = DetachedCandidates::new();
         let is_current =
@@ -314,7 +290,9 @@ impl<V: View, L: Local> Router<V, L> {
                     unsettled.gateways.insert(old_gateway);
                     continue;
                 };
-                sought.extend(self.push_to_next(request, id, found, pushed).await.map(|gateway| (id, gateway)));
+                sought.extend(
+                    self.push_to_next(request, id, found.endpoints(), pushed, terms).await.map(|gateway| (id, gateway)),
+                );
             }
             from.into_iter().for_each(|from| self.view.departed().set_notified(from, self.view.revision()));
         }
@@ -327,23 +305,23 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         request: &PushRequest,
         id: ConnectionId,
-        AtRevision { value, revision }: AtRevision<Option<LocatedConnection>>,
+        found: Endpoints,
         pushed: &mut PushReport,
+        terms: Terms<'_>,
     ) -> Option<Arc<str>> {
-        let Some(found) = value else {
+        if found.value.is_empty() {
             let session = self.view.sessions().value.into_iter().find(|(epoch, ..)| *epoch == id.epoch);
             let remembered = || self.view.departed().connection(id).map(|former| former.gateway);
             return session.map(|(_, session, _)| Arc::clone(&session.gateway)).or_else(remembered);
-        };
-        let gateway = Arc::clone(&found.session.gateway);
-        let tried = self.attempt(std::iter::once((request, revision, request.select(&[found])))).await;
-        match tried.into_iter().flatten().next()? {
-            (_, Outcome::Status(TargetStatus::Gone)) => Some(gateway),
-            (_, outcome) => {
-                pushed.results.push(TargetResult { id, gateway, status: outcome.status(), reply: None });
-                None
-            }
         }
+        let mut attempt = [Attempt::new(request, Ok(found))];
+        self.attempt(&mut attempt, terms).await;
+        let receipt = attempt[0].receipts.pop()?;
+        if receipt.status == TargetStatus::Gone {
+            return Some(receipt.gateway);
+        }
+        pushed.results.push(receipt);
+        None
     }
 }
 
@@ -358,33 +336,28 @@ struct Move {
 }
 
 /// Adds the clients for which a message waits to its results, and returns those that have moved.
-fn note_statuses(
-    request: &PushRequest,
-    found: Vec<(ConnectionId, Arc<str>, DetachedStatus)>,
-    pushed: &mut PushReport,
-) -> Vec<Move> {
+fn note_receipts(request: &PushRequest, found: Vec<Receipt>, pushed: &mut PushReport) -> Vec<Move> {
     let mut moves = Vec::new();
-    for (id, gateway, statuses) in found {
-        match statuses {
-            DetachedStatus::Unknown => continue,
-            DetachedStatus::Away if !request.may_wait => continue,
-            DetachedStatus::Away => {
-                pushed.results.push(TargetResult { id, gateway, status: TargetStatus::Queued, reply: None });
-            }
-            DetachedStatus::Moved(_) if !request.may_wait && matches!(request.target, Target::Connection(_)) => {
-                continue;
-            }
-            DetachedStatus::Moved(to) => moves.push(Move { from: Some(id), gateway, to }),
+    for receipt in found {
+        let id = receipt.id;
+        match receipt.moved_to {
+            Some(_) if !request.may_wait && matches!(request.target, Target::Connection(_)) => continue,
+            Some(to) => moves.push(Move { from: Some(id), gateway: receipt.gateway, to }),
+            None if request.may_wait && receipt.status == TargetStatus::Queued => pushed.results.push(receipt),
+            None => continue,
         }
         pushed.results.retain(|result| result.id != id || !has_left(result));
     }
     moves
 }
 
-/// Message that stands for one that may not wait. Gateways of earlier releases store it and never
-/// send it.
-fn notice_of_miss(link: Option<Link>) -> Message {
-    const ID: &str = "m-missed";
-    let (id, data) = (link.map_or_else(|| ID.into(), |link| link.message_id(ID).into()), Payload::Json("null".into()));
-    Message { id, topic: None, event: None, data, ack: Ack::None, timeout_ms: NOTICE_TIMEOUT_MS, keep_ms: 0 }
+/// Delivery to the detached clients of these connections.
+fn for_detached(PushRequest { message, devices, may_wait, .. }: &PushRequest, ids: &[ConnectionId]) -> Delivery {
+    let without_payload = || {
+        let (id, link) = (Arc::clone(&message.id), message.link);
+        Arc::new(Message { id, link, timeout_ms: NOTICE_TIMEOUT_MS, ..Message::default() })
+    };
+    let message = if *may_wait { Arc::clone(message) } else { without_payload() };
+    let to = DetachedRecipients { connections: ids.to_vec(), devices: devices.clone(), may_wait: *may_wait };
+    Delivery { message, to: Recipients::Detached(Box::new(to)), resolved: 0, granted: 0 }
 }

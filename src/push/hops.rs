@@ -5,69 +5,44 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use switchboard_directory::scope;
-use switchboard_wire::peer::{Delivery, DetachedStatus, Message, TargetStatus};
+use switchboard_wire::delivery::{
+    BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message, Receipt, Recipients,
+};
+use switchboard_wire::peer::TargetStatus;
 
-use crate::key;
-use crate::request::{PushRefused, PushReport, PushRequest, Target};
+use crate::request::{PushRequest, PushResult, Target};
 use crate::trace::{PUSH_LOG, Trace, log_hop};
 
-/// Log of one message. Without a trace context it is empty, and writes nothing.
-#[derive(Debug)]
-pub struct HopLog(Option<(Arc<Trace>, Arc<Message>)>);
-
-impl HopLog {
-    /// Creates the log of a message.
-    pub fn new(trace: Option<&Arc<Trace>>, message: &Arc<Message>) -> Self {
-        Self(trace.map(|trace| (Arc::clone(trace), Arc::clone(message))))
-    }
-
-    pub(super) fn of(request: &PushRequest) -> Self {
-        Self::new(request.trace.as_ref(), &request.message)
-    }
-
-    /// Logs an attempt to reach a gateway, by `link` or by `deliver_url`.
-    pub(super) fn sending(&self, gateway: &str, by: &str) {
-        let Some((trace, message)) = &self.0 else { return };
+/// Logs an attempt to reach a gateway, by `link` or by `deliver_url`.
+pub(super) fn sending(trace: Option<&Arc<Trace>>, deliveries: &[Delivery], gateway: &str, by: &str) {
+    let Some(trace) = trace else { return };
+    for Delivery { message, .. } in deliveries {
         log_hop!(PUSH_LOG, trace, message_id = &*message.id, gateway, by, "sending a push");
     }
+}
 
-    /// Logs the result at the sockets of this gateway. `from` is the sender, if that is another
-    /// process.
-    pub fn handled(&self, from: Option<&str>, delivery: &Delivery) {
-        let Some((trace, message)) = &self.0 else { return };
-        let result = || Counts::of_delivery(message, delivery).text();
+/// Logs the results at the sockets of this gateway. `from` is the sender, if that is another
+/// process.
+pub fn handled(trace: Option<&Arc<Trace>>, from: Option<&str>, deliveries: &[Delivery], results: &[DeliveryResult]) {
+    let Some(trace) = trace else { return };
+    for (Delivery { message, to, .. }, result) in deliveries.iter().zip(results) {
+        let result = || Counts::of_delivery(to, result).text();
         log_hop!(PUSH_LOG, trace, message_id = &*message.id, from, result = result(), "handled a push");
     }
 }
 
-/// Requests of one request that have a trace context. Requests that share a message count as one.
-#[derive(Debug)]
-pub(super) struct TracedRequests(Vec<(HopLog, Target, std::ops::Range<usize>)>);
-
-impl TracedRequests {
-    pub(super) fn new(requests: &[PushRequest]) -> Self {
-        let (mut traced, mut start) = (Vec::new(), 0);
-        for list in requests.chunk_by(|one, next| Arc::ptr_eq(&one.message, &next.message)) {
-            if list[0].trace.is_some() {
-                traced.push((HopLog::of(&list[0]), list[0].target.clone(), start..start + list.len()));
-            }
-            start += list.len();
-        }
-        Self(traced)
-    }
-
-    /// Logs the results, of which each request has one.
-    pub(super) fn finished(self, results: &[Result<PushReport, PushRefused>]) {
-        for (HopLog(traced), target, positions) in self.0 {
-            let Some((trace, message)) = traced else { continue };
-            let (app, to) = receivers(&target, &message, positions.len());
-            let result = || Counts::of_results(&results[positions.clone()]).text();
-            log_hop!(PUSH_LOG, &trace, message_id = &*message.id, app, to, result = result(), "finished a push");
-        }
+/// Logs the results of a batch. Pushes that share a message count as one.
+pub(super) fn finished(requests: &[PushRequest], mut results: &[PushResult]) {
+    let Some(trace) = requests.first().and_then(|request| request.trace.as_ref()) else { return };
+    for list in requests.chunk_by(|one, next| Arc::ptr_eq(&one.message, &next.message)) {
+        let (PushRequest { target, message, .. }, own) = (&list[0], results.split_off(..list.len()));
+        let (app, to) = receivers(target, message, list.len());
+        let result = || Counts::of_results(own.unwrap_or_default()).text();
+        log_hop!(PUSH_LOG, trace, message_id = &*message.id, app, to, result = result(), "finished a push");
     }
 }
 
-/// App and description of the receivers of `requests` requests, of which the first has this target.
+/// App and description of the receivers of a list of pushes, of which the first has this target.
 fn receivers<'a>(target: &'a Target, message: &'a Message, requests: usize) -> (Option<&'a str>, String) {
     match target {
         Target::User(user) if requests > 1 => (scope::app_of(user), format!("{requests} users")),
@@ -83,26 +58,28 @@ fn receivers<'a>(target: &'a Target, message: &'a Message, requests: usize) -> (
 struct Counts(BTreeMap<&'static str, u64>);
 
 impl Counts {
-    fn of_delivery(message: &Message, delivery: &Delivery) -> Self {
+    fn of_delivery(to: &Recipients, result: &DeliveryResult) -> Self {
+        let word = |receipt: &Receipt| match to {
+            _ if receipt.moved_to.is_some() => "moved",
+            Recipients::Detached(of) if !of.may_wait && receipt.status == TargetStatus::Queued => "missed",
+            _ => status_word(receipt.status),
+        };
         let mut counts = Self::default();
-        match delivery {
-            _ if key::is_refusal(delivery) => counts.add("key_reused", 1),
-            Delivery::Each(statuses) | Delivery::Replied { statuses, .. } => {
-                statuses.iter().for_each(|status| counts.add(status_word(*status), 1));
-            }
-            Delivery::Many(reached) => counts.add_broadcast(reached.delivered, reached.failed, reached.queued),
-            Delivery::Away(all) => all.iter().for_each(|of| counts.add(detached_word(*of, message), 1)),
-            Delivery::Busy => counts.add("rate_limited", 1),
+        match (result.failure, &result.totals) {
+            (Some(DeliveryFailure::Busy), _) => counts.add("rate_limited", 1),
+            (Some(_), _) => counts.add("key_reused", 1),
+            (None, Some(totals)) => counts.add_broadcast(totals),
+            (None, None) => result.receipts.iter().for_each(|receipt| counts.add(word(receipt), 1)),
         }
         counts
     }
 
-    fn of_results(results: &[Result<PushReport, PushRefused>]) -> Self {
+    fn of_results(results: &[PushResult]) -> Self {
         let mut counts = Self::default();
         for result in results {
-            match result {
-                Ok(PushReport { totals: Some(all), .. }) => counts.add_broadcast(all.delivered, all.failed, all.queued),
-                Ok(report) => report.results.iter().for_each(|result| counts.add(status_word(result.status), 1)),
+            match result.as_ref().map(|report| (&report.totals, &report.results)) {
+                Ok((Some(totals), _)) => counts.add_broadcast(totals),
+                Ok((None, receipts)) => receipts.iter().for_each(|receipt| counts.add(status_word(receipt.status), 1)),
                 Err(refused) => counts.add(refused.word(), 1),
             }
         }
@@ -115,7 +92,7 @@ impl Counts {
         }
     }
 
-    fn add_broadcast(&mut self, delivered: u64, failed: u64, queued: u64) {
+    fn add_broadcast(&mut self, &BroadcastTotals { delivered, failed, queued, .. }: &BroadcastTotals) {
         self.add("delivered", delivered);
         self.add("failed", failed);
         self.add("queued", queued);
@@ -139,14 +116,5 @@ fn status_word(status: TargetStatus) -> &'static str {
         TargetStatus::Timeout => "timeout",
         TargetStatus::Queued => "queued",
         TargetStatus::Refused => "refused",
-    }
-}
-
-fn detached_word(statuses: DetachedStatus, message: &Message) -> &'static str {
-    match statuses {
-        DetachedStatus::Away if message.keep_ms == 0 => "missed",
-        DetachedStatus::Away => "queued",
-        DetachedStatus::Moved(_) => "moved",
-        DetachedStatus::Unknown => "gone",
     }
 }

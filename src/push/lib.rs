@@ -3,7 +3,8 @@
 //!
 //! A *broadcast* is a push to a topic or to all connections.
 //!
-//! - [`Router`] resolves the targets, sends one message to each gateway, and retries once
+//! - [`Router`] takes the pushes of a request as a unit, and sends one frame to each gateway
+//! - `named` resolves users and connections, and retries once
 //! - `broadcast` sends broadcasts, for which each gateway knows its own connections
 //! - `detached` leaves messages for detached clients, or the news that they missed one
 //! - `gateway_search` asks the gateways for detached clients that this process does not know
@@ -13,20 +14,19 @@
 //! - [`store`] numbers and keeps messages, in the form of [`stored`]; `storing` appends pushes
 //! - [`message_backup`] is the file with all stored messages
 //! - [`PushTally`] counts the results of recent pushes
-//! - [`trace`] puts a trace context into headers and log lines; [`HopLog`] logs the hops of a push
+//! - [`trace`] puts a trace context into headers and log lines; [`hops`] logs the hops of a push
 //! - [`view`] is the read access to the directory, from memory
 
-mod attempt;
 mod broadcast;
 mod deliver_url;
 mod detached;
-mod gateway_batch;
 mod gateway_search;
-mod hops;
+pub mod hops;
 pub mod key;
 mod links;
 pub mod listeners;
 pub mod message_backup;
+mod named;
 mod request;
 mod router;
 pub mod store;
@@ -39,11 +39,7 @@ pub mod trace;
 pub mod view;
 
 pub use gateway_search::SearchResult;
-pub use hops::HopLog;
 pub use links::{GatewayPeer, Links, QueryLinks};
-pub use request::{
-    BroadcastTotals, ClientReply, NotStored, PushRefused, PushReport, PushRequest, Replies, Storage, StoredPush,
-    Target, TargetResult,
-};
+pub use request::{NotStored, PushRefused, PushReport, PushRequest, PushResult, Storage, StoredPush, Target};
 pub use router::{Local, Router};
 pub use tally::PushTally;

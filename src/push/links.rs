@@ -3,23 +3,26 @@
 
 use std::collections::HashMap;
 use std::io;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
+use arc_swap::{ArcSwap, ArcSwapOption};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{GatewayAddresses, Session};
-use switchboard_peer::links::{BrokenLink, PendingRequest, PersistentLink, RequestLink, Routes, TaggedAnswer};
+use switchboard_peer::links::{PersistentLink, RequestLink, Routes, TaggedAnswer};
 use switchboard_runtime::net::has_host_name;
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::random::Hashing;
-use switchboard_wire::frames::{DeliverFrame, DeliveredFrame};
-use switchboard_wire::peer::{
-    Deliver, DeliveryReport, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Hello, Purpose,
-};
-use switchboard_wire::versions::TRACES;
+use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
+use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Hello, Purpose};
 use tokio::time::Instant;
 
 use crate::trace::{Trace, log_traced};
+
+/// Connections that one frame names, so that their receipts fit into the answer. A batch with more
+/// is sent in parts, each after the answer to the one before.
+const CONNECTIONS_PER_FRAME: usize = 250_000;
 
 /// Longest time to connect to a gateway and get its answer to the hello. A frozen gateway accepts
 /// connections and stays silent.
@@ -34,10 +37,10 @@ const FAILURE_REMEMBERED: Duration = Duration::from_millis(100);
 const ANSWER_GRACE: Duration = Duration::from_millis(500);
 
 /// Links for messages.
-pub type Links = GatewayLinks<DeliveredFrame>;
+pub type Links = GatewayLinks<LinkAnswer>;
 
 /// Links for queries.
-pub type QueryLinks = GatewayLinks<GatewayResponse>;
+pub type QueryLinks = GatewayLinks<QueryAnswer>;
 
 /// Reason why a query has no answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,7 +56,7 @@ pub(crate) enum QueryFailure {
 pub struct GatewayLinks<A: TaggedAnswer> {
     hello: Arc<Hello>,
     routes: Routes,
-    slots: Arc<Mutex<Slots<A>>>,
+    slots: Arc<ArcSwap<Slots<A>>>,
 }
 
 /// Slots of all gateways.
@@ -98,7 +101,12 @@ impl<A: TaggedAnswer> Clone for GatewayLinks<A> {
 /// Slot for the link to one gateway. The first caller opens the link; the others wait for the
 /// result.
 #[derive(Debug)]
-struct Slot<A: TaggedAnswer>(tokio::sync::Mutex<State<A>>);
+struct Slot<A: TaggedAnswer> {
+    state: tokio::sync::Mutex<State<A>>,
+    /// Link that callers take without the lock, as long as it works and the credentials of this
+    /// process have that version.
+    lasting: ArcSwapOption<(Arc<RequestLink<A>>, u64)>,
+}
 
 #[derive(Debug)]
 enum State<A: TaggedAnswer> {
@@ -107,29 +115,63 @@ enum State<A: TaggedAnswer> {
     FailedAt(Instant),
 }
 
-/// Message that was sent and has no result yet.
-#[derive(Debug)]
-pub struct SentMessage {
-    link: Arc<RequestLink<DeliveredFrame>>,
-    sent: PendingRequest<DeliveredFrame>,
-    within: Duration,
-}
-
 impl Links {
     /// Creates the links of a process of `cluster` with this `name` (`gateway gw-1`).
     pub fn new(cluster: &str, name: &str, routes: Routes) -> Self {
         Self::with(Hello::new(cluster, name, Purpose::Link), routes)
     }
 
-    /// Sends a message to a gateway. After the return no later message can overtake it. `None`
-    /// means that the gateway can't be reached and nothing was sent. A gateway of an earlier
-    /// release gets the message without `trace`.
-    pub async fn send(&self, to: &GatewayPeer, delivery: Deliver, trace: Option<&Arc<Trace>>) -> Option<SentMessage> {
-        let link = self.open(&mut *self.slot(to).0.lock().await, to, trace.map(Arc::as_ref)).await?;
-        let trace = trace.filter(|_| link.version() >= TRACES).cloned();
-        let within = Duration::from_millis(delivery.message.timeout_ms.into()) + ANSWER_GRACE;
-        let sent = link.send(|id| DeliverFrame { deliver: Deliver { id, ..delivery }, trace }).await;
-        Some(SentMessage { link, sent, within })
+    /// Sends messages to a gateway, and returns one result for each.
+    pub async fn deliver(
+        &self,
+        to: &GatewayPeer,
+        mut deliveries: &[Delivery],
+        trace: Option<&Arc<Trace>>,
+    ) -> Batch<DeliveryResult> {
+        let mut results = Batch::with_capacity(deliveries.len());
+        while !deliveries.is_empty() {
+            let mut connections = 0;
+            let has_room = |next: &&Delivery| {
+                connections += next.connections().len();
+                connections <= CONNECTIONS_PER_FRAME
+            };
+            let (part, rest) = deliveries.split_at(deliveries.iter().take_while(has_room).count().max(1));
+            let end = results.len() + part.len();
+            self.deliver_part(to, part, trace, &mut results).await;
+            results.resize(end, DeliveryFailure::NotSent.into());
+            deliveries = rest;
+        }
+        results
+    }
+
+    /// Adds the results of the deliveries that are sent. A gateway that does not read fills its
+    /// link, and a frame that gets no room there before its timeout is not sent.
+    async fn deliver_part(
+        &self,
+        to: &GatewayPeer,
+        deliveries: &[Delivery],
+        trace: Option<&Arc<Trace>>,
+        results: &mut Batch<DeliveryResult>,
+    ) {
+        let timeout_ms = deliveries.iter().map(|delivery| delivery.message.timeout_ms).max().unwrap_or_default();
+        let timeout = Duration::from_millis(timeout_ms.into());
+        let room_by = Deadline::after(timeout);
+        let Ok(Some(link)) = room_by.limit(self.open(to, trace.map(Arc::as_ref))).await else { return };
+        let (version, mut frames) = (link.version(), Batch::new());
+        for part in LinkRequest::split(version, deliveries) {
+            let Ok(sent) = room_by.limit(link.send(|id| LinkRequest::new(version, id, part, trace))).await else {
+                break;
+            };
+            frames.push((part, sent));
+        }
+        let answer_by = Deadline::after(timeout + ANSWER_GRACE);
+        for (part, sent) in frames {
+            let end = results.len() + part.len();
+            if let Ok(answer) = link.answer(sent, answer_by.left()).await {
+                results.extend(answer.into_results(part));
+            }
+            results.resize(end, DeliveryFailure::NoAnswer.into());
+        }
     }
 }
 
@@ -153,15 +195,14 @@ impl QueryLinks {
         within: Duration,
     ) -> Result<GatewayAnswer, QueryFailure> {
         let asked = async {
-            let slot = self.slot(to);
-            let link = self.open(&mut *slot.0.lock().await, to, None).await.ok_or(QueryFailure::Silent)?;
+            let link = self.open(to, None).await.ok_or(QueryFailure::Silent)?;
             if link.version() < ask.since() {
                 return Err(QueryFailure::Unsupported);
             }
-            let sent = link.send(|id| GatewayRequest { id, ask }).await;
+            let sent = link.send(|id| QueryRequest::new(link.version(), id, ask)).await;
             link.answer(sent, within).await.map_err(|_| QueryFailure::Silent)
         };
-        Ok(Deadline::after(within + ANSWER_GRACE).limit(asked).await.map_err(|_| QueryFailure::Silent)??.answer)
+        Ok(Deadline::after(within + ANSWER_GRACE).limit(asked).await.map_err(|_| QueryFailure::Silent)??.into())
     }
 }
 
@@ -176,27 +217,38 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
     }
 
     /// Returns the link to a gateway, and opens one if necessary.
-    async fn open(&self, state: &mut State<A>, to: &GatewayPeer, trace: Option<&Trace>) -> Option<Arc<RequestLink<A>>> {
-        match state {
-            State::Open(line) => {
-                if let Some(link) = line.calls() {
-                    return Some(Arc::clone(link));
-                }
-            }
-            State::FailedAt(at) if at.elapsed() < FAILURE_REMEMBERED => return None,
-            State::FailedAt(_) | State::None => {}
+    async fn open(&self, to: &GatewayPeer, trace: Option<&Trace>) -> Option<Arc<RequestLink<A>>> {
+        match self.lasting(to) {
+            None => Box::pin(self.renew(to, trace)).await,
+            link => link,
         }
-        *state = match Box::pin(self.connect(to)).await {
-            Ok(line) => State::Open(line),
-            Err(error) => {
+    }
+
+    fn lasting(&self, to: &GatewayPeer) -> Option<Arc<RequestLink<A>>> {
+        let lasting = self.slots.load().get(to)?.lasting.load();
+        let (link, credentials) = lasting.as_deref()?;
+        (link.is_open() && *credentials == self.routes.credentials()).then(|| Arc::clone(link))
+    }
+
+    async fn renew(&self, to: &GatewayPeer, trace: Option<&Trace>) -> Option<Arc<RequestLink<A>>> {
+        let slot = self.slot(to);
+        let state = &mut *slot.state.lock().await;
+        let is_usable = match state {
+            State::Open(line) => line.calls().is_some(),
+            State::FailedAt(at) => at.elapsed() < FAILURE_REMEMBERED,
+            State::None => false,
+        };
+        if !is_usable {
+            slot.lasting.store(None);
+            *state = self.connect(to).await.map(State::Open).unwrap_or_else(|error| {
                 log_traced!(DEBUG, trace, gateway = %to.address, %error, "a gateway can't be reached");
                 State::FailedAt(Instant::now())
-            }
-        };
-        match state {
-            State::Open(line) => line.calls().cloned(),
-            State::FailedAt(_) | State::None => None,
+            });
         }
+        let State::Open(line) = state else { return None };
+        let link = Arc::clone(line.calls()?);
+        slot.lasting.store(line.lasts_for().map(|credentials| Arc::new((Arc::clone(&link), credentials))));
+        Some(link)
     }
 
     async fn connect(&self, to: &GatewayPeer) -> io::Result<PersistentLink<A>> {
@@ -212,24 +264,19 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
     /// Returns the slot of a gateway. Creating a slot drops all slots without a working link, so
     /// that those of former gateways do not pile up.
     fn slot(&self, to: &GatewayPeer) -> Arc<Slot<A>> {
-        let mut slots = self.slots.lock().expect("no code panics while holding this lock");
-        if let Some(slot) = slots.get(to) {
-            return Arc::clone(slot);
-        }
-        slots.retain(|_, slot| {
-            Arc::strong_count(slot) > 1 || slot.0.try_lock().is_ok_and(|s| matches!(&*s, State::Open(l) if l.is_open()))
-        });
-        let empty = || Arc::new(Slot(tokio::sync::Mutex::new(State::None)));
-        Arc::clone(slots.entry(to.clone()).or_insert_with(empty))
-    }
-}
-
-impl SentMessage {
-    /// Waits for the result. `None` if it is unknown: the gateway may have written the message.
-    pub async fn outcome(self) -> Option<DeliveryReport> {
-        match self.link.answer(self.sent, self.within).await {
-            Ok(delivered) => Some(delivered.report),
-            Err(BrokenLink) => None,
+        let is_needed = |slot: &Arc<Slot<A>>| {
+            Arc::strong_count(slot) > 1
+                || slot.state.try_lock().is_ok_and(|s| matches!(&*s, State::Open(l) if l.is_open()))
+        };
+        loop {
+            let slots = self.slots.load();
+            if let Some(slot) = slots.get(to) {
+                return Arc::clone(slot);
+            }
+            let needed = slots.iter().filter(|(_, slot)| is_needed(slot));
+            let mut next: Slots<A> = needed.map(|(peer, slot)| (peer.clone(), Arc::clone(slot))).collect();
+            next.insert(to.clone(), Arc::new(Slot { state: State::None.into(), lasting: ArcSwapOption::empty() }));
+            self.slots.compare_and_swap(&slots, Arc::new(next));
         }
     }
 }

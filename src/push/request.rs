@@ -1,14 +1,14 @@
 //! Push requests and their results.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
 use switchboard_directory::{ConnectionId, Epoch, Revision};
-use switchboard_wire::peer::{Ack, Message, ReplyError, TargetStatus, Who};
+use switchboard_wire::delivery::{Batch, BroadcastTotals, Message, Receipt};
+use switchboard_wire::peer::{Ack, Who};
 use switchboard_wire::stored::{Position, StoreError};
 use switchboard_wire::trace::Trace;
 
-use crate::view::LocatedConnection;
+use crate::view::{Endpoint, FreshnessError};
 
 /// Request for a push.
 #[derive(Debug, Clone)]
@@ -25,13 +25,11 @@ pub struct PushRequest {
     pub rate_per_s: u32,
     /// Whether a message that waits for a detached client counts as accepted.
     pub may_wait: bool,
-    /// Answers of the clients.
-    pub replies: Replies,
     /// Required epoch of the session. Otherwise a push to a connection is refused.
     pub if_match: Option<Epoch>,
     /// Whether a view of any age will do.
     pub is_cached: bool,
-    /// Trace context, if the caller has sent one.
+    /// Trace context, if the caller has sent one. All pushes of a batch have the same.
     pub trace: Option<Arc<Trace>>,
     /// Use of the store.
     pub storage: Storage,
@@ -49,30 +47,41 @@ pub struct Storage {
 }
 
 impl PushRequest {
-    /// Selects the resolved connections that the request is for.
-    pub(super) fn select(&self, resolved: &[LocatedConnection]) -> Vec<LocatedConnection> {
-        if self.other_epoch(resolved).is_some() {
-            return Vec::new();
+    /// Creates a push to all devices of a target.
+    pub fn new(target: Target, message: Message) -> Self {
+        Self {
+            target,
+            message: Arc::new(message),
+            devices: Vec::new(),
+            except: Vec::new(),
+            rate_per_s: 0,
+            may_wait: false,
+            if_match: None,
+            is_cached: false,
+            trace: None,
+            storage: Storage::default(),
         }
-        let meant = resolved.iter().filter(|found| self.means_device(found) && !self.except.contains(&found.id));
-        let mut selected = Vec::with_capacity(resolved.len());
-        selected.extend(meant.cloned());
-        selected
+    }
+
+    /// Selects the resolved connections that the request is for.
+    pub(super) fn select<'a>(&self, resolved: &'a [Endpoint]) -> impl Iterator<Item = &'a Endpoint> {
+        let resolved = if self.other_epoch(resolved).is_some() { &[] } else { resolved };
+        resolved.iter().filter(|found| self.means_device(found) && !self.except.contains(&found.id))
     }
 
     /// Epoch of the connection, if the request requires another one.
-    pub(super) fn other_epoch(&self, resolved: &[LocatedConnection]) -> Option<Epoch> {
+    pub(super) fn other_epoch(&self, resolved: &[Endpoint]) -> Option<Epoch> {
         let wanted = self.if_match?;
         resolved.iter().map(|found| found.id.epoch).find(|epoch| *epoch != wanted)
     }
 
     /// Whether none of the wanted devices is connected. Excepted connections count as connected.
-    pub(super) fn is_offline(&self, resolved: &[LocatedConnection]) -> bool {
+    pub(super) fn is_offline(&self, resolved: &[Endpoint]) -> bool {
         !resolved.iter().any(|found| self.means_device(found))
     }
 
-    fn means_device(&self, found: &LocatedConnection) -> bool {
-        self.devices.is_empty() || self.devices.contains(&found.connection.device)
+    fn means_device(&self, found: &Endpoint) -> bool {
+        self.devices.is_empty() || self.devices.contains(&found.device)
     }
 }
 
@@ -105,6 +114,9 @@ impl Target {
     }
 }
 
+/// Result of a push.
+pub type PushResult = Result<PushReport, PushRefused>;
+
 /// Result of a push that was carried out, even if no target got it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PushReport {
@@ -112,9 +124,9 @@ pub struct PushReport {
     pub revision: Revision,
     /// One result for each target. Empty if `except` left no target of a user who is online. A
     /// broadcast reports only some of its targets, failures first.
-    pub results: Vec<TargetResult>,
+    pub results: Batch<Receipt>,
     /// Totals of a broadcast. `None` for other pushes.
-    pub totals: Option<BroadcastTotals>,
+    pub totals: Option<Box<BroadcastTotals>>,
     /// Condition under which a target has got the message.
     pub ack: Ack,
     /// Whether the view was too old to show every confirmed client, for lack of a majority, or a
@@ -169,57 +181,6 @@ pub enum NotStored {
     Store(StoreError),
 }
 
-/// Totals of a broadcast.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct BroadcastTotals {
-    /// Connections that got the message.
-    pub delivered: u64,
-    /// Connections that did not get the message. A gateway that gave no answer counts as one.
-    pub failed: u64,
-    /// Detached clients that get the message if they come back in time.
-    pub queued: u64,
-    /// Connections that have acknowledged the message, and whose reply is lacking.
-    pub reply_errors: u64,
-    /// Names of the gateways that gave no answer, sorted.
-    pub unanswered: Vec<Arc<str>>,
-}
-
-/// Answers of clients to one push, collected until the push ends.
-#[derive(Debug, Clone, Default)]
-pub struct Replies(Arc<Mutex<ByConnection>>);
-
-type ByConnection = BTreeMap<ConnectionId, ClientReply>;
-
-/// Answer of a client as JSON text, or the reason why it is lacking.
-pub type ClientReply = Result<Arc<str>, ReplyError>;
-
-impl Replies {
-    pub(super) fn add(&self, connection: ConnectionId, reply: ClientReply) {
-        self.0.lock().expect("no code panics while holding this lock").insert(connection, reply);
-    }
-
-    /// Adds each answer to the result of its connection.
-    pub(super) fn conclude(&self, pushed: &mut PushReport) {
-        let replies = self.0.lock().expect("no code panics while holding this lock");
-        if !replies.is_empty() {
-            pushed.results.iter_mut().for_each(|result| result.reply = replies.get(&result.id).cloned());
-        }
-    }
-}
-
-/// Result of a push for one connection.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TargetResult {
-    /// The connection.
-    pub id: ConnectionId,
-    /// Name of its gateway.
-    pub gateway: Arc<str>,
-    /// Status of the delivery.
-    pub status: TargetStatus,
-    /// Answer of the client; `None` if it has none to give.
-    pub reply: Option<ClientReply>,
-}
-
 /// Reason why nothing was pushed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PushRefused {
@@ -241,7 +202,7 @@ pub enum PushRefused {
     },
     /// The result is unknown, because the necessary linearizable read failed.
     #[error("{0}")]
-    Unavailable(crate::view::FreshnessError),
+    Unavailable(#[from] FreshnessError),
     /// The result is unknown: only unreachable gateways may have the recipients, and the leases of
     /// these gateways are still valid.
     #[error("{} can't be reached, and no other gateway has a target", gateways.join(", "))]

@@ -7,19 +7,17 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use switchboard_directory::{MessageRules, Stream, StreamKind};
-use switchboard_wire::peer::{KEYED_PREFIX, Message};
+use switchboard_wire::delivery::{Batch, BroadcastTotals, Message};
 use switchboard_wire::stored::{Append, AppendKey, Link, StoreError, account};
 
 use crate::key;
-use crate::request::{BroadcastTotals, NotStored, PushRefused, PushReport, PushRequest, StoredPush, Target};
-use crate::router::{Local, Router};
+use crate::request::{NotStored, PushRefused, PushReport, PushRequest, PushResult, StoredPush, Target};
+use crate::router::{Local, Router, Terms};
 use crate::stored::StoredMessage;
 use crate::view::{LINEARIZE_MAX, View};
 
 /// Bytes that one request may append. A list of users stores its message once for each of them.
 const REQUEST_BYTES_MAX: usize = 64 << 20;
-
-type Pushed = Result<PushReport, PushRefused>;
 
 impl PushRequest {
     /// Whether the request asks for the store, or a rule stores it.
@@ -42,24 +40,19 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Stores the requests that need it, and routes all but those that the store has refused.
-    pub(super) async fn store_and_route(&self, requests: Vec<PushRequest>) -> Vec<Pushed> {
-        let links = self.append(&requests).await;
+    pub(super) async fn store_and_route(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
+        let links = self.append(requests).await;
         let (mut routed, mut stored) = (Vec::with_capacity(requests.len()), Vec::with_capacity(requests.len()));
-        for (request, link) in requests.into_iter().zip(links) {
+        for (request, link) in requests.iter().zip(links) {
             stored.push(link.map(|link| {
-                let request = link.into_iter().fold(request, linked);
+                let request = link.into_iter().fold(request.clone(), linked);
                 let id = Arc::clone(&request.message.id);
                 routed.push(request);
                 link.map(|link| StoredPush { id, position: link.position, is_routed: true })
             }));
         }
         let is_stale = !self.freshen(&routed).await;
-        let pushed = match routed.len() {
-            0 => Vec::new(),
-            1 => vec![self.route(&routed[0], is_stale).await],
-            _ => self.route_many(routed, is_stale).await,
-        };
-        let mut pushed = pushed.into_iter();
+        let mut pushed = self.route(&routed, terms, is_stale).await.into_iter();
         let conclude = |stored: Result<Option<StoredPush>, PushRefused>| {
             let (stored, pushed) = (stored?, pushed.next().expect("there is one answer per order"));
             match stored {
@@ -136,7 +129,7 @@ fn body_of(PushRequest { message, devices, except, .. }: &PushRequest) -> Bytes 
 fn key_of(PushRequest { message, storage, .. }: &PushRequest) -> Option<AppendKey> {
     let memory_s = storage.key_memory_s;
     let key = || AppendKey { id: Arc::clone(&message.id), digest: key::digest(message), memory_s };
-    message.id.starts_with(KEYED_PREFIX).then(key)
+    message.is_keyed.then(key)
 }
 
 fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
@@ -148,17 +141,21 @@ fn refusal(appended: Result<Link, StoreError>) -> Result<Link, PushRefused> {
 
 /// Request for the message under its id in the store.
 fn linked(request: PushRequest, link: Link) -> PushRequest {
-    let message = Message { id: link.message_id(&request.message.id).into(), ..Message::clone(&request.message) };
+    let message = Message {
+        id: link.message_id(&request.message.id).into(),
+        link: Some(link),
+        ..Message::clone(&request.message)
+    };
     // A broadcast waits for detached clients in any case. They must not count as online.
     PushRequest { may_wait: request.may_wait && !request.target.is_many(), message: Arc::new(message), ..request }
 }
 
 /// Result of a stored push. No failure of the routing undoes the append, so none is an error.
-fn report(stored: StoredPush, pushed: Pushed, revision: u64) -> PushReport {
+fn report(stored: StoredPush, pushed: PushResult, revision: u64) -> PushReport {
     let (report, is_routed) = match pushed {
         Ok(report) => (report, true),
         Err(PushRefused::Offline { as_of, queued, is_stale }) => {
-            let totals = (queued > 0).then(|| BroadcastTotals { queued, ..BroadcastTotals::default() });
+            let totals = (queued > 0).then(|| Box::new(BroadcastTotals { queued, ..BroadcastTotals::default() }));
             (PushReport { revision: as_of, totals, is_offline: true, is_stale, ..PushReport::default() }, true)
         }
         Err(_) => (PushReport { revision, ..PushReport::default() }, false),

@@ -11,19 +11,17 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use switchboard_runtime::clock;
+use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{OutageCause, PushCounts, PushOutage, PushStats};
 use switchboard_wire::peer::{Ack, TargetStatus};
 
-use crate::hops::TracedRequests;
-use crate::request::{NotStored, PushRefused, PushReport, PushRequest, Target};
+use crate::hops;
+use crate::request::{NotStored, PushRefused, PushReport, PushRequest, PushResult, Target};
 use crate::router::{Local, Router};
 use crate::view::View;
 use failures::Failures;
 use outages::Outages;
 use series::{INTERVAL_MS, INTERVALS, Series};
-
-/// Result of a push.
-type Pushed = Result<PushReport, PushRefused>;
 
 /// Gateway at which a push failed, with the reason.
 type Fault = (Arc<str>, TargetStatus);
@@ -41,28 +39,13 @@ pub struct PushTally {
 }
 
 impl PushTally {
-    /// As [`Router::push`], and counts and logs the result.
-    ///
-    /// # Errors
-    /// Those of the router.
-    pub async fn push<V: View, L: Local>(&self, router: &Router<V, L>, request: PushRequest) -> Pushed {
-        let (target, ack) = (request.target.clone(), request.message.ack);
-        let traced = TracedRequests::new(std::slice::from_ref(&request));
-        let pushed = router.push(request).await;
-        traced.finished(std::slice::from_ref(&pushed));
-        self.count(&*router.view, &target, ack, &pushed, clock::wall_ms());
-        pushed
-    }
-
-    /// As [`Router::push_many`], and counts and logs the results.
-    pub async fn push_many<V: View, L: Local>(&self, router: &Router<V, L>, requests: Vec<PushRequest>) -> Vec<Pushed> {
-        let targets: Vec<_> = requests.iter().map(|request| (request.target.clone(), request.message.ack)).collect();
-        let traced = TracedRequests::new(&requests);
-        let results = router.push_many(requests).await;
-        traced.finished(&results);
+    /// As [`Router::push`], and counts and logs the results.
+    pub async fn push<V: View, L: Local>(&self, router: &Router<V, L>, requests: &[PushRequest]) -> Batch<PushResult> {
+        let results = router.push(requests).await;
+        hops::finished(requests, &results);
         let now_ms = clock::wall_ms();
-        for ((target, ack), pushed) in targets.iter().zip(&results) {
-            self.count(&*router.view, target, *ack, pushed, now_ms);
+        for (request, pushed) in requests.iter().zip(&results) {
+            self.count(&*router.view, &request.target, request.message.ack, pushed, now_ms);
         }
         results
     }
@@ -92,7 +75,7 @@ impl PushTally {
         self.outages.list(process, clock::wall_ms())
     }
 
-    fn count(&self, view: &dyn View, target: &Target, ack: Ack, pushed: &Pushed, now_ms: u64) {
+    fn count(&self, view: &dyn View, target: &Target, ack: Ack, pushed: &PushResult, now_ms: u64) {
         let faults = faults(view, target, pushed);
         if let Ok(report) = pushed
             && self.failures.has_any(now_ms)
@@ -143,7 +126,7 @@ impl PushTally {
 }
 
 /// Gateways at which a push failed, each once and ordered by name.
-fn faults(view: &dyn View, target: &Target, pushed: &Pushed) -> Vec<Fault> {
+fn faults(view: &dyn View, target: &Target, pushed: &PushResult) -> Vec<Fault> {
     let unreachable = |gateway: &Arc<str>| (Arc::clone(gateway), TargetStatus::Unreachable);
     let mut faults: Vec<Fault> = match pushed {
         Ok(report) => {

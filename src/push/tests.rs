@@ -1,6 +1,7 @@
 //! Resolve rule against a view that lags behind the directory, and sockets that record their
 //! messages.
 
+mod batches;
 mod broadcasts;
 mod lists;
 mod moves;
@@ -11,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use bytes::Bytes;
+use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{
     Batch, Command, ConnectionId, Directory, Entry, Epoch, GatewayAddresses, Op, OpenSession, Policy, Reason, Register,
@@ -19,13 +20,15 @@ use switchboard_directory::{
 };
 use switchboard_peer::links::Routes;
 use switchboard_runtime::net::http::Client;
-use switchboard_wire::peer::{
-    Ack, BroadcastResult, Deliver, Delivery, DeliveryReport, DetachedStatus, Message, Payload, TargetStatus, Targets,
+use switchboard_wire::delivery::{
+    self, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message, Payload, Receipt, Recipients,
 };
+use switchboard_wire::peer::{Ack, TargetStatus, Who};
 
 use super::*;
 use crate::view::{
-    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Reachability, View,
+    AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError, LocatedConnection,
+    Reachability, View,
 };
 
 /// View of a process, beside the true state of the directory.
@@ -116,6 +119,14 @@ impl View for LaggingView {
         })
     }
 
+    fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<delivery::Batch<Endpoints>> {
+        let look = |who| match who {
+            Who::User(user) => Some(self.user(&user).now_or_never()?.ok()?.endpoints()),
+            Who::Holder(id) => Some(self.connection(id).now_or_never()?.ok()?.endpoints()),
+        };
+        whom.map(look).collect()
+    }
+
     fn connection(
         &self,
         id: ConnectionId,
@@ -185,6 +196,12 @@ impl View for LaggingView {
     }
 }
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum DetachedStatus {
+    Away,
+    Moved(ConnectionId),
+}
+
 /// Sockets of one gateway.
 #[derive(Default)]
 struct Sockets {
@@ -199,31 +216,37 @@ struct Sockets {
     kept: Mutex<Vec<(u64, Arc<str>)>>,
     /// Number of messages that arrived, each for any number of targets.
     taken: Mutex<usize>,
+    /// Number of messages in each frame.
+    frames: Mutex<Vec<usize>>,
     /// Whether the `Idempotency-Key` of all messages was used with another body.
     key_reused: Mutex<bool>,
 }
 
 impl Sockets {
-    fn take(&self, delivery: &Deliver) -> Delivery {
+    fn take(&self, delivery: &Delivery) -> DeliveryResult {
         *self.taken.lock().unwrap() += 1;
         if *self.key_reused.lock().unwrap() {
-            return key::refusal();
+            return DeliveryFailure::KeyReused.into();
         }
-        let targets = match &delivery.targets {
-            Targets::Each(targets) => targets,
-            Targets::Many(_) => {
+        let targets = match &delivery.to {
+            Recipients::Connections(targets) => targets,
+            Recipients::Broadcast(_) => {
                 *self.resolved.lock().unwrap() = delivery.resolved;
                 return self.broadcast(&delivery.message);
             }
-            Targets::Away(_, targets) => {
-                let keep = |target: &ConnectionId| {
-                    let statuses = self.away.lock().unwrap().get(&target.serial).copied();
-                    if statuses == Some(DetachedStatus::Away) {
-                        self.kept.lock().unwrap().push((target.serial, Arc::clone(&delivery.message.id)));
+            Recipients::Detached(to) => {
+                let id = if to.may_wait { Arc::clone(&delivery.message.id) } else { "missed".into() };
+                let keep = |target: &ConnectionId| match self.away.lock().unwrap().get(&target.serial) {
+                    Some(DetachedStatus::Away) => {
+                        self.kept.lock().unwrap().push((target.serial, Arc::clone(&id)));
+                        Receipt::new(*target, TargetStatus::Queued)
                     }
-                    statuses.unwrap_or(DetachedStatus::Unknown)
+                    Some(DetachedStatus::Moved(to)) => {
+                        Receipt { moved_to: Some(*to), ..Receipt::new(*target, TargetStatus::Gone) }
+                    }
+                    None => Receipt::new(*target, TargetStatus::Gone),
                 };
-                return Delivery::Away(targets.iter().map(keep).collect());
+                return to.connections.iter().map(keep).collect();
             }
         };
         let status = |target: &ConnectionId| {
@@ -236,7 +259,7 @@ impl Sockets {
             self.sent.lock().unwrap().push((target.serial, Arc::clone(&delivery.message.id)));
             TargetStatus::Written
         };
-        Delivery::Each(targets.iter().map(status).collect())
+        targets.iter().map(|target| Receipt::new(*target, status(target))).collect()
     }
 }
 
@@ -245,14 +268,9 @@ impl Local for Sockets {
         *self.epoch.lock().unwrap()
     }
 
-    type PendingDelivery = Delivery;
-
-    async fn enter(&self, deliveries: Vec<Deliver>) -> Vec<Delivery> {
+    async fn deliver(&self, deliveries: &[Delivery]) -> delivery::Batch<DeliveryResult> {
+        self.frames.lock().unwrap().push(deliveries.len());
         deliveries.iter().map(|delivery| self.take(delivery)).collect()
-    }
-
-    async fn outcome(&self, delivery: Delivery) -> DeliveryReport {
-        delivery.into()
     }
 }
 
@@ -280,6 +298,19 @@ impl Bench {
         Self { view, sockets, router, here }
     }
 
+    async fn push(&self, request: PushRequest) -> PushResult {
+        self.router.push(&[request]).await.remove(0)
+    }
+
+    async fn reach_detached(&self, request: &PushRequest, result: PushResult) -> PushResult {
+        let terms = router::Terms { trace: None, deadline: switchboard_deadline::Deadline::after(Duration::MAX) };
+        self.router.reach_detached(request, result, terms).await
+    }
+
+    fn frames(&self) -> Vec<usize> {
+        self.sockets.frames.lock().unwrap().clone()
+    }
+
     /// Registers a client with an open socket on this gateway.
     fn client(&self, serial: u64, user: &str, device: &str) -> ConnectionId {
         self.sockets.open.lock().unwrap().insert(serial);
@@ -301,22 +332,10 @@ impl Bench {
 }
 
 fn request(target: Target, id: &str) -> PushRequest {
-    let data = Payload::Json(Bytes::from_static(b"1"));
-    let message =
-        Message { id: id.into(), topic: None, event: None, data, ack: Ack::Written, timeout_ms: 200, keep_ms: 0 };
-    PushRequest {
+    PushRequest::new(
         target,
-        message: Arc::new(message),
-        devices: Vec::new(),
-        except: Vec::new(),
-        rate_per_s: 0,
-        may_wait: false,
-        replies: Replies::default(),
-        if_match: None,
-        is_cached: false,
-        trace: None,
-        storage: Storage::default(),
-    }
+        Message { id: id.into(), data: Payload::Json("1".into()), timeout_ms: 200, ..Message::default() },
+    )
 }
 
 fn to_user(user: &str, id: &str) -> PushRequest {
@@ -333,7 +352,7 @@ async fn what_is_known_is_used_without_asking() {
     bench.client(1, "a", "web");
     bench.client(2, "a", "ios");
     bench.view.catch_up();
-    let pushed = bench.router.push(to_user("a", "m")).await.unwrap();
+    let pushed = bench.push(to_user("a", "m")).await.unwrap();
     assert_eq!(statuses(&pushed), [(1, TargetStatus::Written), (2, TargetStatus::Written)]);
     assert_eq!((pushed.revision, bench.linearized()), (3, 0));
 }
@@ -346,7 +365,7 @@ async fn who_has_moved_is_found_by_one_linearizable_read() {
     bench.view.catch_up();
     bench.leaves(old);
     bench.client(3, "a", "web");
-    let pushed = bench.router.push(to_user("a", "m")).await.unwrap();
+    let pushed = bench.push(to_user("a", "m")).await.unwrap();
     // A connection that is confirmed to be gone is no target. The other one does not get the
     // message twice.
     assert_eq!(statuses(&pushed), [(2, TargetStatus::Written), (3, TargetStatus::Written)]);
@@ -361,18 +380,15 @@ async fn offline_is_said_after_a_linearizable_read_only() {
     bench.leaves(id);
     *bench.view.no_quorum.lock().unwrap() = true;
     for request in [to_user("a", "m"), to_user("nobody", "m"), request(Target::Connection(id), "m")] {
-        assert_eq!(bench.router.push(request).await, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
+        assert_eq!(bench.push(request).await, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
     }
     *bench.view.no_quorum.lock().unwrap() = false;
     *bench.view.nobody_to_ask.lock().unwrap() = Some(FreshnessError::NoQuorum);
-    let unknown = bench.router.push(to_user("nobody", "m")).await;
+    let unknown = bench.push(to_user("nobody", "m")).await;
     assert_eq!(unknown, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)), "who is not in memory is not offline");
     *bench.view.nobody_to_ask.lock().unwrap() = None;
     for request in [to_user("a", "m"), to_user("nobody", "m"), request(Target::Connection(id), "m")] {
-        assert_eq!(
-            bench.router.push(request).await,
-            Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false })
-        );
+        assert_eq!(bench.push(request).await, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false }));
     }
     assert_eq!(bench.sent(), []);
 }
@@ -385,7 +401,7 @@ async fn without_a_quorum_what_was_reached_is_told_with_what_was_not() {
     bench.view.catch_up();
     bench.leaves(gone);
     *bench.view.no_quorum.lock().unwrap() = true;
-    let pushed = bench.router.push(to_user("a", "m")).await.unwrap();
+    let pushed = bench.push(to_user("a", "m")).await.unwrap();
     assert_eq!(statuses(&pushed), [(1, TargetStatus::Gone), (2, TargetStatus::Written)]);
 }
 
@@ -397,7 +413,7 @@ async fn a_fenced_gateway_is_told_as_such_also_without_a_quorum() {
     *bench.sockets.fenced.lock().unwrap() = true;
     for no_quorum in [false, true] {
         *bench.view.no_quorum.lock().unwrap() = no_quorum;
-        let pushed = bench.router.push(to_user("a", "m")).await.unwrap();
+        let pushed = bench.push(to_user("a", "m")).await.unwrap();
         assert_eq!(statuses(&pushed), [(1, TargetStatus::Fenced)]);
     }
     assert_eq!((bench.linearized(), bench.sent()), (2, Vec::new()));
@@ -411,8 +427,8 @@ async fn a_batch_keeps_its_order_also_when_its_target_has_to_be_found_again() {
     bench.view.catch_up();
     bench.leaves(old);
     bench.client(3, "a", "web");
-    let requests = (0..20).map(|n| to_user(if n % 4 == 0 { "b" } else { "a" }, &format!("m-{n:02}"))).collect();
-    let pushed = bench.router.push_many(requests).await;
+    let requests: Vec<_> = (0..20).map(|n| to_user(if n % 4 == 0 { "b" } else { "a" }, &format!("m-{n:02}"))).collect();
+    let pushed = bench.router.push(&requests).await;
     let written = |pushed: &Result<PushReport, PushRefused>| {
         pushed.as_ref().is_ok_and(|p| p.results[0].status == TargetStatus::Written)
     };
@@ -435,8 +451,8 @@ async fn a_batch_keeps_its_order_for_a_connection_however_that_is_named() {
         }
         bench.leaves(gone);
         let targets = [Target::Connection(id), Target::User("a".into()), Target::Connection(gone)];
-        let requests = (0..20).map(|n| request(targets[n % 3].clone(), &format!("m-{n:02}"))).collect();
-        let pushed = bench.router.push_many(requests).await;
+        let requests: Vec<_> = (0..20).map(|n| request(targets[n % 3].clone(), &format!("m-{n:02}"))).collect();
+        let pushed = bench.router.push(&requests).await;
         for (n, pushed) in pushed.into_iter().enumerate() {
             match pushed {
                 Ok(pushed) => assert_eq!(statuses(&pushed), [(1, TargetStatus::Written)]),
@@ -459,7 +475,7 @@ async fn a_gateway_that_refuses_is_unreachable_and_holds_nobody_up() {
     bench.view.register(nowhere, 1, "a", "");
     bench.client(2, "a", "");
     bench.view.catch_up();
-    let pushed = bench.router.push(to_user("a", "m")).await.unwrap();
+    let pushed = bench.push(to_user("a", "m")).await.unwrap();
     let mut by_gateway: Vec<_> = pushed.results.iter().map(|r| (r.gateway.to_string(), r.status)).collect();
     by_gateway.sort_by(|a, b| a.0.cmp(&b.0));
     let unreachable = |name: &str| (name.to_owned(), TargetStatus::Unreachable);
@@ -474,20 +490,17 @@ async fn devices_exceptions_and_epochs_choose_among_the_connections() {
     bench.client(2, "a", "ios");
     bench.view.catch_up();
     let devices = |device: &str| PushRequest { devices: vec![device.into()], ..to_user("a", "m") };
-    assert_eq!(statuses(&bench.router.push(devices("ios")).await.unwrap()), [(2, TargetStatus::Written)]);
-    assert_eq!(
-        bench.router.push(devices("tv")).await,
-        Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false })
-    );
+    assert_eq!(statuses(&bench.push(devices("ios")).await.unwrap()), [(2, TargetStatus::Written)]);
+    assert_eq!(bench.push(devices("tv")).await, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false }));
     let except = |except: Vec<u64>| {
         let except = except.into_iter().map(|serial| ConnectionId { epoch: bench.here, serial }).collect();
         PushRequest { except, ..to_user("a", "m") }
     };
-    assert_eq!(statuses(&bench.router.push(except(vec![2])).await.unwrap()), [(1, TargetStatus::Written)]);
-    assert_eq!(statuses(&bench.router.push(except(vec![1, 2])).await.unwrap()), [], "excepted is not offline");
+    assert_eq!(statuses(&bench.push(except(vec![2])).await.unwrap()), [(1, TargetStatus::Written)]);
+    assert_eq!(statuses(&bench.push(except(vec![1, 2])).await.unwrap()), [], "excepted is not offline");
     let if_match = |epoch| PushRequest { if_match: Some(epoch), ..request(Target::Connection(web), "m") };
-    assert!(bench.router.push(if_match(bench.here)).await.is_ok());
-    assert_eq!(bench.router.push(if_match(77)).await, Err(PushRefused::Fenced { epoch: bench.here }));
+    assert!(bench.push(if_match(bench.here)).await.is_ok());
+    assert_eq!(bench.push(if_match(77)).await, Err(PushRefused::Fenced { epoch: bench.here }));
 }
 
 #[tokio::test]
@@ -497,16 +510,16 @@ async fn what_may_wait_is_kept_for_a_client_that_is_away_and_nothing_else_is() {
     bench.leaves(web);
     bench.sockets.away.lock().unwrap().insert(1, DetachedStatus::Away);
     let patient = |user, id| PushRequest { may_wait: true, ..to_user(user, id) };
-    assert_eq!(statuses(&bench.router.push(to_user("a", "m-1")).await.unwrap()), [(2, TargetStatus::Written)]);
-    let both = bench.router.push(patient("a", "m-2")).await.unwrap();
+    assert_eq!(statuses(&bench.push(to_user("a", "m-1")).await.unwrap()), [(2, TargetStatus::Written)]);
+    let both = bench.push(patient("a", "m-2")).await.unwrap();
     assert_eq!(statuses(&both), [(2, TargetStatus::Written), (1, TargetStatus::Queued)]);
     let named = PushRequest { may_wait: true, ..request(Target::Connection(web), "m-3") };
-    assert_eq!(statuses(&bench.router.push(named).await.unwrap()), [(1, TargetStatus::Queued)]);
+    assert_eq!(statuses(&bench.push(named).await.unwrap()), [(1, TargetStatus::Queued)]);
     let excepted = PushRequest { except: vec![web], ..patient("a", "m-4") };
-    assert_eq!(statuses(&bench.router.push(excepted).await.unwrap()), [(2, TargetStatus::Written)]);
-    assert!(matches!(bench.router.push(patient("b", "m-5")).await, Err(PushRefused::Offline { .. })));
-    assert_eq!(*bench.sockets.kept.lock().unwrap(), [(1, "m-missed".into()), (1, "m-2".into()), (1, "m-3".into())]);
-    bench.router.push(to_user("a", "m-6")).await.unwrap();
+    assert_eq!(statuses(&bench.push(excepted).await.unwrap()), [(2, TargetStatus::Written)]);
+    assert!(matches!(bench.push(patient("b", "m-5")).await, Err(PushRefused::Offline { .. })));
+    assert_eq!(*bench.sockets.kept.lock().unwrap(), [(1, "missed".into()), (1, "m-2".into()), (1, "m-3".into())]);
+    bench.push(to_user("a", "m-6")).await.unwrap();
     assert_eq!(bench.sockets.kept.lock().unwrap().len(), 3, "the gateway hears of a miss once");
 }
 
@@ -525,12 +538,11 @@ async fn a_message_follows_a_client_that_comes_back_and_reaches_it_once() {
     bench.sockets.away.lock().unwrap().extend([(1, moved(2)), (2, moved(3))]);
     let request = |id| PushRequest { may_wait: true, ..to_user("a", id) };
     let pushed = bench
-        .router
-        .keep(&request("m-1"), Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false }))
+        .reach_detached(&request("m-1"), Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false }))
         .await
         .unwrap();
     assert_eq!(statuses(&pushed), [(3, TargetStatus::Written)]);
-    assert_eq!(statuses(&bench.router.push(request("m-2")).await.unwrap()), [(3, TargetStatus::Written)]);
+    assert_eq!(statuses(&bench.push(request("m-2")).await.unwrap()), [(3, TargetStatus::Written)]);
     assert_eq!(bench.sent(), [(3, "m-1".to_owned()), (3, "m-2".to_owned())]);
 }
 
@@ -541,8 +553,7 @@ async fn an_old_view_is_confirmed_first_unless_the_caller_accepts_it() {
     bench.view.catch_up();
     bench.client(2, "a", "ios");
     *bench.view.age.lock().unwrap() = 2 * view::VIEW_AGE_MAX;
-    let reached =
-        async |request| bench.router.push(request).await.map(|pushed| (pushed.results.len(), pushed.is_stale));
+    let reached = async |request| bench.push(request).await.map(|pushed| (pushed.results.len(), pushed.is_stale));
     assert_eq!(
         (reached(PushRequest { is_cached: true, ..to_user("a", "m") }).await, bench.linearized()),
         (Ok((1, false)), 0)

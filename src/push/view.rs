@@ -13,6 +13,8 @@ use futures_util::future::BoxFuture;
 use switchboard_directory::{
     Connection, ConnectionId, DrainMark, Epoch, MessageRules, Revision, Session, StoreChoice, Stream, StreamKind,
 };
+use switchboard_wire::delivery::Batch;
+use switchboard_wire::peer::Who;
 
 pub use former_connections::{FormerConnections, RESUME_WINDOW_MAX};
 pub use outage::Outage;
@@ -43,6 +45,35 @@ pub struct LocatedConnection {
     pub connection: Arc<Connection>,
     /// Stored data of its session.
     pub session: Arc<Session>,
+}
+
+/// Live connection, with only the facts that a push needs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Endpoint {
+    /// Id of the connection.
+    pub id: ConnectionId,
+    /// Revision of its grant.
+    pub granted: Revision,
+    /// Device of its client; may be empty.
+    pub device: Arc<str>,
+    /// Stored data of its session.
+    pub session: Arc<Session>,
+}
+
+impl From<LocatedConnection> for Endpoint {
+    fn from(LocatedConnection { id, connection, session }: LocatedConnection) -> Self {
+        Self { id, granted: connection.granted, device: Arc::clone(&connection.device), session }
+    }
+}
+
+/// Connections of a user, ordered by grant, or the connection with an id.
+pub type Endpoints = AtRevision<Batch<Endpoint>>;
+
+impl<T: IntoIterator<Item = LocatedConnection>> AtRevision<T> {
+    /// The same connections for a push.
+    pub fn endpoints(self) -> Endpoints {
+        AtRevision { value: self.value.into_iter().map(Endpoint::from).collect(), revision: self.revision }
+    }
 }
 
 /// Value with the exact revision of the directory at which it was read.
@@ -100,6 +131,12 @@ pub trait View: Send + Sync + 'static {
     /// Live connections of a user, like [`View::users`].
     fn user<'a>(&'a self, user: &'a str) -> BoxFuture<'a, Result<AtRevision<Vec<LocatedConnection>>, FreshnessError>> {
         Box::pin(async move { self.users(&[user]).await.map(|mut found| found.pop().expect("one was asked for")) })
+    }
+
+    /// Connections of all these receivers at one revision, from memory. `None` if one of them is
+    /// not there.
+    fn endpoints(&self, _whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
+        None
     }
 
     /// Live connection by id. Errors are those of [`View::users`].

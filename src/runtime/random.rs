@@ -34,13 +34,14 @@ pub fn nonce() -> String {
     nonce_after("")
 }
 
-/// Like [`nonce`], after a prefix.
-pub fn nonce_after(prefix: &str) -> String {
+/// Like [`nonce`], after a prefix of at most 16 bytes.
+pub fn nonce_after<T: for<'a> From<&'a str>>(prefix: &str) -> T {
     const LENGTH: usize = 16;
-    let mut text = String::with_capacity(prefix.len() + LENGTH);
-    text.push_str(prefix);
-    RNG.with_borrow_mut(|rng| text.extend((0..LENGTH).map(|_| rng.alphanumeric())));
-    text
+    let mut buffer = [0; 2 * LENGTH];
+    let text = &mut buffer[..prefix.len() + LENGTH];
+    text[..prefix.len()].copy_from_slice(prefix.as_bytes());
+    RNG.with_borrow_mut(|rng| text[prefix.len()..].fill_with(|| rng.alphanumeric() as u8));
+    str::from_utf8(text).expect("letters and digits follow a text").into()
 }
 
 /// Unpredictable bytes from the operating system. In a simulation they follow from the seed, too.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{ConnectionId, Revision, Serial};
 
-use super::client::PushTail;
-use super::deliver::Message;
+use super::delivery::CachedEvent;
 use super::detached::{DetachedAnswer, DetachedAsk};
+use super::legacy::forms;
+use super::recovery::{ClientState, Missed, ResumeOffer};
 
 /// Proof that a client received the resume token of a connection.
 pub type Proof = [u8; 16];
@@ -101,12 +102,12 @@ pub enum GatewayAsk {
         /// Ids of the late broadcasts.
         messages: Vec<Arc<str>>,
     },
-    /// Reads or replaces the last event of a cache channel. Since version 7.
+    /// Form of `LastEvent` in the versions 7 to 13.
     Cache {
         /// Topic of the channel.
         topic: Arc<str>,
-        /// New event; `None` reads the stored one.
-        store: Option<CachedEvent>,
+        /// New event.
+        store: Option<forms::CachedEvent>,
     },
     /// Pings the client of a connection. Since version 9.
     Probe(ConnectionId),
@@ -121,6 +122,13 @@ pub enum GatewayAsk {
     Detached(DetachedAsk),
     /// Reads why pushes that the gateway took were unavailable. Since version 14.
     PushOutages,
+    /// Reads or replaces the last event of a cache channel.
+    LastEvent {
+        /// Topic of the channel.
+        topic: Arc<str>,
+        /// New event; `None` reads the stored one.
+        store: Option<CachedEvent>,
+    },
 }
 
 impl GatewayAsk {
@@ -128,7 +136,7 @@ impl GatewayAsk {
     #[must_use]
     pub fn since(&self) -> u8 {
         match self {
-            Self::Cache { .. } => super::versions::APPS,
+            Self::Cache { .. } | Self::LastEvent { .. } => super::versions::APPS,
             Self::Probe(_) => super::versions::PROBES,
             Self::PushStats | Self::TopicsOf(_) => super::versions::REPORTS,
             Self::Post(_) => super::versions::STORED_MESSAGES,
@@ -174,15 +182,6 @@ pub enum PostOutcome {
     Full,
     /// No open stream has this key.
     Gone,
-}
-
-/// Last event of a cache channel.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CachedEvent {
-    /// Message of the event.
-    pub message: Arc<Message>,
-    /// Wall clock of its sender, in ms since 1970. Of different copies the newest counts.
-    pub at_ms: u64,
 }
 
 /// New connection of a client that resumes.
@@ -240,50 +239,34 @@ pub enum GatewayAnswer {
         /// `None`: the caller has the current list.
         members: Option<Vec<Member>>,
     },
-    /// To `Resumable`: topics of the old connection. `None`: the client can't resume.
+    /// Form of `Offer` before version 10.
     Resumable(Option<Vec<Arc<str>>>),
-    /// To `Resume`.
-    Resumed(Missed),
+    /// Form of `HandOver` before version 10.
+    Resumed(forms::Missed),
     /// To `LateBroadcasts`: the report was handled.
     Noted,
-    /// To `Cache`: the event that was read, if any.
-    Cached(Option<CachedEvent>),
+    /// Form of `LastEvent` before version 14.
+    Cached(Option<forms::CachedEvent>),
     /// To `Probe`: whether the client has responded.
     Probed(bool),
     /// To `PushStats`.
     PushStats(super::http::PushStats),
-    /// Like `Resumable` with topics, and the decisions about them so far. Since version 10.
+    /// Form of `Offer` in the versions 10 to 13.
     ResumableWith(Vec<Arc<str>>, TopicDecisions),
-    /// Like `Resumed`, with the final state of the client. Since version 10.
-    ResumedWith(Missed, ClientState),
+    /// Form of `HandOver` in the versions 10 to 13.
+    ResumedWith(forms::Missed, forms::ClientState),
     /// To `Post`.
     Posted(PostOutcome),
     /// To `Detached`.
     Detached(DetachedAnswer),
     /// To `PushOutages`.
     PushOutages(Vec<super::http::PushOutage>),
-}
-
-impl GatewayAnswer {
-    /// The same answer for a caller that speaks this version.
-    #[must_use]
-    pub fn in_version(self, version: u8) -> Self {
-        match self {
-            answer if version >= super::versions::CLIENT_STATES => answer,
-            Self::ResumableWith(topics, _) => Self::Resumable(Some(topics)),
-            Self::ResumedWith(missed, _) => Self::Resumed(missed),
-            answer => answer,
-        }
-    }
-}
-
-/// State of a client that follows it to its next connection.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ClientState {
-    /// Whether a push for the client is missing in its replay.
-    pub has_missed: bool,
-    /// Decisions about its topics.
-    pub decisions: TopicDecisions,
+    /// To `Resumable`. `None`: the client can't resume.
+    Offer(Option<ResumeOffer>),
+    /// To `Resume`: the missed messages, and the final state of the client.
+    HandOver(Missed, ClientState),
+    /// To `LastEvent`: the event that was read, if any.
+    LastEvent(Option<CachedEvent>),
 }
 
 /// Decisions about the topics of one client, by topic.
@@ -298,25 +281,6 @@ pub enum TopicDecision {
     Unsubscribed,
     /// A further token or the authorization service has allowed the subscription.
     Authorized,
-}
-
-/// Messages that a client missed while it was detached.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Missed {
-    /// Whether the list is complete. If not, the client starts without replay, and the list has
-    /// only the messages to this client alone.
-    pub complete: bool,
-    /// Missed messages, in order.
-    pub tails: Vec<Arc<PushTail>>,
-    /// Senders that knew this revision have sent the client every broadcast.
-    pub since: Revision,
-    /// Broadcasts from senders with a revision older than this one came through an even earlier
-    /// gateway; see [`ResumeTarget::known_at`].
-    pub known_at: Revision,
-    /// Earlier messages that the client has received by now. Some of them may still be on their way
-    /// a second time. This does not matter if the client resumes at another gateway.
-    #[serde(skip)]
-    pub before: Vec<Arc<PushTail>>,
 }
 
 /// Subscriber of a topic.

@@ -5,22 +5,22 @@
 //! | start of every link | [`Hello`] | [`HelloAnswer`] |
 //! | control, leases | [`RequestFrame`](super::request::RequestFrame) | [`Reply`] |
 //! | watch | [`WatchRequest`], before version 11 [`Stamp`] | [`WatchMessage`] |
-//! | link | [`DeliverFrame`] | [`DeliveredFrame`] |
-//! | queries | [`GatewayRequest`] | [`GatewayResponse`] |
+//! | link | [`LinkRequest`] | [`LinkAnswer`] |
+//! | queries | [`QueryRequest`] | [`QueryAnswer`] |
 //! | store | [`StoreRequest`] | [`StoreResponse`] |
-
-use std::sync::Arc;
 
 use postcard::{Result, take_from_bytes, to_extend};
 use serde::de::DeserializeOwned;
 use switchboard_runtime::net::framed::Frame;
 
+pub use super::legacy::forms::DeliverFrame;
+#[doc(hidden)]
+pub use super::legacy::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use super::peer::{
-    Deliver, Delivered, DeliveryReport, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader,
-    ReplyErrors, Response, Stamp, Term, WatchFrame,
+    Deliver, Delivered, GatewayRequest, GatewayResponse, Hello, HelloAnswer, LEADER_FRAME, Leader, Response, Stamp,
+    Term, WatchFrame,
 };
 use super::store_link::{StoreRequest, StoreResponse};
-use super::trace::Trace;
 use super::watch::{
     ANSWER_FRAME, APPS_FRAME, AppChanges, KEYS_FRAME, KeyChanges, REVOCATIONS_FRAME, RULES_FRAME, Revocations,
     RuleChanges, WatchAnswer, WatchRequest,
@@ -77,62 +77,6 @@ impl Frame for Reply {
         let (response, rest) = take_from_bytes(bytes)?;
         let (term, rest) = if rest.is_empty() { (None, rest) } else { take_as(Some, rest)? };
         Ok((Self { response, term }, rest))
-    }
-}
-
-/// Message to a gateway.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeliverFrame {
-    /// The message and its targets.
-    pub deliver: Deliver,
-    /// Trace context of the push. Since version 12; earlier versions refuse a frame with one.
-    pub trace: Option<Arc<Trace>>,
-}
-
-impl From<Deliver> for DeliverFrame {
-    fn from(deliver: Deliver) -> Self {
-        Self { deliver, trace: None }
-    }
-}
-
-impl Frame for DeliverFrame {
-    const STREAM: &'static str = Deliver::STREAM;
-
-    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
-        let bytes = self.deliver.append_to(bytes)?;
-        self.trace.iter().try_fold(bytes, |bytes, trace| to_extend(trace, bytes))
-    }
-
-    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
-        let (deliver, rest) = Deliver::take_from(bytes)?;
-        let (trace, rest) = if rest.is_empty() { (None, rest) } else { take_as(Some, rest)? };
-        Ok((Self { deliver, trace }, rest))
-    }
-}
-
-/// Answer of a gateway to the [`DeliverFrame`] with the same id.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DeliveredFrame {
-    /// Number of the delivery.
-    pub id: u64,
-    /// The result. Versions before 14 refuse a frame with errors of replies.
-    pub report: DeliveryReport,
-}
-
-impl Frame for DeliveredFrame {
-    const STREAM: &'static str = Delivered::STREAM;
-
-    fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
-        let DeliveryReport { delivery, reply_errors } = &self.report;
-        let bytes = to_extend(&(self.id, delivery), bytes)?;
-        if *reply_errors == ReplyErrors::default() { Ok(bytes) } else { to_extend(reply_errors, bytes) }
-    }
-
-    fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
-        let (Delivered { id, delivery }, rest) = Delivered::take_from(bytes)?;
-        let (reply_errors, rest) =
-            if rest.is_empty() { (ReplyErrors::default(), rest) } else { take_from_bytes(rest)? };
-        Ok((Self { id, report: DeliveryReport { delivery, reply_errors } }, rest))
     }
 }
 

@@ -10,6 +10,8 @@
 //! - `peer`: internal binary protocol (sessions, watches, delivery); `raft/` has its own frames
 //! - `request`, `watch`, `versions`: its requests, further frames of watches, and its versions
 //! - `frames`: the one type that both ends of each of its streams use
+//! - `delivery`, `recovery`: pushes to gateways and their results; hand-overs of clients
+//! - `tagged`: encoding of these, and of queries; `legacy`: their forms in earlier releases
 //! - `stored`: positions of stored messages, and the requests of their store
 //! - `store_link`: frames between a process and the embedded store
 //! - `store_backup`: its requests for backups
@@ -18,8 +20,8 @@
 //! - `client`: JSON frames of client WebSockets
 //! - `goim`: names of goim's clients and services
 //!
-//! Binary forms are positional (postcard) and can't skip unknown fields. So a stream begins with a
-//! version byte, and a process refuses versions that it does not support.
+//! Other binary forms are positional (postcard) and can't skip unknown fields. So a link begins
+//! with its version, and a process refuses versions that it does not support.
 
 #[cfg(feature = "directory")]
 mod ask;
@@ -27,7 +29,8 @@ mod ask;
 pub mod client;
 pub mod close;
 #[cfg(feature = "directory")]
-mod deliver;
+#[doc(hidden)]
+pub mod delivery;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod detached;
@@ -38,13 +41,17 @@ pub mod goim;
 #[cfg(feature = "directory")]
 mod hello;
 pub mod http;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod legacy;
 pub mod lines;
 #[cfg(feature = "directory")]
 pub mod peer;
 mod raw_value;
 mod receipt;
 #[cfg(feature = "directory")]
-mod released;
+#[doc(hidden)]
+pub mod recovery;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod request;
@@ -65,6 +72,9 @@ pub mod stored;
 pub mod survey;
 #[cfg(feature = "directory")]
 #[doc(hidden)]
+pub mod tagged;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
 pub mod trace;
 #[cfg(feature = "directory")]
 pub mod versions;
@@ -82,7 +92,7 @@ pub mod store_stream {
 #[cfg(feature = "directory")]
 #[doc(hidden)]
 pub mod later {
-    pub use crate::released::{AnyRequest, LaterRequest, NumberedRequest};
+    pub use crate::legacy::requests::{AnyRequest, LaterRequest, NumberedRequest};
     pub use crate::request::LATER_REQUEST;
     pub use crate::versions::*;
     pub use crate::watch::*;

@@ -9,25 +9,22 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-pub use super::ask::{
-    CachedEvent, ClientPost, ClientState, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, Missed,
-    PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed, TopicDecision,
-    TopicDecisions,
-};
-pub use super::deliver::{
-    BroadcastFilter, BroadcastResult, Deliver, Delivered, Delivery, DeliveryReport, DetachedStatus, KEYED_PREFIX,
-    Message, Payload, RESULTS_MAX, ReplyErrors, Targets,
-};
-// Names of earlier releases.
 #[doc(hidden)]
 pub use super::ask::ResumeTarget as Onward;
-#[doc(hidden)]
-pub use super::deliver::{BroadcastFilter as Pick, BroadcastResult as Reached, DetachedStatus as Whereabouts};
+pub use super::ask::{
+    ClientPost, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, PRESENCE_MEMBERS_MAX,
+    PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed, TopicDecision, TopicDecisions,
+};
+pub use super::delivery::{Payload, RESULTS_MAX};
 pub use super::hello::{
     ClusterMark, DEFAULT_CLUSTER, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, Versions, common_version,
 };
+pub use super::legacy::forms::{
+    CachedEvent, ClientState, Deliver, Delivered, Delivery, KEYED_PREFIX, Message, Missed, Pick, Reached, Targets,
+    Whereabouts,
+};
+pub use super::legacy::requests::{Request, RequestBody};
 pub use super::receipt::{Ack, ReplyError, TargetStatus};
-pub use super::released::{Request, RequestBody};
 use switchboard_directory::{
     BatchDone, BatchRefused, Connection, ConnectionId, DrainMark, DrainRefused, Epoch, Event, Release, Revision,
     Session, WebhookRefused,

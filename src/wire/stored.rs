@@ -41,7 +41,7 @@ impl FromStr for Position {
     }
 }
 
-fn tag_of(text: &str) -> Option<u32> {
+pub(crate) fn tag_of(text: &str) -> Option<u32> {
     u32::from_str_radix(text, 16).ok().filter(|_| text.len() == 8)
 }
 
@@ -60,18 +60,9 @@ impl Link {
         Position { offset: self.position.offset.saturating_sub(1), tag: self.previous_tag }
     }
 
-    /// Id of the stored message. As part of the id, the link passes replay buffers, custom gateways
-    /// and gateways of earlier releases unchanged.
+    /// Id of the stored message. Custom gateways and earlier releases have the link only there.
     pub fn message_id(&self, plain_id: &str) -> String {
         format!("{plain_id}{ID_SEPARATOR}{}{ID_SEPARATOR}{:08x}", self.position, self.previous_tag)
-    }
-
-    /// Link in the id of a message; `None` if the message is not stored.
-    pub fn of_message_id(id: &str) -> Option<Self> {
-        // The id of a Pusher client's event ends with `@` and its user, which can be any text.
-        let (_, link) = id.split_once(ID_SEPARATOR).filter(|(plain_id, _)| !plain_id.contains('@'))?;
-        let (position, previous_tag) = link.split_once(ID_SEPARATOR)?;
-        Some(Self { position: position.parse().ok()?, previous_tag: tag_of(previous_tag)? })
     }
 }
 

@@ -40,8 +40,8 @@ pub const STORE_SHARES: u8 = 14;
 /// First version in which the embedded store exports and imports its messages.
 pub const STORE_BACKUPS: u8 = 14;
 
-/// First version in which a gateway says which acknowledgements lack their reply.
-pub const REPLY_ERRORS: u8 = 14;
+/// First version with tagged frames to and from gateways, and with batches of deliveries.
+pub const TAGGED_FRAMES: u8 = 14;
 
 /// First version in which a gateway names its detached clients, and a node admits that it does not
 /// know all former connections.

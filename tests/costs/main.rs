@@ -25,6 +25,7 @@ const BATCH: u64 = 250;
 /// Fewer than the usual limit of open files allows, with both ends in this process.
 const CLIENTS: u64 = 400;
 const PUSHES: u64 = 1000;
+const ITEMS: u64 = 100;
 
 #[track_caller]
 fn check(what: &str, total: u64, count: u64, limit: f64) {
@@ -149,6 +150,16 @@ fn push(api: SocketAddr, count: u64) {
     }
 }
 
+/// Sends batches with one push for each of 100 users.
+fn push_batches(api: SocketAddr, count: u64) {
+    let items: Vec<_> = (0..ITEMS).map(|user| format!(r#"{{"user":"u{user}","data":"{:x<100}"}}"#, "")).collect();
+    let (mut stream, body) = (TcpStream::connect(api).unwrap(), format!(r#"{{"items":[{}]}}"#, items.join(",")));
+    let head = "POST /v1/push:batch?consistency=cached HTTP/1.1\r\nhost: x";
+    for _ in 0..count {
+        exchange(&mut stream, &format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len()), "\"written\"}]}]}");
+    }
+}
+
 #[test]
 fn a_gateway_allocates_little_for_a_client_and_for_a_push() {
     switchboard::telemetry::install_metrics();
@@ -183,4 +194,6 @@ fn a_gateway_allocates_little_for_a_client_and_for_a_push() {
     let (pushed, ()) = while_serving(&runtime, || push(api, PUSHES));
     check("allocations of a push", pushed.count_total, PUSHES, 90.0);
     check("allocated bytes of a push", pushed.bytes_total, PUSHES, 23_500.0);
+    let (batched, ()) = while_serving(&runtime, || push_batches(api, PUSHES / ITEMS));
+    check("allocations of an item of a batch", batched.count_total, PUSHES, 50.0);
 }

@@ -307,7 +307,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 19] = [
+const PUSH_ARROWS: [(&str, &[&str]); 18] = [
     ("view", &[]),
     ("listeners", &["view"]),
     ("key", &[]),
@@ -317,28 +317,13 @@ const PUSH_ARROWS: [(&str, &[&str]); 19] = [
     ("trace", &[]),
     ("links", &["trace"]),
     ("request", &["view"]),
-    ("hops", &["key", "request", "trace"]),
-    ("attempt", &["view"]),
-    ("gateway_batch", &["request", "view"]),
-    ("deliver_url", &["attempt", "request", "trace", "view"]),
+    ("hops", &["request", "trace"]),
+    ("deliver_url", &["trace", "view"]),
     ("gateway_search", &["links", "request", "view"]),
-    (
-        "router",
-        &[
-            "attempt",
-            "deliver_url",
-            "gateway_search",
-            "hops",
-            "key",
-            "links",
-            "request",
-            "gateway_batch",
-            "store",
-            "view",
-        ],
-    ),
-    ("broadcast", &["deliver_url", "hops", "key", "request", "router", "view"]),
-    ("detached", &["attempt", "gateway_search", "hops", "key", "request", "gateway_batch", "router", "view"]),
+    ("router", &["deliver_url", "gateway_search", "hops", "links", "request", "store", "view"]),
+    ("broadcast", &["request", "router", "view"]),
+    ("named", &["request", "router", "view"]),
+    ("detached", &["gateway_search", "named", "request", "router", "view"]),
     ("storing", &["key", "request", "router", "stored", "view"]),
     ("tally", &["hops", "request", "router", "view"]),
 ];

@@ -47,7 +47,7 @@ pub(crate) const WORDS: [Word; 13] = [
         words: &["fastrand", "rand::", "getrandom", "std::hash::RandomState", "BuildHasher, RandomState"],
         code: Where::Shipped,
         // `ring` blinds RSA signatures with random numbers, which do not show in the result.
-        homes: &["src/runtime/chance.rs", "src/client/chance.rs", "src/gateway/tokens/signatures.rs", JEPSEN],
+        homes: &["src/runtime/random.rs", "src/client/random.rs", "src/gateway/tokens/signatures.rs", JEPSEN],
         why: "every choice comes from the one seeded source, so that a run can be repeated",
     },
     Word {

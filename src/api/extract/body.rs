@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, StatusCode};
 use bytes::{Bytes, BytesMut};
 use futures_util::FutureExt;
 use http_body_util::BodyExt;
-use serde::de::DeserializeOwned;
+use serde::de::{Deserialize, DeserializeOwned};
 use serde_json::{Map, Value};
 use switchboard_deadline::Deadline;
 use switchboard_wire::http::{ErrorCode, InApp};
@@ -30,9 +30,37 @@ pub(crate) fn json<T: DeserializeOwned>(
     bytes_max: usize,
     limits: &ApiLimits,
 ) -> impl Future<Output = Result<T, Error>> {
+    json_text(request, bytes_max, limits).map(|text| text?.parse())
+}
+
+/// Body in UTF-8, for a type that borrows from it.
+#[derive(Debug)]
+pub(crate) struct JsonText {
+    pub(crate) bytes: Bytes,
+    bytes_max: usize,
+    unknown: UnknownNames,
+}
+
+impl JsonText {
+    pub(crate) fn parse<'a, T: Deserialize<'a>>(&'a self) -> Result<T, Error> {
+        parse(utf8(&self.bytes)?, self.bytes_max, &self.unknown)
+    }
+}
+
+/// Reads a body that is to be parsed as JSON.
+pub(crate) fn json_text(
+    request: Request,
+    bytes_max: usize,
+    limits: &ApiLimits,
+) -> impl Future<Output = Result<JsonText, Error>> {
     let unknown = unknown_names(&request);
     // Each `async fn` on the way would hold the request twice, and pushes pay for that size.
-    bytes(request, bytes_max, limits).map(move |body| parse(&text(&body?)?, bytes_max, &unknown))
+    bytes(request, bytes_max, limits).map(move |body| {
+        let body = body?;
+        // Every byte-order mark begins with such a byte.
+        let bytes = if body.first() >= Some(&0xef) { text(&body)?.into_owned().into() } else { body };
+        Ok(JsonText { bytes, bytes_max, unknown })
+    })
 }
 
 /// Like [`json`], for an optional body.
@@ -63,7 +91,7 @@ fn unknown_names(request: &Request) -> UnknownNames {
 }
 
 /// Parses the text of a body, which must be a JSON object.
-fn parse<T: DeserializeOwned>(body: &str, bytes_max: usize, unknown: &UnknownNames) -> Result<T, Error> {
+fn parse<'a, T: Deserialize<'a>>(body: &'a str, bytes_max: usize, unknown: &UnknownNames) -> Result<T, Error> {
     let parsed = strict::parse_body(body, bytes_max, unknown)?;
     if body.trim_ascii_start().starts_with('{') {
         Ok(parsed)
@@ -74,18 +102,19 @@ fn parse<T: DeserializeOwned>(body: &str, bytes_max: usize, unknown: &UnknownNam
 
 /// Decodes a body: UTF-8, or UTF-16 with a byte-order mark. The mark is removed.
 pub(crate) fn text(body: &[u8]) -> Result<Cow<'_, str>, Error> {
-    let utf8 = |text| {
-        let refused = |error: Utf8Error| {
-            Error::bad_request(format!("body: not UTF-8 from byte {} on; send JSON as UTF-8", error.valid_up_to()))
-        };
-        std::str::from_utf8(text).map(Cow::Borrowed).map_err(refused)
-    };
     match body {
-        [0xef, 0xbb, 0xbf, text @ ..] => utf8(text),
+        [0xef, 0xbb, 0xbf, text @ ..] => utf8(text).map(Cow::Borrowed),
         [0xff, 0xfe, text @ ..] => utf16(text, u16::from_le_bytes),
         [0xfe, 0xff, text @ ..] => utf16(text, u16::from_be_bytes),
-        text => utf8(text),
+        text => utf8(text).map(Cow::Borrowed),
     }
+}
+
+fn utf8(text: &[u8]) -> Result<&str, Error> {
+    let refused = |error: Utf8Error| {
+        Error::bad_request(format!("body: not UTF-8 from byte {} on; send JSON as UTF-8", error.valid_up_to()))
+    };
+    std::str::from_utf8(text).map_err(refused)
 }
 
 fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Result<Cow<'static, str>, Error> {

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
-use axum::http::StatusCode;
 use axum::http::request::Parts;
+use axum::http::{Extensions, StatusCode};
 use switchboard_directory::pattern::Pattern;
 use switchboard_directory::{ApiKey, ConnectionId, Role, scope};
 use switchboard_push::PushRequest;
@@ -33,8 +33,8 @@ impl Caller {
     }
 
     /// Caller that the middleware has found.
-    pub(crate) fn of(parts: &Parts) -> Result<&Self, Error> {
-        parts.extensions.get::<Self>().ok_or_else(|| {
+    pub(crate) fn of(extensions: &Extensions) -> Result<&Self, Error> {
+        extensions.get::<Self>().ok_or_else(|| {
             // The middleware has not seen the request. Then the request must not have all rights.
             let why = "the caller of this request was not checked, which is a defect of this version";
             Error::new(ErrorCode::Unavailable, why).temporary(false).status(StatusCode::INTERNAL_SERVER_ERROR)
@@ -50,10 +50,10 @@ impl Caller {
         self.key.as_ref()
     }
 
-    /// Order with this caller as its sender, for the shares of the message store.
-    pub(crate) fn sends(&self, mut order: PushRequest) -> PushRequest {
-        order.storage.sender = self.key.as_ref().map_or(0, |key| name_digest(&key.name));
-        order
+    /// Push with this caller as its sender, for the shares of the message store.
+    pub(crate) fn sends(&self, mut push: PushRequest) -> PushRequest {
+        push.storage.sender = self.key.as_ref().map_or(0, |key| name_digest(&key.name));
+        push
     }
 
     /// Whether the key is limited to some users.
@@ -146,7 +146,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
-        Self::of(parts).cloned()
+        Self::of(&parts.extensions).cloned()
     }
 }
 

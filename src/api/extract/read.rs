@@ -129,8 +129,8 @@ impl Freshness {
     }
 
     /// Waits until the view is fresh enough for these pushes, and tells them if it stays as it is.
-    pub(crate) async fn prepare(&self, view: &dyn View, orders: &mut [PushRequest]) -> Result<(), Error> {
-        orders.iter_mut().for_each(|order| order.is_cached = self.is_any_age_wanted || !self.cached);
+    pub(crate) async fn prepare(&self, view: &dyn View, pushes: &mut [PushRequest]) -> Result<(), Error> {
+        pushes.iter_mut().for_each(|push| push.is_cached = self.is_any_age_wanted || !self.cached);
         self.freshen(view).await
     }
 

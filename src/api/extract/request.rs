@@ -18,7 +18,8 @@ use switchboard_push::trace::Trace;
 use crate::spelling::start_of;
 use crate::{ApiLimits, Error};
 
-pub(crate) use super::body::{json, json_in_app, json_or_default, raw};
+pub(crate) use super::body::{JsonText, json, json_in_app, json_or_default, json_text, raw};
+pub(crate) use super::strict::check;
 
 /// Parameter of a path, percent-decoded.
 #[derive(Debug)]

@@ -11,8 +11,8 @@ use std::fmt::{self, Write};
 
 use serde::de::value::StrDeserializer;
 use serde::de::{
-    Deserialize, DeserializeOwned, DeserializeSeed, Deserializer, Error as _, IgnoredAny, IntoDeserializer, MapAccess,
-    SeqAccess, Unexpected, Visitor,
+    Deserialize, DeserializeSeed, Deserializer, Error as _, IgnoredAny, IntoDeserializer, MapAccess, SeqAccess,
+    Unexpected, Visitor,
 };
 use serde_json::error::Category;
 
@@ -26,14 +26,19 @@ const LIST_BYTES_MIN: usize = 768 << 10;
 ///
 /// # Errors
 /// A sentence with the invalid field and the expected value.
-pub(crate) fn parse<T: DeserializeOwned>(text: &str) -> Result<T, String> {
+pub(crate) fn parse<'a, T: Deserialize<'a>>(text: &'a str) -> Result<T, String> {
     parse_body(text, text.len(), &UnknownNames::Refused).map_err(|error| error.into_body().error.message)
+}
+
+/// Checks the example of a body.
+pub(crate) fn check<'a, T: Deserialize<'a>>(example: &'a str) -> Result<(), String> {
+    parse::<T>(example).map(drop)
 }
 
 /// Parses the body of a route that takes `bytes_max` bytes. `{}` has 2 bytes as text and hundreds
 /// as a value, so the entries of all lists together may take only 1.5 times that size.
-pub(crate) fn parse_body<T: DeserializeOwned>(
-    body: &str,
+pub(crate) fn parse_body<'a, T: Deserialize<'a>>(
+    body: &'a str,
     bytes_max: usize,
     unknown: &UnknownNames,
 ) -> Result<T, Error> {
@@ -362,7 +367,7 @@ mod tests {
     use super::*;
     use switchboard_wire::http::{BanBody, BatchBody, PushBatch, PushBody, SubscribeBody};
 
-    fn why<T: DeserializeOwned>(body: &str) -> String {
+    fn why<T: serde::de::DeserializeOwned>(body: &str) -> String {
         parse::<T>(body).err().expect("it is refused")
     }
 

@@ -111,7 +111,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Tenant {
     type Rejection = Error;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
-        Caller::of(parts).map(|caller| caller.tenant.clone())
+        Caller::of(&parts.extensions).map(|caller| caller.tenant.clone())
     }
 }
 

@@ -131,11 +131,7 @@ async fn permit(
     segment: Option<&Segment>,
     parts: &mut Parts,
 ) -> Result<Caller, Error> {
-    if let Some(key) = caller.key().filter(|key| !api.rates.take(&key.hash, key.rate_per_s, 1)) {
-        let name = scope::bare(&key.name);
-        let why = format!("the key {name:?} may send {} requests a second to this process", key.rate_per_s);
-        return Err(Error::new(ErrorCode::RateLimited, why).beyond("rate_per_second"));
-    }
+    check_rate(api, &caller)?;
     if let Access::Role(role) = rule.access {
         caller.check_role(role)?;
     }
@@ -144,6 +140,14 @@ async fn permit(
         target.set_app(&caller.tenant);
     }
     check_reach(api, rule, &caller, segment).await.map(|()| caller)
+}
+
+/// Counts one request against the rate limit of the caller's key.
+pub(crate) fn check_rate(api: &Api, caller: &Caller) -> Result<(), Error> {
+    let Some(key) = caller.key().filter(|key| !api.rates.take(&key.hash, key.rate_per_s, 1)) else { return Ok(()) };
+    let name = scope::bare(&key.name);
+    let why = format!("the key {name:?} may send {} requests a second to this process", key.rate_per_s);
+    Err(Error::new(ErrorCode::RateLimited, why).beyond("rate_per_second"))
 }
 
 async fn check_reach(api: &Api, rule: &Rule, caller: &Caller, segment: Option<&Segment>) -> Result<(), Error> {

@@ -36,7 +36,7 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
             let of_push = limits_of_pushes(limits).into_iter().filter(|(field, _)| *field != "rate_per_s");
             of_push.chain([users(limits.push_users_max)]).collect()
         }
-        "PushBatch" => vec![("items", json!({"maxItems": limits.push_items_max}))],
+        "PushBatch" => ["items", "independent"].map(|list| (list, json!({"maxItems": limits.push_items_max}))).into(),
         "UsersQuery" => vec![users(limits.lookup_users_max)],
         "DisconnectBody" => vec![
             ("code", json!({"minimum": 4000, "maximum": 4999})),

@@ -10,7 +10,8 @@ use sha2::{Digest, Sha256};
 use switchboard_directory::scope;
 use switchboard_push::{PushRequest, Target};
 use switchboard_runtime::clock;
-use switchboard_wire::peer::{CachedEvent, GatewayAnswer, GatewayAsk};
+use switchboard_wire::delivery::CachedEvent;
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use super::names::is_cache;
 use crate::Backend;
@@ -26,10 +27,10 @@ const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Stores the last of these messages for each cache channel. Call this before the pushes, so that a
 /// new subscriber gets a message in one of the two ways.
-pub(crate) async fn remember(backend: &dyn Backend, orders: &[PushRequest]) {
+pub(crate) async fn remember(backend: &dyn Backend, pushes: &[PushRequest]) {
     let mut last = BTreeMap::new();
     // A message for some devices is not for every new subscriber.
-    for PushRequest { target, message, .. } in orders.iter().filter(|order| order.devices.is_empty()) {
+    for PushRequest { target, message, .. } in pushes.iter().filter(|push| push.devices.is_empty()) {
         if let Target::Topic(topic) = target
             && let (Some(_), channel) = scope::split(topic)
             && is_cache(channel)
@@ -57,10 +58,10 @@ async fn ask(backend: &dyn Backend, topic: &Arc<str>, store: Option<CachedEvent>
     gateways.sort_by_cached_key(|(_, session, _)| {
         Sha256::new_with_prefix(&**topic).chain_update(&*session.gateway).finalize()
     });
-    let ask = GatewayAsk::Cache { topic: Arc::clone(topic), store };
+    let ask = GatewayAsk::LastEvent { topic: Arc::clone(topic), store };
     let holders = gateways.iter().take(COPIES);
     let answers =
         join_all(holders.map(|(epoch, session, _)| backend.ask_gateway(*epoch, session, ask.clone(), TIMEOUT)));
-    let event = |answer| if let Some(GatewayAnswer::Cached(event)) = answer { event } else { None };
+    let event = |answer| if let Some(GatewayAnswer::LastEvent(event)) = answer { event } else { None };
     answers.await.into_iter().filter_map(event).max_by_key(|event| event.at_ms)
 }

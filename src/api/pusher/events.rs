@@ -5,18 +5,16 @@ use std::sync::Arc;
 
 use serde::de::IgnoredAny;
 use switchboard_directory::{ConnectionId, scope};
-use switchboard_push::{PushRefused, PushRequest, Replies, Storage, Target};
+use switchboard_push::{PushRefused, PushRequest, Target};
 use switchboard_runtime::random;
-use switchboard_wire::peer::{Ack, Message, Payload};
+use switchboard_wire::delivery::Message;
+use switchboard_wire::peer::{Ack, Payload};
 
 use super::names::USER_CHANNEL;
 use crate::Backend;
 
 /// Longest wait for a gateway to queue an event, in ms.
 const QUEUE_TIMEOUT_MS: u32 = 500;
-
-/// Character in the id of a message before the member that sent it. No other id contains it.
-const BEFORE_SENDER: char = '@';
 
 /// Event for one channel.
 #[derive(Debug, Clone, Copy)]
@@ -35,7 +33,7 @@ pub struct ChannelEvent<'a> {
 
 impl ChannelEvent<'_> {
     /// Push that carries the event in an app.
-    pub fn order(&self, app: &str) -> PushRequest {
+    pub fn request(&self, app: &str) -> PushRequest {
         let (target, topic) = match self.channel.strip_prefix(USER_CHANNEL) {
             Some(user) => (Target::User(scope::scoped(app, user)), None),
             None => {
@@ -43,9 +41,10 @@ impl ChannelEvent<'_> {
                 (Target::Topic(Arc::clone(&topic)), Some(topic))
             }
         };
-        let sender = self.sender.map(|user| format!("{BEFORE_SENDER}{user}")).unwrap_or_default();
+        // Clients of our own protocol, and earlier releases, see the sender in the id.
+        let suffix = self.sender.map(|user| format!("@{user}")).unwrap_or_default();
         let message = Message {
-            id: format!("m-{}{sender}", random::nonce()).into(),
+            id: format!("m-{}{suffix}", random::nonce()).into(),
             event: Some(self.name.into()),
             data: self.data.clone(),
             ack: Ack::None,
@@ -53,27 +52,11 @@ impl ChannelEvent<'_> {
             // Clients of our own protocol get the events of a channel when they resume.
             keep_ms: if topic.is_some() { u32::MAX } else { 0 },
             topic,
+            sender: self.sender.map(Into::into),
+            ..Message::default()
         };
-        let (message, except, replies) = (Arc::new(message), self.except.into_iter().collect(), Replies::default());
-        PushRequest {
-            target,
-            message,
-            devices: Vec::new(),
-            except,
-            rate_per_s: 0,
-            may_wait: false,
-            replies,
-            if_match: None,
-            is_cached: false,
-            trace: None,
-            storage: Storage::default(),
-        }
+        PushRequest { except: self.except.into_iter().collect(), ..PushRequest::new(target, message) }
     }
-}
-
-/// Member that sent the message with this id, if any.
-pub fn sender_of(message_id: &str) -> Option<&str> {
-    message_id.split_once(BEFORE_SENDER).map(|(_, user)| user)
 }
 
 /// Payload for the data of an event: an object or array as it is, any other text as a string.
@@ -95,8 +78,8 @@ pub fn text_of(json: &str) -> Cow<'_, str> {
 /// # Errors
 /// If an event was not stored although a rule covers it, or if no event reached anybody and the
 /// directory can't say whether there are subscribers.
-pub async fn publish(backend: &dyn Backend, orders: Vec<PushRequest>) -> Result<(), PushRefused> {
-    let results = backend.push_many(orders).await;
+pub async fn publish(backend: &dyn Backend, pushes: Vec<PushRequest>) -> Result<(), PushRefused> {
+    let results = backend.push(&pushes).await;
     if let Some(Err(refused)) = results.iter().find(|result| matches!(result, Err(PushRefused::NotStored(_)))) {
         return Err(refused.clone());
     }

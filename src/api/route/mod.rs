@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use switchboard_directory::Role;
 
 use crate::Api;
-use crate::extract::strict;
+use crate::extract::request;
 use crate::rule::{Rule, is_goim_path};
 use failure::Failure;
 use parameter::Parameter;
@@ -144,7 +144,12 @@ pub(crate) struct Content {
 impl Content {
     /// Body of the type `T`, with an example.
     pub(crate) const fn of<T: JsonSchema + DeserializeOwned>(example: &'static str) -> Self {
-        Self { schema: Some(SchemaOf::request::<T>()), is_required: true, example, parse: parse::<T> }
+        Self::borrowing::<T>(example, |example| request::check::<T>(example))
+    }
+
+    /// Like [`Self::of`], for a type that borrows from its text.
+    pub(crate) const fn borrowing<T: JsonSchema>(example: &'static str, parse: fn(&str) -> Result<(), String>) -> Self {
+        Self { schema: Some(SchemaOf::request::<T>()), is_required: true, example, parse }
     }
 
     /// Body of any bytes.
@@ -156,10 +161,6 @@ impl Content {
     pub(crate) const fn optional(self) -> Self {
         Self { is_required: false, ..self }
     }
-}
-
-fn parse<T: DeserializeOwned>(body: &str) -> Result<(), String> {
-    strict::parse::<T>(body).map(drop)
 }
 
 /// Response with success.

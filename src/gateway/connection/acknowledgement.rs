@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use switchboard_push::ClientReply;
+use switchboard_wire::delivery::ClientReply;
 use switchboard_wire::peer::ReplyError;
 
 /// Statement that the client has every push up to a number.

@@ -351,7 +351,7 @@ impl Cursors {
     pub(super) fn pass(&mut self, push: Push, follows_all: bool) -> Passage {
         self.fed -= usize::from(push.origin != Origin::Live);
         let Some((topic, link)) = push.tail.stored() else {
-            if let Some(link) = Link::of_message_id(push.tail.id()).filter(|_| self.rejected.len() < REJECTED_MAX) {
+            if let Some(link) = push.tail.link().filter(|_| self.rejected.len() < REJECTED_MAX) {
                 self.rejected.push(link.position);
             }
             return Passage { due: Some(push), successor: None };

@@ -1,24 +1,25 @@
 //! Message for clients of other protocols than ours. Each protocol encodes it once, for all of its
 //! clients.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
 use switchboard_directory::scope;
-use switchboard_wire::peer::Message;
+use switchboard_wire::delivery::Message;
 
 use super::handle::ClientKind;
 
 /// Message with its encodings.
 #[derive(Debug)]
 pub(crate) struct Publication {
-    pub(crate) message: Arc<Message>,
+    pub(crate) message: Message,
     /// Encoding for each [`ClientKind`]; `None` if the protocol can't express the message.
     encodings: [OnceLock<Option<Box<[u8]>>>; ClientKind::COUNT],
 }
 
 impl Publication {
-    pub(crate) fn new(message: Arc<Message>) -> Self {
-        Self { message, encodings: Default::default() }
+    pub(crate) fn new(message: &Message) -> Self {
+        // The limits of an outbox count only this payload.
+        Self { message: Message { data: message.data.copied(), ..message.clone() }, encodings: Default::default() }
     }
 
     /// Encoding for a protocol. Only the first caller runs `encode`.

@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::client::PushTail;
-use switchboard_wire::peer::{FRAME_BYTES_MAX, Missed};
+use switchboard_wire::peer::FRAME_BYTES_MAX;
+use switchboard_wire::recovery::Missed;
 
 use super::outbox::BufferLimits;
 

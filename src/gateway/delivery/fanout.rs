@@ -2,31 +2,31 @@
 //! gateway.
 //!
 //! The shared part of the frame is encoded once; a connection adds its own `seq` and `granted`. The
-//! fan-out yields to other tasks all the time, so that a million outboxes delay nobody. The next
-//! message of the same link waits, so the order holds.
+//! fan-out yields to other tasks all the time, so that a million outboxes delay nobody.
 //!
 //! *Completeness.* Connected and detached clients are listed at one moment. A client that leaves or
 //! returns afterwards gets the message nevertheless, at this gateway. If a client has moved to
 //! another gateway, that gateway is told, unless the sender knew of the move.
 
-use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
 use switchboard_api::shares::{SharePermit, Shares};
+use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::peer::{
-    BroadcastFilter, BroadcastResult, Delivery, DeliveryReport, KEYED_PREFIX, Message, RESULTS_MAX, ReplyError,
-    ReplyErrors, TargetStatus,
+use switchboard_wire::client::PushTail;
+use switchboard_wire::delivery::{
+    BroadcastFilter, BroadcastTotals, DeliveryFailure, DeliveryResult, Message, RESULTS_MAX, Receipt,
 };
+use switchboard_wire::peer::{ReplyError, TargetStatus};
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::{OutgoingMessage, Sockets, tail_of};
+use super::{OutgoingMessage, Sockets};
 use crate::connection::handle::Handle;
-use crate::delivery_results::DeliveryResults;
+use crate::delivery_results::PendingResults;
 use crate::table::detached::ClientLocation;
 use crate::table::subscriptions::Subscribers;
 
@@ -43,7 +43,7 @@ const COUNTED_AS_ONE: u64 = 128;
 /// Broadcast that has entered the outboxes of its targets.
 #[derive(Debug)]
 pub(crate) struct PendingBroadcast {
-    answers: Arc<DeliveryResults>,
+    answers: Arc<PendingResults>,
     /// Targets; `None` for a connection that can't be written to now.
     ids: Arc<[Option<ConnectionId>]>,
     message: Arc<Message>,
@@ -102,7 +102,7 @@ impl YieldCounter {
 }
 
 impl Audience {
-    pub(crate) fn new(sockets: &Sockets, message: &Message, filter: BroadcastFilter, resolved: Revision) -> Self {
+    pub(crate) fn new(sockets: &Sockets, message: &Message, filter: Arc<BroadcastFilter>, resolved: Revision) -> Self {
         // The topic without a name stands for all clients of its app.
         let (app, name) = scope::split(message.topic.as_deref().unwrap_or_default());
         let (serials, detached) = match message.topic.as_ref().filter(|_| !name.is_empty()) {
@@ -113,12 +113,13 @@ impl Audience {
         // Also in this order: a client that moves meanwhile is in one of the lists.
         let mut elsewhere = sockets.table.late_broadcasts().passed_by(message.topic.as_ref(), resolved);
         elsewhere.retain(|serial| !serials.contains(*serial) && !detached.contains(*serial));
-        Self { serials, detached, elsewhere: elsewhere.into(), filter: Arc::new(filter), resolved }
+        Self { serials, detached, elsewhere: elsewhere.into(), filter, resolved }
     }
 
     /// Encodes a message for this number of targets.
     fn entry(&self, sockets: &Sockets, message: Arc<Message>, targets: usize) -> OutgoingMessage {
-        let entry = OutgoingMessage::new(tail_of(&message).shared(self.resolved), message, targets);
+        let entry =
+            OutgoingMessage::new(PushTail::of(&message).shared(self.resolved), message, PendingResults::new(targets));
         sockets.common.charge(&entry.tail);
         entry
     }
@@ -166,7 +167,7 @@ impl Audience {
         for (at, OutgoingMessage { message, tail, .. }) in entries.iter().enumerate() {
             let may_wait = message.keep_ms > 0;
             // A message with a key may have reached the client before it left.
-            let is_repeated = || message.id.starts_with(KEYED_PREFIX) && !sockets.remember(&message.id, handle);
+            let is_repeated = || message.is_keyed && !sockets.remember(&message.id, handle);
             let is_noted = match may_wait {
                 true => is_repeated() || handle.store_broadcast(tail, message.keep_ms.into()),
                 false => handle.record_miss_of(tail),
@@ -210,12 +211,7 @@ impl Audience {
             }
         };
         // Nobody waits for these results.
-        let again = |OutgoingMessage { message, tail, publication, .. }: &OutgoingMessage| OutgoingMessage {
-            publication: publication.clone(),
-            message: Arc::clone(message),
-            tail: Arc::clone(tail),
-            answers: DeliveryResults::new(1),
-        };
+        let again = |entry: &OutgoingMessage| OutgoingMessage { answers: PendingResults::new(1), ..entry.clone() };
         let (_, taken) = self.enter_one(sockets, &handle, 0, &entries.iter().map(again).collect::<Vec<_>>(), queued);
         queued[..taken].iter_mut().for_each(|queued| *queued += 1);
     }
@@ -235,7 +231,9 @@ impl Audience {
         let taken = match target {
             Some(target) => sockets.enter(handle, target, position, entries),
             None => {
-                entries.iter().for_each(|entry| entry.answers.settle(position, TargetStatus::Gone));
+                for entry in entries {
+                    entry.answers.settle(position, TargetStatus::Gone);
+                }
                 0
             }
         };
@@ -296,19 +294,18 @@ pub(crate) async fn enter(sockets: &Sockets, messages: Vec<Arc<Message>>, audien
     entries.into_iter().zip(queued).map(many).collect()
 }
 
-/// Waits until all results are known, or until the timeout of the message.
-pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> DeliveryReport {
-    let PendingBroadcast { answers, ids, message, excepted, queued } = many;
-    let statuses = answers.wait(Duration::from_millis(message.timeout_ms.into())).await;
-    let mut reached = BroadcastResult { excepted, queued, ..BroadcastResult::default() };
-    // The answer to a broadcast has no place for replies.
-    let lacking =
-        answers.replies().into_iter().map(|(target, reply)| (target, reply.err().unwrap_or(ReplyError::Dropped)));
-    let lacking: BTreeMap<_, _> = lacking.collect();
-    let (mut well, mut without_reply, mut written) = (Vec::new(), Vec::new(), 0);
-    let mut turn = YieldCounter::default();
-    for (target, (status, id)) in statuses.into_iter().zip(ids.iter()).enumerate() {
-        let Some(id) = *id else { continue };
+/// Waits until all results are known, or until the deadline.
+pub(crate) async fn result(sockets: &Sockets, broadcast: PendingBroadcast, deadline: Deadline) -> DeliveryResult {
+    let PendingBroadcast { answers, ids, message, excepted, queued } = broadcast;
+    if !answers.is_complete_by(deadline).await {
+        answers.expire(0..ids.len());
+    }
+    let (mut totals, replies) = (BroadcastTotals { excepted, queued, ..BroadcastTotals::default() }, answers.replies());
+    // Connections that have failed, that lack their reply, and all others.
+    let mut listed: [Vec<Receipt>; 3] = Default::default();
+    let (mut written, mut turn) = (0, YieldCounter::default());
+    for (target, id) in ids.iter().enumerate() {
+        let (Some(id), status) = (*id, answers.status(target)) else { continue };
         match status {
             TargetStatus::Written => written += 1,
             _ => sockets.settled(&message, id, status),
@@ -316,42 +313,29 @@ pub(crate) async fn reached(sockets: &Sockets, many: PendingBroadcast) -> Delive
         if status != TargetStatus::Written || written % COUNTED_AS_ONE == 0 {
             turn.next().await;
         }
-        match status {
+        // The answer to a broadcast has no place for replies.
+        let error = || replies.get(&target).map(|reply| reply.clone().err().unwrap_or(ReplyError::Dropped));
+        let (count, list, error) = match status {
             // The connection has ended meanwhile, so it was no target.
             TargetStatus::Gone => continue,
             // The client is there, and gets the message through its old gateway.
-            TargetStatus::Queued => reached.excepted += 1,
-            TargetStatus::Acked | TargetStatus::Written => {
-                reached.delivered += 1;
-                if let Some(error) = lacking.get(&target) {
-                    without_reply.push((id, *error));
-                } else if well.len() < RESULTS_MAX {
-                    well.push((id, status));
-                }
+            TargetStatus::Queued => {
+                totals.excepted += 1;
+                continue;
             }
-            TargetStatus::Fenced
-            | TargetStatus::Slow
-            | TargetStatus::Unreachable
-            | TargetStatus::Timeout
-            | TargetStatus::Refused => {
-                reached.failed += 1;
-                if reached.results.len() < RESULTS_MAX {
-                    reached.results.push((id, status));
-                }
-            }
+            TargetStatus::Acked if error().is_some() => (&mut totals.delivered, 1, error()),
+            TargetStatus::Acked | TargetStatus::Written => (&mut totals.delivered, 2, None),
+            _ => (&mut totals.failed, 0, None),
+        };
+        *count += 1;
+        totals.reply_errors += u64::from(error.is_some());
+        if listed[list].len() < RESULTS_MAX {
+            let id = ConnectionId { serial: sockets.table.listed(id.serial), ..id };
+            listed[list].push(Receipt { reply: error.map(Err), ..Receipt::new(id, status) });
         }
     }
     sockets.common.metrics.targets(TargetStatus::Written, written);
-    let mut reply_errors = ReplyErrors { count: without_reply.len() as u64, listed: Vec::new() };
-    for (id, error) in without_reply.into_iter().take(RESULTS_MAX - reached.results.len()) {
-        let index = u32::try_from(reached.results.len()).expect("there are at most RESULTS_MAX results");
-        reply_errors.listed.push((index, error));
-        reached.results.push((id, TargetStatus::Acked));
-    }
-    well.truncate(RESULTS_MAX - reached.results.len());
-    reached.results.extend(well);
-    reached.results.iter_mut().for_each(|(id, _)| id.serial = sockets.table.listed(id.serial));
-    DeliveryReport { delivery: Delivery::Many(reached), reply_errors }
+    DeliveryResult { receipts: listed.into_iter().flatten().take(RESULTS_MAX).collect(), ..totals.into() }
 }
 
 impl RateLimitedBroadcasts {
@@ -361,9 +345,14 @@ impl RateLimitedBroadcasts {
 
     /// Begins to write a broadcast at a limited rate. Returns `Busy` if too many of them are under
     /// way.
-    pub(crate) async fn begin(&self, sockets: &Arc<Sockets>, message: Arc<Message>, audience: Audience) -> Delivery {
+    pub(crate) async fn begin(
+        &self,
+        sockets: &Arc<Sockets>,
+        message: Arc<Message>,
+        audience: Audience,
+    ) -> DeliveryResult {
         let app = message.topic.as_deref().and_then(scope::app_of);
-        let Some(place) = self.places.try_take(app, 1) else { return Delivery::Busy };
+        let Some(place) = self.places.try_take(app, 1) else { return DeliveryFailure::Busy.into() };
         let (delivered, excepted) = audience.count(sockets).await;
         let entry = audience.entry(sockets, message, 0);
         let mut queued = [0];
@@ -371,7 +360,7 @@ impl RateLimitedBroadcasts {
         if delivered > 0 {
             self.tasks.run(write_paced(Arc::clone(sockets), entry, audience, place));
         }
-        Delivery::Many(BroadcastResult { delivered, excepted, queued: queued[0], ..BroadcastResult::default() })
+        BroadcastTotals { delivered, excepted, queued: queued[0], ..BroadcastTotals::default() }.into()
     }
 }
 
@@ -390,7 +379,7 @@ async fn write_paced(sockets: Arc<Sockets>, mut entry: OutgoingMessage, audience
         let Some(last) = serials.last() else { return };
         from = last + 1;
         for serial in serials {
-            entry.answers = DeliveryResults::new(1);
+            entry.answers = PendingResults::new(1);
             let entries = std::slice::from_ref(&entry);
             match find(&sockets, serial) {
                 Some(ClientLocation::Away(handle))

@@ -12,7 +12,7 @@ use std::time::Duration;
 use switchboard_directory::limits::SHARES;
 use switchboard_directory::{Serial, scope};
 use switchboard_runtime::expiring_map::ExpiringMap;
-use switchboard_wire::peer::Message;
+use switchboard_wire::delivery::Message;
 use tokio::time::Instant;
 
 use crate::delivery_results::Progress;
@@ -129,13 +129,13 @@ fn make_room<K: Clone + Eq + Hash, V>(entries: &mut ExpiringMap<K, V, Instant>, 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::delivery_results::DeliveryResults;
+    use crate::delivery_results::PendingResults;
     use switchboard_push::key::digest;
     use switchboard_wire::peer::{Ack, Payload, TargetStatus};
 
     fn message(data: &'static str) -> Message {
         let data = Payload::Json(data.into());
-        Message { id: "m-k-a".into(), topic: None, event: None, data, ack: Ack::Client, timeout_ms: 1, keep_ms: 0 }
+        Message { id: "m-k-a".into(), data, is_keyed: true, ..Message::default() }
     }
 
     #[tokio::test(start_paused = true)]
@@ -202,7 +202,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_repetition_gets_the_result_of_the_first_copy() {
         let told = async |progress: &Progress, ack, then: fn(&Progress)| {
-            let answers = DeliveryResults::new(1);
+            let answers = PendingResults::new(1);
             progress.follow(answers.ticket(0), ack);
             then(progress);
             answers.wait(Duration::from_secs(1)).await[0]

@@ -1,29 +1,34 @@
 //! Delivery of messages to the sockets of this gateway, for this process and for others.
+//!
+//! A batch enters the outboxes in order, and then waits for one array of results.
 
 pub(super) mod fanout;
 pub(super) mod idempotency;
-pub(super) mod report;
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::collections::HashSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
+use switchboard_deadline::Deadline;
+use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, scope};
 use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
+use switchboard_runtime::lock::Lock;
+use switchboard_runtime::random::Hashing;
 use switchboard_wire::client::PushTail;
-use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
-use switchboard_wire::peer::{
-    Ack, BroadcastFilter, BroadcastResult, Deliver, Delivery, DeliveryReport, DetachedStatus, KEYED_PREFIX, Message,
-    Payload, TargetStatus, Targets,
+use switchboard_wire::delivery::{
+    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, DetachedRecipients, Message,
+    Receipt, Recipients,
 };
+use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
+use switchboard_wire::peer::{Ack, TargetStatus};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
 use crate::connection::handle::{ConnectionContext, Handle};
 use crate::connection::outbox::PushContent;
-use crate::connection::publication::{Publication, topic_of};
-use crate::delivery_results::{DeliveryResults, Progress};
+use crate::connection::publication::Publication;
+use crate::delivery_results::{PendingResults, Progress};
 use crate::lease::Lease;
 use crate::replica::Replica;
 use crate::settings::PeerLimits;
@@ -46,8 +51,6 @@ pub(super) struct Deliveries {
     lease: Arc<Lease>,
     replica: Arc<Replica>,
     paced: RateLimitedBroadcasts,
-    /// Bytes that have entered outboxes since the sockets could last write.
-    bytes_since_yield: AtomicUsize,
 }
 
 /// Access to the outboxes of this gateway, and the memory of messages with a key.
@@ -56,37 +59,74 @@ pub(super) struct Sockets {
     pub(super) table: Arc<ConnectionTable>,
     pub(super) limits: PeerLimits,
     pub(super) common: Arc<ConnectionContext>,
-    remembered: Mutex<KeyedMessagesOfApps>,
+    remembered: Lock<KeyedMessagesOfApps>,
 }
 
-/// Delivery whose messages have entered the outboxes.
+/// Batch whose messages have entered the outboxes.
 #[derive(Debug)]
-pub(super) enum PendingDelivery {
-    /// Delivery to named connections.
-    Each(PendingPush),
-    /// Delivery to the subscribers of a topic, or to all clients.
-    Many(PendingBroadcast),
-    /// The result is known already.
-    Known(Delivery),
+pub(super) struct PendingBatch {
+    /// Results of all named connections, in order.
+    named: Arc<PendingResults>,
+    deliveries: Batch<PendingDelivery>,
+    /// Start of the timeouts.
+    entered: Instant,
+}
+
+#[derive(Debug)]
+enum PendingDelivery {
+    /// Delivery to named connections, whose results begin at this position.
+    Named(usize),
+    Broadcast(PendingBroadcast),
+    Known(Box<DeliveryResult>),
+}
+
+impl PendingBatch {
+    /// Splits off the first deliveries.
+    pub(super) fn take_first(&mut self, count: usize) -> Self {
+        Self { named: Arc::clone(&self.named), deliveries: self.deliveries.drain(..count).collect(), ..*self }
+    }
 }
 
 /// Message on its way into outboxes.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct OutgoingMessage {
     pub(super) message: Arc<Message>,
     /// Shared part of the frame, encoded once for all connections.
     pub(super) tail: Arc<PushTail>,
     /// The message for clients of other protocols; made for the first of them.
     pub(super) publication: OnceLock<Arc<Publication>>,
-    pub(super) answers: Arc<DeliveryResults>,
+    pub(super) answers: Arc<PendingResults>,
 }
 
-/// Delivery to named connections.
-#[derive(Debug)]
-pub(super) struct PendingPush {
-    answers: Arc<DeliveryResults>,
-    message: Arc<Message>,
-    targets: Vec<ConnectionId>,
+/// Messages for connections whose grant this gateway has not seen yet.
+#[derive(Debug, Default)]
+struct EarlyMessages {
+    serials: HashSet<Serial, Hashing>,
+    /// Each message with its connection, and the position of its result.
+    messages: Vec<(OutgoingMessage, ConnectionId, usize)>,
+    resolved: Revision,
+}
+
+/// Bytes that have entered outboxes since the sockets could last write.
+#[derive(Debug, Default)]
+pub(super) struct EnteredBytes(usize);
+
+impl EnteredBytes {
+    pub(super) fn add(&mut self, delivery: &Delivery) {
+        self.0 += delivery.message.data.bytes() + MESSAGE_OVERHEAD;
+    }
+
+    pub(super) fn is_due(&self) -> bool {
+        self.0 >= BATCH_BYTES_MAX
+    }
+
+    /// Lets the sockets write, if it is time.
+    pub(super) async fn yield_if_due(&mut self) {
+        if self.is_due() {
+            self.0 = 0;
+            yield_now().await;
+        }
+    }
 }
 
 impl Deliveries {
@@ -98,72 +138,193 @@ impl Deliveries {
         limits: PeerLimits,
     ) -> Self {
         let paced = RateLimitedBroadcasts::new(limits.paced_max);
-        let sockets = Arc::new(Sockets { table, limits, common, remembered: Mutex::default() });
-        Self { sockets, lease, replica, paced, bytes_since_yield: AtomicUsize::new(0) }
+        let sockets = Arc::new(Sockets { table, limits, common, remembered: Lock::default() });
+        Self { sockets, lease, replica, paced }
     }
 
-    async fn enter_each(&self, message: Arc<Message>, targets: Vec<ConnectionId>, resolved: Revision) -> PendingPush {
-        let is_granted = |target: &ConnectionId| {
-            let grant = self.sockets.table.get(target.serial).and_then(|handle| handle.grant());
-            grant.is_some_and(|grant| grant.epoch == target.epoch)
-        };
-        if self.replica.revision() < resolved && !targets.iter().all(is_granted) {
-            // If the replica is late, the table may know the target nevertheless: it has every
-            // connection of this gateway from the request for its registration on.
-            let within = Duration::from_millis(message.timeout_ms.into()).min(self.sockets.limits.reach);
-            let _ = self.replica.reach(resolved, within).await;
-        }
-        let entry = OutgoingMessage::new(tail_of(&message), message, targets.len());
-        let mut turn = YieldCounter::default();
-        for (position, target) in targets.iter().enumerate() {
-            turn.next().await;
-            match self.sockets.table.get(target.serial) {
-                Some(handle) => {
-                    self.sockets.enter(&handle, *target, position, std::slice::from_ref(&entry));
+    /// Puts messages into the outboxes, in this order.
+    pub(super) async fn enter(&self, deliveries: &[Delivery]) -> PendingBatch {
+        let named = PendingResults::new(deliveries.iter().map(|delivery| named(delivery).len()).sum());
+        let (mut pending, mut position, revision) =
+            (Batch::with_capacity(deliveries.len()), 0, self.replica.revision());
+        let (mut bytes, mut turn, mut early) = (EnteredBytes::default(), YieldCounter::default(), None);
+        while let [delivery, later @ ..] = &deliveries[pending.len()..] {
+            bytes.yield_if_due().await;
+            bytes.add(delivery);
+            let (Delivery { message, to, resolved, .. }, first) = (delivery, position);
+            position += self::named(delivery).len();
+            match to {
+                _ if self.sockets.is_key_reused(delivery) => {
+                    named.expire(first..position);
+                    pending.push(PendingDelivery::Known(Box::new(DeliveryFailure::KeyReused.into())));
                 }
-                None => entry.answers.settle(position, TargetStatus::Gone),
+                Recipients::Connections(targets) => {
+                    let entry = OutgoingMessage::new(PushTail::of(message), Arc::clone(message), Arc::clone(&named));
+                    for (position, target) in (first..).zip(targets) {
+                        turn.next().await;
+                        self.sockets.enter_named(&entry, (*target, position), (*resolved, revision), &mut early);
+                    }
+                    pending.push(PendingDelivery::Named(first));
+                }
+                Recipients::Detached(to) => {
+                    pending.push(PendingDelivery::Known(Box::new(self.sockets.keep(message, to))));
+                }
+                Recipients::Broadcast(filter) => {
+                    let is_for_the_same = |next: &&Delivery| {
+                        let is_next =
+                            next.to == *to && next.message.topic == message.topic && next.resolved == *resolved;
+                        let joins = is_next && !bytes.is_due() && !self.sockets.is_key_reused(next);
+                        joins.then(|| bytes.add(next)).is_some()
+                    };
+                    let run = [delivery].into_iter().chain(later.iter().take_while(is_for_the_same));
+                    let messages = run.map(|delivery| Arc::clone(&delivery.message)).collect();
+                    pending.extend(Box::pin(self.enter_many(messages, filter, *resolved)).await);
+                }
             }
         }
-        PendingPush { answers: entry.answers, message: entry.message, targets }
+        if let Some(early) = early {
+            Box::pin(self.enter_early(*early)).await;
+        }
+        PendingBatch { named, deliveries: pending, entered: Instant::now() }
+    }
+
+    /// Waits for the revision of the sender. If the replica is late, the table may know the
+    /// connections nevertheless: it has each from the request for its registration on.
+    async fn enter_early(&self, EarlyMessages { messages, resolved, .. }: EarlyMessages) {
+        let timeout_ms = messages.iter().map(|(entry, ..)| entry.message.timeout_ms).max().unwrap_or_default();
+        let within = Duration::from_millis(timeout_ms.into()).min(self.sockets.limits.reach);
+        let _ = self.replica.reach(resolved, within).await;
+        let mut bytes = EnteredBytes::default();
+        for (entry, target, position) in messages {
+            bytes.yield_if_due().await;
+            bytes.0 += entry.tail.bytes() + MESSAGE_OVERHEAD;
+            self.sockets.enter_named(&entry, (target, position), (0, 0), &mut None);
+        }
     }
 
     /// Puts broadcasts for the same audience into the outboxes. Their sender knew this revision.
     async fn enter_many(
         &self,
         messages: Vec<Arc<Message>>,
-        filter: BroadcastFilter,
+        filter: &Arc<BroadcastFilter>,
         resolved: Revision,
     ) -> Vec<PendingDelivery> {
-        let is_paced = filter.rate_per_s > 0;
+        let known = |result: DeliveryResult| PendingDelivery::Known(Box::new(result));
         let late_broadcasts = self.sockets.table.late_broadcasts();
-        let is_new: Vec<bool> = messages.iter().map(|message| late_broadcasts.note(&message.id, resolved)).collect();
-        let audience = Audience::new(&self.sockets, &messages[0], filter, resolved);
+        let is_new: Vec<bool> = messages.iter().map(|message| late_broadcasts.note(message, resolved)).collect();
+        let audience = Audience::new(&self.sockets, &messages[0], Arc::clone(filter), resolved);
         let new = messages.into_iter().zip(&is_new).filter_map(|(message, is_new)| is_new.then_some(message));
         let mut entered = Vec::with_capacity(is_new.len());
-        if is_paced {
+        if filter.rate_per_s > 0 {
             for message in new {
-                entered.push(PendingDelivery::Known(self.paced.begin(&self.sockets, message, audience.clone()).await));
+                entered.push(known(self.paced.begin(&self.sockets, message, audience.clone()).await));
             }
         } else {
-            entered.extend(
-                fanout::enter(&self.sockets, new.collect(), audience).await.into_iter().map(PendingDelivery::Many),
-            );
+            let pending = fanout::enter(&self.sockets, new.collect(), audience).await;
+            entered.extend(pending.into_iter().map(PendingDelivery::Broadcast));
         }
         for (position, _) in is_new.iter().enumerate().filter(|(_, is_new)| !**is_new) {
             // The first copy has reported its receivers.
-            entered.insert(position, PendingDelivery::Known(Delivery::Many(BroadcastResult::default())));
+            entered.insert(position, known(BroadcastTotals::default().into()));
         }
         entered
+    }
+
+    /// Waits until every recipient is settled, or until the timeout of its message.
+    pub(super) async fn results(&self, deliveries: &[Delivery], pending: PendingBatch) -> Batch<DeliveryResult> {
+        let PendingBatch { named, deliveries: pending, entered } = pending;
+        let deadline = |timeout_ms: u32| Deadline::since(entered, Duration::from_millis(timeout_ms.into()));
+        let places = || deliveries.iter().zip(&pending).filter_map(|(delivery, pending)| pending.place(delivery));
+        // Nearly always all messages have the same timeout, and this waits once.
+        let mut waited = None;
+        while let Some(timeout_ms) = places().map(|(ms, _)| ms).filter(|ms| Some(*ms) > waited).min()
+            && !named.is_complete_by(deadline(timeout_ms)).await
+        {
+            places().filter(|(ms, _)| *ms == timeout_ms).for_each(|(_, positions)| named.expire(positions));
+            waited = Some(timeout_ms);
+        }
+        let (mut results, mut replies) = (Batch::with_capacity(deliveries.len()), named.replies());
+        for (delivery, pending) in deliveries.iter().zip(pending) {
+            results.push(match pending {
+                PendingDelivery::Named(first) => {
+                    let receipt = |(position, id): (usize, &ConnectionId)| {
+                        let status = named.status(position);
+                        self.sockets.settled(&delivery.message, *id, status);
+                        // An acknowledgement can arrive right after the timeout.
+                        let reply = replies.remove(&position).filter(|_| status == TargetStatus::Acked);
+                        Receipt { reply, ..Receipt::new(*id, status) }
+                    };
+                    (first..).zip(delivery.connections()).map(receipt).collect()
+                }
+                PendingDelivery::Broadcast(broadcast) => {
+                    Box::pin(fanout::result(&self.sockets, broadcast, deadline(delivery.message.timeout_ms))).await
+                }
+                PendingDelivery::Known(result) => *result,
+            });
+        }
+        results
+    }
+}
+
+impl PendingDelivery {
+    /// Timeout of a delivery to named connections, and the positions of its results.
+    fn place(&self, delivery: &Delivery) -> Option<(u32, std::ops::Range<usize>)> {
+        let Self::Named(first) = *self else { return None };
+        Some((delivery.message.timeout_ms, first..first + delivery.connections().len()))
+    }
+}
+
+/// Connections that a delivery names, without those of detached clients.
+fn named(delivery: &Delivery) -> &[ConnectionId] {
+    if let Recipients::Connections(connections) = &delivery.to { connections } else { &[] }
+}
+
+impl Local for Deliveries {
+    fn epoch(&self) -> Option<Epoch> {
+        self.lease.epoch()
+    }
+
+    fn detached(&self, ask: &DetachedAsk) -> Option<DetachedAnswer> {
+        Some(self.sockets.table.answer_detached(ask))
+    }
+
+    async fn deliver(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
+        let pending = self.enter(deliveries).await;
+        self.results(deliveries, pending).await
     }
 }
 
 impl OutgoingMessage {
-    pub(super) fn new(tail: PushTail, message: Arc<Message>, targets: usize) -> Self {
-        Self { message, tail: Arc::new(tail), publication: OnceLock::new(), answers: DeliveryResults::new(targets) }
+    pub(super) fn new(tail: PushTail, message: Arc<Message>, answers: Arc<PendingResults>) -> Self {
+        Self { message, tail: Arc::new(tail), publication: OnceLock::new(), answers }
     }
 }
 
 impl Sockets {
+    /// Puts a message into the outbox of a named connection. If its sender knew a later revision
+    /// than the replica, and the connection has no grant here, the message is `early`.
+    fn enter_named(
+        &self,
+        entry: &OutgoingMessage,
+        (target, position): (ConnectionId, usize),
+        (resolved, revision): (Revision, Revision),
+        early: &mut Option<Box<EarlyMessages>>,
+    ) {
+        let handle = self.table.get(target.serial);
+        let is_granted = || handle.as_ref().and_then(|of| of.grant()).is_some_and(|grant| grant.epoch == target.epoch);
+        let follows_one = early.as_ref().is_some_and(|early| early.serials.contains(&target.serial));
+        if follows_one || (revision < resolved && !is_granted()) {
+            let early = early.get_or_insert_default();
+            early.serials.insert(target.serial);
+            early.messages.push((entry.clone(), target, position));
+            early.resolved = early.resolved.max(resolved);
+        } else if let Some(handle) = handle {
+            self.enter(&handle, target, position, std::slice::from_ref(entry));
+        } else {
+            entry.answers.settle(position, TargetStatus::Gone);
+        }
+    }
+
     /// Puts messages into the outbox of a connection, which is their target at this position, and
     /// settles results that the socket's task will not report. Returns the number of messages that
     /// the connection takes: after the first one that it does not take, it takes none.
@@ -178,7 +339,7 @@ impl Sockets {
         handle.queue(target.epoch, |queue| {
             queue.reserve(entries.len());
             for OutgoingMessage { message, tail, publication, answers } in entries {
-                let is_keyed = message.id.starts_with(KEYED_PREFIX);
+                let is_keyed = message.is_keyed;
                 let progress = is_keyed.then(Arc::<Progress>::default);
                 if let Some(progress) = &progress
                     && let Some(first) = self.first(&message.id, handle, progress)
@@ -188,12 +349,12 @@ impl Sockets {
                     continue;
                 }
                 let ticket = |ack| (answers.ticket(position).noting(progress.clone()), ack);
-                let publish = || publication.get_or_init(|| Arc::new(Publication::new(Arc::clone(message))));
-                let content = PushContent { tail, publication: (!handle.kind.is_native()).then(publish) };
+                let publish = || publication.get_or_init(|| Arc::new(Publication::new(message)));
+                let content = PushContent { tail, publication: handle.kind.can().encode_messages.then(publish) };
                 let status = queue.push(content, (message.ack != Ack::None).then(|| ticket(message.ack)));
                 taken += usize::from(status == TargetStatus::Written);
                 if is_keyed && status != TargetStatus::Written {
-                    self.remembered().forget(message, target.serial);
+                    self.remembered.lock().forget(message, target.serial);
                 }
                 if message.ack == Ack::None || status != TargetStatus::Written {
                     answers.settle(position, status);
@@ -206,63 +367,57 @@ impl Sockets {
         taken
     }
 
-    /// Keeps a message for detached clients, or records that they miss it. Returns the location of
-    /// every client.
-    fn keep(&self, message: &Arc<Message>, devices: &[Arc<str>], targets: &[ConnectionId]) -> Vec<DetachedStatus> {
-        let tail = Arc::new(tail_of(message));
-        let keep = |target: &ConnectionId| {
+    /// Keeps a message for detached clients, or records that they miss it.
+    fn keep(&self, message: &Arc<Message>, to: &DetachedRecipients) -> DeliveryResult {
+        let tail = Arc::new(PushTail::of(message));
+        let keep = |&target: &ConnectionId| {
+            let (queued, gone) = (Receipt::new(target, TargetStatus::Queued), Receipt::new(target, TargetStatus::Gone));
             // An earlier process with the same name has used the same serials for other clients.
-            if !self.table.names(*target, target.serial) {
-                return DetachedStatus::Unknown;
+            if !self.table.names(target, target.serial) {
+                return gone;
             }
-            let is_meant = |handle: &Arc<Handle>| {
-                handle.belongs_to(target.epoch) && (devices.is_empty() || devices.contains(&handle.client.device))
-            };
             // In this order, a client whose socket stops meanwhile is found.
             let closing = self.table.get(target.serial).filter(|handle| handle.is_about_to_detach());
             let handle = match self.table.detached().find(target.serial).or(closing.map(ClientLocation::Away)) {
                 Some(ClientLocation::Away(handle)) => handle,
-                Some(ClientLocation::Moved(to)) => return DetachedStatus::Moved(to),
-                None => return DetachedStatus::Unknown,
+                Some(ClientLocation::Moved(to)) => return Receipt { moved_to: Some(to), ..gone },
+                None => return gone,
             };
-            let is_repeated = || message.id.starts_with(KEYED_PREFIX) && !self.remember(&message.id, &handle);
-            if message.keep_ms == 0 {
-                if is_meant(&handle) && handle.record_miss_of(&tail) {
-                    return DetachedStatus::Away;
+            let is_meant = handle.belongs_to(target.epoch)
+                && (to.devices.is_empty() || to.devices.contains(&handle.client.device));
+            let is_repeated = || message.is_keyed && !self.remember(&message.id, &handle);
+            if !to.may_wait {
+                if is_meant && handle.record_miss_of(&tail) {
+                    return queued;
                 }
-                return self.next_connection(*target);
-            }
-            if is_meant(&handle) && (is_repeated() || handle.store(&tail, message.keep_ms.into())) {
+            } else if is_meant && (is_repeated() || handle.store(&tail, message.keep_ms.into())) {
                 // A superseded client is no receiver: only one that has replaced itself returns.
                 if handle.is_superseded() {
-                    return DetachedStatus::Unknown;
+                    return gone;
                 }
-                self.settled(message, *target, TargetStatus::Queued);
-                return DetachedStatus::Away;
+                self.settled(message, target, TargetStatus::Queued);
+                return queued;
+            } else {
+                self.settled(message, target, TargetStatus::Gone);
+                if is_meant {
+                    handle.record_miss();
+                }
             }
-            self.settled(message, *target, TargetStatus::Gone);
-            if is_meant(&handle) {
-                handle.record_miss();
+            // The client may have resumed at that very moment.
+            match self.table.detached().find(target.serial) {
+                Some(ClientLocation::Moved(to)) => Receipt { moved_to: Some(to), ..gone },
+                _ => gone,
             }
-            self.next_connection(*target)
         };
-        targets.iter().map(keep).collect()
-    }
-
-    /// Location of a client that has not taken a message: it may have resumed at that very moment.
-    fn next_connection(&self, former: ConnectionId) -> DetachedStatus {
-        match self.table.detached().find(former.serial) {
-            Some(ClientLocation::Moved(to)) => DetachedStatus::Moved(to),
-            _ => DetachedStatus::Unknown,
-        }
+        to.connections.iter().map(keep).collect()
     }
 
     /// Counts the result of one target. If the target is gone, a repetition of the message counts
     /// as new.
     pub(super) fn settled(&self, message: &Message, target: ConnectionId, status: TargetStatus) {
         self.common.metrics.targets(status, 1);
-        if status == TargetStatus::Gone && message.id.starts_with(KEYED_PREFIX) {
-            self.remembered().forget(message, target.serial);
+        if status == TargetStatus::Gone && message.is_keyed {
+            self.remembered.lock().forget(message, target.serial);
         }
     }
 
@@ -276,120 +431,24 @@ impl Sockets {
     /// `progress`.
     fn first(&self, message: &Arc<str>, handle: &Handle, progress: &Arc<Progress>) -> Option<Arc<Progress>> {
         let (app, now) = (scope::app_of(&handle.client.user), Instant::now());
-        self.remembered().of(app, now, &self.limits).enter(message, handle.serial(), progress, now, &self.limits)
+        self.remembered.lock().of(app, now, &self.limits).enter(message, handle.serial(), progress, now, &self.limits)
     }
 
     /// Whether a message has a key that came with another body before.
-    fn is_key_reused(&self, message: &Message, targets: &Targets) -> bool {
-        if !message.id.starts_with(KEYED_PREFIX) {
+    fn is_key_reused(&self, delivery: &Delivery) -> bool {
+        let message = &delivery.message;
+        if !message.is_keyed {
             return false;
         }
-        let digest = push::key::digest(message);
-        let handle = match targets {
-            Targets::Each(ids) | Targets::Away(_, ids) => {
-                ids.iter().find_map(|id| self.table.get(id.serial).or_else(|| self.table.detached().get(id.serial)))
-            }
-            Targets::Many(_) => None,
-        };
+        let (digest, mut ids) = (push::key::digest(message), delivery.connections().iter());
+        let handle = ids.find_map(|id| self.table.get(id.serial).or_else(|| self.table.detached().get(id.serial)));
         let name = handle.as_ref().map(|handle| &handle.client.user).or(message.topic.as_ref());
         let (app, now) = (name.and_then(|name| scope::app_of(name)), Instant::now());
-        !self.remembered().of(app, now, &self.limits).claim(&message.id, digest, now, &self.limits)
+        !self.remembered.lock().of(app, now, &self.limits).claim(&message.id, digest, now, &self.limits)
     }
 
     /// Forgets the keyed messages of the apps that are not `kept`.
     pub(crate) fn retain_apps(&self, is_kept: impl Fn(&str) -> bool) {
-        self.remembered().retain(is_kept);
+        self.remembered.lock().retain(is_kept);
     }
-
-    fn remembered(&self) -> std::sync::MutexGuard<'_, KeyedMessagesOfApps> {
-        self.remembered.lock().expect("no code panics while holding this lock")
-    }
-}
-
-impl Local for Deliveries {
-    type PendingDelivery = PendingDelivery;
-
-    fn epoch(&self) -> Option<Epoch> {
-        self.lease.epoch()
-    }
-
-    fn detached(&self, ask: &DetachedAsk) -> Option<DetachedAnswer> {
-        Some(self.sockets.table.answer_detached(ask))
-    }
-
-    async fn enter(&self, deliveries: Vec<Deliver>) -> Vec<PendingDelivery> {
-        let mut entered = Vec::with_capacity(deliveries.len());
-        let mut rest = deliveries.into_iter().peekable();
-        while let Some(Deliver { message, targets, resolved, .. }) = rest.next() {
-            let mut bytes = cost(&message);
-            if self.sockets.is_key_reused(&message, &targets) {
-                entered.push(PendingDelivery::Known(push::key::refusal()));
-                continue;
-            }
-            match targets {
-                Targets::Each(targets) => {
-                    entered.push(PendingDelivery::Each(self.enter_each(message, targets, resolved).await));
-                }
-                Targets::Away(devices, targets) => {
-                    entered
-                        .push(PendingDelivery::Known(Delivery::Away(self.sockets.keep(&message, &devices, &targets))));
-                }
-                Targets::Many(filter) => {
-                    let mut messages = vec![message];
-                    let is_for_the_same = |next: &Deliver, topic: &Option<Arc<str>>| {
-                        let is_for_them = matches!(&next.targets, Targets::Many(of) if *of == filter);
-                        let is_next = is_for_them && next.message.topic == *topic && next.resolved == resolved;
-                        is_next && !self.sockets.is_key_reused(&next.message, &next.targets)
-                    };
-                    while bytes < BATCH_BYTES_MAX
-                        && let Some(next) = rest.next_if(|next| is_for_the_same(next, &messages[0].topic))
-                    {
-                        bytes += cost(&next.message);
-                        messages.push(next.message);
-                    }
-                    entered.extend(Box::pin(self.enter_many(messages, filter, resolved)).await);
-                }
-            }
-            if self.bytes_since_yield.fetch_add(bytes, Ordering::Relaxed) + bytes >= BATCH_BYTES_MAX {
-                self.bytes_since_yield.store(0, Ordering::Relaxed);
-                yield_now().await;
-            }
-        }
-        entered
-    }
-
-    /// Waits until every target is settled, or until the timeout of the message.
-    async fn outcome(&self, entered: PendingDelivery) -> DeliveryReport {
-        let PendingPush { answers, message, targets } = match entered {
-            PendingDelivery::Each(each) => each,
-            PendingDelivery::Many(many) => return fanout::reached(&self.sockets, many).await,
-            PendingDelivery::Known(delivery) => return delivery.into(),
-        };
-        let statuses = answers.wait(Duration::from_millis(message.timeout_ms.into())).await;
-        for (status, target) in statuses.iter().zip(targets) {
-            self.sockets.settled(&message, target, *status);
-        }
-        report::of_named(statuses, answers.replies())
-    }
-}
-
-fn cost(message: &Message) -> usize {
-    message.data.bytes() + MESSAGE_OVERHEAD
-}
-
-/// Encodes the part of a push that all of its receivers share.
-pub(super) fn tail_of(message: &Message) -> PushTail {
-    let quoted;
-    let data = match &message.data {
-        // The strict check is several times faster than the lossy one.
-        Payload::Json(text) => {
-            ("data", str::from_utf8(text).map_or_else(|_| String::from_utf8_lossy(text), Into::into))
-        }
-        Payload::Base64(text) => {
-            quoted = format!("\"{}\"", String::from_utf8_lossy(text));
-            ("data_b64", quoted.into())
-        }
-    };
-    let (topic, event) = (topic_of(message), message.event.as_deref());
-    PushTail::new(&message.id, topic, event, (data.0, &data.1), message.ack == Ack::Client)
 }

@@ -74,7 +74,7 @@ impl<T: Transport> Connection<'_, T> {
     pub(super) async fn end<P: Protocol<T>>(&mut self, protocol: &mut P, end: DisconnectCause) {
         let (driver, reason) = (self.driver, reason(&end));
         protocol.leave(&self.handle, &end).await;
-        if let Some(code) = refusal(&end).filter(|_| self.handle.kind.is_native()) {
+        if let Some(code) = refusal(&end).filter(|_| self.handle.kind.can().resume) {
             self.handle.record_rejection(code);
         }
         if self.is_announced {

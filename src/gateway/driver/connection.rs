@@ -110,7 +110,7 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
 impl<T: Transport> Connection<'_, T> {
     /// Waits for something to do.
     async fn next<P: Protocol<T>>(&mut self, protocol: &mut P) -> Turn<P::Work> {
-        let listens = self.handle.kind.is_native() || self.is_announced;
+        let listens = self.handle.kind.can().speak_before_grant || self.is_announced;
         let receiving = pin!(self.socket.receive());
         tokio::select! {
             event = super::writing::served(&self.handle, receiving), if listens => Turn::Received(event),
@@ -137,7 +137,7 @@ impl<T: Transport> Connection<'_, T> {
     /// with the code of a close frame that the client has sent while the gateway was writing.
     async fn enter_again(&mut self, end: DisconnectCause) -> Step {
         // Other protocols keep state that belongs to the first registration.
-        let may_repeat = self.handle.kind.is_native() || !self.is_announced && self.aliases.is_none();
+        let may_repeat = self.handle.kind.can().register_again || !self.is_announced && self.aliases.is_none();
         if let Some(refusal) = user_limit::refusal(&end).filter(|_| may_repeat) {
             if std::mem::replace(&mut self.has_retried, true) {
                 return Err(user_limit::turn_away(self.driver, &self.handle, refusal));

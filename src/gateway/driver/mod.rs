@@ -135,7 +135,7 @@ impl Driver {
         let now_ms = self.now_ms();
         let until_ms = now_ms + window_ms;
         let stays =
-            may_return != ResumePolicy::No && handle.kind.is_native() && window_ms > 0 && handle.grant().is_some();
+            may_return != ResumePolicy::No && handle.kind.can().resume && window_ms > 0 && handle.grant().is_some();
         if !stays {
             handle.stop(None);
             return;
@@ -171,7 +171,7 @@ impl Driver {
         }
         // Other protocols and `EventSource` know no `goodbye`: the close itself tells the client to
         // reconnect. The least delay lets the socket take what is queued.
-        let moves_first = handle.kind.is_native() && !handle.is_one_way();
+        let moves_first = handle.kind.can().move_before_close && !handle.is_one_way();
         let grace = if moves_first { self.limits().drain_grace } else { Duration::from_millis(1) };
         let grace = close_reason.after + grace;
         let close_ms = self.now_ms().saturating_add(clock::millis(grace));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use switchboard_api::pusher::cache::LIFETIME_MS;
 use switchboard_directory::scope;
 use switchboard_runtime::expiring_map::ExpiringMap;
-use switchboard_wire::peer::CachedEvent;
+use switchboard_wire::delivery::CachedEvent;
 
 /// Maximum size of the events of one app. Its oldest events make room.
 const APP_BYTES_MAX: usize = 64 << 20;
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn an_app_displaces_only_its_own_events() {
         let data = &Payload::Json(vec![0; APP_BYTES_MAX / 3].into());
-        let message = ChannelEvent { channel: "c", name: "e", data, except: None, sender: None }.order("a").message;
+        let message = ChannelEvent { channel: "c", name: "e", data, except: None, sender: None }.request("a").message;
         let topics =
             [("b", "1"), ("a", "1"), ("a", "2"), ("a", "2"), ("a", "3")].map(|(app, name)| scope::scoped(app, name));
         let mut cache = EventCache::default();

@@ -3,6 +3,7 @@
 
 pub(super) mod context;
 mod event_cache;
+pub(super) mod link;
 pub(super) mod queries;
 pub(super) mod resume;
 pub(super) mod service_topics;
@@ -11,18 +12,13 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_peer::links::{CallerLimit, CallerPermit, Identity, IncomingLink, TaggedAnswer, greet};
-use switchboard_push::{HopLog, Local};
-use switchboard_runtime::net::framed::{self, FrameReader};
-use switchboard_runtime::net::{Listener, ReadHalf, Stream, WriteHalf};
-use switchboard_wire::frames::{DeliverFrame, DeliveredFrame};
+use switchboard_peer::links::{CallerLimit, CallerPermit, Identity, IncomingLink, greet};
+use switchboard_runtime::net::{Listener, Stream};
 use switchboard_wire::peer::Purpose;
-use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
-use crate::delivery::{self, Deliveries};
+use crate::delivery::Deliveries;
 use context::PeerContext;
 
 /// Answers that wait to be written. Further ones wait in their futures.
@@ -86,7 +82,7 @@ async fn serve(
         IncomingLink::Raft(_) => refused("a gateway takes no part in replication"),
         IncomingLink::Peer { hello, reader, writer, version, .. } => match hello.purpose {
             Purpose::Link => {
-                serve_link((reader, writer), &hello.from, version, deliveries, limits.deliveries_max).await
+                link::serve((reader, writer), (&hello.from, version), deliveries, limits.deliveries_max).await
             }
             Purpose::Ask => queries::serve((reader, writer), version, context, limits.questions_max).await,
             // The caller only wanted the answer to its hello.
@@ -96,67 +92,4 @@ async fn serve(
             }
         },
     }
-}
-
-/// Serves a link of deliveries. They enter the outboxes in the order in which they arrive, and
-/// are answered in any order.
-async fn serve_link(
-    (reader, writer): (FrameReader<ReadHalf>, WriteHalf),
-    from: &str,
-    version: u8,
-    deliveries: &Deliveries,
-    deliveries_max: usize,
-) -> io::Result<()> {
-    let begin = |arrived: Vec<DeliverFrame>| async move {
-        let tag = |of: &DeliverFrame| (of.deliver.id, HopLog::new(of.trace.as_ref(), &of.deliver.message));
-        let tags: Vec<_> = arrived.iter().map(tag).collect();
-        tags.into_iter().zip(deliveries.enter(arrived.into_iter().map(|frame| frame.deliver).collect()).await)
-    };
-    let finish = |((id, log), entered): ((u64, HopLog), _)| async move {
-        let report = deliveries.outcome(entered).await;
-        log.handled(Some(from), &report.delivery);
-        DeliveredFrame { id, report: delivery::report::for_link(version, report) }
-    };
-    answer_each(reader, writer, deliveries_max, begin, finish).await
-}
-
-/// Begins the requests of a link in the order in which they arrive, and answers each when it is
-/// done. `begin` gets all requests that have arrived by now. With `open_max` open requests the
-/// link is not read.
-pub(super) async fn answer_each<A, B, I, F>(
-    mut reader: FrameReader<ReadHalf>,
-    writer: WriteHalf,
-    open_max: usize,
-    begin: impl Fn(Vec<A::Request>) -> B,
-    finish: impl Fn(I) -> F,
-) -> io::Result<()>
-where
-    A: TaggedAnswer,
-    B: Future<Output: IntoIterator<Item = I>>,
-    F: Future<Output = A>,
-{
-    let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
-    let read = async move {
-        let mut open = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                asked = reader.next(), if open.len() < open_max => {
-                    let Some(first) = asked? else { return Ok(()) };
-                    let mut asked = vec![first];
-                    while open.len() + asked.len() < open_max
-                        && let Some(more) = reader.buffered()?
-                    {
-                        asked.push(more);
-                    }
-                    open.extend(begin(asked).await.into_iter().map(&finish));
-                }
-                Some(answer) = open.next() => {
-                    if answers.send(framed::encode(&answer)).await.is_err() {
-                        return Ok(());
-                    }
-                }
-            }
-        }
-    };
-    tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL)).map(|((), ())| ())
 }

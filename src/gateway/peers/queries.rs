@@ -2,21 +2,23 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
-use std::future::ready;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Session, scope};
 use switchboard_push::GatewayPeer;
-use switchboard_runtime::net::framed::FrameReader;
+use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
-use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse};
+use switchboard_wire::frames::{QueryAnswer, QueryRequest};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest};
+use tokio::sync::mpsc;
 
 use super::context::PeerContext;
-use super::{answer_each, resume, service_topics};
+use super::{WRITE_QUEUE, WRITE_STALL, resume, service_topics};
 use crate::presence::subscribers;
 
 /// Members in one answer, so that it fits into a frame with room to spare.
@@ -29,17 +31,32 @@ const TOPICS_MAX: usize = 10_000;
 /// again.
 pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
 
-/// Answers the queries of a stream, in any order.
+/// Answers the queries of a link, in any order. With `open_max` open ones the link is not read.
 pub(crate) async fn serve(
-    (reader, writer): (FrameReader<ReadHalf>, WriteHalf),
+    (mut reader, writer): (FrameReader<ReadHalf>, WriteHalf),
     version: u8,
     context: &PeerContext,
-    questions_max: usize,
+    open_max: usize,
 ) -> io::Result<()> {
-    let finish = |GatewayRequest { id, ask }| async move {
-        GatewayResponse { id, answer: answer(context, ask).await.in_version(version) }
+    let finish = async |GatewayRequest { id, ask }| QueryAnswer::new(version, id, answer(context, ask).await);
+    let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
+    let read = async move {
+        let mut open = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                asked = reader.next::<QueryRequest>(), if open.len() < open_max => {
+                    let Some(asked) = asked? else { return Ok(()) };
+                    open.push(finish(asked.into()));
+                }
+                Some(answer) = open.next() => {
+                    if answers.send(framed::encode(&answer)).await.is_err() {
+                        return Ok(());
+                    }
+                }
+            }
+        }
     };
-    answer_each(reader, writer, questions_max, ready, finish).await
+    tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL)).map(|((), ())| ())
 }
 
 /// Sends a query to a gateway, which may be this one. `None` if the gateway can't be reached or
@@ -85,20 +102,20 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             subscribers::changed(&context.table, &topic, known, deadline).await
         }
         GatewayAsk::Resumable { serial, proof, user, stops } => {
-            match resume::resumable(context, (serial, &proof), &user, stops).await {
-                Some((topics, decisions)) => GatewayAnswer::ResumableWith(topics, decisions),
-                None => GatewayAnswer::Resumable(None),
-            }
+            GatewayAnswer::Offer(resume::resumable(context, (serial, &proof), &user, stops).await)
         }
         GatewayAsk::Resume { serial, proof, user, seq, onward } => {
             let (missed, state) = resume::hand_over(context, (serial, &proof), &user, seq, onward).await;
-            GatewayAnswer::ResumedWith(missed, state)
+            GatewayAnswer::HandOver(missed, state)
         }
-        GatewayAsk::Cache { topic, store: None } => GatewayAnswer::Cached(context.event_cache.lock().get(&topic)),
-        GatewayAsk::Cache { topic, store: Some(event) } => {
+        GatewayAsk::LastEvent { topic, store: None } => {
+            GatewayAnswer::LastEvent(context.event_cache.lock().get(&topic))
+        }
+        GatewayAsk::LastEvent { topic, store: Some(event) } => {
             context.event_cache.lock().store(topic, event, context.common.now_ms());
-            GatewayAnswer::Cached(None)
+            GatewayAnswer::LastEvent(None)
         }
+        GatewayAsk::Cache { .. } => unreachable!("the link has translated this form"),
         GatewayAsk::Probe(id) => GatewayAnswer::Probed(match context.table.get(id.serial) {
             Some(handle) if handle.belongs_to(id.epoch) => handle.responds(Deadline::after(PROBE_WITHIN)).await,
             _ => false,

@@ -53,10 +53,11 @@ use switchboard_directory::{
 };
 use switchboard_peer::Directory;
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage,
-    Reachability, View,
+    AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError, LINEARIZE_MAX,
+    LocatedConnection, Outage, Reachability, View,
 };
 use switchboard_runtime::clock;
+use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Who;
 
 /// Copy of the directory that follows a watch.
@@ -77,6 +78,8 @@ pub struct Replica {
     stamped: AtomicU64,
     /// Newest stamp that came back.
     echoed: watch::Sender<u64>,
+    /// The same stamp for readers that must not take a lock.
+    last_echo: AtomicU64,
     /// Notified when a reader needs a new stamp.
     wanted: Notify,
     requests: PendingRequests,
@@ -104,6 +107,7 @@ impl Replica {
             started: (Instant::now(), clock::boottime()),
             stamped: AtomicU64::new(0),
             echoed: watch::Sender::new(0),
+            last_echo: AtomicU64::new(0),
             wanted: Notify::new(),
             requests: PendingRequests::default(),
             users_max,
@@ -196,6 +200,7 @@ impl Replica {
 
     fn echo(&self, stamp: u64) {
         self.health.note_echo();
+        self.last_echo.fetch_max(stamp, Ordering::SeqCst);
         self.echoed.send_if_modified(|echoed| std::mem::replace(echoed, stamp.max(*echoed)) < stamp);
     }
 
@@ -281,6 +286,12 @@ impl View for Replica {
         })
     }
 
+    fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
+        let all = self.store.load().endpoints(whom)?;
+        all.iter().for_each(|at| self.metrics.looked_up(self.users_max.is_some() || !at.value.is_empty()));
+        Some(all)
+    }
+
     fn connection(
         &self,
         id: ConnectionId,
@@ -346,7 +357,7 @@ impl View for Replica {
     }
 
     fn staleness(&self) -> Option<Duration> {
-        let echoed = *self.echoed.borrow();
+        let echoed = self.last_echo.load(Ordering::SeqCst);
         (self.is_loaded() && echoed > 0).then(|| Duration::from_nanos(self.now().saturating_sub(echoed)))
     }
 

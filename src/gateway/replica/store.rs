@@ -5,12 +5,15 @@
 //! reclaimed later, in slices, which no reader notices.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, RwLock, RwLockReadGuard};
 
 use arc_swap::ArcSwap;
 use switchboard_directory::{Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Revision, Session};
-use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, LocatedConnection};
+use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, Endpoint, Endpoints, LocatedConnection};
+use switchboard_runtime::lock::ReadMostly;
+use switchboard_wire::delivery::Batch;
+use switchboard_wire::peer::Who;
 
 use super::lru::{CachedUsers, EvictionOrder};
 use super::members::MemberWriter;
@@ -20,7 +23,7 @@ use super::user_count::UserCount;
 /// State for readers.
 #[derive(Debug, Default)]
 pub(super) struct Store {
-    state: RwLock<State>,
+    state: ReadMostly<State>,
     /// Topics and the revision change under the lock of `state`, and can be read without it.
     topics: TopicSessions,
     revision: AtomicU64,
@@ -50,11 +53,9 @@ impl Store {
 
     /// Connections of a user. `None` if the replica does not hold the user.
     pub(super) fn user(&self, user: &str) -> Option<AtRevision<Vec<LocatedConnection>>> {
-        let state = self.state();
-        if !self.held.as_ref().map_or_else(|| self.is_whole(), |held| held.uses(user)) {
-            return None;
-        }
-        let mut value = state.connections.of_user(user, |id, connection| state.locate(id, connection));
+        let state = self.state.read();
+        let mut value =
+            self.uses(user).then(|| state.connections.of_user(user, |id, found| state.locate(id, found)))?;
         value.sort_unstable_by_key(|found| (found.connection.granted, found.id));
         Some(self.now(value))
     }
@@ -62,21 +63,51 @@ impl Store {
     /// Connection with this id. The outer `None` means that the replica does not know whether it
     /// exists.
     pub(super) fn connection(&self, id: ConnectionId) -> Option<AtRevision<Option<LocatedConnection>>> {
-        let state = self.state();
+        self.connection_in(&self.state.read(), id)
+    }
+
+    fn connection_in(&self, state: &State, id: ConnectionId) -> Option<AtRevision<Option<LocatedConnection>>> {
         let Some(connection) = state.connections.get(id) else { return self.is_whole().then(|| self.now(None)) };
-        if let Some(held) = &self.held {
-            held.uses(&connection.user);
-        }
+        self.uses(&connection.user);
         Some(self.now(state.locate(id, connection)))
+    }
+
+    /// Connections of all these receivers, under one lock. `None` if the replica lacks one of them.
+    pub(super) fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
+        let state = self.state.read();
+        let endpoint = |id: ConnectionId, granted, device| {
+            Some(Endpoint { id, granted, device, session: Arc::clone(&state.sessions.get(&id.epoch)?.0) })
+        };
+        let mut all = Batch::with_capacity(whom.size_hint().1.unwrap_or_default());
+        for who in whom {
+            all.push(match who {
+                Who::Holder(id) => self.connection_in(&state, id)?.endpoints(),
+                Who::User(user) if self.uses(&user) => {
+                    let mut value = Batch::new();
+                    state
+                        .connections
+                        .grants_of(&user, |id, granted, device| value.extend(endpoint(id, granted, device)));
+                    value.sort_unstable_by_key(|found| (found.granted, found.id));
+                    self.now(value)
+                }
+                Who::User(_) => return None,
+            });
+        }
+        Some(all)
+    }
+
+    /// Whether the replica holds a user. This counts as a use.
+    fn uses(&self, user: &str) -> bool {
+        self.held.as_ref().map_or_else(|| self.is_whole(), |held| held.uses(user))
     }
 
     /// Number of users in memory. A partial replica also holds users who are offline.
     pub(super) fn users_held(&self) -> u64 {
-        self.held.as_ref().map_or_else(|| self.state().census.users(), |held| held.len() as u64)
+        self.held.as_ref().map_or_else(|| self.state.read().census.users(), |held| held.len() as u64)
     }
 
     pub(super) fn scan(&self, after: Option<ConnectionId>, limit: usize) -> AtRevision<Vec<LocatedConnection>> {
-        let state = self.state();
+        let state = self.state.read();
         let live = state.sessions.range(after.map_or(0, |id| id.epoch)..).flat_map(|(epoch, _)| {
             state.connections.scan(*epoch, after.filter(|id| id.epoch == *epoch).map(|id| id.serial))
         });
@@ -84,7 +115,7 @@ impl Store {
     }
 
     pub(super) fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
-        let state = self.state();
+        let state = self.state.read();
         self.now(state.sessions.iter().map(|(epoch, (session, count))| (*epoch, Arc::clone(session), *count)).collect())
     }
 
@@ -95,19 +126,19 @@ impl Store {
 
     /// Live sessions with subscribers of a topic.
     pub(super) fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {
-        let state = self.state();
+        let state = self.state.read();
         let live = |epoch: &Epoch| Some((*epoch, Arc::clone(&state.sessions.get(epoch)?.0)));
         self.now(self.topics.sessions(topic).iter().filter_map(live).collect())
     }
 
     /// Topics with this prefix and with subscribers. Changes during the call may or may not show.
     pub(super) fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
-        let live: Vec<Epoch> = self.state().sessions.keys().copied().collect();
+        let live: Vec<Epoch> = self.state.read().sessions.keys().copied().collect();
         self.topics.names(prefix, |epoch| live.binary_search(&epoch).is_ok())
     }
 
     pub(super) fn counts(&self) -> AtRevision<ConnectionCounts> {
-        let state = self.state();
+        let state = self.state.read();
         let connections = state.sessions.values().map(|(_, count)| count).sum();
         self.now(ConnectionCounts { connections, users: state.census.users() })
     }
@@ -115,10 +146,6 @@ impl Store {
     /// Adds the revision to a value. The caller still holds the lock under which it read the value.
     fn now<T>(&self, value: T) -> AtRevision<T> {
         AtRevision { value, revision: self.revision() }
-    }
-
-    fn state(&self) -> RwLockReadGuard<'_, State> {
-        self.state.read().expect("no code panics while holding this lock")
     }
 }
 
@@ -288,7 +315,7 @@ impl Writer {
 
     fn change<T>(&mut self, change: impl FnOnce(&mut Self, &mut State) -> T) -> T {
         let store = Arc::clone(&self.store);
-        let mut state = store.state.write().expect("no code panics while holding this lock");
+        let mut state = store.state.write();
         change(self, &mut state)
     }
 

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use switchboard_directory::{ConnectionId, Revision};
 use switchboard_push::stored::StoredMessage;
 use switchboard_wire::client::PushTail;
-use switchboard_wire::peer::{Ack, Message};
+use switchboard_wire::delivery::Message;
 use switchboard_wire::stored::{Entry, Link, Page, Position};
 
 use crate::connection::cursors::Finding;
-use crate::delivery::tail_of;
 
 /// Message from the store.
 #[derive(Debug)]
@@ -33,8 +32,8 @@ impl Segment {
     pub(super) fn new(after: u64, page: &Page, topic: Option<&Arc<str>>) -> Self {
         let encode = |entry: &Entry| {
             let StoredMessage { id, event, data, devices, except } = StoredMessage::of(entry)?;
-            let tail =
-                tail_of(&Message { id, topic: topic.cloned(), event, data, ack: Ack::None, timeout_ms: 0, keep_ms: 0 });
+            let (topic, link) = (topic.cloned(), Some(entry.link));
+            let tail = PushTail::of(&Message { id, topic: topic.clone(), event, data, link, ..Message::default() });
             // No sender has resolved this copy, so it is due at every connection.
             let tail = if topic.is_some() { tail.shared(Revision::MAX) } else { tail };
             Some(Recovered { tail: Arc::new(tail), devices, except })

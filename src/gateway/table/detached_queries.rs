@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use switchboard_directory::ConnectionId;
 use switchboard_runtime::limit::Limit;
+use switchboard_wire::delivery::BroadcastFilter;
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
-use switchboard_wire::peer::{BroadcastFilter, Who};
+use switchboard_wire::peer::Who;
 
 use super::ConnectionTable;
 use super::detached::{ClientLocation, FormerClient};

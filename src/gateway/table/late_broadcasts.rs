@@ -20,7 +20,8 @@ use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::random::Hashing;
-use switchboard_wire::peer::{BroadcastFilter, KEYED_PREFIX, ResumeTarget};
+use switchboard_wire::delivery::{BroadcastFilter, Message};
+use switchboard_wire::peer::ResumeTarget;
 use tokio::sync::Notify;
 
 /// Broadcasts that are remembered, about 30 bytes for each. Nobody knows whether an older one
@@ -88,11 +89,10 @@ impl LateBroadcasts {
     /// arrived before, so that no client gets it again: a sender that knows this process and an
     /// earlier one at the same address sends it to both. For a message with a key it is always
     /// `true`, because each connection remembers those that it had.
-    pub(crate) fn note(&self, id: &str, resolved: Revision) -> bool {
+    pub(crate) fn note(&self, &Message { ref id, is_keyed, .. }: &Message, resolved: Revision) -> bool {
         let SeenBroadcasts { hashing, known } = &mut *self.had.lock();
-        let hash = hashing.hash_one(id);
+        let hash = hashing.hash_one(&**id);
         if let Some(before) = known.get_mut(&hash) {
-            let is_keyed = id.starts_with(KEYED_PREFIX);
             if is_keyed {
                 *before = resolved.max(*before);
             }
@@ -140,8 +140,8 @@ impl LateBroadcasts {
         }
     }
 
-    /// Records messages that a moved client may have missed, if `filter` selects the client. Returns
-    /// `false` if the client has not moved to another gateway.
+    /// Records messages that a moved client may have missed, if `filter` selects the client.
+    /// Returns `false` if the client has not moved to another gateway.
     pub(crate) fn missed<'a>(
         &self,
         serial: Serial,
@@ -235,17 +235,19 @@ mod tests {
     #[test]
     fn broadcasts_are_remembered_for_a_while() {
         let late_broadcasts = LateBroadcasts::default();
-        assert!(late_broadcasts.note("a", 9) && late_broadcasts.note("b", 9));
-        assert!(!late_broadcasts.note("a", 10), "it came before");
-        let keyed = format!("{KEYED_PREFIX}b");
-        assert!(late_broadcasts.note(&keyed, 9) && late_broadcasts.note(&keyed, 10));
+        let note = |id: &str, resolved| {
+            late_broadcasts.note(&Message { id: id.into(), is_keyed: id == "keyed", ..Message::default() }, resolved)
+        };
+        assert!(note("a", 9) && note("b", 9));
+        assert!(!note("a", 10), "it came before");
+        assert!(note("keyed", 9) && note("keyed", 10));
         assert!(
             late_broadcasts.had("a", 9)
-                && late_broadcasts.had(&keyed, 10)
+                && late_broadcasts.had("keyed", 10)
                 && !late_broadcasts.had("a", 10)
                 && !late_broadcasts.had("c", 0)
         );
-        (0..SEEN_MAX.get()).for_each(|n| assert!(late_broadcasts.note(&n.to_string(), 9)));
+        (0..SEEN_MAX.get()).for_each(|n| assert!(note(&n.to_string(), 9)));
         assert!(!late_broadcasts.had("a", 0) && late_broadcasts.had("0", 9));
     }
 

@@ -33,12 +33,12 @@ pub(crate) struct Frames {
     /// Number of bytes that are in the socket.
     written: usize,
     /// Boxed, because most transports have none.
-    labels: Option<Box<Marks>>,
+    labels: Option<Box<Labels>>,
 }
 
 /// Labels in order, each with the end of its frame.
 #[derive(Debug, Default)]
-struct Marks(Vec<(usize, FrameLabel)>);
+struct Labels(Vec<(usize, FrameLabel)>);
 
 impl Frames {
     pub(crate) fn new(framing: Framing) -> Self {

@@ -12,16 +12,12 @@ use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, S
 use switchboard_peer as client;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{
-    GatewayPeer, Local, PushRefused, PushReport, PushRequest, PushTally, QueryLinks, Router, SearchResult,
-};
+use switchboard_push::{GatewayPeer, Local, PushRequest, PushResult, PushTally, QueryLinks, Router, SearchResult};
 use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
+use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash, cluster_id};
-use switchboard_wire::peer::{
-    Answer, BroadcastResult, Deliver, Delivery, DeliveryReport, DetachedStatus, Failure, GatewayAnswer, GatewayAsk,
-    TargetStatus, Targets, Who,
-};
+use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
 use switchboard_wire::request::DirectoryRequest;
 use tokio::time::Instant;
 
@@ -66,18 +62,8 @@ impl Local for NoSockets {
         None
     }
 
-    type PendingDelivery = Deliver;
-
-    async fn enter(&self, deliveries: Vec<Deliver>) -> Vec<Deliver> {
-        deliveries
-    }
-
-    async fn outcome(&self, delivery: Deliver) -> DeliveryReport {
-        DeliveryReport::from(match delivery.targets {
-            Targets::Each(targets) => Delivery::Each(vec![TargetStatus::Gone; targets.len()]),
-            Targets::Away(_, targets) => Delivery::Away(vec![DetachedStatus::Unknown; targets.len()]),
-            Targets::Many(_) => Delivery::Many(BroadcastResult::default()),
-        })
+    async fn deliver(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
+        Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len())
     }
 }
 
@@ -157,12 +143,8 @@ impl Backend for NodeBackend {
         })
     }
 
-    fn push(&self, order: PushRequest) -> BoxFuture<'_, Result<PushReport, PushRefused>> {
-        Box::pin(self.pushes.push(&self.router, order))
-    }
-
-    fn push_many(&self, orders: Vec<PushRequest>) -> BoxFuture<'_, Vec<Result<PushReport, PushRefused>>> {
-        Box::pin(self.pushes.push_many(&self.router, orders))
+    fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
+        Box::pin(self.pushes.push(&self.router, requests))
     }
 
     fn search_detached<'a>(&'a self, who: &'a Who) -> BoxFuture<'a, SearchResult> {

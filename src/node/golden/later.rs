@@ -10,21 +10,20 @@ use switchboard_directory::{
     Reason, ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange, RuleCommand, Secret,
     StoreChoice, StreamKind, UrlOwner, WebhookReport,
 };
-use switchboard_wire::frames::DeliveredFrame;
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats};
 use switchboard_wire::later::{
     APPS_FRAME, AppChanges, KEYS_FRAME, KeyChange, KeyChanges, LaterRequest, NumberedRequest, REVOCATIONS_FRAME,
     Revocations,
 };
 use switchboard_wire::peer::{
-    Ack, Answer, CachedEvent, ClientState, Delivered, Delivery, DeliveryReport, GatewayAnswer, GatewayAsk, Message,
-    Missed, Payload, ReplyError, ReplyErrors, Request, RequestBody, TargetStatus, TopicDecision, TopicDecisions,
+    Ack, Answer, CachedEvent, ClientState, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Missed, Payload,
+    Request, RequestBody, TargetStatus, TopicDecision, TopicDecisions,
 };
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use switchboard_wire::store_copy::{PlannedStop, StoreAnswer};
 use switchboard_wire::watch::{RULES_FRAME, RuleChanges};
 
-use super::{at, check, check_frame, decode_entry, encode_entry, fixture, open, register, webhook};
+use super::{at, check, decode_entry, encode_entry, fixture, open, register, webhook};
 
 /// Entries with everything that format 4 added, and the state after them.
 fn applied_of_form_4() -> (Vec<Entry>, Directory) {
@@ -321,20 +320,7 @@ fn posts_of_clients_keep_their_form() {
 }
 
 #[test]
-fn queries_about_detached_clients_keep_their_form() {
-    use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
-    use switchboard_wire::peer::Who;
-    let id = ConnectionId { epoch: 5, serial: 7 };
-    let missed = MissedPush { who: Who::Holder(id), devices: vec!["ios".into()], resolved: 9 };
-    let queries = [
-        (DetachedAsk::Users, DetachedAnswer::Users(UserFilter::of(&["alice", "bob"].map(UserFilter::hash)))),
-        (DetachedAsk::Of(Who::User("alice".into())), DetachedAnswer::Of(Some(("alice".into(), vec![id])))),
-        (DetachedAsk::Missed(vec![missed]), DetachedAnswer::Noted),
-    ];
-    check(
-        "detached-14.hex",
-        &queries.map(|(ask, answer)| (GatewayAsk::Detached(ask), GatewayAnswer::Detached(answer))),
-    );
+fn the_gap_in_former_connections_keeps_its_form() {
     check("former-gap-14.hex", &[switchboard_wire::watch::WatchAnswer::FormerGap(9)]);
 }
 
@@ -394,14 +380,6 @@ fn what_version_5_adds_keeps_its_form() {
     assert_eq!((postcard::to_allocvec(&first).unwrap(), NumberedRequest::read(&former).unwrap()), (former, first));
     let revocations = Revocations { anew: true, users: vec![("alice".into(), revocation)] };
     check("revocations-5.hex", &[(REVOCATIONS_FRAME, revocations)]);
-}
-
-#[test]
-fn errors_of_replies_keep_their_form() {
-    use ReplyError::{Dropped, Invalid, ListenerFailed, Missing, TooLarge};
-    let listed = (0..).zip([ListenerFailed, TooLarge, Invalid, Dropped, Missing]).collect();
-    let (delivery, reply_errors) = (Delivery::Each(vec![TargetStatus::Acked; 5]), ReplyErrors { count: 5, listed });
-    check_frame("reply-errors-14.hex", &DeliveredFrame { id: 1, report: DeliveryReport { delivery, reply_errors } });
 }
 
 #[test]

@@ -10,11 +10,13 @@ use switchboard_directory::{
     ConnectionId, Epoch, LiveConnection, MessageRules, Revision, Session, StoreChoice, Stream, StreamKind,
 };
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LINEARIZE_MAX, LocatedConnection, Outage,
-    Reachability, View,
+    AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError, LINEARIZE_MAX,
+    LocatedConnection, Outage, Reachability, View,
 };
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
+use switchboard_wire::delivery::Batch;
+use switchboard_wire::peer::Who;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -98,6 +100,18 @@ impl View for NodeView {
             };
             Ok(users.iter().map(look).collect())
         })
+    }
+
+    fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
+        let directory = self.state.read();
+        let look = |who| {
+            let live = match who {
+                Who::User(user) => directory.connections_of(&user),
+                Who::Holder(id) => directory.connection(id).into_iter().collect(),
+            };
+            AtRevision { value: live.into_iter().map(found), revision: directory.revision() }.endpoints()
+        };
+        Some(whom.map(look).collect())
     }
 
     fn connection(

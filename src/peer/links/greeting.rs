@@ -15,6 +15,8 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use switchboard_wire::peer::{
     ClusterMark, FRAME_BYTES_MAX, Hello, HelloAnswer, LIVELY, PREAMBLE, Purpose, SPEAKS, common_version,
 };
+use switchboard_wire::tagged;
+use switchboard_wire::versions::TAGGED_FRAMES;
 
 /// First bytes of a link that belongs to `raft/`.
 pub const RAFT_PREAMBLE: [u8; 5] = *b"SWBR\x01";
@@ -123,6 +125,7 @@ pub(super) async fn greet_at(stream: Stream, hello: &Hello) -> io::Result<Outgoi
     writer.flush().await?;
     let mut reader = FrameReader::new(read, FRAME_BYTES_MAX);
     let (name, nonce, version, cluster) = taken_up(reader.expect().await?)?;
+    reader.set_limit(frame_bytes_max(&hello.purpose, version));
     if version >= LIVELY {
         reader.set_silence_max(LIVELY_SILENCE_MAX);
     }
@@ -206,8 +209,14 @@ async fn greet_in_time(mut stream: Stream, me: &Identity, cluster: Option<Cluste
     };
     let answer = HelloAnswer::Accepted { name: me.name.clone(), nonce: Arc::clone(&me.nonce), version, cluster };
     framed::write(&mut writer, &answer).await?;
-    reader.set_limit(FRAME_BYTES_MAX);
+    reader.set_limit(frame_bytes_max(&hello.purpose, version));
     Ok(IncomingLink::Peer { hello, caller, version, reader, writer })
+}
+
+/// Maximum length of the frames after the hello.
+fn frame_bytes_max(purpose: &Purpose, version: u8) -> usize {
+    let is_tagged = matches!(purpose, Purpose::Link | Purpose::Ask) && version >= TAGGED_FRAMES;
+    if is_tagged { tagged::FRAME_BYTES_MAX } else { FRAME_BYTES_MAX }
 }
 
 /// Refuses a caller without TLS, and tells it why if it speaks the protocol.

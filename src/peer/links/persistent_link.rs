@@ -75,6 +75,12 @@ impl<A: TaggedAnswer> PersistentLink<A> {
         self.calls.is_open()
     }
 
+    /// Version of the credentials with which [`Self::calls`] stays the current link until it
+    /// breaks. `None` if a replacement is under way.
+    pub fn lasts_for(&self) -> Option<u64> {
+        self.replacement.is_empty().then_some(self.credentials)
+    }
+
     /// See [`RequestLink::farewell`].
     pub fn farewell(&self) -> Option<Instant> {
         self.calls.farewell()
@@ -88,7 +94,8 @@ impl<A: TaggedAnswer> PersistentLink<A> {
             self.replacement = JoinSet::new();
             self.replacement.spawn(self.target.clone().keep_connecting(self.calls.name().to_owned(), Duration::ZERO));
         }
-        if self.calls.is_idle()
+        if !self.replacement.is_empty()
+            && self.calls.is_idle()
             && let Some(Ok(next)) = self.replacement.try_join_next()
         {
             self.calls = Arc::new(next);
@@ -100,7 +107,7 @@ impl<A: TaggedAnswer> PersistentLink<A> {
 
 impl Target {
     fn credentials(&self) -> u64 {
-        self.routes.tls().map_or(0, |tls| tls.version())
+        self.routes.credentials()
     }
 
     async fn connect<A: TaggedAnswer>(&self) -> io::Result<RequestLink<A>> {

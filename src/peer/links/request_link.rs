@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::fmt::Debug;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
+use switchboard_runtime::lock::Lock;
 use switchboard_runtime::net::framed::{self, Encoded, Frame, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_runtime::random::Hashing;
@@ -16,13 +17,16 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::Instant;
 
 use super::{OutgoingLink, Routes};
-use switchboard_wire::frames::{DeliverFrame, DeliveredFrame, Reply};
+use switchboard_wire::frames::{DeliverFrame, LinkAnswer, LinkRequest, QueryAnswer, QueryRequest, Reply};
 use switchboard_wire::peer::{ClusterMark, Delivered, GatewayRequest, GatewayResponse, Hello};
 use switchboard_wire::request::RequestFrame;
 use switchboard_wire::store_link::{STOP_NOTICE, StoreRequest, StoreResponse};
 
 /// Requests that wait to be written: enough to fill a write, few enough to notice a stalled link.
 const QUEUE: usize = 256;
+
+/// Parts of the table of open requests, so that callers on different threads seldom share a lock.
+const SHARDS: usize = 16;
 
 /// Longest time of one write. A longer one means that the other side does not read.
 const WRITE_STALL: Duration = Duration::from_secs(5);
@@ -50,11 +54,19 @@ impl TaggedAnswer for Reply {
     }
 }
 
-impl TaggedAnswer for DeliveredFrame {
-    type Request = DeliverFrame;
+impl TaggedAnswer for LinkAnswer {
+    type Request = LinkRequest;
 
     fn id(&self) -> u64 {
-        self.id
+        self.id()
+    }
+}
+
+impl TaggedAnswer for QueryAnswer {
+    type Request = QueryRequest;
+
+    fn id(&self) -> u64 {
+        self.id()
     }
 }
 
@@ -67,6 +79,7 @@ impl TaggedAnswer for Delivered {
     }
 }
 
+/// Form of the answer before version 14.
 impl TaggedAnswer for GatewayResponse {
     type Request = GatewayRequest;
 
@@ -105,9 +118,12 @@ pub struct RequestLink<A: TaggedAnswer> {
     _tasks: JoinSet<()>,
 }
 
+type Waiting<A> = HashMap<u64, oneshot::Sender<A>, Hashing>;
+
 #[derive(Debug)]
 struct LinkState<A> {
-    waiting: Mutex<HashMap<u64, oneshot::Sender<A>, Hashing>>,
+    /// Callers that wait for an answer, in shards by the id of their request.
+    waiting: [Lock<Waiting<A>>; SHARDS],
     next: AtomicU64,
     received: AtomicU64,
     broken: AtomicBool,
@@ -135,7 +151,7 @@ impl<A: TaggedAnswer> RequestLink<A> {
     pub fn over(dialed: OutgoingLink, address: &str) -> Self {
         let (queue, writes) = mpsc::channel(QUEUE);
         let shared = Arc::new(LinkState {
-            waiting: Mutex::default(),
+            waiting: Default::default(),
             next: AtomicU64::new(1),
             received: AtomicU64::new(0),
             broken: AtomicBool::new(false),
@@ -177,7 +193,7 @@ impl<A: TaggedAnswer> RequestLink<A> {
 
     /// Whether no request is in flight.
     pub fn is_idle(&self) -> bool {
-        self.shared.waiting.lock().expect("no code panics while holding this lock").is_empty()
+        self.shared.waiting.iter().all(|shard| shard.lock().is_empty())
     }
 
     /// Address of the other side.
@@ -192,12 +208,13 @@ impl<A: TaggedAnswer> RequestLink<A> {
 
     /// Sends the request that `body` makes from its id. Requests leave in the order of these calls.
     pub async fn send<Q: Into<A::Request>>(&self, body: impl FnOnce(u64) -> Q) -> PendingRequest<A> {
+        // A caller that gives up this wait leaves nothing behind.
+        let place = self.queue.reserve().await;
         let id = self.shared.next.fetch_add(1, Ordering::Relaxed);
         let (tell, answer) = oneshot::channel();
-        self.shared.waiting.lock().expect("no code panics while holding this lock").insert(id, tell);
+        self.shared.shard(id).lock().insert(id, tell);
         let received_before = self.shared.received.load(Ordering::Acquire);
-        let queued = self.queue.send(framed::encode(&body(id).into())).await;
-        if queued.is_err() || !self.is_open() {
+        if place.map(|place| place.send(framed::encode(&body(id).into()))).is_err() || !self.is_open() {
             // The reader may have cleared the table before this request entered it.
             self.shared.give_up();
         }
@@ -214,7 +231,7 @@ impl<A: TaggedAnswer> RequestLink<A> {
         match Deadline::after(within).limit(sent.answer).await {
             Ok(answer) => answer.map_err(|_| BrokenLink),
             Err(_) => {
-                self.shared.waiting.lock().expect("no code panics while holding this lock").remove(&sent.id);
+                self.shared.shard(sent.id).lock().remove(&sent.id);
                 if self.shared.received.load(Ordering::Acquire) == sent.received_before {
                     self.shared.give_up();
                 }
@@ -228,7 +245,11 @@ impl<A> LinkState<A> {
     /// Marks the link as broken. Dropping the senders ends the wait of all callers.
     fn give_up(&self) {
         self.broken.store(true, Ordering::Release);
-        self.waiting.lock().expect("no code panics while holding this lock").clear();
+        self.waiting.iter().for_each(|shard| shard.lock().clear());
+    }
+
+    fn shard(&self, id: u64) -> &Lock<Waiting<A>> {
+        &self.waiting[id as usize % SHARDS]
     }
 }
 
@@ -254,7 +275,7 @@ async fn read<A: TaggedAnswer>(mut from: FrameReader<ReadHalf>, shared: Arc<Link
             Ok(Some(answer)) => {
                 shared.received.fetch_add(1, Ordering::Release);
                 let id = answer.id();
-                let teller = shared.waiting.lock().expect("no code panics while holding this lock").remove(&id);
+                let teller = shared.shard(id).lock().remove(&id);
                 if let Some(teller) = teller {
                     // The caller may have stopped waiting.
                     let _ = teller.send(answer);

@@ -135,6 +135,11 @@ impl Routes {
         Self { known: Arc::default(), dials: attempts(), ..self.clone() }
     }
 
+    /// Version of the credentials of this process; 0 without any.
+    pub fn credentials(&self) -> u64 {
+        self.tls().map_or(0, |tls| tls.version())
+    }
+
     /// Credentials of this process.
     pub fn tls(&self) -> Option<&Arc<PeerTls>> {
         self.tls.as_ref()

@@ -13,16 +13,13 @@ use super::*;
 
 impl Sockets {
     /// Delivers to all open sockets, as if they were subscribed to every topic.
-    pub(super) fn broadcast(&self, message: &Message) -> Delivery {
+    pub(super) fn broadcast(&self, message: &Message) -> DeliveryResult {
         let epoch = self.epoch.lock().unwrap().unwrap();
         let open = self.open.lock().unwrap();
         self.sent.lock().unwrap().extend(open.iter().map(|serial| (*serial, Arc::clone(&message.id))));
-        let results = open.iter().map(|serial| (ConnectionId { epoch, serial: *serial }, TargetStatus::Written));
-        Delivery::Many(BroadcastResult {
-            delivered: open.len() as u64,
-            results: results.collect(),
-            ..BroadcastResult::default()
-        })
+        let receipt = |serial: &u64| Receipt::new(ConnectionId { epoch, serial: *serial }, TargetStatus::Written);
+        let totals = BroadcastTotals { delivered: open.len() as u64, ..BroadcastTotals::default() };
+        DeliveryResult { receipts: open.iter().map(receipt).collect(), ..totals.into() }
     }
 }
 
@@ -55,9 +52,9 @@ async fn a_topic_goes_to_the_gateways_that_have_subscribers() {
     bench.view.open("elsewhere", Some(&nowhere()));
     bench.view.join(bench.here, "room");
     bench.view.catch_up();
-    let pushed = bench.router.push(to_topic("m")).await.unwrap();
+    let pushed = bench.push(to_topic("m")).await.unwrap();
     let totals = BroadcastTotals { delivered: 2, ..BroadcastTotals::default() };
-    assert_eq!((statuses(&pushed).len(), pushed.totals, pushed.revision), (2, Some(totals), 5));
+    assert_eq!((statuses(&pushed).len(), pushed.totals, pushed.revision), (2, Some(Box::new(totals)), 5));
     assert_eq!((bench.sent().len(), bench.linearized()), (2, 0));
     assert_eq!(*bench.sockets.resolved.lock().unwrap(), 5, "the gateway can tell who has gone elsewhere since");
 }
@@ -65,24 +62,18 @@ async fn a_topic_goes_to_the_gateways_that_have_subscribers() {
 #[tokio::test]
 async fn a_topic_that_nobody_is_known_to_have_is_looked_for_once_linearizably() {
     let bench = Bench::new();
-    assert_eq!(
-        bench.router.push(to_topic("m")).await,
-        Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false })
-    );
+    assert_eq!(bench.push(to_topic("m")).await, Err(PushRefused::Offline { as_of: 1, queued: 0, is_stale: false }));
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
     *bench.view.no_quorum.lock().unwrap() = true;
-    assert_eq!(bench.router.push(to_topic("m")).await, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
+    assert_eq!(bench.push(to_topic("m")).await, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
     *bench.view.no_quorum.lock().unwrap() = false;
-    let pushed = bench.router.push(to_topic("m")).await.unwrap();
+    let pushed = bench.push(to_topic("m")).await.unwrap();
     assert_eq!((statuses(&pushed), bench.linearized()), (vec![(1, TargetStatus::Written)], 3));
     // The directory still shows the last subscriber, but the gateway knows that the subscriber has
     // left.
     bench.sockets.open.lock().unwrap().clear();
-    assert_eq!(
-        bench.router.push(to_topic("m")).await,
-        Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false })
-    );
+    assert_eq!(bench.push(to_topic("m")).await, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false }));
 }
 
 #[tokio::test]
@@ -91,21 +82,26 @@ async fn a_gateway_that_can_not_be_asked_is_named_and_never_offline() {
     let dead = bench.view.open("dead", Some(&nowhere()));
     bench.view.join(dead, "room");
     bench.view.catch_up();
-    let unreached = bench.router.push(to_topic("m")).await;
+    let unreached = bench.push(to_topic("m")).await;
     assert_eq!(unreached, Err(PushRefused::Unreached { gateways: vec!["dead".into()] }));
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
     let totals = |pushed: PushReport| pushed.totals.unwrap();
-    let partial = totals(bench.router.push(to_topic("m")).await.unwrap());
+    let partial = totals(bench.push(to_topic("m")).await.unwrap());
     assert_eq!(
         partial,
-        BroadcastTotals { delivered: 1, failed: 1, queued: 0, reply_errors: 0, unanswered: vec!["dead".into()] }
+        Box::new(BroadcastTotals {
+            delivered: 1,
+            failed: 1,
+            unanswered: vec!["dead".into()],
+            ..BroadcastTotals::default()
+        })
     );
-    let everybody = totals(bench.router.push(request(Target::All, "m")).await.unwrap());
+    let everybody = totals(bench.push(request(Target::All, "m")).await.unwrap());
     assert_eq!(everybody, partial);
     // The end of its session ends its subscriptions, and so the uncertainty.
     bench.view.end(dead);
-    let whole = totals(bench.router.push(to_topic("m")).await.unwrap());
+    let whole = totals(bench.push(to_topic("m")).await.unwrap());
     assert_eq!((whole.delivered, whole.unanswered), (1, Vec::new()));
     assert_eq!(bench.sent().len(), 3, "nobody gets anything twice");
 }
@@ -119,7 +115,7 @@ async fn a_process_that_has_another_session_by_now_is_not_asked_twice() {
     let next = bench.view.open("here", Some(&nowhere()));
     bench.view.join(next, "room");
     // The gateway had no recipient, so the router reads once more.
-    assert!(matches!(bench.router.push(to_topic("m")).await, Err(PushRefused::Offline { .. })));
+    assert!(matches!(bench.push(to_topic("m")).await, Err(PushRefused::Offline { .. })));
     assert_eq!(bench.linearized(), 1);
 }
 
@@ -137,7 +133,7 @@ async fn in_a_batch_what_goes_to_many_keeps_its_place_among_the_others() {
         to_user("nobody", "5"),
         to_topic("6"),
     ];
-    let answers = bench.router.push_many(requests).await;
+    let answers = bench.router.push(&requests).await;
     assert_eq!(answers.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, true, true, true, false, true]);
     let sent: Vec<String> = bench.sent().into_iter().map(|(_, id)| id).collect();
     assert_eq!(sent, ["1", "2", "3", "4", "6"]);
@@ -182,12 +178,12 @@ async fn a_gateway_of_ones_own_is_posted_what_is_for_many_and_says_how_many_it_r
         let message = Message { topic: Some("room".into()), event: Some("e".into()), ..(*request.message).clone() };
         PushRequest { message: Arc::new(message), devices: vec!["web".into()], ..request }
     };
-    let answers = bench.router.push_many(vec![named("m-1"), named("m-2")]).await;
+    let answers = bench.router.push(&[named("m-1"), named("m-2")]).await;
     for (answer, id) in answers.into_iter().zip(["m-1", "m-2"]) {
         let totals = answer.unwrap().totals.unwrap();
         assert_eq!(
             totals,
-            BroadcastTotals { delivered: 4, failed: 1, queued: 0, reply_errors: 0, unanswered: Vec::new() }
+            Box::new(BroadcastTotals { delivered: 4, failed: 1, unanswered: Vec::new(), ..BroadcastTotals::default() })
         );
         let expected = json!({"id": id, "topic": "room", "event": "e", "data": 1, "devices": ["web"]});
         assert_eq!(own.sent.recv().await.unwrap(), expected, "in order");
@@ -196,7 +192,7 @@ async fn a_gateway_of_ones_own_is_posted_what_is_for_many_and_says_how_many_it_r
     // broadcast.
     bench.view.register(own.epoch, 9, "z", "web");
     bench.view.catch_up();
-    bench.router.push(request(Target::All, "m-3")).await.unwrap();
+    bench.push(request(Target::All, "m-3")).await.unwrap();
     assert_eq!(own.sent.recv().await.unwrap(), json!({"id": "m-3", "all": true, "data": 1}));
     assert_eq!(bench.linearized(), 0);
 }
@@ -206,13 +202,18 @@ async fn one_of_ones_own_that_does_not_say_how_many_counts_as_unanswered() {
     let bench = Bench::new();
     let mut own = CustomGateway::open(&bench, "own", json!({"results": []})).await;
     bench.view.catch_up();
-    assert_eq!(bench.router.push(to_topic("m")).await, Err(PushRefused::Timeout), "it may have written it");
+    assert_eq!(bench.push(to_topic("m")).await, Err(PushRefused::Timeout), "it may have written it");
     assert!(own.sent.recv().await.is_some() && own.sent.try_recv().is_err(), "it is not sent twice");
     bench.client(1, "a", "web");
     bench.view.join(bench.here, "room");
-    let totals = bench.router.push(to_topic("m")).await.unwrap().totals.unwrap();
+    let totals = bench.push(to_topic("m")).await.unwrap().totals.unwrap();
     assert_eq!(
         totals,
-        BroadcastTotals { delivered: 1, failed: 1, queued: 0, reply_errors: 0, unanswered: vec!["own".into()] }
+        Box::new(BroadcastTotals {
+            delivered: 1,
+            failed: 1,
+            unanswered: vec!["own".into()],
+            ..BroadcastTotals::default()
+        })
     );
 }

@@ -14,7 +14,7 @@ async fn a_gateway_gets_one_message_for_all_users_of_a_list() {
         bench.client(serial, user, "web");
     }
     bench.view.catch_up();
-    let pushed = bench.router.push_many(list(&["c", "a", "b"])).await;
+    let pushed = bench.router.push(&list(&["c", "a", "b"])).await;
     let serials = |pushed: &Result<PushReport, PushRefused>| {
         let statuses = statuses(pushed.as_ref().unwrap());
         assert!(statuses.iter().all(|(_, status)| *status == TargetStatus::Written));
@@ -34,13 +34,13 @@ async fn whoever_of_a_list_is_not_known_is_looked_for_once_and_never_called_offl
     bench.client(3, "moved", "web");
     let users = ["there", "moved", "nobody"];
     *bench.view.no_quorum.lock().unwrap() = true;
-    let pushed = bench.router.push_many(list(&users)).await;
+    let pushed = bench.router.push(&list(&users)).await;
     assert_eq!(statuses(pushed[0].as_ref().unwrap()), [(2, TargetStatus::Written)]);
     for unknown in &pushed[1..] {
         assert_eq!(*unknown, Err(PushRefused::Unavailable(FreshnessError::NoQuorum)));
     }
     *bench.view.no_quorum.lock().unwrap() = false;
-    let pushed = bench.router.push_many(list(&users)).await;
+    let pushed = bench.router.push(&list(&users)).await;
     assert_eq!(statuses(pushed[0].as_ref().unwrap()), [(2, TargetStatus::Written)]);
     assert_eq!(statuses(pushed[1].as_ref().unwrap()), [(3, TargetStatus::Written)]);
     assert!(matches!(pushed[2], Err(PushRefused::Offline { .. })));
@@ -54,8 +54,8 @@ async fn a_key_that_came_with_another_body_refuses_the_message() {
     bench.view.catch_up();
     *bench.sockets.key_reused.lock().unwrap() = true;
     let refused = Err(PushRefused::KeyReused { partly: false });
-    assert_eq!(bench.router.push(to_user("a", "m")).await, refused);
-    assert_eq!(bench.router.push(request(Target::All, "m")).await, refused);
-    assert_eq!(bench.router.push_many(list(&["a", "b"])).await[0], refused);
+    assert_eq!(bench.push(to_user("a", "m")).await, refused);
+    assert_eq!(bench.push(request(Target::All, "m")).await, refused);
+    assert_eq!(bench.router.push(&list(&["a", "b"])).await[0], refused);
     assert_eq!(bench.sent(), []);
 }

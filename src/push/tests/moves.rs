@@ -2,7 +2,7 @@
 
 use super::*;
 
-const OFFLINE: Result<PushReport, PushRefused> = Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false });
+const OFFLINE: PushResult = Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: false });
 
 #[tokio::test]
 async fn the_sender_is_told_of_a_client_that_moves_too_often() {
@@ -11,10 +11,10 @@ async fn the_sender_is_told_of_a_client_that_moves_too_often() {
     bench.view.catch_up();
     let moved = |serial| (serial, DetachedStatus::Moved(ConnectionId { epoch: bench.here, serial: serial + 1 }));
     bench.sockets.away.lock().unwrap().extend((1..9).map(moved));
-    let waiting = bench.router.keep(&PushRequest { may_wait: true, ..to_user("a", "m-1") }, OFFLINE).await;
+    let waiting = bench.reach_detached(&PushRequest { may_wait: true, ..to_user("a", "m-1") }, OFFLINE).await;
     assert_eq!(waiting, Err(PushRefused::Unreached { gateways: vec!["here".into()] }));
     bench.view.departed.set_notified(ConnectionId { epoch: bench.here, serial: 1 }, Revision::MAX);
-    let passing = bench.router.keep(&to_user("a", "m-2"), OFFLINE).await;
+    let passing = bench.reach_detached(&to_user("a", "m-2"), OFFLINE).await;
     assert_eq!(passing, Err(PushRefused::Offline { as_of: 3, queued: 0, is_stale: true }));
 }
 
@@ -34,7 +34,7 @@ async fn a_message_follows_a_client_whose_old_gateway_has_ended_meanwhile() {
     bench.leaves(bench.client(1, "b", "web"));
     bench.client(2, "a", "web");
     bench.view.catch_up();
-    let pushed = bench.router.keep(&to_user("a", "m-1"), OFFLINE).await.unwrap();
+    let pushed = bench.reach_detached(&to_user("a", "m-1"), OFFLINE).await.unwrap();
     assert_eq!(statuses(&pushed), [(2, TargetStatus::Written)]);
 }
 
@@ -46,6 +46,6 @@ async fn the_known_past_of_a_client_counts_as_no_moves() {
     bench.view.catch_up();
     let moved = |serial| (serial, DetachedStatus::Moved(ConnectionId { epoch: bench.here, serial: serial + 1 }));
     bench.sockets.away.lock().unwrap().extend((1..9).map(moved));
-    let pushed = bench.router.push(PushRequest { may_wait: true, ..to_user("a", "m-1") }).await.unwrap();
+    let pushed = bench.push(PushRequest { may_wait: true, ..to_user("a", "m-1") }).await.unwrap();
     assert_eq!((statuses(&pushed), pushed.is_stale), (vec![(9, TargetStatus::Written)], false));
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use switchboard_directory::{ConnectionId, Event, Reason, Revision};
 use switchboard_runtime::limit::Limit;
-use switchboard_runtime::lock::Lock;
+use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::watch::EndedConnection;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -32,7 +32,7 @@ const EXPIRED_AT_ONCE: usize = 4096;
 /// Memory of the connections that ended within [`RESUME_WINDOW_MAX`].
 #[derive(Debug)]
 pub struct FormerConnections {
-    state: Lock<State>,
+    state: ReadMostly<State>,
     /// Notified when the gap grows.
     pub(crate) gap_grown: Notify,
     began: Instant,
@@ -50,7 +50,7 @@ struct State {
 
 impl Default for FormerConnections {
     fn default() -> Self {
-        Self { state: Lock::default(), gap_grown: Notify::new(), began: Instant::now(), most: DEPARTED_MAX.get() }
+        Self { state: ReadMostly::default(), gap_grown: Notify::new(), began: Instant::now(), most: DEPARTED_MAX.get() }
     }
 }
 
@@ -81,19 +81,19 @@ impl FormerConnections {
 
     /// Records that ends up to this revision may be missing. Call this before reads show it.
     pub fn note_gap(&self, revision: Revision) {
-        self.widen_gap(&mut self.state.lock(), revision);
+        self.widen_gap(&mut self.state.write(), revision);
     }
 
     /// Revision up to which the ends of resumable connections may be missing. A caller reads it
     /// after the ends, because the memory may drop one in between.
     pub fn gap(&self) -> Option<Revision> {
-        let (revision, expiry_s) = self.state.lock().gap;
+        let (revision, expiry_s) = self.state.read().gap;
         (revision > 0 && self.now_s() < expiry_s).then_some(revision)
     }
 
     /// Former connections of a user, in the order in which they ended.
     pub fn of_user(&self, user: &str) -> Vec<FormerConnection> {
-        let state = self.state.lock();
+        let state = self.state.read();
         let mut former: Vec<_> = state.ring.of_user(user).filter(|end| self.is_recent(end)).map(former).collect();
         former.reverse();
         former
@@ -101,26 +101,26 @@ impl FormerConnections {
 
     /// Sets [`FormerConnection::notified_from`].
     pub(crate) fn set_notified(&self, id: ConnectionId, from: Revision) {
-        self.state.lock().ring.set_notified(id, from);
+        self.state.write().ring.set_notified(id, from);
     }
 
     /// User of a former connection, if it is remembered.
     pub fn user_of(&self, id: ConnectionId) -> Option<Arc<str>> {
-        self.state.lock().ring.get(id).filter(|end| self.is_recent(end)).map(|end| end.user.into())
+        self.state.read().ring.get(id).filter(|end| self.is_recent(end)).map(|end| end.user.into())
     }
 
     /// Former connection by id, if it is remembered.
     pub fn connection(&self, id: ConnectionId) -> Option<FormerConnection> {
-        self.state.lock().ring.get(id).filter(|end| self.is_recent(end)).map(former)
+        self.state.read().ring.get(id).filter(|end| self.is_recent(end)).map(former)
     }
 
     /// Number of ends that were dropped early since the last call.
     pub(crate) fn take_dropped(&self) -> u64 {
-        std::mem::take(&mut self.state.lock().dropped)
+        std::mem::take(&mut self.state.write().dropped)
     }
 
     fn add(&self, revision: Revision, id: ConnectionId, user: &str, gateway: &Arc<str>) {
-        let (state, now_s) = (&mut *self.state.lock(), self.now_s());
+        let (state, now_s) = (&mut *self.state.write(), self.now_s());
         if state.ring.get(id).is_some() {
             return;
         }
@@ -189,7 +189,7 @@ mod tests {
         tokio::time::advance(SECOND).await;
         assert_eq!(serials(&departed, "a"), [3]);
         departed.note(3, &[closed(4, "b", Reason::Closed)]);
-        assert_eq!(departed.state.lock().ring.len(), 2);
+        assert_eq!(departed.state.write().ring.len(), 2);
         assert_eq!(departed.gap(), None);
     }
 

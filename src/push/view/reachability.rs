@@ -9,9 +9,11 @@
 //! push waits for a read.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use switchboard_directory::{Event, Reason, Revision};
+use switchboard_runtime::clock::millis;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
 use tokio::sync::Notify;
@@ -32,7 +34,7 @@ const STEADY_PAUSE_MAX: Duration = Duration::from_millis(250);
 #[derive(Debug, Default)]
 pub struct Reachability {
     unseen: Lock<UnseenChanges>,
-    load: Lock<Load>,
+    load: Load,
     has_become_steady: Notify,
 }
 
@@ -52,11 +54,25 @@ enum Change {
     Left,
 }
 
-#[derive(Debug, Default)]
+/// Times of pushes, in ms since `began`; 0: never.
+#[derive(Debug)]
 struct Load {
-    last_push: Option<Instant>,
-    steady_until: Option<Instant>,
-    next_read: Option<Instant>,
+    began: Instant,
+    last_push: AtomicU64,
+    steady_until: AtomicU64,
+    next_read: Lock<Option<Instant>>,
+}
+
+impl Default for Load {
+    fn default() -> Self {
+        Self { began: Instant::now(), last_push: 0.into(), steady_until: 0.into(), next_read: Lock::default() }
+    }
+}
+
+impl Load {
+    fn now(&self) -> u64 {
+        millis(self.began.elapsed()) + 1
+    }
 }
 
 impl Reachability {
@@ -92,23 +108,28 @@ impl Reachability {
 
     /// Records a push that needs a young view.
     pub(crate) fn note_push(&self) {
-        let (now, load) = (Instant::now(), &mut *self.load.lock());
-        let is_steady = load.last_push.replace(now).is_some_and(|last| now <= last + STEADY_PAUSE_MAX);
-        if is_steady && load.steady_until.replace(now + STEADY_PAUSE_MAX) <= Some(now) {
+        let (load, now) = (&self.load, self.load.now());
+        let until = now + millis(STEADY_PAUSE_MAX);
+        // Under load, most pushes write nothing that other threads read.
+        if load.steady_until.load(SeqCst) == until {
+            return;
+        }
+        let last = load.last_push.swap(now, SeqCst);
+        if last > 0 && now <= last + millis(STEADY_PAUSE_MAX) && load.steady_until.fetch_max(until, SeqCst) <= now {
             self.has_become_steady.notify_one();
         }
     }
 
     /// Waits until the view has to be confirmed ahead of further pushes. Cancel-safe.
     pub async fn read_is_due(&self) {
-        while self.load.lock().steady_until <= Some(Instant::now()) {
+        while self.load.steady_until.load(SeqCst) <= self.load.now() {
             self.has_become_steady.notified().await;
         }
-        let next = self.load.lock().next_read;
+        let next = *self.load.next_read.lock();
         if let Some(next) = next {
             sleep_until(next).await;
         }
-        self.load.lock().next_read = Some(Instant::now() + READ_EVERY);
+        *self.load.next_read.lock() = Some(Instant::now() + READ_EVERY);
     }
 }
 

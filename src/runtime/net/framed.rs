@@ -38,6 +38,9 @@ pub const LIVELY_SILENCE_MAX: Duration = Duration::from_secs(2);
 /// Capacity reserved for each read, in bytes.
 const READ_BYTES: usize = 64 << 10;
 
+/// Largest frame after which a reader or a writer keeps its buffer.
+const RETAINED_BYTES_MAX: usize = 4 << 20;
+
 /// Reader of frames from a stream.
 #[derive(Debug)]
 pub struct FrameReader<R> {
@@ -128,7 +131,12 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         }
         self.buffer.advance(4);
         self.has_begun = true;
-        decode(&self.buffer.split_to(length)).map(Some).map_err(|why| undecodable(T::STREAM, why))
+        let frame = decode(&self.buffer[..length]);
+        self.buffer.advance(length);
+        if length > RETAINED_BYTES_MAX {
+            self.buffer = BytesMut::from(&self.buffer[..]);
+        }
+        frame.map(Some).map_err(|why| undecodable(T::STREAM, why))
     }
 }
 
@@ -167,9 +175,12 @@ pub async fn write_all<T>(
             let Ok(more) = queue.try_recv() else { break };
             gathered.put(&*more);
         }
-        match Deadline::after(stall).limit(write_out(&mut to, &mut gathered)).await {
-            Ok(written) => written?,
-            Err(_) => return Err(io::Error::new(io::ErrorKind::TimedOut, "the other side does not read")),
+        for piece in gathered.chunks(WRITE_BYTES_MAX) {
+            let written = Deadline::after(stall).limit(async { to.write_all(piece).await.and(to.flush().await) });
+            written.await.map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "the other side does not read"))??;
+        }
+        if gathered.len() > RETAINED_BYTES_MAX {
+            gathered = BytesMut::new();
         }
         gathered.clear();
     }

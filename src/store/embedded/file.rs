@@ -123,7 +123,8 @@ impl StoreFile {
         self.state.checkpoints[0]
     }
 
-    /// Begins an era unless the file contains the checkpoint. Returns whether a commit has to follow.
+    /// Begins an era unless the file contains the checkpoint. Returns whether a commit has to
+    /// follow.
     pub(super) fn compare(&mut self, seen: Checkpoint) -> bool {
         let known = self.state.checkpoints.iter().position(|checkpoint| checkpoint.incarnation == seen.incarnation);
         if known.is_some_and(|at| at == 0 || seen.commit <= self.state.checkpoints[at].commit) {

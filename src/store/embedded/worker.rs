@@ -200,7 +200,7 @@ fn serve(
     for seen in jobs.iter().filter_map(|job| job.seen) {
         has_changed |= file.compare(seen);
     }
-    // A caller forgets its checkpoint with the answer, so the consequences of the checkpoint are synced first.
+    // A caller forgets its checkpoint with the answer, so its consequences are synced first.
     if !has_changed {
         answer_reads(file, jobs, now_ms, || refusals.usage(&file.state, &file.ledger, &room))?;
     }

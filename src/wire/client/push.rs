@@ -1,15 +1,17 @@
 //! Push frames. Each consists of a head for one connection, and a tail that all receivers share.
-//!
-//! Between gateways a tail travels as its text, which also has the number of the attempt. So this
-//! number moves with the client, also through gateways of older releases.
 
+use std::io::Write;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use switchboard_directory::Revision;
+use smallvec::SmallVec;
+use switchboard_directory::{Revision, scope};
 
+use crate::delivery::{Message, Payload};
+use crate::legacy::TailText;
+use crate::receipt::Ack;
 use crate::stored::Link;
 
 /// Event of the push that replaces a message which the client rejects.
@@ -17,7 +19,7 @@ pub const DROPPED_EVENT: &str = "switchboard.dropped";
 
 /// Shared part of a push, encoded once for all receivers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "TransferredTail")]
+#[serde(from = "TailText")]
 pub struct PushTail {
     text: Box<str>,
     /// Position in the text where the id ends.
@@ -25,7 +27,7 @@ pub struct PushTail {
     /// Set for a broadcast: revision that its sender knew.
     resolved: Option<Revision>,
     #[serde(skip)]
-    labels: Labels,
+    pub(crate) fields: TailFields,
     #[serde(skip)]
     charge: Charge,
 }
@@ -57,27 +59,36 @@ impl Drop for Charge {
     }
 }
 
-/// Fields of the text that a gateway needs as values.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
-struct Labels {
-    topic: Option<Box<str>>,
-    event: Option<Box<str>>,
+/// Facts about a message that a gateway needs as values.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TailFields {
+    pub(crate) topic: Option<Arc<str>>,
+    pub(crate) event: Option<Arc<str>>,
     /// Absent in the first attempt.
-    attempt: Option<u32>,
+    pub(crate) attempt: Option<u32>,
+    pub(crate) is_keyed: bool,
+    pub(crate) link: Option<Link>,
 }
 
-/// Tail from another gateway.
-#[derive(Deserialize)]
-struct TransferredTail {
-    text: Box<str>,
-    id_end: u16,
-    resolved: Option<Revision>,
+impl TailFields {
+    fn is_notice(&self) -> bool {
+        self.topic.is_none() && self.event.as_deref() == Some(DROPPED_EVENT)
+    }
 }
 
-impl From<TransferredTail> for PushTail {
-    fn from(TransferredTail { text, id_end, resolved }: TransferredTail) -> Self {
-        let labels = serde_json::from_str(&format!("{{{text}")).unwrap_or_default();
-        Self { text, id_end, resolved, labels, charge: Charge::default() }
+/// Tagged form of a list of tails, which has their fields beside their texts.
+pub(crate) mod tagged_tails {
+    use super::{Arc, Deserialize, PushTail, Serialize};
+
+    pub(crate) fn serialize<S: serde::Serializer>(tails: &[Arc<PushTail>], to: S) -> Result<S::Ok, S::Error> {
+        let all = tails.iter().map(|tail| (&tail.text, tail.id_end, tail.resolved, &tail.fields));
+        all.collect::<Vec<_>>().serialize(to)
+    }
+
+    pub(crate) fn deserialize<'de, D: serde::Deserializer<'de>>(from: D) -> Result<Vec<Arc<PushTail>>, D::Error> {
+        let tail = |(text, id_end, resolved, fields)| Arc::new(PushTail::from_parts(text, id_end, resolved, fields));
+        Ok(Vec::deserialize(from)?.into_iter().map(tail).collect())
     }
 }
 
@@ -91,31 +102,47 @@ const AFTER_ID: &str = "\",";
 const NAME_BYTES_MAX: usize = 128;
 
 impl PushTail {
-    /// Encodes the shared part. `data` is `("data", JSON text)` or `("data_b64", JSON string)`, and
-    /// is copied unchanged.
-    pub fn new(id: &str, topic: Option<&str>, event: Option<&str>, data: (&str, &str), ack: bool) -> Self {
-        let mut tail = String::with_capacity(48 + id.len() + data.1.len() + event.map_or(0, str::len));
-        field(&mut tail, "id", id);
+    /// Encodes the part of a message that all of its receivers share.
+    #[doc(hidden)]
+    pub fn of(message: &Message) -> Self {
+        let bare = |topic: &Arc<str>| match scope::bare(topic) {
+            "" => None,
+            bare => Some(if bare.len() == topic.len() { Arc::clone(topic) } else { bare.into() }),
+        };
+        let (topic, event) = (message.topic.as_ref().and_then(bare), message.event.clone());
+        let fields = TailFields { topic, event, attempt: None, is_keyed: message.is_keyed, link: message.link };
+        let (before, data, after) = match &message.data {
+            Payload::Json(data) => ("\"data\":", data, ""),
+            Payload::Base64(data) => ("\"data_b64\":\"", data, "\""),
+        };
+        // The strict check is several times faster than the lossy one.
+        let data = str::from_utf8(data).map_or_else(|_| String::from_utf8_lossy(data), Into::into);
+        Self::encode(&message.id, fields, message.ack == Ack::Client, &[before, &data, after])
+    }
+
+    /// Encodes a message. The parts of `data` are its last field.
+    pub(crate) fn encode(id: &str, fields: TailFields, ack: bool, data: &[&str]) -> Self {
+        let mut head = Head::new();
+        field(&mut head, "id", id);
         // An id that is longer than any generated one is not compared.
-        let id_end = u16::try_from(tail.len() - AFTER_ID.len()).unwrap_or_default();
+        let id_end = u16::try_from(head.len() - AFTER_ID.len()).unwrap_or_default();
+        fields.topic.iter().for_each(|topic| field(&mut head, "topic", topic));
+        fields.event.iter().for_each(|event| field(&mut head, "event", event));
         // A replacement has no topic, so a client would take its position for that of the inbox.
-        let link = Link::of_message_id(id).filter(|_| topic.is_some() || event != Some(DROPPED_EVENT));
-        let position = link.map(|link| link.position.to_string());
-        for (name, value) in [("topic", topic), ("event", event), ("position", position.as_deref())] {
-            if let Some(value) = value {
-                field(&mut tail, name, value);
-            }
+        if let Some(link) = fields.link.filter(|_| !fields.is_notice()) {
+            write!(head, "\"position\":\"{}\",", link.position).expect("a vector takes all bytes");
         }
         if ack {
-            tail.push_str("\"ack\":true,");
+            head.extend_from_slice(b"\"ack\":true,");
         }
-        tail.push('"');
-        tail.push_str(data.0);
-        tail.push_str("\":");
-        tail.push_str(data.1);
-        tail.push('}');
-        let labels = Labels { topic: topic.map(Box::from), event: event.map(Box::from), attempt: None };
-        Self { text: tail.into(), id_end, resolved: None, labels, charge: Charge::default() }
+        let mut text = String::with_capacity(head.len() + data.iter().map(|part| part.len()).sum::<usize>() + 1);
+        text.push_str(str::from_utf8(&head).expect("it consists of texts"));
+        text.extend(data.iter().copied().chain(["}"]));
+        Self::from_parts(text.into(), id_end, None, fields)
+    }
+
+    pub(crate) fn from_parts(text: Box<str>, id_end: u16, resolved: Option<Revision>, fields: TailFields) -> Self {
+        Self { text, id_end, resolved, fields, charge: Charge::default() }
     }
 
     /// Marks the message as a broadcast whose sender knew this revision. To keep a broadcast for
@@ -145,8 +172,19 @@ impl PushTail {
     /// Topic and link of a stored message. Without a topic, the message is from an inbox.
     #[doc(hidden)]
     pub fn stored(&self) -> Option<(Option<&str>, Link)> {
-        let link = Link::of_message_id(self.id()).filter(|_| !self.is_notice())?;
-        Some((self.labels.topic.as_deref(), link))
+        Some((self.fields.topic.as_deref(), self.link().filter(|_| !self.is_notice())?))
+    }
+
+    /// Link of a stored message, or of the one that this message replaces.
+    #[doc(hidden)]
+    pub fn link(&self) -> Option<Link> {
+        self.fields.link
+    }
+
+    /// Whether the id stands for an idempotency key.
+    #[doc(hidden)]
+    pub fn is_keyed(&self) -> bool {
+        self.fields.is_keyed
     }
 
     /// Length of the shared part, in bytes.
@@ -174,53 +212,47 @@ impl PushTail {
     /// Number of this attempt to send the message to its client, from 1.
     #[inline]
     pub fn attempt(&self) -> u32 {
-        self.labels.attempt.unwrap_or(1)
+        self.fields.attempt.unwrap_or(1)
     }
 
     /// The same message for the next attempt. `None` if the text has no place for the number.
     pub fn next_attempt(&self) -> Option<Self> {
         let after_id = usize::from(self.id_end) + AFTER_ID.len();
         let (before, rest) = self.text.split_at_checked(after_id).filter(|_| self.id_end > 0)?;
-        let rest = if self.labels.attempt.is_some() { rest.split_once(',')?.1 } else { rest };
+        let rest = if self.fields.attempt.is_some() { rest.split_once(',')?.1 } else { rest };
         let attempt = self.attempt().saturating_add(1);
-        let labels = Labels { attempt: Some(attempt), ..self.labels.clone() };
-        Some(Self {
-            text: format!("{before}\"attempt\":{attempt},{rest}").into(),
-            labels,
-            charge: Charge::default(),
-            ..*self
-        })
+        let fields = TailFields { attempt: Some(attempt), ..self.fields.clone() };
+        let text = format!("{before}\"attempt\":{attempt},{rest}").into();
+        Some(Self::from_parts(text, self.id_end, self.resolved, fields))
     }
 
     /// Replacement for this message after the client closed the connection over it with this code.
     /// `None` if this message is such a replacement itself.
     pub fn dropped(&self, close_code: u16) -> Option<Self> {
         let mut data = json!({ "bytes": self.bytes(), "close_code": close_code });
-        for (name, value) in [("topic", &self.labels.topic), ("event", &self.labels.event)] {
+        for (name, value) in [("topic", &self.fields.topic), ("event", &self.fields.event)] {
             if let Some(value) = value.as_ref().filter(|value| value.len() <= NAME_BYTES_MAX) {
-                data[name] = json!(value);
+                data[name] = json!(**value);
             }
         }
-        let notice = Self::new(self.id(), None, Some(DROPPED_EVENT), ("data", &data.to_string()), false);
+        let fields = TailFields { topic: None, event: Some(DROPPED_EVENT.into()), attempt: None, ..self.fields };
+        let notice = Self::encode(self.id(), fields, false, &["\"data\":", &data.to_string()]);
         (!self.is_notice()).then_some(Self { resolved: self.resolved, ..notice })
     }
 
     /// Whether this message replaces a rejected one.
     pub fn is_notice(&self) -> bool {
-        self.labels.topic.is_none() && self.labels.event.as_deref() == Some(DROPPED_EVENT)
+        self.fields.is_notice()
     }
 }
 
-fn field(to: &mut String, name: &str, value: &str) {
-    to.push('"');
-    to.push_str(name);
-    to.push_str("\":");
-    if value.bytes().any(|byte| byte < b' ' || byte == b'"' || byte == b'\\') {
-        to.push_str(&serde_json::to_string(value).expect("a string has a JSON form"));
-    } else {
-        to.extend(["\"", value, "\""]);
-    }
-    to.push(',');
+/// Text of a tail before its data. It lives on the stack, unless its names are long.
+type Head = SmallVec<[u8; 256]>;
+
+fn field(to: &mut Head, name: &str, value: &str) {
+    ["\"", name, "\":"].iter().for_each(|part| to.extend_from_slice(part.as_bytes()));
+    serde_json::to_writer(&mut *to, value).expect("a vector takes all bytes");
+    to.push(b',');
 }
 
 /// Text of one push for one connection, in two parts: the head with its sequence number and grant,

@@ -7,6 +7,7 @@ use switchboard_runtime::net::framed::{decode, encode};
 use super::random_values::RandomValues;
 use super::*;
 use crate::later::{AnyRequest, NumberedRequest};
+use crate::peer::GatewayAnswer;
 use crate::request::RequestFrame;
 
 const CASES: usize = 3000;
@@ -74,12 +75,18 @@ fn watches_read_back() {
 fn deliveries_and_queries_read_back() {
     round_trips(|values| DeliverFrame { deliver: values.value(), trace: values.value() });
     round_trips(RandomValues::value::<Delivered>);
-    round_trips(|values| {
-        let report = DeliveryReport { delivery: values.value(), reply_errors: values.value() };
-        DeliveredFrame { id: values.value(), report }
-    });
-    round_trips(RandomValues::value::<GatewayRequest>);
-    round_trips(RandomValues::value::<GatewayResponse>);
+    round_trips(|values| LinkRequest::Tagged(values.value()));
+    round_trips(|values| LinkAnswer::Tagged(values.value()));
+    for version in [9, 13, 14] {
+        round_trips(|values| QueryRequest::new(version, values.value::<u64>().max(1), values.value()));
+        round_trips(|values| match values.value() {
+            // The positional form has the fields of a message only in its text.
+            GatewayAnswer::HandOver(..) | GatewayAnswer::LastEvent(_) if version < 14 => {
+                QueryAnswer::new(version, 1, GatewayAnswer::Noted)
+            }
+            answer => QueryAnswer::new(version, values.value::<u64>().max(1), answer),
+        });
+    }
 }
 
 #[test]

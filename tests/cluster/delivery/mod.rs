@@ -1,6 +1,7 @@
 //! Messages reach their clients, or somebody is told.
 
 mod custom_gateways;
+mod independent;
 mod replay;
 mod replies;
 mod rights;

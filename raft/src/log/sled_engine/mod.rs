@@ -9,8 +9,8 @@
 //!
 //! - Every entry has the checksum of the one before it (`stored`), so none can be missing or of
 //!   another time.
-//! - The log state has the checksum of the last entry, and a number that grows with every write: the
-//!   end of this log.
+//! - The log state has the checksum of the last entry, and a number that grows with every write:
+//!   the end of this log.
 //! - The end mark has the newest number that was durable. The log state must not be older.
 //!
 //! Three more make the log durable:
@@ -159,8 +159,8 @@ impl SledEngine {
             let ((id, _), sum) = reader.next().unwrap_or_else(|| Err(stored::missing(index - 1)))?;
             (self.state.log_state.last, self.state.chain) = (Some(id), sum);
         }
-        // The log state comes first, before the entries go and others take their places: entries beyond
-        // the last one do not count.
+        // The log state comes first, before the entries go and others take their places: entries
+        // beyond the last one do not count.
         self.save_log_state()?;
         self.remove_from(index).map(drop)
     }

@@ -5,7 +5,6 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::response::Response;
@@ -17,9 +16,8 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_push::trace::{Trace, log_traced};
-use switchboard_push::{PushRefused, PushReport, PushRequest, Target};
+use switchboard_push::{PushRefused, PushRequest, PushResult, Target};
 use switchboard_wire::goim;
-use switchboard_wire::http::storing::PushBody;
 use switchboard_wire::peer::Ack;
 
 use super::arguments::{integer, integers, require, text};
@@ -30,8 +28,8 @@ use crate::extract::caller::Caller;
 use crate::extract::request::{self, Query};
 use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure};
-use crate::routes::push::IDEMPOTENCY;
-use crate::routes::push::{Outcome, RESOLVE, message_id, order, within_or_timeout};
+use crate::routes::push::body::{MessageId, PushBody, Text};
+use crate::routes::push::{self, IDEMPOTENCY, Outcome};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 
@@ -40,7 +38,7 @@ const OUTCOME: &str = "outcome";
 
 /// Message of a service.
 struct Message {
-    id: Arc<str>,
+    id: MessageId,
     operation: i64,
     payload: Bytes,
     rate_per_s: u64,
@@ -168,7 +166,7 @@ async fn message(
     target: &[&str],
     request: Request,
 ) -> Result<Message, Refusal> {
-    let (id, trace) = (message_id(request.headers(), target)?, request::trace(&request));
+    let (id, trace) = (MessageId::of(request.headers(), target)?, request::trace(&request));
     // Base64 makes the message longer by a third.
     let bytes_max = api.limits.push_bytes_max / 4 * 3;
     let payload = request::raw(request, bytes_max, &api.limits).await;
@@ -178,13 +176,13 @@ async fn message(
 }
 
 impl Message {
-    /// Order for the first receiver. Orders for others can share its message.
-    fn order(&self, target: Target, api: &Api) -> Result<PushRequest, Error> {
+    /// Push for the first receiver. Pushes for others can share its message.
+    fn request(&self, target: Target, api: &Api) -> Result<PushRequest, Error> {
         let is_many = target.is_many();
         let tenant = if let Target::Topic(topic) = &target { Tenant::of(topic) } else { Tenant::default() };
         let body = PushBody {
-            data_b64: Some(STANDARD.encode(&self.payload)),
-            event: Some(self.operation.to_string()),
+            data_b64: Some(Text(STANDARD.encode(&self.payload).into())),
+            event: Some(Text(self.operation.to_string().into())),
             ack: if self.wants_outcome && self.rate_per_s == 0 { Ack::Written } else { Ack::None },
             // The service does not learn about a missed message, so the message waits for clients
             // that are about to resume. Broadcasts always do.
@@ -194,7 +192,7 @@ impl Message {
         };
         Ok(PushRequest {
             trace: self.trace.clone(),
-            ..order(target, body, Arc::clone(&self.id), &tenant, &api.limits)?
+            ..body.request(&self.payload, (target, self.id.clone()), &tenant, &api.limits)?
         })
     }
 }
@@ -208,18 +206,18 @@ async fn to_users(
     message: Message,
 ) -> Result<Result<Response, PushRefused>, Refusal> {
     receivers.iter().try_for_each(|(_, user)| caller.check_user(user))?;
-    let first = message.order(Target::User(Arc::default()), api)?;
-    let orders =
+    let first = message.request(Target::User(Arc::default()), api)?;
+    let pushes =
         receivers.iter().map(|(_, user)| PushRequest { target: Target::User(Arc::clone(user)), ..first.clone() });
-    let pushed = send(api, "users", orders.collect()).await?;
+    let pushed = send(api, "users", pushes.collect()).await?;
     let names = receivers.into_iter().map(|(name, _)| name);
     Ok(pushed.map(|pushed| done(message.wants_outcome.then(|| totals(names.zip(pushed))))))
 }
 
 /// Pushes to a room or to everybody.
 async fn to_many(api: &Api, route: &'static str, target: Target, message: Message) -> Result<Response, Refusal> {
-    let order = message.order(target, api)?;
-    let pushed = send(api, route, vec![order]).await?;
+    let push = message.request(target, api)?;
+    let pushed = send(api, route, vec![push]).await?;
     let without_names = |pushed: Results| {
         let totals = totals(std::iter::repeat(String::new()).zip(pushed));
         PushTotals { offline: Vec::new(), ..totals }
@@ -228,20 +226,17 @@ async fn to_many(api: &Api, route: &'static str, target: Target, message: Messag
     Ok(answer.unwrap_or_else(|refused| failed(Code::ServerError, &refused.to_string())))
 }
 
-/// Result of each order.
-type Results = Vec<Result<PushReport, PushRefused>>;
+/// Result of each push.
+type Results = Vec<PushResult>;
 
 /// Pushes, and returns the reason if the push failed as a whole.
 async fn send(
     api: &Api,
     route: &'static str,
-    orders: Vec<PushRequest>,
+    pushes: Vec<PushRequest>,
 ) -> Result<Result<Results, PushRefused>, Refusal> {
-    let Some(first) = orders.first() else { return Ok(Ok(Vec::new())) };
-    let within = Duration::from_millis(first.message.timeout_ms.into()) + RESOLVE;
-    let trace = first.trace.clone();
-    let pushed = within_or_timeout(route, within, api, orders).await;
-    report(api, route, trace.as_deref(), &pushed);
+    let pushed = push::send(api, route, &pushes).await.into_vec();
+    report(api, route, pushes.first().and_then(|first| first.trace.as_deref()), &pushed);
     match failure(&pushed) {
         // The key comes from the caller, so the caller has to learn what is wrong with it.
         Some(reused @ PushRefused::KeyReused { .. }) => Err(Error::from(reused.clone()).into()),
@@ -253,8 +248,8 @@ async fn send(
 /// Reason why a push failed: the directory can't say where a receiver is, or no gateway has
 /// answered. A single silent gateway is no reason, because a repeated push would reach the others
 /// twice.
-fn failure(pushed: &[Result<PushReport, PushRefused>]) -> Option<&PushRefused> {
-    let is_timeout = |pushed: &Result<PushReport, PushRefused>| matches!(pushed, Err(PushRefused::Timeout));
+fn failure(pushed: &[PushResult]) -> Option<&PushRefused> {
+    let is_timeout = |pushed: &PushResult| matches!(pushed, Err(PushRefused::Timeout));
     let is_silent = pushed.iter().all(is_timeout);
     pushed.iter().filter_map(|pushed| pushed.as_ref().err()).find(|refused| match refused {
         PushRefused::Offline { .. } => false,
@@ -264,7 +259,7 @@ fn failure(pushed: &[Result<PushReport, PushRefused>]) -> Option<&PushRefused> {
 }
 
 /// Logs failures, which the service may not see. Metrics count all of them.
-fn report(api: &Api, route: &'static str, trace: Option<&Trace>, pushed: &[Result<PushReport, PushRefused>]) {
+fn report(api: &Api, route: &'static str, trace: Option<&Trace>, pushed: &[PushResult]) {
     let refused = pushed.iter().filter_map(|pushed| pushed.as_ref().err());
     let refused: Vec<_> = refused.filter(|refused| !matches!(refused, PushRefused::Offline { .. })).collect();
     let failed: u64 = pushed.iter().flatten().map(|pushed| Outcome::of(pushed).failed).sum();
@@ -283,7 +278,7 @@ fn report(api: &Api, route: &'static str, trace: Option<&Trace>, pushed: &[Resul
     }
 }
 
-fn totals(pushed: impl Iterator<Item = (String, Result<PushReport, PushRefused>)>) -> PushTotals {
+fn totals(pushed: impl Iterator<Item = (String, PushResult)>) -> PushTotals {
     let mut totals = PushTotals::default();
     for (name, pushed) in pushed {
         match pushed {

@@ -17,7 +17,8 @@ use switchboard_directory::{App, Disconnect, Invalid, Release, Whom, scope};
 use switchboard_push::view::FreshnessError;
 use switchboard_runtime::clock;
 use switchboard_wire::close::CloseCode;
-use switchboard_wire::peer::{CachedEvent, Payload};
+use switchboard_wire::delivery::CachedEvent;
+use switchboard_wire::peer::Payload;
 use switchboard_wire::request::DirectoryRequest;
 
 use super::parameters::{ANSWERS, APP, CHANNEL, FAILURES, INFO, PREFIX, SIGNATURE, USER, USER_INFO};

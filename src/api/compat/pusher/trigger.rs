@@ -66,7 +66,7 @@ impl PostedEvent {
     }
 
     /// Checks the event, and makes a push for each of its channels.
-    fn orders(&self, app: &App, channels_max: usize) -> Result<Vec<PushRequest>, Refusal> {
+    fn pushes(&self, app: &App, channels_max: usize) -> Result<Vec<PushRequest>, Refusal> {
         check_event(&self.name)?;
         self.attributes()?;
         let channels = self.channels();
@@ -91,7 +91,7 @@ impl PostedEvent {
         let (name, data) = (&*self.name, &payload(&data));
         Ok(channels
             .iter()
-            .map(|channel| ChannelEvent { channel, name, data, except, sender: None }.order(&app.id))
+            .map(|channel| ChannelEvent { channel, name, data, except, sender: None }.request(&app.id))
             .collect())
     }
 }
@@ -119,7 +119,7 @@ pub(crate) const ROUTES: &[Route] = &[
 /// `POST /apps/{app}/events`
 async fn one(State(api): State<Api>, request: SignedRequest) -> Result<Json<Value>, Refusal> {
     let event: PostedEvent = parse(&request.body)?;
-    send(&api, &request, event.orders(&request.app, CHANNELS_MAX)?).await?;
+    send(&api, &request, event.pushes(&request.app, CHANNELS_MAX)?).await?;
     let attributes = event.attributes()?;
     if attributes.is_empty() {
         return Ok(Json(json!({})));
@@ -137,12 +137,12 @@ async fn batch(State(api): State<Api>, request: SignedRequest) -> Result<Json<Va
         let start = if batch.is_empty() { "Empty batch" } else { "Batch too large" };
         return Err(format!("{start}: it has {} events, and batch_events_max of the app is {max}", batch.len()).into());
     }
-    let (mut orders, mut queries) = (Vec::new(), Vec::new());
+    let (mut pushes, mut queries) = (Vec::new(), Vec::new());
     for event in &batch {
-        orders.extend(event.orders(app, 1)?);
+        pushes.extend(event.pushes(app, 1)?);
         queries.push((event.channels(), event.attributes()?));
     }
-    send(&api, &request, orders).await?;
+    send(&api, &request, pushes).await?;
     if queries.iter().all(|(_, attributes)| attributes.is_empty()) {
         return Ok(Json(json!({})));
     }
@@ -160,15 +160,15 @@ fn parse<T: for<'a> Deserialize<'a>>(body: &[u8]) -> Result<T, Refusal> {
     })
 }
 
-async fn send(api: &Api, request: &SignedRequest, mut orders: Vec<PushRequest>) -> Result<(), Refusal> {
+async fn send(api: &Api, request: &SignedRequest, mut pushes: Vec<PushRequest>) -> Result<(), Refusal> {
     let SignedRequest { app, trace, .. } = request;
-    orders.iter_mut().for_each(|order| order.trace.clone_from(trace));
+    pushes.iter_mut().for_each(|push| push.trace.clone_from(trace));
     let rate = app.settings.events_per_second;
-    if !api.event_rates.take(&app.id, rate, orders.len()) {
+    if !api.event_rates.take(&app.id, rate, pushes.len()) {
         let why = format!("The app may send {rate} events a second to this process; see its events_per_second");
         return Err(Refusal(StatusCode::TOO_MANY_REQUESTS, why));
     }
-    app_metrics::events(&api.process, &app.id, "service", orders.len());
-    cache::remember(&*api.backend, &orders).await;
-    Ok(publish(&*api.backend, orders).await.map_err(crate::Error::from)?)
+    app_metrics::events(&api.process, &app.id, "service", pushes.len());
+    cache::remember(&*api.backend, &pushes).await;
+    Ok(publish(&*api.backend, pushes).await.map_err(crate::Error::from)?)
 }

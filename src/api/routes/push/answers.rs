@@ -1,107 +1,145 @@
-//! Answers to pushes. The released structs have no place for further fields, so these wrap them.
+//! Answers to pushes: the one place that turns results into JSON. The released structs of
+//! `wire::http` describe the same fields, and have no place for further ones.
 
 use std::sync::Arc;
 
-use serde::Serialize;
+use axum::http::StatusCode;
+use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
-use switchboard_push::{PushRefused, PushReport, PushRequest, StoredPush, TargetResult};
-use switchboard_wire::client::RawValueEq;
-use switchboard_wire::http::{ErrorBody, PushOutcome, PushTarget};
+use switchboard_directory::{ConnectionId, Epoch, Revision};
+use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, StoredPush};
+use switchboard_wire::delivery::Receipt;
+use switchboard_wire::http::{ErrorBody, PushOutcome};
 use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 
-/// Result of one push, with the fields of a stored one.
-#[derive(Serialize)]
-pub(super) struct WithPosition<T> {
-    #[serde(flatten)]
-    pub(super) answer: T,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    position: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    offline: Option<bool>,
-}
+use crate::Error;
 
-impl<T> WithPosition<T> {
-    pub(super) fn new(answer: T, pushed: Option<&PushReport>) -> Self {
-        let stored = pushed.and_then(|pushed| Some((pushed.stored.as_deref()?, pushed.is_offline)));
-        let offline = stored.and_then(|(stored, is_offline)| stored.is_routed.then_some(is_offline));
-        Self { answer, position: stored.map(|(stored, _)| stored.position.to_string()), offline }
-    }
-}
-
-/// A `PushAnswer` with the errors of replies.
+/// Answer to one push.
 #[derive(Serialize)]
-pub(super) struct Pushed {
-    id: String,
-    pub(super) outcome: PushOutcome,
+pub(super) struct PushAnswer<'a> {
+    id: &'a str,
+    outcome: PushOutcome,
     delivered: u64,
     failed: u64,
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     queued: u64,
-    #[serde(skip_serializing_if = "is_zero")]
+    #[serde(skip_serializing_if = "is_default")]
     reply_errors: u64,
-    pub(super) revision: u64,
-    results: Vec<Receipt>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    unanswered: Vec<String>,
+    revision: Revision,
+    #[serde(serialize_with = "receipts")]
+    results: &'a [Receipt],
+    #[serde(skip_serializing_if = "is_default")]
+    unanswered: &'a [Arc<str>],
+    #[serde(skip_serializing_if = "is_default")]
+    position: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    offline: Option<bool>,
+    /// Whether the push may have passed over clients without their notice.
+    #[serde(skip_serializing_if = "is_default")]
+    stale: bool,
+    /// Status of an independent push of a batch.
+    #[serde(skip_serializing_if = "is_default")]
+    status: Option<u16>,
 }
 
-/// Result for one connection, with the error of its reply.
-#[derive(Serialize)]
-struct Receipt {
-    #[serde(flatten)]
-    target: PushTarget,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reply_error: Option<ReplyError>,
-}
+impl<'a> PushAnswer<'a> {
+    pub(super) fn new(request: &'a PushRequest, pushed: &'a PushReport) -> Self {
+        let Outcome { delivered, failed, queued, word } = Outcome::of(pushed);
+        // Without acknowledgements, a broadcast is only accepted.
+        let is_accepted = request.target.is_many() && request.message.ack == Ack::None && word != PushOutcome::Failed;
+        let lacking = || pushed.results.iter().filter(|receipt| reply_of(receipt).is_err()).count() as u64;
+        let (position, offline) = stored_fields(pushed);
+        Self {
+            id: pushed.stored.as_ref().map_or(&request.message.id, |stored| &stored.id),
+            outcome: if is_accepted { PushOutcome::Accepted } else { word },
+            delivered,
+            failed,
+            queued,
+            reply_errors: pushed.totals.as_ref().map_or_else(lacking, |totals| totals.reply_errors),
+            revision: pushed.revision,
+            results: &pushed.results,
+            unanswered: pushed.totals.as_ref().map_or(&[], |totals| &totals.unanswered),
+            position,
+            offline,
+            stale: pushed.is_stale,
+            status: None,
+        }
+    }
 
-impl From<TargetResult> for Receipt {
-    fn from(TargetResult { id, gateway, status, reply }: TargetResult) -> Self {
-        let json = |text: Arc<str>| RawValue::from_string(text.to_string()).map_err(|_| ReplyError::Invalid);
-        let (reply, reply_error) = match reply.map(|reply| reply.and_then(json)).transpose() {
-            Ok(reply) => (reply.map(RawValueEq), None),
-            Err(error) => (None, Some(error)),
-        };
-        let (connection, gateway) = (id.to_string(), gateway.to_string());
-        Self { target: PushTarget { connection, gateway, epoch: id.epoch, status, reply }, reply_error }
+    pub(super) fn status(&self) -> StatusCode {
+        if self.outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK }
     }
 }
 
-pub(super) fn is_zero(count: &u64) -> bool {
-    *count == 0
+/// Fields `position` and `offline`, which only a stored push has.
+pub(super) fn stored_fields(pushed: &PushReport) -> (Option<String>, Option<bool>) {
+    let Some(stored) = &pushed.stored else { return (None, None) };
+    (Some(stored.position.to_string()), stored.is_routed.then_some(pushed.is_offline))
+}
+
+fn receipts<S: Serializer>(receipts: &[Receipt], to: S) -> Result<S::Ok, S::Error> {
+    #[derive(Serialize)]
+    struct Fields<'a> {
+        #[serde(serialize_with = "text")]
+        connection: ConnectionId,
+        gateway: &'a str,
+        epoch: Epoch,
+        status: TargetStatus,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        reply: Option<&'a RawValue>,
+        #[serde(skip_serializing_if = "is_default")]
+        reply_error: Option<ReplyError>,
+    }
+
+    to.collect_seq(receipts.iter().map(|receipt @ Receipt { id, gateway, status, .. }| {
+        let (reply, reply_error) = reply_of(receipt).map_or_else(|error| (None, Some(error)), |reply| (reply, None));
+        Fields { connection: *id, gateway, epoch: id.epoch, status: *status, reply, reply_error }
+    }))
+}
+
+fn text<S: Serializer>(id: &ConnectionId, to: S) -> Result<S::Ok, S::Error> {
+    to.collect_str(id)
+}
+
+fn reply_of(receipt: &Receipt) -> Result<Option<&RawValue>, ReplyError> {
+    let text = receipt.reply.as_ref().map(|reply| reply.as_deref().map_err(|error| *error)).transpose()?;
+    text.map(|text| serde_json::from_str(text).map_err(|_| ReplyError::Invalid)).transpose()
+}
+
+pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }
 
 /// Answer to a batch.
 #[derive(Serialize)]
-pub(super) struct BatchResults {
-    pub(super) results: Vec<BatchResult>,
-}
-
-/// Result of one push of a batch.
-#[derive(Serialize)]
-#[serde(untagged)]
-pub(super) enum BatchResult {
-    Done(WithPosition<Pushed>),
-    Failed(ErrorBody),
-}
-
-/// Answer that says whether its pushes may have passed over clients without their notice.
-#[derive(Serialize)]
-pub(super) struct WithAge<T> {
-    #[serde(flatten)]
-    pub(super) answer: T,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
+pub(super) struct BatchAnswer<'a> {
+    pub(super) results: Vec<ItemAnswer<'a>>,
+    #[serde(skip_serializing_if = "is_default")]
     pub(super) stale: bool,
 }
 
-pub(super) fn is_stale(pushed: &[Result<PushReport, PushRefused>]) -> bool {
-    pushed.iter().any(|pushed| {
-        matches!(pushed, Ok(PushReport { is_stale: true, .. }) | Err(PushRefused::Offline { is_stale: true, .. }))
-    })
+/// Answer to one push of a batch.
+#[derive(Serialize)]
+#[serde(untagged)]
+pub(super) enum ItemAnswer<'a> {
+    Done(PushAnswer<'a>),
+    Failed(ErrorBody),
 }
 
-/// Whether the answer is `accepted`: a push to many connections without acknowledgements.
-pub(super) fn is_accepted(order: &PushRequest) -> bool {
-    order.target.is_many() && order.message.ack == Ack::None
+impl<'a> ItemAnswer<'a> {
+    /// Creates the answer. An independent push has all that its own request would have told.
+    pub(super) fn new(answer: Result<PushAnswer<'a>, Error>, is_independent: bool) -> Self {
+        match (answer, is_independent) {
+            (Ok(answer), true) => Self::Done(PushAnswer { status: Some(answer.status().as_u16()), ..answer }),
+            (Ok(answer), false) => Self::Done(PushAnswer { stale: false, ..answer }),
+            (Err(error), true) => Self::Failed(error.clone().with("status", error.http_status().as_u16()).into_body()),
+            (Err(error), false) => Self::Failed(error.into_body()),
+        }
+    }
+}
+
+pub(super) fn is_stale(pushed: &PushResult) -> bool {
+    matches!(pushed, Ok(PushReport { is_stale: true, .. }) | Err(PushRefused::Offline { is_stale: true, .. }))
 }
 
 /// Result of a push: counts of targets, and the overall outcome.
@@ -140,7 +178,7 @@ impl Outcome {
     }
 }
 
-pub(super) fn outcome_label(pushed: &Result<PushReport, PushRefused>) -> &'static str {
+pub(super) fn outcome_label(pushed: &PushResult) -> &'static str {
     match pushed {
         Ok(pushed) => match Outcome::of(pushed).word {
             PushOutcome::Delivered => "delivered",
@@ -150,27 +188,4 @@ pub(super) fn outcome_label(pushed: &Result<PushReport, PushRefused>) -> &'stati
         },
         Err(refused) => refused.word(),
     }
-}
-
-/// Creates the answer. `accepted` replaces the outcome, unless no target accepted the message.
-pub(super) fn answer(id: &str, mut pushed: PushReport, accepted: bool) -> WithPosition<Pushed> {
-    let Outcome { delivered, failed, queued, word } = Outcome::of(&pushed);
-    let outcome = if accepted && word != PushOutcome::Failed { PushOutcome::Accepted } else { word };
-    let results: Vec<_> = std::mem::take(&mut pushed.results).into_iter().map(Receipt::from).collect();
-    let (reply_errors, unanswered) = match pushed.totals.take() {
-        Some(totals) => (totals.reply_errors, totals.unanswered),
-        None => (results.iter().filter(|result| result.reply_error.is_some()).count() as u64, Vec::new()),
-    };
-    let answer = Pushed {
-        id: pushed.stored.as_ref().map_or(id, |stored| &stored.id).to_owned(),
-        outcome,
-        delivered,
-        failed,
-        queued,
-        reply_errors,
-        revision: pushed.revision,
-        results,
-        unanswered: unanswered.iter().map(ToString::to_string).collect(),
-    };
-    WithPosition::new(answer, Some(&pushed))
 }

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 
 use switchboard_wire::client::PushTail;
 use switchboard_wire::close;
-use switchboard_wire::peer::{ClientState, Missed};
+use switchboard_wire::recovery::{ClientState, Missed};
 
 use super::{ConnectionContext, Handle, Outbox};
 use crate::connection::close_reason::CloseReason;
@@ -51,7 +51,7 @@ impl ConnectionContext {
 impl Handle {
     /// Limits of the replay buffer now. Only clients of our protocol have one.
     pub(super) fn replay_limits(&self) -> BufferLimits {
-        if self.kind.is_native() { self.context.current_replay_limits() } else { BufferLimits::default() }
+        if self.kind.can().resume { self.context.current_replay_limits() } else { BufferLimits::default() }
     }
 
     /// Limits of the replay buffer while the client is connected. Most of these clients have their
@@ -77,7 +77,7 @@ impl Handle {
 
     /// Whether the gateway closes the socket of a client that is expected back.
     pub(crate) fn is_about_to_detach(&self) -> bool {
-        self.kind.is_native() && self.close_reason().is_some_and(|reason| close::reconnect(reason.number()))
+        self.kind.can().resume && self.close_reason().is_some_and(|reason| close::reconnect(reason.number()))
     }
 
     /// Whether another connection has taken the place of this one.

@@ -34,7 +34,8 @@ impl Handle {
             return None;
         }
         let is_served = self.serves(&outbox);
-        let is_unread = !is_served || outbox.is_resuming() || (!self.kind.is_native() && outbox.grant().is_none());
+        let is_unread =
+            !is_served || outbox.is_resuming() || (!self.kind.can().speak_before_grant && outbox.grant().is_none());
         if is_unread || (self.heartbeat.liveness == Liveness::Posting && self.may_be_shut_out(now_ms)) {
             // No sign of life can arrive, so the silence of the client does not count.
             self.heard(now_ms);
@@ -117,10 +118,10 @@ impl Handle {
         answered
     }
 
-    /// Whether the client responds to a ping in time. A client of another protocol counts as there:
+    /// Whether the client responds to a ping in time. A client that gets no probes counts as there:
     /// only its own time-out can tell. A client that only receives never responds.
     pub(crate) async fn responds(&self, deadline: Deadline) -> bool {
-        if !self.kind.is_native() {
+        if !self.kind.can().answer_probes {
             return !self.is_ending();
         }
         !self.is_one_way() && deadline.limit(self.probe()).await.is_ok_and(|answered| answered.is_ok())

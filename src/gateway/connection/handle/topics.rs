@@ -35,7 +35,7 @@ impl Handle {
     /// Only clients of our protocol keep decisions, because only they resume.
     pub(crate) fn decide(&self, topics: &[Arc<str>], decision: Option<TopicDecision>) -> bool {
         let mut outbox = self.outbox();
-        for topic in topics.iter().filter(|_| self.kind.is_native()) {
+        for topic in topics.iter().filter(|_| self.kind.can().hear_of_topics) {
             // As many as the client can have topics, and as many that it has lost.
             outbox.decisions.set(topic, decision, 2 * self.subscriptions_max());
         }

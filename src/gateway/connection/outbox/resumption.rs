@@ -7,7 +7,8 @@ use std::sync::Arc;
 use switchboard_directory::Revision;
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::client::PushTail;
-use switchboard_wire::peer::{Ack, ClientState, KEYED_PREFIX, Missed, TargetStatus};
+use switchboard_wire::peer::{Ack, TargetStatus};
+use switchboard_wire::recovery::{ClientState, Missed};
 
 use super::{BufferLimits, Outbox, Push, QueueSize, settle};
 use crate::connection::close_reason::CloseReason;
@@ -206,7 +207,7 @@ impl Outbox {
     /// room: then the client has to start over.
     pub(crate) fn store_broadcast(&mut self, tail: &Arc<PushTail>, until_ms: u64, limits: BufferLimits) -> bool {
         // A service that repeats a push with its key sends it again.
-        let is_stored = tail.id().starts_with(KEYED_PREFIX) && self.holds(tail);
+        let is_stored = tail.is_keyed() && self.holds(tail);
         is_stored
             || (!self.resumption.has_replayed(tail)
                 && self.is_due(tail)

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use switchboard_wire::peer::Missed;
+use switchboard_wire::recovery::Missed;
 
 use super::*;
-use crate::delivery_results::DeliveryResults;
+use crate::delivery_results::PendingResults;
 use crate::protocol::native::json_frames::add_push;
 use crate::transport::Transport;
 use crate::transport::websocket::WebSocket;
@@ -91,7 +91,7 @@ fn capacity_is_freed_when_a_message_is_written_and_not_when_it_is_taken() {
 
 #[tokio::test(start_paused = true)]
 async fn each_kind_of_acknowledgement_has_its_moment() {
-    let answers = DeliveryResults::new(4);
+    let answers = PendingResults::new(4);
     let mut outbox = granted_in(5);
     let wide = BufferLimits { messages: 10, bytes: 10_000 };
     for (target, ack) in [Ack::Written, Ack::Client, Ack::Client, Ack::Written].into_iter().enumerate() {
@@ -190,7 +190,7 @@ fn ids(missed: &Missed) -> Option<Vec<String>> {
 #[test]
 fn a_returning_client_gets_missed_messages_once() {
     let wide = BufferLimits { messages: 10, bytes: 10_000 };
-    let answers = DeliveryResults::new(1);
+    let answers = PendingResults::new(1);
     let mut outbox = granted_in(5);
     for id in ["a", "b"] {
         outbox.add(5, &named(id), None, wide);
@@ -216,7 +216,7 @@ fn a_returning_client_gets_missed_messages_once() {
 #[test]
 fn broadcasts_wait_for_a_detached_client_also_with_a_ticket() {
     let wide = BufferLimits { messages: 10, bytes: 10_000 };
-    let answers = DeliveryResults::new(2);
+    let answers = PendingResults::new(2);
     let shared = |id: &str| Arc::new(PushTail::clone(&named(id)).shared(0));
     let narrow = BufferLimits { messages: 2, bytes: 10_000 };
     for (room, missed) in [(wide, Some(["a", "b", "c"].map(String::from).to_vec())), (narrow, None)] {
@@ -236,7 +236,7 @@ fn broadcasts_wait_for_a_detached_client_also_with_a_ticket() {
 
 #[tokio::test(start_paused = true)]
 async fn a_connection_that_was_taken_over_reports_its_last_burst_as_unknown() {
-    let answers = DeliveryResults::new(2);
+    let answers = PendingResults::new(2);
     let mut outbox = granted_in(5);
     outbox.add(5, &named("a"), Some((answers.ticket(0), Ack::Written)), LIMITS);
     let burst = outbox.take(1 << 20, REPLAY);
@@ -374,7 +374,7 @@ fn replayed_messages_that_were_not_sent_are_replayed_again() {
 #[tokio::test]
 async fn a_push_whose_sender_has_stopped_waiting_stays_for_the_client() {
     let wide = BufferLimits { messages: 10, bytes: 10_000 };
-    let (answers, mut outbox) = (DeliveryResults::new(2), granted_in(5));
+    let (answers, mut outbox) = (PendingResults::new(2), granted_in(5));
     outbox.add(5, &named("a"), Some((answers.ticket(0), Ack::Written)), wide);
     let stalled = outbox.take(1 << 20, wide);
     outbox.add(5, &named("b"), Some((answers.ticket(1), Ack::Written)), wide);

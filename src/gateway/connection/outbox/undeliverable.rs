@@ -9,7 +9,8 @@
 use std::sync::Arc;
 
 use switchboard_wire::client::PushTail;
-use switchboard_wire::peer::{Missed, TargetStatus};
+use switchboard_wire::peer::TargetStatus;
+use switchboard_wire::recovery::Missed;
 
 use super::{Outbox, Replay};
 

@@ -4,7 +4,8 @@ use switchboard_directory::{ConnectionId, Serial};
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::limit::Limit;
 use switchboard_runtime::lock::Lock;
-use switchboard_wire::peer::{ClientState, Missed, Proof};
+use switchboard_wire::peer::Proof;
+use switchboard_wire::recovery::{ClientState, Missed};
 
 /// Remembered answers, unless `--connections-max` is less.
 const ANSWERS_MAX: Limit = Limit::new("repeatable_hand_overs", usize::MAX);

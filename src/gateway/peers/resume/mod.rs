@@ -27,7 +27,6 @@ mod hand_overs;
 mod old_gateway;
 mod token;
 
-use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -38,9 +37,9 @@ use switchboard_push::view::View;
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::random;
 use switchboard_wire::client::ResumeFrom;
-use switchboard_wire::peer::{
-    BroadcastFilter, ClientState, GatewayAnswer, GatewayAsk, Missed, Proof, ResumeTarget, TopicDecisions,
-};
+use switchboard_wire::delivery::BroadcastFilter;
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Proof, ResumeTarget, TopicDecisions};
+use switchboard_wire::recovery::{ClientState, Missed, ResumeOffer};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
@@ -111,25 +110,11 @@ pub(crate) async fn look(
     let (serial, proof) = (token.serial, token.proof);
     let stops = !has_room_beside(&context.replica, user, policy).await;
     let ask = GatewayAsk::Resumable { serial, proof, user: Arc::clone(user), stops };
-    let (named, decisions) = match gateway.ask(context, &ask, gateway.deadline(context)).await? {
-        GatewayAnswer::ResumableWith(named, decisions) => (named, decisions),
-        GatewayAnswer::Resumable(Some(named)) => (named, TopicDecisions::new()),
-        _ => return Err(ResumeFailure::Refused),
+    let GatewayAnswer::Offer(Some(offer)) = gateway.ask(context, &ask, gateway.deadline(context)).await? else {
+        return Err(ResumeFailure::Refused);
     };
-    let (topics, seen) = split_topics(named);
+    let ResumeOffer { topics, with_presence: seen, decisions } = offer;
     Ok(ResumableClient { token, seq: from.seq, gateway, topics, seen, decisions })
-}
-
-/// Separates the topics from those whose subscribers are shown to the client. The old gateway names
-/// the latter twice; releases that do not restore presence ignore the repetition.
-fn split_topics(named: Vec<Arc<str>>) -> (Vec<Arc<str>>, Vec<Arc<str>>) {
-    let (mut topics, mut seen): (Vec<Arc<str>>, Vec<Arc<str>>) = (Vec::new(), Vec::new());
-    let mut met = HashSet::new();
-    for topic in named {
-        let is_first = met.insert(Arc::clone(&topic));
-        if is_first { &mut topics } else { &mut seen }.push(topic);
-    }
-    (topics, seen)
 }
 
 /// Whether the policy admits a connection beside the old one, which is still registered if the
@@ -166,11 +151,9 @@ pub(crate) async fn fetch(
     let gateway = context.settings.id.as_str().into();
     let onward = ResumeTarget { connection, gateway, known_at: known_at.unwrap_or_default() };
     let ask = GatewayAsk::Resume { serial, proof, user: Arc::clone(user), seq, onward };
-    // An earlier release does not know whether a push is missing.
     let unknown = ClientState { has_missed: true, ..ClientState::default() };
     let (mut missed, state, failure) = match old.ask(context, &ask, deadline).await {
-        Ok(GatewayAnswer::ResumedWith(missed, state)) => (missed, state, ResumeFailure::Incomplete),
-        Ok(GatewayAnswer::Resumed(missed)) => (missed, unknown, ResumeFailure::Incomplete),
+        Ok(GatewayAnswer::HandOver(missed, state)) => (missed, state, ResumeFailure::Incomplete),
         Ok(_) => (Missed::default(), unknown, ResumeFailure::Refused),
         Err(failure) => (Missed::default(), unknown, failure),
     };
@@ -246,17 +229,15 @@ pub(crate) async fn resumable(
     (serial, proof): (u64, &Proof),
     user: &str,
     stops: bool,
-) -> Option<(Vec<Arc<str>>, TopicDecisions)> {
+) -> Option<ResumeOffer> {
     let deadline = Deadline::after(context.settings.lease);
     let handle = connection_of(context, (serial, proof), user)?;
     if is_in_use(&handle, context.settings.policy, deadline).await {
         return None;
     }
     handle.await_hand_over();
-    let mut topics = context.table.subscriptions().of_connection(serial);
-    if !handle.rejects_notices() {
-        topics.extend(context.presence.seen_by(serial, &topics));
-    }
+    let topics = context.table.subscriptions().of_connection(serial);
+    let with_presence = if handle.rejects_notices() { Vec::new() } else { context.presence.seen_by(serial, &topics) };
     if let Some(bound) = handle.grant().filter(|_| stops) {
         if !handle.is_stopped() {
             handle.close_resumed();
@@ -264,7 +245,7 @@ pub(crate) async fn resumable(
         // If there still is no room, the registration of the new connection fails.
         let _ = context.replica.is_forgotten(ConnectionId { epoch: bound.epoch, serial }, deadline).await;
     }
-    Some((topics, handle.decisions_for_next_gateway()))
+    Some(ResumeOffer { topics, with_presence, decisions: handle.decisions_for_next_gateway() })
 }
 
 /// Answers `Resume`: the messages that a client missed after `seq`. The client now has another

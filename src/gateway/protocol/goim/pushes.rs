@@ -2,8 +2,9 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use switchboard_wire::delivery::Message;
 use switchboard_wire::goim::{CLIENTS_TOPIC, DEFAULT_OPERATION, operation_of_event};
-use switchboard_wire::peer::{Message, Payload};
+use switchboard_wire::peer::Payload;
 
 use super::accepts::Accepts;
 use super::frame::push_header;
@@ -47,7 +48,7 @@ mod tests {
             _ => Payload::Base64(text.trim_matches('"').to_owned().into()),
         };
         let (topic, event, ack) = (topic.map(Into::into), event.map(Into::into), switchboard_wire::peer::Ack::None);
-        Publication::new(Message { id: "m-1".into(), topic, event, data, ack, timeout_ms: 0, keep_ms: 0 }.into())
+        Publication::new(&Message { id: "m-1".into(), topic, event, data, ack, ..Message::default() })
     }
 
     /// Bytes that a client gets who accepts operation 1000.

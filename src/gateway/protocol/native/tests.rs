@@ -6,6 +6,7 @@ mod drain;
 mod entrance;
 mod event_source;
 mod limits;
+mod link;
 mod links;
 mod ownership;
 mod raw;
@@ -27,7 +28,8 @@ use switchboard_runtime::clock;
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{ServeLimits, serve};
 use switchboard_wire::close::CloseCode;
-use switchboard_wire::peer::{Deliver, Delivery, TargetStatus};
+use switchboard_wire::delivery::{Delivery, DeliveryResult, Message, Recipients};
+use switchboard_wire::peer::TargetStatus;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -118,12 +120,13 @@ impl Bench {
         self.session.send_replace(Some(epoch));
     }
 
+    async fn result(&self, delivery: Delivery) -> DeliveryResult {
+        self.deliveries.deliver(&[delivery]).await.remove(0)
+    }
+
     /// Delivers a message to its targets and returns their statuses.
-    async fn deliver(&self, delivery: Deliver) -> Vec<TargetStatus> {
-        match self.deliveries.outcome(self.deliveries.enter_one(delivery).await).await.delivery {
-            Delivery::Each(statuses) => statuses,
-            other => panic!("{other:?}"),
-        }
+    async fn deliver(&self, delivery: Delivery) -> Vec<TargetStatus> {
+        self.result(delivery).await.receipts.iter().map(|receipt| receipt.status).collect()
     }
 
     /// Connects a client and returns it with its serial.

@@ -3,10 +3,11 @@
 
 use serde::Serialize;
 use serde_json::{Value, json};
-use switchboard_api::pusher::events::{sender_of, text_of};
+use switchboard_api::pusher::events::text_of;
 use switchboard_api::pusher::names::{USER_CHANNEL, is_reserved};
 use switchboard_directory::scope::Membership;
-use switchboard_wire::peer::{Message, Payload};
+use switchboard_wire::delivery::Message;
+use switchboard_wire::peer::Payload;
 
 use crate::connection::publication::topic_of;
 use crate::connection::reply::UserChanges;
@@ -109,5 +110,5 @@ pub(super) fn event(message: &Message, user: Option<&str>) -> Option<Vec<u8>> {
     let data = if matches!(message.data, Payload::Json(_)) { text_of(&text) } else { (&*text).into() };
     let of_user = user.map(|user| format!("{USER_CHANNEL}{user}"));
     let channel = topic_of(message).or(of_user.as_deref());
-    serde_json::to_vec(&Envelope { event, channel, data, user_id: sender_of(&message.id) }).ok()
+    serde_json::to_vec(&Envelope { event, channel, data, user_id: message.sender.as_deref() }).ok()
 }

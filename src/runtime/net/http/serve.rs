@@ -179,7 +179,8 @@ pub async fn serve(listener: Listener, router: Router, limits: ServeLimits, stop
                 let pace = ActivityTracker::new();
                 let socket = Socket::new(stream, limits.write_stall, Arc::clone(&pace), permit);
                 let to = Some(listener.address());
-                let served = connection(socket, pace, from, to, router.clone(), Arc::clone(&limits), stop.clone());
+                // Each poll locks the token, so a connection has one of its own.
+                let served = connection(socket, pace, from, to, router.clone(), Arc::clone(&limits), stop.child_token());
                 connections.spawn(async move {
                     served.await;
                     drop(place);

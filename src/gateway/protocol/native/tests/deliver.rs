@@ -1,22 +1,23 @@
 //! Tests of pushes to sockets.
 
 use switchboard_directory::ConnectionId;
-use switchboard_wire::peer::{Ack, Deliver, Message, Payload, TargetStatus, Targets};
+use switchboard_wire::peer::{Ack, Payload, TargetStatus};
 
 use super::*;
 
-pub(super) fn delivery(bench: &Bench, id: &str, data: &str, ack: Ack, serial: u64) -> Deliver {
+pub(super) fn delivery(bench: &Bench, id: &str, data: &str, ack: Ack, serial: u64) -> Delivery {
     let message = Message {
         id: id.into(),
-        topic: None,
+        is_keyed: id.starts_with("m-k-"),
         event: Some("e".into()),
         data: Payload::Json(data.to_owned().into()),
         ack,
         timeout_ms: 2000,
         keep_ms: 0,
+        ..Message::default()
     };
     let targets = vec![ConnectionId { epoch: bench.epoch, serial }];
-    Deliver { id: 0, message: Arc::new(message), targets: Targets::Each(targets), resolved: 0 }
+    Delivery { message: Arc::new(message), to: Recipients::Connections(targets.into()), resolved: 0, granted: 0 }
 }
 
 #[tokio::test]
@@ -44,7 +45,7 @@ async fn a_push_for_another_identity_is_gone() {
     let bench = Bench::start(|_| {}).await;
     let (mut client, serial) = bench.welcomed("alice").await;
     let mut wrong = delivery(&bench, "m-1", "1", Ack::Written, serial);
-    wrong.targets = Targets::Each(vec![
+    wrong.to = Recipients::Connections(smallvec::smallvec![
         ConnectionId { epoch: bench.epoch + 1, serial },
         ConnectionId { epoch: bench.epoch, serial: serial + 1 },
         ConnectionId { epoch: bench.epoch, serial },

@@ -1,7 +1,7 @@
 //! Tests of exclusive connections: takeovers, pending clients, and fencing without a lease.
 
 use switchboard_directory::{Ban, Command, Disconnect, OpOutcome, Release, Whom};
-use switchboard_wire::peer::{Ack, Deliver, Message, Payload, TargetStatus, Targets};
+use switchboard_wire::peer::{Ack, Payload, TargetStatus};
 
 use super::*;
 use crate::{Handover, Per};
@@ -14,15 +14,20 @@ async fn exclusive() -> Bench {
 
 fn message(data: &str, ack: Ack) -> Arc<Message> {
     let data = Payload::Json(data.to_owned().into());
-    Arc::new(Message { id: "m".into(), topic: None, event: None, data, ack, timeout_ms: 300, keep_ms: 0 })
+    Arc::new(Message { id: "m".into(), data, ack, timeout_ms: 300, ..Message::default() })
 }
 
 impl Bench {
     async fn push(&self, serial: u64, data: &str, ack: Ack) -> TargetStatus {
         let targets =
             vec![switchboard_directory::ConnectionId { epoch: *self.session.borrow().as_ref().unwrap(), serial }];
-        self.deliver(Deliver { id: 0, message: message(data, ack), targets: Targets::Each(targets), resolved: 0 }).await
-            [0]
+        self.deliver(Delivery {
+            message: message(data, ack),
+            to: Recipients::Connections(targets.into()),
+            resolved: 0,
+            granted: 0,
+        })
+        .await[0]
     }
 
     /// Ends the lease by the gateway's own clock, as after a stall.

@@ -9,10 +9,9 @@ use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde_json::Value;
 use switchboard_directory::ConnectionId;
-use switchboard_wire::peer::{
-    Ack, BroadcastFilter, DetachedStatus, GatewayAnswer, GatewayAsk, Message, Missed, Payload, Proof, ResumeTarget,
-    Targets,
-};
+use switchboard_wire::delivery::{DetachedRecipients, Receipt};
+use switchboard_wire::peer::{Ack, GatewayAnswer, GatewayAsk, Payload, Proof, ResumeTarget};
+use switchboard_wire::recovery::Missed;
 
 use super::deliver::delivery;
 use super::*;
@@ -49,16 +48,14 @@ impl Bench {
         assert_eq!(statuses, [TargetStatus::Written]);
     }
 
-    /// Pushes to a detached client.
-    async fn leave_word(&self, serial: u64, id: &str) -> DetachedStatus {
-        let Deliver { message, .. } = delivery(self, id, "1", Ack::Written, serial);
-        let message = Arc::new(Message { keep_ms: 60_000, ..Message::clone(&message) });
-        let targets = Targets::Away(Vec::new(), vec![ConnectionId { epoch: self.epoch, serial }]);
-        let entered = self.deliveries.enter_one(Deliver { id: 0, message, targets, resolved: 0 }).await;
-        match self.deliveries.outcome(entered).await.delivery {
-            Delivery::Away(whereabouts) => whereabouts[0],
-            other => panic!("{other:?}"),
-        }
+    /// Pushes to a detached client. Returns the status, and the connection that it has moved to.
+    async fn leave_word(&self, serial: u64, id: &str) -> (TargetStatus, Option<ConnectionId>) {
+        let named = delivery(self, id, "1", Ack::Written, serial);
+        let message = Arc::new(Message { keep_ms: 60_000, ..Message::clone(&named.message) });
+        let to = DetachedRecipients { connections: named.connections().to_vec(), devices: Vec::new(), may_wait: true };
+        let result = self.result(Delivery { message, to: Recipients::Detached(Box::new(to)), ..named }).await;
+        let Receipt { status, moved_to, .. } = result.receipts[0];
+        (status, moved_to)
     }
 
     async fn push_to_topic(&self, topic: &str, id: &str) {
@@ -71,10 +68,8 @@ impl Bench {
 
     /// Pushes to a topic, as a sender that knows the directory up to revision `resolved`.
     async fn push_knowing(&self, resolved: u64, topic: &str, id: &str, ack: Ack) {
-        let targets = Targets::Many(BroadcastFilter::default());
-        let entered =
-            self.deliveries.enter_one(Deliver { id: 0, message: to_topic(topic, id, ack), targets, resolved });
-        self.deliveries.outcome(entered.await).await;
+        let to = Recipients::Broadcast(Arc::default());
+        self.result(Delivery { message: to_topic(topic, id, ack), to, resolved, granted: 0 }).await;
     }
 
     /// Connects a client as if it had resumed from another gateway. Senders know of the move from
@@ -90,7 +85,7 @@ impl Bench {
     async fn asks_for(&self, known: &ConnectedClient) -> bool {
         let ask =
             GatewayAsk::Resumable { serial: known.serial, proof: known.proof(), user: "alice".into(), stops: false };
-        matches!(queries::answer(&self.driver.peers, ask).await, GatewayAnswer::ResumableWith(..))
+        matches!(queries::answer(&self.driver.peers, ask).await, GatewayAnswer::Offer(Some(_)))
     }
 
     /// Fetches the missed messages as another gateway. Senders know of the move from `known_at` on.
@@ -100,7 +95,7 @@ impl Bench {
         let (serial, proof) = (known.serial, known.proof());
         let ask = GatewayAsk::Resume { serial, proof, user: "alice".into(), seq: 0, onward };
         match queries::answer(&self.driver.peers, ask).await {
-            GatewayAnswer::ResumedWith(missed, _) => missed,
+            GatewayAnswer::HandOver(missed, _) => missed,
             other => panic!("{other:?}"),
         }
     }
@@ -110,11 +105,12 @@ fn to_topic(topic: &str, id: &str, ack: Ack) -> Arc<Message> {
     Arc::new(Message {
         id: id.into(),
         topic: Some(topic.into()),
-        event: None,
+        is_keyed: id.starts_with("m-k-"),
         data: Payload::Json("1".into()),
         ack,
         timeout_ms: 2000,
         keep_ms: u32::MAX,
+        ..Message::default()
     })
 }
 
@@ -141,7 +137,7 @@ async fn a_client_that_resumes_gets_its_missed_messages_in_order_and_once() {
     let ConnectedClient { client, serial, token } = known;
     drop(client);
     bench.held(0).await;
-    assert_eq!(bench.leave_word(serial, "d").await, DetachedStatus::Away);
+    assert_eq!(bench.leave_word(serial, "d").await, (TargetStatus::Queued, None));
     bench.push_to_topic("room", "e").await;
     bench.push_to_topic("elsewhere", "f").await;
     assert_eq!(bench.driver.table().subscriptions().count("room"), 0, "no client is connected");
@@ -154,7 +150,7 @@ async fn a_client_that_resumes_gets_its_missed_messages_in_order_and_once() {
     bench.push_to_topic("room", "g").await;
     assert_eq!(known.heard().await, (6, "g".into()), "it is subscribed as before");
     let moved = ConnectionId { epoch: bench.epoch, serial: known.serial };
-    assert_eq!(bench.leave_word(serial, "h").await, DetachedStatus::Moved(moved));
+    assert_eq!(bench.leave_word(serial, "h").await, (TargetStatus::Gone, Some(moved)));
     let (_, welcome) = bench.come(&format!("resume={token}&seq=1")).await;
     assert_eq!(welcome["resumed"], false, "missed messages are sent once");
     assert_eq!(bench.driver.table().detached().serials(None).len(), 0);
@@ -210,7 +206,7 @@ async fn nothing_is_kept_for_longer_than_it_should_be() {
     });
     over.await.expect("the resume window ends");
     assert!(!bench.driver.table().subscriptions().is_wanted("room"));
-    assert_eq!(bench.leave_word(known.serial, "b").await, DetachedStatus::Unknown);
+    assert_eq!(bench.leave_word(known.serial, "b").await, (TargetStatus::Gone, None));
 }
 
 #[tokio::test]
@@ -227,7 +223,7 @@ async fn a_gateway_that_keeps_nothing_gives_no_token() {
 async fn a_client_that_resumes_gets_a_message_under_way_once() {
     let bench = Bench::with_itself(|_| {}).await;
     let sockets = &bench.deliveries.sockets;
-    let whom = |message: &Message| Audience::new(sockets, message, BroadcastFilter::default(), 0);
+    let whom = |message: &Message| Audience::new(sockets, message, Arc::default(), 0);
     let (mut known, _) = bench.come("topics=room").await;
     for (seq, ids) in [(0, ["a", "b"]), (2, ["c", "d"])] {
         // The first one is sent while the client is connected, the second one while it is detached.
@@ -252,7 +248,7 @@ async fn a_message_under_way_finds_a_client_that_reconnected_twice() {
     for is_away in [false, true] {
         let message = to_topic("room", "a", Ack::Written);
         let (mut known, _) = bench.come("topics=room").await;
-        let whom = Audience::new(&bench.deliveries.sockets, &message, BroadcastFilter::default(), 0);
+        let whom = Audience::new(&bench.deliveries.sockets, &message, Arc::default(), 0);
         for _ in 0..2 {
             known = bench.come(&format!("resume={}", known.token)).await.0;
         }
@@ -316,7 +312,7 @@ async fn a_message_under_way_finds_a_client_after_any_number_of_reconnects() {
     let bench = Bench::with_itself(|_| {}).await;
     let message = to_topic("room", "a", Ack::Written);
     let (before, _) = bench.come("topics=room").await;
-    let whom = Audience::new(&bench.deliveries.sockets, &message, BroadcastFilter::default(), 0);
+    let whom = Audience::new(&bench.deliveries.sockets, &message, Arc::default(), 0);
     let mut known = bench.come(&format!("resume={}", before.token)).await.0;
     let connections = (FIRST..FIRST + TIMES).chain([known.serial]);
     let mut from = before.serial;
@@ -351,9 +347,9 @@ async fn a_client_that_missed_a_late_broadcast_starts_without_replay() {
         assert!(bench.hand_over(&before, "gw-1", known.serial, 100).await.complete);
         if topic == "twice" {
             // The message reached the new gateway before, and now also reaches the old one.
-            assert!(bench.driver.table().late_broadcasts().note(what, 100));
             let message = to_topic("room", what, Ack::None);
-            let whom = Audience::new(&bench.deliveries.sockets, &message, BroadcastFilter::default(), resolved);
+            assert!(bench.driver.table().late_broadcasts().note(&message, 100));
+            let whom = Audience::new(&bench.deliveries.sockets, &message, Arc::default(), resolved);
             fanout::enter(&bench.deliveries.sockets, vec![message], whom).await;
         } else {
             bench.push_knowing(resolved, topic, what, Ack::None).await;
@@ -383,8 +379,8 @@ async fn a_late_broadcast_that_may_not_wait_is_no_silent_loss_either() {
     assert!(bench.hand_over(&before, "gw-1", known.serial, 100).await.complete);
     let mut message = to_topic("room", "now or never", Ack::None);
     Arc::make_mut(&mut message).keep_ms = 0;
-    let late = Deliver { id: 0, message, targets: Targets::Many(BroadcastFilter::default()), resolved: 99 };
-    bench.deliveries.outcome(bench.deliveries.enter_one(late).await).await;
+    let late = Delivery { message, to: Recipients::Broadcast(Arc::default()), resolved: 99, granted: 0 };
+    bench.result(late).await;
     known.client.expect_end(4201).await;
 }
 

@@ -2,9 +2,8 @@
 
 use serde_json::json;
 use switchboard_directory::{Batch, Command, ConnectionId, Op};
-use switchboard_wire::peer::{
-    Ack, BroadcastFilter, BroadcastResult, GatewayAnswer, GatewayAsk, Message, Payload, Targets,
-};
+use switchboard_wire::delivery::{BroadcastFilter, BroadcastTotals, DeliveryFailure};
+use switchboard_wire::peer::{Ack, GatewayAnswer, GatewayAsk, Payload};
 
 use super::*;
 use crate::connection::handle::{ClientInfo, Handle};
@@ -148,7 +147,7 @@ async fn presence_shows_the_metadata_that_a_connection_has_now_and_a_new_session
 }
 
 /// Builds a message for the subscribers of a topic, or a broadcast.
-fn to_many(topic: Option<&str>, data: u64, ack: Ack, pick: BroadcastFilter) -> Deliver {
+fn to_many(topic: Option<&str>, data: u64, ack: Ack, filter: BroadcastFilter) -> Delivery {
     let message = Message {
         id: format!("m-{data}").into(),
         topic: topic.map(Arc::from),
@@ -157,15 +156,12 @@ fn to_many(topic: Option<&str>, data: u64, ack: Ack, pick: BroadcastFilter) -> D
         ack,
         timeout_ms: 2000,
         keep_ms: u32::MAX,
+        ..Message::default()
     };
-    Deliver { id: 0, message: Arc::new(message), targets: Targets::Many(pick), resolved: 0 }
+    Delivery { message: Arc::new(message), to: Recipients::Broadcast(Arc::new(filter)), resolved: 0, granted: 0 }
 }
 
 impl Bench {
-    async fn spread(&self, deliver: Deliver) -> Delivery {
-        self.deliveries.outcome(self.deliveries.enter_one(deliver).await).await.delivery
-    }
-
     /// Connects a client with these topics and returns it with its connection id.
     async fn subscribed(&self, user: &str, device: &str, topics: &str) -> (RawClient, String) {
         let target = format!("/ws?user={user}&device={device}&topics={topics}");
@@ -182,41 +178,49 @@ async fn a_message_for_a_topic_reaches_its_subscribers_and_nobody_else() {
     let (mut ios, _) = bench.subscribed("bob", "ios", "room:7").await;
     let (mut other, _) = bench.subscribed("carol", "web", "b").await;
     let all = BroadcastFilter::default;
-    let Delivery::Many(reached) = bench.spread(to_many(Some("room:7"), 1, Ack::Written, all())).await else { panic!() };
-    assert_eq!((reached.delivered, reached.failed, reached.results.len()), (2, 0, 2));
+    let DeliveryResult { totals: Some(reached), receipts, .. } =
+        bench.result(to_many(Some("room:7"), 1, Ack::Written, all())).await
+    else {
+        panic!()
+    };
+    assert_eq!((reached.delivered, reached.failed, receipts.len()), (2, 0, 2));
     for client in [&mut web, &mut ios] {
         let push = client.expect("push").await;
         assert_eq!((&push["topic"], &push["data"], &push["seq"]), (&json!("room:7"), &json!(1), &json!(1)));
     }
     // Only one device, and without this connection.
-    let pick = BroadcastFilter {
+    let filter = BroadcastFilter {
         devices: vec!["web".into()],
         except: vec![id.parse().unwrap()],
         ..BroadcastFilter::default()
     };
-    let Delivery::Many(reached) = bench.spread(to_many(Some("b"), 2, Ack::None, pick)).await else { panic!() };
+    let DeliveryResult { totals: Some(reached), .. } = bench.result(to_many(Some("b"), 2, Ack::None, filter)).await
+    else {
+        panic!()
+    };
     assert_eq!((reached.delivered, reached.excepted), (1, 1));
     assert_eq!(other.expect("push").await["data"], 2);
     // A broadcast that every client acknowledges.
     let broadcast = to_many(None, 3, Ack::Client, all());
-    let (delivery, ()) = tokio::join!(bench.spread(broadcast), async {
+    let (delivery, ()) = tokio::join!(bench.result(broadcast), async {
         for client in [&mut web, &mut ios, &mut other] {
             let push = client.expect("push").await;
             assert_eq!((&push["ack"], push["topic"].is_null()), (&json!(true), true));
             client.say(&json!({"type": "ack", "seq": push["seq"]}).to_string()).await;
         }
     });
-    let Delivery::Many(reached) = delivery else { panic!() };
-    assert!(reached.delivered == 3 && reached.results.iter().all(|(_, status)| *status == TargetStatus::Acked));
+    let DeliveryResult { totals: Some(reached), receipts, .. } = delivery else { panic!() };
+    assert!(reached.delivered == 3 && receipts.iter().all(|receipt| receipt.status == TargetStatus::Acked));
     // A client that has unsubscribed receives nothing more.
     ios.say(r#"{"type":"unsubscribe","id":1,"topics":["room:7"]}"#).await;
     ios.expect("ok").await;
-    let Delivery::Many(reached) = bench.spread(to_many(Some("room:7"), 4, Ack::Written, all())).await else { panic!() };
+    let DeliveryResult { totals: Some(reached), .. } =
+        bench.result(to_many(Some("room:7"), 4, Ack::Written, all())).await
+    else {
+        panic!()
+    };
     assert_eq!(reached.delivered, 1);
-    assert_eq!(
-        bench.spread(to_many(Some("x"), 5, Ack::Written, all())).await,
-        Delivery::Many(BroadcastResult::default())
-    );
+    assert_eq!(bench.result(to_many(Some("x"), 5, Ack::Written, all())).await, BroadcastTotals::default().into());
     ios.expect_silence().await;
 }
 
@@ -236,12 +240,8 @@ async fn messages_of_one_batch_arrive_in_order_and_each_has_its_own_answer() {
         to_many(Some("a"), 6, Ack::Written, BroadcastFilter::default()),
     ];
     let mut reached = Vec::new();
-    for entered in bench.deliveries.enter(together).await {
-        reached.push(match bench.deliveries.outcome(entered).await.delivery {
-            Delivery::Many(reached) => reached.delivered,
-            Delivery::Each(statuses) => statuses.len() as u64,
-            other => panic!("{other:?}"),
-        });
+    for result in bench.deliveries.deliver(&together).await {
+        reached.push(result.totals.map_or(result.receipts.len() as u64, |totals| totals.delivered));
     }
     assert_eq!(reached, [2, 2, 1, 1, 1, 2]);
     for (client, expected) in [(&mut web, vec![1, 2, 5, 6]), (&mut ios, vec![1, 2, 3, 6])] {
@@ -258,31 +258,19 @@ async fn a_batch_may_be_larger_than_the_outbox_of_a_client_that_reads() {
     client.say(r#"{"type":"subscribe","id":1,"topics":["a"]}"#).await;
     client.expect("ok").await;
     let text = format!("\"{}\"", "x".repeat(16 << 10));
-    let mut batch: Vec<Deliver> =
+    let mut batch: Vec<Delivery> =
         (0..64).map(|n| to_many(Some("a"), n, Ack::Written, BroadcastFilter::default())).collect();
     for delivery in &mut batch {
         Arc::make_mut(&mut delivery.message).data = Payload::Json(text.clone().into());
     }
     batch.extend((0..64).map(|_| deliver::delivery(&bench, "m-1", &text, Ack::Written, serial)));
-    let (answers, ()) = tokio::join!(
-        async {
-            let mut answers = Vec::new();
-            for entered in bench.deliveries.enter(batch).await {
-                answers.push(bench.deliveries.outcome(entered).await.delivery);
-            }
-            answers
-        },
-        async {
-            for seq in 1..=128 {
-                assert_eq!(client.expect("push").await["seq"], seq);
-            }
+    let (answers, ()) = tokio::join!(bench.deliveries.deliver(&batch), async {
+        for seq in 1..=128 {
+            assert_eq!(client.expect("push").await["seq"], seq);
         }
-    );
+    });
     for answer in answers {
-        match answer {
-            Delivery::Many(reached) => assert_eq!((reached.delivered, reached.failed), (1, 0)),
-            other => assert_eq!(other, Delivery::Each(vec![TargetStatus::Written])),
-        }
+        assert_eq!(answer.receipts.iter().map(|receipt| receipt.status).collect::<Vec<_>>(), [TargetStatus::Written]);
     }
 }
 
@@ -294,24 +282,24 @@ async fn a_paced_message_is_answered_at_once_and_written_at_its_rate() {
         clients.push(bench.subscribed(&user.to_string(), "", "a").await.0);
     }
     let began = tokio::time::Instant::now();
-    let pick = BroadcastFilter { rate_per_s: 20, ..BroadcastFilter::default() };
-    let nobody = BroadcastFilter { devices: vec!["another".into()], ..pick.clone() };
-    let taken = bench.spread(to_many(Some("a"), 0, Ack::None, nobody)).await;
-    assert_eq!(taken, Delivery::Many(BroadcastResult::default()));
+    let filter = BroadcastFilter { rate_per_s: 20, ..BroadcastFilter::default() };
+    let nobody = BroadcastFilter { devices: vec!["another".into()], ..filter.clone() };
+    let taken = bench.result(to_many(Some("a"), 0, Ack::None, nobody)).await;
+    assert_eq!(taken, BroadcastTotals::default().into());
     let except = (1..=4).map(|serial| ConnectionId { epoch: bench.epoch, serial }).collect();
-    let others = BroadcastFilter { except, ..pick.clone() };
-    let taken = bench.spread(to_many(Some("a"), 5, Ack::None, others)).await;
-    assert_eq!(taken, Delivery::Many(BroadcastResult { excepted: 4, ..BroadcastResult::default() }));
-    let taken = bench.spread(to_many(Some("a"), 1, Ack::None, pick.clone())).await;
-    assert_eq!(taken, Delivery::Many(BroadcastResult { delivered: 4, ..BroadcastResult::default() }));
-    assert_eq!(bench.spread(to_many(None, 2, Ack::None, pick.clone())).await, Delivery::Busy);
+    let others = BroadcastFilter { except, ..filter.clone() };
+    let taken = bench.result(to_many(Some("a"), 5, Ack::None, others)).await;
+    assert_eq!(taken, BroadcastTotals { excepted: 4, ..BroadcastTotals::default() }.into());
+    let taken = bench.result(to_many(Some("a"), 1, Ack::None, filter.clone())).await;
+    assert_eq!(taken, BroadcastTotals { delivered: 4, ..BroadcastTotals::default() }.into());
+    assert_eq!(bench.result(to_many(None, 2, Ack::None, filter.clone())).await, DeliveryFailure::Busy.into());
     for client in &mut clients {
         assert_eq!(client.expect("push").await["data"], 1);
     }
     assert!(began.elapsed() >= Duration::from_millis(140), "{:?} for four at 20 a second", began.elapsed());
     // The end of the first message makes room for another one.
     let freed = tokio::time::timeout(patience(), async {
-        while bench.spread(to_many(Some("a"), 3, Ack::None, pick.clone())).await == Delivery::Busy {
+        while bench.result(to_many(Some("a"), 3, Ack::None, filter.clone())).await == DeliveryFailure::Busy.into() {
             tokio::task::yield_now().await;
         }
     });

@@ -25,12 +25,12 @@ impl Client<'_> {
         self.check(event).map_err(|why| (Some(EVENT_REFUSED), why))?;
         let sender = membership.as_deref().and_then(Membership::of).map(|member| member.user);
         let except = Some(connection_id(handle));
-        let mut order = ChannelEvent { channel, name, data: &payload(data), except, sender }.order(&self.app.id);
+        let mut push = ChannelEvent { channel, name, data: &payload(data), except, sender }.request(&self.app.id);
         // Only services write to the store.
-        order.storage.wish = Some(false);
+        push.storage.wish = Some(false);
         let sending = async move {
             // The protocol has no answer to a client event.
-            let _ = publish(&*pusher.backend, vec![order]).await;
+            let _ = publish(&*pusher.backend, vec![push]).await;
         };
         if !self.work.add_event(Box::pin(sending)) {
             return Err((Some(EVENT_REFUSED), String::from("Too many client events of this connection are under way")));

@@ -7,7 +7,7 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
-use switchboard_wire::peer::CachedEvent;
+use switchboard_wire::delivery::CachedEvent;
 
 use crate::driver::closing::DisconnectCause;
 

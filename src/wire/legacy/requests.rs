@@ -10,8 +10,8 @@ use switchboard_directory::{
     ApiKey, App, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, OpenSession, Reason, Revision, Revocation, Webhook,
 };
 
-use super::peer::{GroupChange, Who};
-use super::request::{DirectoryRequest, LATER_REQUEST, RequestFrame};
+use crate::peer::{GroupChange, Who};
+use crate::request::{DirectoryRequest, LATER_REQUEST, RequestFrame};
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {

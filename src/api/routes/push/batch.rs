@@ -1,0 +1,128 @@
+//! Route for several different pushes in one request.
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use axum::routing::on;
+use bytes::Bytes;
+use switchboard_directory::Role;
+use switchboard_push::{PushRequest, Target};
+use switchboard_wire::http::PushBatchAnswer;
+
+use super::answers::{BatchAnswer, ItemAnswer, PushAnswer, is_stale};
+use super::body::{MessageId, PushBatch, PushBody, PushItem, key_of};
+use super::{IDEMPOTENCY, no_such_connection, send};
+use crate::extract::caller::Caller;
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query};
+use crate::middleware::access;
+use crate::route::{Content, Route, Success, failure, parameter};
+use crate::rule::{Reach, Rule};
+use crate::{Api, Error, answer};
+
+/// Usual size of the answer to one push, in bytes.
+const ANSWER_BYTES_USUAL: usize = 224;
+
+pub(crate) const ROUTES: &[Route] = &[Route {
+    rule: Rule::of_app(Role::Push, Reach::Request),
+    description: "Each item has exactly one of `user`, `connection` and `topic`. The pushes to one connection arrive \
+                  in order.",
+    parameters: &[parameter::OF_PUSH, IDEMPOTENCY],
+    body: Some(Content::borrowing::<PushBatch<'_>>(
+        r#"{"items":[{"user":"alice","data":1},{"topic":"room:7","data":2}]}"#,
+        |example| request::check::<PushBatch<'_>>(example),
+    )),
+    answers: &[Success::json::<PushBatchAnswer>(200, "Result or error of each push.")],
+    failures: &[failure::TIMEOUT],
+    ..Route::new("POST", "/v1/push:batch", |method| on(method, batch))
+        .named("pushBatch", "Send several pushes in order")
+}];
+
+/// `POST /v1/push:batch`
+async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
+    let fresh = Freshness::of_push(&query, &api.limits)?;
+    let (key, trace) = (key_of(request.headers()).map(<[u8]>::to_vec), request::trace(&request));
+    let body = request::json_text(request, api.limits.push_batch_bytes_max, &api.limits).await?;
+    let (items, is_independent) = items_of(body.parse()?, key.is_some(), &api)?;
+    let (mut requests, mut checks) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
+    let of_batch = caller.tenant.stored("batch");
+    for (index, item) in items.into_iter().enumerate() {
+        let id =
+            (!is_independent).then(|| MessageId::new(key.as_deref(), &[&of_batch, itoa::Buffer::new().format(index)]));
+        let id = id.transpose()?;
+        // The request itself has paid for one push.
+        let is_allowed = if is_independent && index > 0 { access::check_rate(&api, &caller) } else { Ok(()) };
+        checks.push(match is_allowed.and_then(|()| request_of(item, id, &body.bytes, &caller, &api)) {
+            Ok(request) => check_target(&api, &caller, &request.target)
+                .await
+                .map(|()| requests.push(PushRequest { trace: trace.clone(), ..caller.sends(request) })),
+            Err(refused) => Err(refused),
+        });
+    }
+    fresh.prepare(api.backend.view(), &mut requests).await?;
+    let results = send(&api, "batch", &requests).await;
+    let mut pushes = requests.iter().zip(&results);
+    let item = |checked: Result<(), Error>| {
+        let (request, result) = checked.map(|()| pushes.next().expect("every push has a result"))?;
+        Ok(PushAnswer::new(request, result.as_ref().map_err(Clone::clone)?))
+    };
+    let items: Vec<_> = checks.into_iter().map(item).map(|item| ItemAnswer::new(item, is_independent)).collect();
+    let (bytes, stale) = (items.len() * ANSWER_BYTES_USUAL, results.iter().any(is_stale));
+    Ok(answer::sized_json(StatusCode::OK, &BatchAnswer { results: items, stale }, bytes))
+}
+
+/// Items of a batch, and whether they are independent.
+fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<(Vec<PushItem<'a>>, bool), Error> {
+    let (name, items) = match (batch.items, batch.independent) {
+        // Earlier releases ignore the second list.
+        (Some(items), _) => ("items", items),
+        (None, Some(_)) if has_key => {
+            return Err(Error::bad_request("Idempotency-Key: independent pushes have a field `idempotency_key` each"));
+        }
+        (None, Some(items)) => ("independent", items),
+        (None, None) => return Err(Error::bad_request("body: missing field `items`")),
+    };
+    if items.len() > api.limits.push_items_max {
+        let why = format!("{name}: {}; at most {} a batch", items.len(), api.limits.push_items_max);
+        return Err(Error::too_large(why).beyond("push_items_max"));
+    }
+    Ok((items, name == "independent"))
+}
+
+/// Converts an item. Without an `id` it gets the one that the route of its target would give it.
+fn request_of(
+    item: PushItem<'_>,
+    id: Option<MessageId>,
+    source: &Bytes,
+    caller: &Caller,
+    api: &Api,
+) -> Result<PushRequest, Error> {
+    let target = match (&item.user, &item.connection, &item.topic) {
+        (Some(user), None, None) => Target::User(caller.tenant.user(user)?),
+        (None, Some(text), None) => {
+            Target::Connection(request::connection(text)?.ok_or_else(|| no_such_connection(text, api.backend.view()))?)
+        }
+        (None, None, Some(topic)) => Target::Topic(caller.tenant.topic(topic)?),
+        _ => return Err(Error::bad_request("user, connection, topic: an item names exactly one of them")),
+    };
+    let named = match &target {
+        Target::User(user) => ["user", user],
+        Target::Topic(topic) => ["topic", topic],
+        Target::Connection(_) | Target::All => ["connection", item.connection.as_deref().unwrap_or_default()],
+    };
+    let id = id.map_or_else(|| MessageId::new(item.idempotency_key.as_deref().map(str::as_bytes), &named), Ok)?;
+    let body = PushBody { rate_per_s: item.rate_per_s, ..item.into_body() };
+    body.check_size(&api.limits)?;
+    body.request(source, (target, id), &caller.tenant, &api.limits)
+}
+
+/// Checks that the caller reaches the target of an item.
+async fn check_target(api: &Api, caller: &Caller, target: &Target) -> Result<(), Error> {
+    match target {
+        Target::User(user) => caller.check_user(user),
+        Target::Topic(topic) => caller.check_subscribers(topic),
+        Target::All => caller.check_all(),
+        Target::Connection(id) if access::check_connection(api, caller, *id).await? => Ok(()),
+        Target::Connection(id) => Err(no_such_connection(&id.to_string(), api.backend.view())),
+    }
+}

@@ -1,0 +1,263 @@
+//! Bodies of pushes, and their conversion into requests for the router. Texts and payloads stay in
+//! the bytes of the request.
+
+use std::borrow::Cow;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use axum::http::HeaderMap;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use schemars::JsonSchema;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+use sha2::{Digest, Sha256};
+use switchboard_directory::scope;
+use switchboard_push::{PushRequest, Storage, Target};
+use switchboard_runtime::{clock, random};
+use switchboard_wire::delivery::{Message, Payload};
+use switchboard_wire::peer::{Ack, KEYED_PREFIX};
+
+use crate::extract::request;
+use crate::extract::tenant::Tenant;
+use crate::{ApiLimits, Error};
+
+/// Maximum length of an `Idempotency-Key`, in bytes.
+pub(crate) const KEY_BYTES_MAX: usize = 128;
+
+/// Text of a body, borrowed unless it has escapes.
+#[derive(Debug, Deserialize, JsonSchema)]
+#[serde(transparent)]
+#[schemars(inline)]
+pub(crate) struct Text<'a>(#[serde(borrow)] pub(crate) Cow<'a, str>);
+
+impl Deref for Text<'_> {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+/// Defines a body with its own fields, and the fields of every message. A flattened field could
+/// not contain a raw value.
+macro_rules! body {
+    ($(#[$about:meta])* $name:ident { $($own:tt)* } $(then { $($more:tt)* })?) => {
+        $(#[$about])*
+        #[derive(Debug, Default, Deserialize, JsonSchema)]
+        pub(crate) struct $name<'a> {
+            $($own)*
+            /// Payload: any JSON. Either this field or `data_b64` is set.
+            #[serde(default, borrow, deserialize_with = "present")]
+            pub(crate) data: Option<&'a RawValue>,
+            /// Payload: binary data in base64.
+            #[serde(borrow)]
+            pub(crate) data_b64: Option<Text<'a>>,
+            /// Name of the message for the receiving program.
+            #[serde(borrow)]
+            pub(crate) event: Option<Text<'a>>,
+            /// Condition for the answer.
+            #[serde(default)]
+            pub(crate) ack: Ack,
+            /// Maximum wait for `ack`, in ms.
+            pub(crate) timeout_ms: Option<u64>,
+            /// Only these devices of the user; empty: all.
+            #[serde(default)]
+            pub(crate) devices: Vec<String>,
+            /// Excluded connections.
+            #[serde(default)]
+            pub(crate) except: Vec<String>,
+            /// Maximum wait for detached clients, in ms. 0 means none. So does a missing value, if
+            /// the push goes to a user or a connection and the operator has set no default.
+            pub(crate) ttl_ms: Option<u64>,
+            /// Whether the message is stored. Without a value it is if it goes to a topic with a
+            /// rule.
+            pub(crate) store: Option<bool>,
+            $($($more)*)?
+        }
+
+        impl<'a> $name<'a> {
+            /// Fields of the message, without a rate.
+            #[allow(dead_code, reason = "a `PushBody` needs no conversion")]
+            pub(super) fn into_body(self) -> PushBody<'a> {
+                let Self { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store, .. } = self;
+                PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store, rate_per_s: 0 }
+            }
+        }
+    };
+}
+
+body! {
+    /// Body of a push.
+    PushBody {} then {
+        /// Connections per second of a broadcast with `ack` `none`; 0: as fast as possible.
+        #[serde(default)]
+        pub(crate) rate_per_s: u64,
+    }
+}
+
+body! {
+    /// Push of a batch, with exactly one receiver.
+    PushItem {
+        /// User to push to.
+        #[serde(borrow)]
+        pub(super) user: Option<Text<'a>>,
+        /// Connection to push to.
+        #[serde(borrow)]
+        pub(super) connection: Option<Text<'a>>,
+        /// Topic to push to.
+        #[serde(borrow)]
+        pub(super) topic: Option<Text<'a>>,
+    } then {
+        /// Connections per second of a broadcast with `ack` `none`; 0: as fast as possible.
+        #[serde(default)]
+        pub(super) rate_per_s: u64,
+        /// Only in `independent`: the `Idempotency-Key` of this push.
+        #[serde(borrow)]
+        pub(super) idempotency_key: Option<Text<'a>>,
+    }
+}
+
+body! {
+    /// Body of `POST /v1/users:push`: one message for many users.
+    UsersPushBody {
+        /// Users to push to.
+        pub(super) users: Vec<String>,
+    }
+}
+
+/// Body of `POST /v1/push:batch`, with exactly one of the two lists.
+#[derive(Debug, Deserialize, JsonSchema)]
+pub(super) struct PushBatch<'a> {
+    /// Pushes, in order.
+    #[serde(borrow)]
+    pub(super) items: Option<Vec<PushItem<'a>>>,
+    /// Pushes, in order, that each count as a request of its own: with its own idempotency key, and
+    /// its own `status` in the answer.
+    #[serde(borrow)]
+    pub(super) independent: Option<Vec<PushItem<'a>>>,
+}
+
+/// Reads a field whose `null` is a value like any other.
+fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
+    Deserialize::deserialize(from).map(Some)
+}
+
+impl PushBody<'_> {
+    /// Checks the size of a payload that is part of a larger body.
+    pub(super) fn check_size(&self, limits: &ApiLimits) -> Result<(), Error> {
+        let bytes = self.data.map_or(0, |data| data.get().len()) + self.data_b64.as_deref().map_or(0, str::len);
+        if bytes <= limits.push_bytes_max {
+            return Ok(());
+        }
+        let field = if self.data.is_some() { "data" } else { "data_b64" };
+        let why = format!("{field}: {bytes} bytes; at most {} a message", limits.push_bytes_max);
+        Err(Error::too_large(why).beyond("push_bytes_max"))
+    }
+
+    /// Converts the body, which was parsed from `source`.
+    pub(crate) fn request(
+        self,
+        source: &Bytes,
+        (target, id): (Target, MessageId),
+        tenant: &Tenant,
+        limits: &ApiLimits,
+    ) -> Result<PushRequest, Error> {
+        let Self { ack, rate_per_s, store, .. } = self;
+        if rate_per_s != 0 && !(target.is_many() && ack == Ack::None) {
+            let why = "rate_per_s: only with ack `none`, and only of a push to a topic or to all";
+            return Err(Error::bad_request(why));
+        }
+        let rate_per_s =
+            u32::try_from(rate_per_s).map_err(|_| request::not_within("rate_per_s", rate_per_s, 0, u32::MAX))?;
+        let timeout_max = limits.timeout_max.as_millis();
+        let timeout_ms = self.timeout_ms.map_or(limits.push_timeout.as_millis(), u128::from);
+        if timeout_ms == 0 || timeout_ms > timeout_max {
+            return Err(request::not_within("timeout_ms", timeout_ms, 1, timeout_max));
+        }
+        let event = self.event.map(|event| request::optional_name("event", &event)).transpose()?;
+        // Broadcasts are streams, so detached clients should receive them later, and no caller
+        // learns about missed ones. A push to one user reports the failure, so that the caller can
+        // reach the user in another way.
+        let ttl_ms = self.ttl_ms.or_else(|| limits.push_ttl.of(tenant.app()).map(clock::millis));
+        let keep_ms = ttl_ms.unwrap_or(if target.is_many() { u64::MAX } else { 0 });
+        let topic = if let Target::Topic(topic) = &target { Some(Arc::clone(topic)) } else { None };
+        let target = if topic.as_deref().map(scope::bare) == Some("") { Target::All } else { target };
+        if store == Some(true) && matches!(target, Target::Connection(_) | Target::All) {
+            return Err(Error::bad_request("store: only a push to a user or to a topic can be stored"));
+        }
+        let data = payload(source, self.data, self.data_b64)?;
+        let message = Message {
+            id: id.text,
+            is_keyed: id.is_keyed,
+            topic,
+            event,
+            // A broadcast can outlast its request, at a limited rate or in a cache.
+            data: if target.is_many() { data.copied() } else { data },
+            ack,
+            timeout_ms: u32::try_from(timeout_ms).expect("checked against the longest timeout"),
+            keep_ms: u32::try_from(keep_ms).unwrap_or(u32::MAX),
+            link: None,
+            sender: None,
+        };
+        let key_memory_s = limits.key_memory.as_secs().try_into().unwrap_or(u32::MAX);
+        Ok(PushRequest {
+            devices: request::devices(&self.devices)?,
+            except: request::connections("except", &self.except)?,
+            rate_per_s,
+            may_wait: ttl_ms.is_some_and(|ttl_ms| ttl_ms > 0),
+            storage: Storage { wish: store, key_memory_s, sender: 0 },
+            ..PushRequest::new(target, message)
+        })
+    }
+}
+
+fn payload(source: &Bytes, data: Option<&RawValue>, data_b64: Option<Text<'_>>) -> Result<Payload, Error> {
+    match (data, data_b64) {
+        (Some(json), None) => Ok(Payload::Json(source.slice_ref(json.get().as_bytes()))),
+        (None, Some(text)) if STANDARD.decode(&*text).is_ok() => Ok(Payload::Base64(text.0.into_owned().into())),
+        (None, Some(_)) => Err(Error::bad_request("data_b64: not base64 of the standard alphabet with padding")),
+        (Some(_), Some(_)) => Err(Error::bad_request("data, data_b64: only one of them is allowed")),
+        (None, None) => Err(Error::bad_request("data: missing; send it, or data_b64")),
+    }
+}
+
+/// Id of a message: a new one, or one derived from an idempotency key and the target. The receiving
+/// gateway recognises repeated messages by it.
+#[derive(Debug, Clone)]
+pub(crate) struct MessageId {
+    pub(super) text: Arc<str>,
+    is_keyed: bool,
+}
+
+impl MessageId {
+    /// Creates the id for the `Idempotency-Key` of a request.
+    pub(crate) fn of(headers: &HeaderMap, target: &[&str]) -> Result<Self, Error> {
+        Self::new(key_of(headers), target)
+    }
+
+    /// Creates an id. A part of the target must be a stored name, so that apps share no ids.
+    pub(super) fn new(key: Option<&[u8]>, target: &[&str]) -> Result<Self, Error> {
+        let Some(key) = key else { return Ok(Self { text: random::nonce_after("m-"), is_keyed: false }) };
+        if key.is_empty() || key.len() > KEY_BYTES_MAX {
+            let why = format!("Idempotency-Key: {} bytes; 1 to {KEY_BYTES_MAX} are allowed", key.len());
+            return Err(Error::bad_request(why));
+        }
+        let mut hash = Sha256::new();
+        for part in target.iter().map(|part| part.as_bytes()).chain([key]) {
+            hash.update((part.len() as u64).to_be_bytes());
+            hash.update(part);
+        }
+        let mut text = [0; KEYED_PREFIX.len() + 32];
+        let (prefix, digits) = text.split_at_mut(KEYED_PREFIX.len());
+        prefix.copy_from_slice(KEYED_PREFIX.as_bytes());
+        hex::encode_to_slice(&hash.finalize()[..16], digits).expect("a byte has two digits");
+        Ok(Self { text: str::from_utf8(&text).expect("digits follow a text").into(), is_keyed: true })
+    }
+}
+
+/// `Idempotency-Key` of a request.
+pub(super) fn key_of(headers: &HeaderMap) -> Option<&[u8]> {
+    headers.get("idempotency-key").map(|key| key.as_bytes())
+}

@@ -1,0 +1,116 @@
+//! Link on which another process sends deliveries.
+//!
+//! Each frame is carried out beside the others, so no push waits for a long fan-out, or for the
+//! replica of another push. Only frames of one [`Lane`] wait for each other.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::io;
+use std::sync::Arc;
+
+use futures_util::stream::{FuturesUnordered, StreamExt};
+use switchboard_push::hops;
+use switchboard_runtime::net::framed::{self, FrameReader};
+use switchboard_runtime::net::{ReadHalf, WriteHalf};
+use switchboard_runtime::random::Hashing;
+use switchboard_wire::delivery::{Delivery, DeliveryBatch};
+use switchboard_wire::frames::{LinkAnswer, LinkRequest};
+use tokio::sync::mpsc;
+
+use super::{WRITE_QUEUE, WRITE_STALL};
+use crate::delivery::{Deliveries, EnteredBytes, PendingBatch};
+
+/// Frames that enter the outboxes in the order of their arrival.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+enum Lane {
+    /// Broadcasts to one topic, or to all. Those that wait enter together, and share their writes.
+    Topic(Option<Arc<str>>),
+    /// All frames of a sender that relies on their order.
+    Whole,
+}
+
+impl Lane {
+    fn of(version: u8, batch: &DeliveryBatch) -> Option<Self> {
+        if LinkRequest::are_ordered(version) {
+            return Some(Self::Whole);
+        }
+        let topic = &batch.deliveries.first()?.message.topic;
+        let is_for_it = |delivery: &Delivery| delivery.is_broadcast() && delivery.message.topic == *topic;
+        batch.deliveries.iter().all(is_for_it).then(|| Self::Topic(topic.clone()))
+    }
+}
+
+/// Serves the link of the process `from`. With `open_max` open frames the link is not read.
+pub(crate) async fn serve(
+    (mut reader, writer): (FrameReader<ReadHalf>, WriteHalf),
+    (from, version): (&str, u8),
+    deliveries: &Deliveries,
+    open_max: usize,
+) -> io::Result<()> {
+    let finish = async |batch: DeliveryBatch, pending: Option<PendingBatch>| {
+        let pending = match pending {
+            Some(pending) => pending,
+            None => deliveries.enter(&batch.deliveries).await,
+        };
+        let results = deliveries.results(&batch.deliveries, pending).await;
+        hops::handled(batch.trace.as_ref(), Some(from), &batch.deliveries, &results);
+        framed::encode(&LinkAnswer::new(version, &batch, results))
+    };
+    let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
+    let read = async move {
+        // Frames that wait, for each lane that has frames on their way into the outboxes.
+        let mut lanes = HashMap::<Lane, Vec<DeliveryBatch>, Hashing>::default();
+        let (mut entering, mut finishing) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let (mut open, mut due, mut bytes) = (0, Vec::new(), EnteredBytes::default());
+        loop {
+            tokio::select! {
+                biased;
+                Some(answer) = finishing.next() => {
+                    open -= 1;
+                    if answers.send(answer).await.is_err() {
+                        return Ok(());
+                    }
+                }
+                Some((lane, entered)) = entering.next() => {
+                    finishing.extend(Vec::into_iter(entered).map(|(batch, pending)| finish(batch, Some(pending))));
+                    due.push(lane);
+                }
+                first = async { bytes.yield_if_due().await; reader.next::<LinkRequest>().await }, if open < open_max => {
+                    let Some(first) = first? else { return Ok(()) };
+                    let mut next = Some(first);
+                    while let Some(batch) = next.map(DeliveryBatch::from) {
+                        batch.deliveries.iter().for_each(|delivery| bytes.add(delivery));
+                        match Lane::of(version, &batch).map(|lane| lanes.entry(lane)) {
+                            None => finishing.push(finish(batch, None)),
+                            Some(Entry::Occupied(mut lane)) => lane.get_mut().push(batch),
+                            Some(Entry::Vacant(lane)) => due.push(lane.insert_entry(vec![batch]).key().clone()),
+                        }
+                        open += 1;
+                        next = if open < open_max && !bytes.is_due() { reader.buffered()? } else { None };
+                    }
+                }
+            }
+            for lane in due.drain(..) {
+                if let Some(batches) = lanes.remove(&lane).filter(|batches| !batches.is_empty()) {
+                    lanes.insert(lane.clone(), Vec::new());
+                    entering.push(async move { (lane, enter_in_order(deliveries, batches).await) });
+                }
+            }
+        }
+    };
+    tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL)).map(|((), ())| ())
+}
+
+/// Puts the frames of a lane into the outboxes. Neighbouring broadcasts enter as one batch.
+async fn enter_in_order(deliveries: &Deliveries, batches: Vec<DeliveryBatch>) -> Vec<(DeliveryBatch, PendingBatch)> {
+    let is_broadcast = |batch: &DeliveryBatch| batch.deliveries.iter().all(Delivery::is_broadcast);
+    let (mut pending, mut bytes) = (Vec::with_capacity(batches.len()), EnteredBytes::default());
+    for run in batches.chunk_by(|one, next| is_broadcast(one) && is_broadcast(next)) {
+        let all: Vec<_> = run.iter().flat_map(|batch| batch.deliveries.iter().cloned()).collect();
+        let mut entered = deliveries.enter(&all).await;
+        pending.extend(run.iter().map(|batch| entered.take_first(batch.deliveries.len())));
+        all.iter().for_each(|delivery| bytes.add(delivery));
+        bytes.yield_if_due().await;
+    }
+    batches.into_iter().zip(pending).collect()
+}

@@ -1,0 +1,327 @@
+//! Pushes to users and to connections: one resolution for the batch, and one frame for each
+//! gateway. Only the pushes that fail take further steps.
+//!
+//! *Resolve rule.* If a push finds no target, or a gateway answers gone or fenced or can't be
+//! reached, the router reads once linearizably, retries once, and then answers.
+//!
+//! *Order.* All pushes for one connection see the same resolution, and are retried in order, after
+//! all first attempts have answered. So a later push can't overtake an earlier one that needs a new
+//! resolution: both find the same connection gone.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use futures_util::{FutureExt, StreamExt, stream};
+use smallvec::smallvec;
+use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, Receipt, Recipients};
+use switchboard_wire::legacy::CONNECTIONS_MAX;
+use switchboard_wire::peer::{Ack, TargetStatus, Who};
+
+use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
+use crate::router::{GatewayBatch, Local, Router, Terms};
+use crate::view::{AtRevision, Endpoint, Endpoints, FreshnessError, LINEARIZE_MAX, View};
+
+/// Users of a list whose detached clients are looked for at the same time. Each gets a copy of the
+/// message.
+const LOOKED_FOR_AT_ONCE: usize = 16;
+
+/// Connections of a target, or the reason why they are unknown.
+type Resolution = Result<Endpoints, FreshnessError>;
+
+/// Push on its way.
+#[derive(Debug)]
+pub(super) struct Attempt<'r> {
+    request: &'r PushRequest,
+    resolution: Resolution,
+    pub(super) receipts: Batch<Receipt>,
+    /// Receipts whose gateway has not answered.
+    unanswered: usize,
+    /// Result that no receipt changes.
+    refusal: Option<PushRefused>,
+}
+
+impl<V: View, L: Local> Router<V, L> {
+    /// Carries out pushes that are no broadcasts.
+    pub(super) async fn push_to_named(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
+        let waits_for_clients = requests.iter().any(|request| request.message.ack == Ack::Client);
+        match requests.len() > 1 && waits_for_clients && !is_list(requests) {
+            true => Box::pin(self.push_to_each(requests, terms)).await,
+            false => self.push_together(requests, terms).await,
+        }
+    }
+
+    /// Makes the pushes to each receiver a unit of their own, so that a silent client delays the
+    /// retry of no other one.
+    async fn push_to_each(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
+        let units = by_receiver(requests, 0..requests.len()).map(async |positions| {
+            let unit: Vec<_> = positions.iter().map(|position| requests[*position].clone()).collect();
+            positions.into_iter().zip(self.push_together(&unit, terms).await)
+        });
+        let results: BTreeMap<_, _> = join_all(units).await.into_iter().flatten().collect();
+        results.into_values().collect()
+    }
+
+    async fn push_together(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
+        let targets = || requests.iter().map(|request| &request.target);
+        let mut attempts: Batch<_> = match self.view.endpoints(&mut targets().filter_map(Target::who)) {
+            Some(all) => requests.iter().zip(all).map(|(request, found)| Attempt::new(request, Ok(found))).collect(),
+            None => match Box::pin(terms.deadline.limit(self.look_up(targets().collect(), false))).await {
+                Ok(all) => requests.iter().zip(all).map(|(request, found)| Attempt::new(request, found)).collect(),
+                Err(_) => return smallvec![Err(FreshnessError::Timeout.into()); requests.len()],
+            },
+        };
+        self.attempt(&mut attempts, terms).await;
+        if attempts.iter().any(Attempt::needs_retry) {
+            Box::pin(self.retry(&mut attempts, terms)).await;
+        }
+        let mut results: Batch<_> = attempts.iter_mut().map(Attempt::conclude).collect();
+        let may_miss = |position: &usize| self.may_miss_detached(&requests[*position], &results[*position]);
+        let unsettled: Vec<usize> = (0..requests.len()).filter(may_miss).collect();
+        if !unsettled.is_empty() {
+            Box::pin(self.reach_all_detached(requests, unsettled, &mut results, terms)).await;
+        }
+        results
+    }
+
+    /// Resolves targets of which some are not in memory, each once. Connections come first, so that
+    /// no push to a user finds a connection that a push to the connection has missed.
+    async fn look_up(&self, targets: Vec<&Target>, is_confirmed: bool) -> Vec<Resolution> {
+        let (mut users, mut found) = (Vec::new(), BTreeMap::new());
+        for target in &targets {
+            match target {
+                Target::User(user) => users.push(&**user),
+                _ => drop(found.insert(*target, Err(FreshnessError::Timeout))),
+            }
+        }
+        users.sort_unstable();
+        users.dedup();
+        self.resolve_missing(&mut found).await;
+        // A connection that was welcomed a moment ago may appear before the next lookup.
+        let is_exact = is_confirmed || users.is_empty() || found.values().all(has_endpoints);
+        if !is_exact && self.view.refresh(LINEARIZE_MAX).await.is_ok() {
+            self.resolve_missing(&mut found).await;
+        }
+        let of_users: Vec<Resolution> = match self.view.users(&users).await {
+            Ok(all) => all.into_iter().map(|at| Ok(at.endpoints())).collect(),
+            // No node can be asked, but the users in memory are still known.
+            Err(stale) => {
+                let known =
+                    |user: &&str| self.view.user(user).now_or_never().unwrap_or(Err(stale)).map(AtRevision::endpoints);
+                users.iter().map(known).collect()
+            }
+        };
+        let resolution = |target: &&Target| match target {
+            Target::User(user) => of_users[users.partition_point(|other| *other < &**user)].clone(),
+            _ => found[target].clone(),
+        };
+        targets.iter().map(resolution).collect()
+    }
+
+    async fn resolve_missing(&self, found: &mut BTreeMap<&Target, Resolution>) {
+        let mut lookups = Vec::new();
+        for (target, resolution) in found.iter_mut().filter(|(_, resolution)| !has_endpoints(resolution)) {
+            lookups.push(async move { *resolution = self.resolve(target).await });
+        }
+        join_all(lookups).await;
+    }
+
+    pub(super) async fn resolve(&self, target: &Target) -> Resolution {
+        match target.who() {
+            Some(Who::User(user)) => self.view.user(&user).await.map(AtRevision::endpoints),
+            Some(Who::Holder(id)) => self.view.connection(id).await.map(AtRevision::endpoints),
+            None => unreachable!("a broadcast is not resolved to connections"),
+        }
+    }
+
+    /// Sends each message to those of its targets that have no receipt, and adds their receipts.
+    pub(super) async fn attempt(&self, attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
+        let mut batches = Batch::new();
+        for (position, attempt) in attempts.iter().enumerate() {
+            let Ok(AtRevision { value, revision }) = &attempt.resolution else { continue };
+            let is_open = |found: &&Endpoint| attempt.receipts.iter().all(|receipt| receipt.id != found.id);
+            for found in attempt.request.select(value).filter(is_open) {
+                let batch = GatewayBatch::of(&mut batches, found.id.epoch, &found.session);
+                add(&mut batch.deliveries, attempt.request, found, *revision);
+                batch.positions.push(position);
+            }
+        }
+        self.send_all(&mut batches, terms).await;
+        for GatewayBatch { session, deliveries, positions, results, .. } in &mut batches {
+            let mut positions = positions.iter();
+            for (delivery, result) in deliveries.iter().zip(results) {
+                let mut receipts = result.receipts.drain(..);
+                for (id, position) in delivery.connections().iter().zip(&mut positions) {
+                    let attempt = &mut attempts[*position];
+                    let of = |status| Receipt { gateway: Arc::clone(&session.gateway), ..Receipt::new(*id, status) };
+                    match (receipts.next(), result.failure) {
+                        (Some(receipt), _) => attempt.receipts.push(receipt),
+                        (None, Some(DeliveryFailure::NotSent)) => attempt.receipts.push(of(TargetStatus::Unreachable)),
+                        (None, Some(DeliveryFailure::KeyReused)) => {
+                            attempt.refusal = Some(PushRefused::KeyReused { partly: false });
+                        }
+                        (None, _) => {
+                            attempt.receipts.push(of(TargetStatus::Timeout));
+                            attempt.unanswered += 1;
+                        }
+                    }
+                }
+            }
+        }
+    }
+
+    /// Reads linearizably, and sends the messages again to targets that did not get them.
+    async fn retry(&self, attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
+        let mut open: Vec<_> = attempts.iter_mut().filter(|attempt| attempt.needs_retry()).collect();
+        self.count_reresolve(reason(open.iter().flat_map(|attempt| &attempt.receipts)));
+        let again = async {
+            let resolutions = match self.view.refresh(LINEARIZE_MAX).await {
+                Ok(()) => self.look_up(open.iter().map(|attempt| &attempt.request.target).collect(), true).await,
+                Err(stale) => vec![Err(stale); open.len()],
+            };
+            let mut again: Vec<_> = open.iter().zip(resolutions).map(|(first, found)| first.next(found)).collect();
+            self.attempt(&mut again, terms).await;
+            again
+        };
+        match terms.deadline.limit(again).await {
+            Ok(again) => open.into_iter().zip(again).for_each(|(first, second)| first.finish(second)),
+            Err(_) => open.iter_mut().for_each(|attempt| attempt.refusal = Some(PushRefused::Timeout)),
+        }
+    }
+
+    /// Looks for the detached clients of the pushes at these positions.
+    async fn reach_all_detached(
+        &self,
+        requests: &[PushRequest],
+        positions: Vec<usize>,
+        results: &mut [PushResult],
+        terms: Terms<'_>,
+    ) {
+        let at_once = if is_list(requests) { LOOKED_FOR_AT_ONCE } else { positions.len() };
+        let mut chains = Vec::new();
+        for positions in by_receiver(requests, positions) {
+            let take =
+                |position: usize| (position, std::mem::replace(&mut results[position], Err(PushRefused::Timeout)));
+            let mut chain: Vec<_> = positions.into_iter().map(take).collect();
+            // Messages for one client have to keep their order.
+            let reached = async move {
+                for (position, result) in &mut chain {
+                    *result = self.reach_detached(&requests[*position], result.clone(), terms).await;
+                }
+                chain
+            };
+            chains.push(reached.boxed());
+        }
+        let mut chains = stream::iter(chains).buffer_unordered(at_once);
+        while let Ok(Some(chain)) = terms.deadline.limit(chains.next()).await {
+            chain.into_iter().for_each(|(position, result)| results[position] = result);
+        }
+    }
+}
+
+/// Adds a connection to the deliveries of its gateway. A list of users shares one delivery.
+fn add(deliveries: &mut Batch<Delivery>, request: &PushRequest, found: &Endpoint, revision: u64) {
+    match deliveries.last_mut() {
+        Some(Delivery { message, to: Recipients::Connections(connections), resolved, granted })
+            if Arc::ptr_eq(message, &request.message) && connections.len() < CONNECTIONS_MAX =>
+        {
+            connections.push(found.id);
+            (*resolved, *granted) = (revision.max(*resolved), found.granted.max(*granted));
+        }
+        _ => {
+            let (message, to) = (Arc::clone(&request.message), Recipients::Connections(smallvec![found.id]));
+            deliveries.push(Delivery { message, to, resolved: revision, granted: found.granted });
+        }
+    }
+}
+
+/// Groups positions so that pushes of different groups share no client. Any connection may be one
+/// of a user, so pushes to both kinds of targets stay together.
+fn by_receiver(
+    requests: &[PushRequest],
+    positions: impl IntoIterator<Item = usize>,
+) -> impl Iterator<Item = Vec<usize>> {
+    let kind = |request: &PushRequest| std::mem::discriminant(&request.target);
+    let is_mixed = requests.iter().any(|request| kind(request) != kind(&requests[0]));
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for position in positions {
+        groups.entry((!is_mixed).then_some(&requests[position].target)).or_default().push(position);
+    }
+    groups.into_values()
+}
+
+fn has_endpoints(resolution: &Resolution) -> bool {
+    resolution.as_ref().is_ok_and(|found| !found.value.is_empty())
+}
+
+/// Whether all pushes have the same message.
+fn is_list(requests: &[PushRequest]) -> bool {
+    requests.iter().all(|request| Arc::ptr_eq(&request.message, &requests[0].message))
+}
+
+/// Whether a retry makes sense: nothing was written, and a newer read may find the target
+/// elsewhere. A silent gateway may have written the message, so it is not asked again.
+fn wants_retry(receipt: &Receipt) -> bool {
+    matches!(receipt.status, TargetStatus::Gone | TargetStatus::Fenced | TargetStatus::Unreachable)
+}
+
+/// Reason of a repeated resolution, for the metric.
+fn reason<'a>(mut receipts: impl Iterator<Item = &'a Receipt>) -> &'static str {
+    match receipts.find(|receipt| wants_retry(receipt)).map(|receipt| receipt.status) {
+        Some(TargetStatus::Gone) => "gone",
+        Some(TargetStatus::Fenced) => "fenced",
+        Some(_) => "unreachable",
+        None => "miss",
+    }
+}
+
+impl<'r> Attempt<'r> {
+    pub(super) fn new(request: &'r PushRequest, resolution: Resolution) -> Self {
+        Self { request, resolution, receipts: Batch::new(), unanswered: 0, refusal: None }
+    }
+
+    fn needs_retry(&self) -> bool {
+        let is_open = self.resolution.is_ok() && self.refusal.is_none();
+        is_open && (self.receipts.is_empty() || self.receipts.iter().any(wants_retry))
+    }
+
+    /// Second attempt. A target that was not reached at first, and does not exist any more, was
+    /// none.
+    fn next(&self, resolution: Resolution) -> Self {
+        let receipts = self.receipts.iter().filter(|receipt| !wants_retry(receipt)).cloned().collect();
+        Self { receipts, unanswered: self.unanswered, ..Self::new(self.request, resolution) }
+    }
+
+    /// Takes the outcome of the second attempt. Without a resolution, the result contains what is
+    /// known, but never `Offline`. `Fenced` stays, because the gateway itself has said so.
+    fn finish(&mut self, second: Self) {
+        let is_fenced = self.receipts.iter().any(|receipt| receipt.status == TargetStatus::Fenced);
+        if second.resolution.is_ok() || (second.receipts.is_empty() && !is_fenced) {
+            *self = second;
+        }
+    }
+
+    /// Result after a reliable resolution: every target took the message, or the view was
+    /// linearizable.
+    fn conclude(&mut self) -> PushResult {
+        match self.refusal.take() {
+            Some(PushRefused::KeyReused { .. }) => {
+                return Err(PushRefused::KeyReused { partly: !self.receipts.iter().all(wants_retry) });
+            }
+            Some(refusal) => return Err(refusal),
+            None => {}
+        }
+        let AtRevision { value, revision } = self.resolution.as_ref().map_err(|stale| *stale)?;
+        if self.receipts.is_empty() {
+            if let Some(epoch) = self.request.other_epoch(value) {
+                return Err(PushRefused::Fenced { epoch });
+            }
+            if self.request.is_offline(value) {
+                return Err(PushRefused::Offline { as_of: *revision, queued: 0, is_stale: false });
+            }
+        } else if self.unanswered == self.receipts.len() {
+            return Err(PushRefused::Timeout);
+        }
+        Ok(PushReport { revision: *revision, results: std::mem::take(&mut self.receipts), ..PushReport::default() })
+    }
+}

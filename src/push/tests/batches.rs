@@ -1,0 +1,36 @@
+//! Batches of different messages.
+
+use super::*;
+
+#[tokio::test]
+async fn a_gateway_gets_one_frame_for_a_batch_and_a_second_one_only_for_the_failures() {
+    let bench = Bench::new();
+    let ids: Vec<_> = (0..100).map(|serial| bench.client(serial, &format!("u{serial}"), "web")).collect();
+    bench.view.catch_up();
+    let pushes: Vec<_> = (0..100).map(|user| to_user(&format!("u{user}"), "m")).collect();
+    assert!(bench.router.push(&pushes).await.iter().all(Result::is_ok));
+    assert_eq!((bench.frames(), bench.linearized()), (vec![100], 0));
+
+    bench.view.unregister(ids[7]);
+    bench.sockets.open.lock().unwrap().remove(&7);
+    bench.view.departed.set_notified(ids[7], 0);
+    bench.client(107, "u7", "web");
+    let pushed = bench.router.push(&pushes).await;
+    assert_eq!(statuses(pushed[7].as_ref().unwrap()), [(107, TargetStatus::Written)]);
+    assert_eq!((bench.frames(), bench.linearized()), (vec![100, 100, 1], 1));
+}
+
+#[tokio::test]
+async fn pushes_that_wait_for_clients_are_one_unit_for_each_receiver() {
+    let bench = Bench::new();
+    bench.client(1, "a", "web");
+    bench.client(2, "b", "web");
+    bench.view.catch_up();
+    let asking = |user: &str| {
+        let message = Message { id: user.into(), ack: Ack::Client, ..Message::default() };
+        PushRequest::new(Target::User(user.into()), message)
+    };
+    let pushed = bench.router.push(&["b", "a", "b"].map(asking)).await;
+    let serials: Vec<_> = pushed.iter().map(|pushed| statuses(pushed.as_ref().unwrap())[0].0).collect();
+    assert_eq!((serials, bench.frames()), (vec![2, 1, 2], vec![1, 2]));
+}

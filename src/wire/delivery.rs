@@ -1,0 +1,291 @@
+//! Messages to connections of one gateway, and their results.
+//!
+//! These types travel [tagged](crate::tagged). A new field needs a default that means what senders
+//! without the field mean, and no new version of the protocol.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use smallvec::SmallVec;
+use switchboard_directory::{ConnectionId, Revision};
+
+use crate::receipt::{Ack, ReplyError, TargetStatus};
+use crate::stored::Link;
+use crate::tagged::{is_default, shared, text};
+use crate::trace::Trace;
+
+/// List with one entry for each push or connection. A list of one needs no allocation.
+pub type Batch<T> = SmallVec<[T; 1]>;
+
+/// Maximum receipts of a broadcast, for each gateway and in the answer to the service.
+pub const RESULTS_MAX: usize = 100;
+
+/// Message, shared by all of its receivers.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Message {
+    /// Id, as clients and services see it.
+    #[serde(deserialize_with = "text")]
+    pub id: Arc<str>,
+    /// Topic, if the message was pushed to one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub topic: Option<Arc<str>>,
+    /// Name of the message for the receiving program.
+    #[serde(skip_serializing_if = "is_default")]
+    pub event: Option<Arc<str>>,
+    /// Payload.
+    pub data: Payload,
+    /// Condition for the answer to the sender.
+    #[serde(skip_serializing_if = "is_default")]
+    pub ack: Ack,
+    /// Maximum time until the gateway answers, in ms.
+    pub timeout_ms: u32,
+    /// Maximum time in the replay buffer of a detached client, in ms; 0: none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub keep_ms: u32,
+    /// Whether the id stands for an idempotency key. A gateway writes such a message once per
+    /// connection, however often it arrives.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_keyed: bool,
+    /// Place of a stored message in its stream.
+    #[serde(skip_serializing_if = "is_default")]
+    pub link: Option<Link>,
+    /// Member of a presence channel that has sent this event.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sender: Option<Arc<str>>,
+}
+
+/// Payload of a message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Payload {
+    /// JSON text, passed on unchanged.
+    Json(Bytes),
+    /// Binary data as base64 text, passed on unchanged.
+    Base64(Bytes),
+}
+
+impl Default for Payload {
+    fn default() -> Self {
+        Self::Json(Bytes::from_static(b"null"))
+    }
+}
+
+impl Payload {
+    /// Length of the text, in bytes.
+    pub fn bytes(&self) -> usize {
+        let (Self::Json(text) | Self::Base64(text)) = self;
+        text.len()
+    }
+
+    /// Copy in memory of its own. A payload may be a part of a much larger request.
+    #[must_use]
+    pub fn copied(&self) -> Self {
+        match self {
+            Self::Json(text) => Self::Json(Bytes::copy_from_slice(text)),
+            Self::Base64(text) => Self::Base64(Bytes::copy_from_slice(text)),
+        }
+    }
+}
+
+/// Frame with all that one request has for a gateway. Each connection gets its messages in this
+/// order. Different frames have no order.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeliveryBatch {
+    /// Number of the frame, chosen by the sender, unique on this link.
+    pub id: u64,
+    /// Messages with their recipients.
+    pub deliveries: Batch<Delivery>,
+    /// Trace context of the request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub trace: Option<Arc<Trace>>,
+}
+
+/// Message with its recipients at one gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivery {
+    /// Message to deliver.
+    #[serde(deserialize_with = "shared")]
+    pub message: Arc<Message>,
+    /// Recipients of the message.
+    pub to: Recipients,
+    /// Revision at which the recipients were resolved. A gateway that does not know a named
+    /// connection first applies this revision. For a broadcast, the revision decides which gateway
+    /// serves a client that has moved in the meantime.
+    pub resolved: Revision,
+    /// Latest grant of the named connections. Only custom gateways get it.
+    #[serde(skip)]
+    pub granted: Revision,
+}
+
+/// Recipients of a message within one gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Recipients {
+    /// Named connections.
+    Connections(Batch<ConnectionId>),
+    /// All subscribers of the message's topic, or all clients if it has none.
+    Broadcast(Arc<BroadcastFilter>),
+    /// Clients that have lost their sockets.
+    Detached(Box<DetachedRecipients>),
+}
+
+impl Delivery {
+    /// Connections that the result has one receipt for each of, in order. A broadcast names none.
+    pub fn connections(&self) -> &[ConnectionId] {
+        match &self.to {
+            Recipients::Connections(connections) => connections,
+            Recipients::Detached(detached) => &detached.connections,
+            Recipients::Broadcast(_) => &[],
+        }
+    }
+
+    /// Whether only the gateway knows the recipients.
+    pub fn is_broadcast(&self) -> bool {
+        matches!(self.to, Recipients::Broadcast(_))
+    }
+}
+
+/// Filter and rate of a broadcast.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BroadcastFilter {
+    /// Only these devices; empty: all.
+    pub devices: Vec<Arc<str>>,
+    /// Excluded connections.
+    pub except: Vec<ConnectionId>,
+    /// Connections per second, with an answer before the end; 0: as fast as possible.
+    pub rate_per_s: u32,
+}
+
+/// Detached clients that a message is for.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DetachedRecipients {
+    /// Former connections of the clients.
+    pub connections: Vec<ConnectionId>,
+    /// Only clients on these devices; empty: all.
+    pub devices: Vec<Arc<str>>,
+    /// Whether the message waits for them. Otherwise they learn that they have missed a push, and
+    /// the message comes without its payload.
+    pub may_wait: bool,
+}
+
+/// Answer to the [`DeliveryBatch`] with the same id.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BatchResults {
+    /// Number of the frame.
+    pub id: u64,
+    /// One result for each delivery, in order.
+    pub results: Batch<DeliveryResult>,
+}
+
+/// Result of a message at one gateway, whatever its recipients and its way.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct DeliveryResult {
+    /// One receipt for each of [`Delivery::connections`]. A broadcast has at most [`RESULTS_MAX`],
+    /// failures first.
+    pub receipts: Batch<Receipt>,
+    /// Totals of a broadcast.
+    #[serde(skip_serializing_if = "is_default")]
+    pub totals: Option<Box<BroadcastTotals>>,
+    /// Reason why there are neither receipts nor totals.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failure: Option<DeliveryFailure>,
+}
+
+/// Reason why a gateway has no result for any recipient.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DeliveryFailure {
+    /// The idempotency key was used with another body. Nothing was written.
+    KeyReused,
+    /// The gateway has the maximum number of broadcasts with a rate. Nothing was written.
+    Busy,
+    /// The gateway can't be reached. Nothing was written.
+    NotSent,
+    /// The gateway may have written the message.
+    #[serde(other)]
+    NoAnswer,
+}
+
+impl From<DeliveryFailure> for DeliveryResult {
+    fn from(failure: DeliveryFailure) -> Self {
+        Self { failure: Some(failure), ..Self::default() }
+    }
+}
+
+impl From<BroadcastTotals> for DeliveryResult {
+    fn from(totals: BroadcastTotals) -> Self {
+        Self { totals: Some(Box::new(totals)), ..Self::default() }
+    }
+}
+
+impl FromIterator<Receipt> for DeliveryResult {
+    fn from_iter<I: IntoIterator<Item = Receipt>>(receipts: I) -> Self {
+        Self { receipts: receipts.into_iter().collect(), totals: None, failure: None }
+    }
+}
+
+/// Answer of a client as JSON text, or the reason why it is lacking.
+pub type ClientReply = Result<Arc<str>, ReplyError>;
+
+/// Result of a message for one connection, from its outbox to the service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    /// The connection.
+    pub id: ConnectionId,
+    /// Status of the message. A detached client has `Queued` if its gateway has kept the message or
+    /// noted the miss, and otherwise `Gone`.
+    pub status: TargetStatus,
+    /// Answer of the client; `None` if it has none to give.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub reply: Option<ClientReply>,
+    /// Connection with which a detached client has resumed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub moved_to: Option<ConnectionId>,
+    /// Name of the gateway, which the sender adds.
+    #[serde(skip)]
+    pub gateway: Arc<str>,
+}
+
+impl Receipt {
+    /// Creates a receipt with nothing but a status.
+    pub fn new(id: ConnectionId, status: TargetStatus) -> Self {
+        Self { id, status, reply: None, moved_to: None, gateway: Arc::default() }
+    }
+
+    /// Whether the socket or the client has got the message.
+    pub fn has_arrived(&self) -> bool {
+        matches!(self.status, TargetStatus::Written | TargetStatus::Acked)
+    }
+}
+
+/// Totals of a broadcast, at one gateway or at all.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct BroadcastTotals {
+    /// Connections that got the message. With a rate: connections that will get it.
+    pub delivered: u64,
+    /// Connections that did not get the message. A gateway that gave no answer counts as one.
+    pub failed: u64,
+    /// Existing connections that were excluded.
+    pub excepted: u64,
+    /// Detached clients that get the message if they resume in time.
+    pub queued: u64,
+    /// Connections that have acknowledged the message, and whose reply is lacking.
+    pub reply_errors: u64,
+    /// Names of the gateways that gave no answer, sorted.
+    #[serde(skip)]
+    pub unanswered: Vec<Arc<str>>,
+}
+
+/// Last event of a cache channel.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CachedEvent {
+    /// Message of the event.
+    pub message: Arc<Message>,
+    /// Wall clock of its sender, in ms since 1970. Of different copies the newest counts.
+    pub at_ms: u64,
+}

@@ -1,0 +1,240 @@
+//! Frames of deliveries. Before version 14 a frame has one delivery, and all frames of a link keep
+//! their order.
+
+use std::sync::Arc;
+
+use postcard::Result;
+use smallvec::smallvec;
+use switchboard_directory::ConnectionId;
+use switchboard_runtime::net::framed::Frame;
+
+use super::forms::{self, Deliver, DeliverFrame, Delivered, Pick, Reached, Targets, Whereabouts};
+use crate::delivery::{
+    Batch, BatchResults, BroadcastFilter, BroadcastTotals, Delivery, DeliveryBatch, DeliveryFailure, DeliveryResult,
+    DetachedRecipients, Message, Receipt, Recipients,
+};
+use crate::peer::FRAME_BYTES_MAX;
+use crate::receipt::{Ack, ReplyError, TargetStatus};
+use crate::tagged;
+use crate::trace::Trace;
+use crate::versions::{REPLIES, TAGGED_FRAMES, TRACES};
+
+/// Connections of one delivery. The largest payload leaves a quarter of a positional frame, and a
+/// connection id takes at most 20 bytes there.
+pub const CONNECTIONS_MAX: usize = FRAME_BYTES_MAX / 4 / 20 - 1000;
+
+/// Most bytes of an answer beside the texts of replies, for each result and for each receipt: in
+/// the positional form, and in the tagged one.
+const OVERHEAD: (usize, usize) = (12, 100);
+
+/// Id of the message that tells detached clients of a miss. Gateways never send it to them.
+const MISSED: &str = "m-missed";
+
+/// Frame to a gateway.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LinkRequest {
+    /// Form since version 14.
+    Tagged(DeliveryBatch),
+    /// Earlier form.
+    Positional(DeliverFrame),
+}
+
+/// Answer to the [`LinkRequest`] with the same id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LinkAnswer {
+    /// Form since version 14.
+    Tagged(BatchResults),
+    /// Earlier form.
+    Positional(Delivered),
+}
+
+impl LinkRequest {
+    /// Deliveries of each frame on a link with this version.
+    pub fn split(version: u8, deliveries: &[Delivery]) -> impl Iterator<Item = &[Delivery]> {
+        deliveries.chunks(if Self::are_ordered(version) { 1 } else { usize::MAX })
+    }
+
+    /// Whether the sender relies on the order of its frames.
+    pub fn are_ordered(version: u8) -> bool {
+        version < TAGGED_FRAMES
+    }
+
+    /// Creates the frame for one part of [`Self::split`].
+    pub fn new(version: u8, id: u64, deliveries: &[Delivery], trace: Option<&Arc<Trace>>) -> Self {
+        let trace = trace.filter(|_| version >= TRACES).cloned();
+        match deliveries {
+            [one] if version < TAGGED_FRAMES => Self::Positional(DeliverFrame { deliver: deliver(id, one), trace }),
+            _ => Self::Tagged(DeliveryBatch { id, deliveries: deliveries.iter().cloned().collect(), trace }),
+        }
+    }
+}
+
+fn deliver(id: u64, Delivery { message, to, resolved, .. }: &Delivery) -> Deliver {
+    let (link, mut message) = (message.link, forms::Message::from(&**message));
+    let targets = match to.clone() {
+        Recipients::Connections(connections) => Targets::Each(connections.into_vec()),
+        Recipients::Broadcast(filter) => {
+            let BroadcastFilter { devices, except, rate_per_s } = Arc::unwrap_or_clone(filter);
+            Targets::Many(Pick { devices, except, rate_per_s })
+        }
+        Recipients::Detached(detached) => {
+            if !detached.may_wait {
+                let id = link.map_or_else(|| MISSED.into(), |link| link.message_id(MISSED).into());
+                message = forms::Message { id, ack: Ack::None, keep_ms: 0, ..message };
+            }
+            Targets::Away(detached.devices, detached.connections)
+        }
+    };
+    Deliver { id, message: Arc::new(message), targets, resolved: *resolved }
+}
+
+impl From<LinkRequest> for DeliveryBatch {
+    fn from(request: LinkRequest) -> Self {
+        let DeliverFrame { deliver: Deliver { id, message, targets, resolved }, trace } = match request {
+            LinkRequest::Tagged(batch) => return batch,
+            LinkRequest::Positional(frame) => frame,
+        };
+        let to = match targets {
+            Targets::Each(connections) => Recipients::Connections(connections.into()),
+            Targets::Many(Pick { devices, except, rate_per_s }) => {
+                Recipients::Broadcast(Arc::new(BroadcastFilter { devices, except, rate_per_s }))
+            }
+            Targets::Away(devices, connections) => Recipients::Detached(Box::new(DetachedRecipients {
+                connections,
+                devices,
+                may_wait: message.keep_ms > 0,
+            })),
+        };
+        let message = Arc::new(Message::from(&*message));
+        Self { id, deliveries: smallvec![Delivery { message, to, resolved, granted: 0 }], trace }
+    }
+}
+
+impl LinkAnswer {
+    /// Creates the answer to a frame. Replies that exceed a frame, which would end the link, are
+    /// lacking: a sender that knows no errors of replies gets `Timeout` for these connections.
+    pub fn new(version: u8, batch: &DeliveryBatch, mut results: Batch<DeliveryResult>) -> Self {
+        let id = batch.id;
+        if let ([delivery], [result], true) = (&*batch.deliveries, &mut *results, version < TAGGED_FRAMES) {
+            fit(std::slice::from_mut(result), FRAME_BYTES_MAX, OVERHEAD.0, |cut| cut.status = TargetStatus::Timeout);
+            return Self::Positional(Delivered { id, delivery: delivered(version, &delivery.to, result) });
+        }
+        fit(&mut results, tagged::FRAME_BYTES_MAX, OVERHEAD.1, |cut| cut.reply = Some(Err(ReplyError::TooLarge)));
+        Self::Tagged(BatchResults { id, results })
+    }
+
+    /// Number of the frame.
+    pub fn id(&self) -> u64 {
+        let (Self::Tagged(BatchResults { id, .. }) | Self::Positional(Delivered { id, .. })) = self;
+        *id
+    }
+
+    /// Results of the deliveries of the frame.
+    pub fn into_results(self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
+        match self {
+            Self::Tagged(answer) => answer.results,
+            Self::Positional(answer) => smallvec![result(answer.delivery, deliveries[0].connections())],
+        }
+    }
+}
+
+/// Removes the replies that do not fit into `bytes_max`, and passes their receipts to `cut`.
+fn fit(results: &mut [DeliveryResult], bytes_max: usize, overhead: usize, cut: impl Fn(&mut Receipt)) {
+    let entries: usize = results.iter().map(|result| 2 + result.receipts.len()).sum();
+    let mut room = bytes_max.saturating_sub(entries * overhead);
+    for receipt in results.iter_mut().flat_map(|result| &mut result.receipts) {
+        let Some(Ok(reply)) = &receipt.reply else { continue };
+        match room.checked_sub(reply.len()) {
+            Some(rest) => room = rest,
+            None => {
+                receipt.reply = None;
+                cut(receipt);
+            }
+        }
+    }
+}
+
+fn delivered(version: u8, to: &Recipients, result: &DeliveryResult) -> forms::Delivery {
+    let status = |receipt: &Receipt| match receipt.status {
+        TargetStatus::Refused if version < REPLIES => TargetStatus::Timeout,
+        status => status,
+    };
+    let whereabouts = |receipt: &Receipt| match (receipt.moved_to, receipt.status) {
+        (Some(to), _) => Whereabouts::Moved(to),
+        (None, TargetStatus::Queued) => Whereabouts::Away,
+        (None, _) => Whereabouts::Unknown,
+    };
+    let receipts = result.receipts.iter();
+    match (result.failure, result.totals.as_deref(), to) {
+        (Some(DeliveryFailure::Busy), ..) => forms::Delivery::Busy,
+        // An empty list of statuses stands for a reused key.
+        (Some(_), ..) => forms::Delivery::Each(Vec::new()),
+        (None, Some(&BroadcastTotals { delivered, failed, excepted, queued, .. }), _) => {
+            let results = receipts.map(|receipt| (receipt.id, status(receipt))).collect();
+            forms::Delivery::Many(Reached { delivered, failed, excepted, queued, results })
+        }
+        (None, None, Recipients::Detached(_)) => forms::Delivery::Away(receipts.map(whereabouts).collect()),
+        (None, None, _) => {
+            let reply = |(index, receipt): (u32, &Receipt)| Some((index, receipt.reply.clone()?.ok()?));
+            let (statuses, replies) = (receipts.clone().map(status).collect(), (0..).zip(receipts).filter_map(reply));
+            match replies.collect::<Vec<_>>() {
+                replies if replies.is_empty() || version < REPLIES => forms::Delivery::Each(statuses),
+                replies => forms::Delivery::Replied { statuses, replies },
+            }
+        }
+    }
+}
+
+fn result(delivery: forms::Delivery, connections: &[ConnectionId]) -> DeliveryResult {
+    let receipt = |(id, status): (&ConnectionId, TargetStatus)| Receipt::new(*id, status);
+    match delivery {
+        forms::Delivery::Busy => DeliveryFailure::Busy.into(),
+        forms::Delivery::Each(statuses) if statuses.is_empty() => DeliveryFailure::KeyReused.into(),
+        forms::Delivery::Each(statuses) => connections.iter().zip(statuses).map(receipt).collect(),
+        forms::Delivery::Replied { statuses, replies } => {
+            let mut result: DeliveryResult = connections.iter().zip(statuses).map(receipt).collect();
+            for (index, reply) in replies {
+                result.receipts.get_mut(index as usize).into_iter().for_each(|of| of.reply = Some(Ok(reply.clone())));
+            }
+            result
+        }
+        forms::Delivery::Away(all) => {
+            let detached = |(id, whereabouts): (&ConnectionId, Whereabouts)| match whereabouts {
+                Whereabouts::Away => Receipt::new(*id, TargetStatus::Queued),
+                Whereabouts::Moved(to) => Receipt { moved_to: Some(to), ..Receipt::new(*id, TargetStatus::Gone) },
+                Whereabouts::Unknown => Receipt::new(*id, TargetStatus::Gone),
+            };
+            connections.iter().zip(all).map(detached).collect()
+        }
+        forms::Delivery::Many(Reached { delivered, failed, excepted, queued, results }) => DeliveryResult {
+            receipts: results.into_iter().map(|(id, status)| Receipt::new(id, status)).collect(),
+            ..BroadcastTotals { delivered, failed, excepted, queued, ..BroadcastTotals::default() }.into()
+        },
+    }
+}
+
+/// Implements [`Frame`] for an enum with the variants `Tagged` and `Positional`.
+macro_rules! in_both_forms {
+    ($link:literal: $($frame:ty),+) => {$(
+        impl Frame for $frame {
+            const STREAM: &'static str = $link;
+
+            fn append_to(&self, bytes: Vec<u8>) -> Result<Vec<u8>> {
+                match self {
+                    Self::Tagged(frame) => tagged::append(frame, bytes),
+                    Self::Positional(frame) => frame.append_to(bytes),
+                }
+            }
+
+            fn take_from(bytes: &[u8]) -> Result<(Self, &[u8])> {
+                match tagged::is_tagged(bytes) {
+                    true => Ok((Self::Tagged(tagged::read(bytes)?), &[])),
+                    false => Frame::take_from(bytes).map(|(frame, rest)| (Self::Positional(frame), rest)),
+                }
+            }
+        }
+    )+};
+}
+pub(super) use in_both_forms;
+
+in_both_forms!("link": LinkRequest, LinkAnswer);

@@ -1,0 +1,141 @@
+//! Frames of queries. Before version 14 they are positional, and each further fact has a variant of
+//! its own.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use postcard::Result;
+use switchboard_runtime::net::framed::Frame;
+
+use super::forms;
+use super::links::in_both_forms;
+use crate::ask::{GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, TopicDecisions};
+use crate::delivery::CachedEvent;
+use crate::recovery::{ClientState, Missed, ResumeOffer};
+use crate::tagged;
+use crate::versions::{CLIENT_STATES, TAGGED_FRAMES};
+
+/// Query to a gateway.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum QueryRequest {
+    /// Form since version 14.
+    Tagged(GatewayRequest),
+    /// Earlier form.
+    Positional(GatewayRequest),
+}
+
+/// Answer to the [`QueryRequest`] with the same id.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum QueryAnswer {
+    /// Form since version 14.
+    Tagged(GatewayResponse),
+    /// Earlier form.
+    Positional(GatewayResponse),
+}
+
+in_both_forms!("queries": QueryRequest, QueryAnswer);
+
+impl QueryRequest {
+    /// Creates the frame for a link with this version.
+    pub fn new(version: u8, id: u64, ask: GatewayAsk) -> Self {
+        let ask = match ask {
+            ask if version >= TAGGED_FRAMES => return Self::Tagged(GatewayRequest { id, ask }),
+            GatewayAsk::LastEvent { topic, store } => GatewayAsk::Cache { topic, store: store.map(Into::into) },
+            ask => ask,
+        };
+        Self::Positional(GatewayRequest { id, ask })
+    }
+}
+
+impl From<QueryRequest> for GatewayRequest {
+    fn from(
+        (QueryRequest::Tagged(Self { id, ask }) | QueryRequest::Positional(Self { id, ask })): QueryRequest,
+    ) -> Self {
+        match ask {
+            GatewayAsk::Cache { topic, store } => {
+                Self { id, ask: GatewayAsk::LastEvent { topic, store: store.map(Into::into) } }
+            }
+            ask => Self { id, ask },
+        }
+    }
+}
+
+impl QueryAnswer {
+    /// Creates the frame for a link with this version.
+    pub fn new(version: u8, id: u64, answer: GatewayAnswer) -> Self {
+        let frame = if version >= TAGGED_FRAMES { Self::Tagged } else { Self::Positional };
+        frame(GatewayResponse { id, answer: answer.in_version(version) })
+    }
+
+    /// Number of the request.
+    pub fn id(&self) -> u64 {
+        let (Self::Tagged(response) | Self::Positional(response)) = self;
+        response.id
+    }
+}
+
+impl GatewayAnswer {
+    /// The same answer for a caller that speaks this version.
+    #[must_use]
+    pub fn in_version(self, version: u8) -> Self {
+        let answer = match self {
+            answer if version >= TAGGED_FRAMES => answer,
+            Self::Offer(None) => Self::Resumable(None),
+            // A topic with presence is named twice.
+            Self::Offer(Some(ResumeOffer { topics, with_presence, decisions })) => {
+                Self::ResumableWith([topics, with_presence].concat(), decisions)
+            }
+            Self::HandOver(
+                Missed { complete, tails, since, known_at, before },
+                ClientState { has_missed, decisions },
+            ) => {
+                let missed = forms::Missed { complete, tails, since, known_at, before };
+                Self::ResumedWith(missed, forms::ClientState { has_missed, decisions })
+            }
+            Self::LastEvent(event) => Self::Cached(event.map(Into::into)),
+            answer => answer,
+        };
+        match answer {
+            Self::ResumableWith(topics, _) if version < CLIENT_STATES => Self::Resumable(Some(topics)),
+            Self::ResumedWith(missed, _) if version < CLIENT_STATES => Self::Resumed(missed),
+            answer => answer,
+        }
+    }
+}
+
+impl From<QueryAnswer> for GatewayAnswer {
+    fn from((QueryAnswer::Tagged(response) | QueryAnswer::Positional(response)): QueryAnswer) -> Self {
+        match response.answer {
+            Self::Resumable(named) => Self::Offer(named.map(|named| offer(named, TopicDecisions::new()))),
+            Self::ResumableWith(named, decisions) => Self::Offer(Some(offer(named, decisions))),
+            // Such a gateway does not know whether a push is missing.
+            Self::Resumed(missed) => hand_over(missed, forms::ClientState { has_missed: true, ..Default::default() }),
+            Self::ResumedWith(missed, state) => hand_over(missed, state),
+            Self::Cached(event) => Self::LastEvent(event.map(Into::into)),
+            answer => answer,
+        }
+    }
+}
+
+fn offer(named: Vec<Arc<str>>, decisions: TopicDecisions) -> ResumeOffer {
+    let mut met = HashSet::new();
+    let (topics, with_presence) = named.into_iter().partition(|topic| met.insert(Arc::clone(topic)));
+    ResumeOffer { topics, with_presence, decisions }
+}
+
+fn hand_over(missed: forms::Missed, forms::ClientState { has_missed, decisions }: forms::ClientState) -> GatewayAnswer {
+    let forms::Missed { complete, tails, since, known_at, before } = missed;
+    GatewayAnswer::HandOver(Missed { complete, tails, since, known_at, before }, ClientState { has_missed, decisions })
+}
+
+impl From<forms::CachedEvent> for CachedEvent {
+    fn from(event: forms::CachedEvent) -> Self {
+        Self { message: Arc::new((&*event.message).into()), at_ms: event.at_ms }
+    }
+}
+
+impl From<CachedEvent> for forms::CachedEvent {
+    fn from(event: CachedEvent) -> Self {
+        Self { message: Arc::new((&*event.message).into()), at_ms: event.at_ms }
+    }
+}

@@ -1,0 +1,69 @@
+//! Tagged form of frames to and from gateways: a zero byte, and MessagePack with the names of the
+//! fields. A reader skips unknown fields, and takes the default for missing ones.
+//!
+//! So the name of a field is a part of the protocol. A new variant of an enum still needs a new
+//! version.
+
+use std::sync::Arc;
+
+use postcard::{Error, Result};
+use rmp_serde::decode::Error::InvalidMarkerRead;
+use serde::de::{DeserializeOwned, IgnoredAny, Visitor};
+use serde::{Deserialize, Deserializer, Serialize};
+
+/// First byte of a tagged frame. A positional frame begins with its id, which is never 0.
+const TAGGED: u8 = 0;
+
+/// Maximum length of a tagged frame, in bytes. The largest batch of pushes fits into it.
+pub const FRAME_BYTES_MAX: usize = 64 << 20;
+
+/// Maximum nesting of a frame. Unknown fields could otherwise exhaust the stack.
+const DEPTH_MAX: usize = 32;
+
+pub(crate) fn is_tagged(frame: &[u8]) -> bool {
+    frame.first() == Some(&TAGGED)
+}
+
+pub(crate) fn append<T: Serialize>(value: &T, mut bytes: Vec<u8>) -> Result<Vec<u8>> {
+    bytes.push(TAGGED);
+    rmp_serde::encode::write_named(&mut bytes, value).map_err(|_| Error::SerdeSerCustom)?;
+    Ok(bytes)
+}
+
+/// Reads a whole frame.
+pub(crate) fn read<T: DeserializeOwned>(frame: &[u8]) -> Result<T> {
+    let mut from = rmp_serde::Deserializer::from_read_ref(frame.strip_prefix(&[TAGGED]).ok_or(Error::SerdeDeCustom)?);
+    from.set_max_depth(DEPTH_MAX);
+    let value = T::deserialize(&mut from).map_err(|_| Error::SerdeDeCustom)?;
+    let is_whole = matches!(IgnoredAny::deserialize(&mut from), Err(InvalidMarkerRead(_)));
+    if is_whole { Ok(value) } else { Err(Error::DeserializeBadEncoding) }
+}
+
+/// Whether a field can be left out.
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+/// Reads a shared value with one allocation. Serde alone takes two.
+pub(crate) fn shared<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> std::result::Result<Arc<T>, D::Error> {
+    T::deserialize(from).map(Arc::new)
+}
+
+/// Like [`shared`], for a text.
+pub(crate) fn text<'de, D: Deserializer<'de>>(from: D) -> std::result::Result<Arc<str>, D::Error> {
+    struct Text;
+
+    impl Visitor<'_> for Text {
+        type Value = Arc<str>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a text")
+        }
+
+        fn visit_str<E>(self, text: &str) -> std::result::Result<Arc<str>, E> {
+            Ok(text.into())
+        }
+    }
+
+    from.deserialize_str(Text)
+}
