@@ -3,7 +3,7 @@
 
 # PROGRAM:PACKAGE, or one word if Debian's package has the name of the program.
 debian_programs="apache2 caddy chromium curl fish git g++ haproxy ip:iproute2 iptables kill:procps make man:man-db mandoc
-    mkfs.ext4:e2fsprogs nginx:nginx-light redis-server shellcheck xz:xz-utils zsh"
+    mkfs.ext4:e2fsprogs nginx:nginx-light redis-server shellcheck strace xz:xz-utils zsh"
 
 cargo_deny_version=0.19.0
 node_version_min=20.19

@@ -1,9 +1,9 @@
 //! All routes, by subject.
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 
 use crate::answer::JSON;
 use crate::compat::{goim, pusher};
@@ -82,7 +82,8 @@ pub(crate) const GROUPS: &[Group] = &[
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_process(Access::Open),
     answers: &[Success::of(&["application/json"], "OpenAPI description.")],
-    ..Route::new("GET", "/v1/openapi.json", |method| on(method, get)).named("getOpenApi", "Describe the API")
+    ..Route::new("GET", "/v1/openapi.json", |request, api| get.call(request, api))
+        .named("getOpenApi", "Describe the API")
 }];
 
 /// `GET /v1/openapi.json`

@@ -44,7 +44,7 @@ impl AuditLog {
     }
 }
 
-/// State of all handlers. Each middleware clones it for each request.
+/// State of all handlers.
 #[derive(Clone)]
 pub(crate) struct Api(Arc<ApiState>);
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::body::{Body, to_bytes};
-use axum::extract::{FromRequestParts, Request};
+use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, header};
 use axum::response::Response;
 use bytes::Bytes;
@@ -22,7 +22,7 @@ use crate::extract::request::{self, Query};
 use crate::routes::bans;
 use crate::routes::connections::Cursor;
 use crate::testing::TestBackend;
-use crate::{ApiLimits, Error, answer, marks, router};
+use crate::{ApiLimits, answer, marks, router};
 
 /// Above the length of any answer.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
@@ -140,7 +140,7 @@ pub fn texts(data: &[u8]) {
             assert!(text.trim().trim_matches('"').trim_start_matches(['+', '0']).parse() == Ok(epoch) || epoch == 0);
         }
     }
-    if let Some(Ok(query)) = query(text) {
+    if let Ok(query) = format!("/?{text}").parse().map(|uri| Query::of(&uri)) {
         if let Ok(limit) = query.limit(100, limits.page_max) {
             assert!((1..=limits.page_max).contains(&limit));
         }
@@ -148,10 +148,4 @@ pub fn texts(data: &[u8]) {
             assert!(Duration::ZERO < fresh.within() && fresh.within() <= limits.timeout_max);
         }
     }
-}
-
-/// Parses a text as the query of a request.
-fn query(text: &str) -> Option<Result<Query, Error>> {
-    let (mut parts, _) = Request::builder().uri(format!("/?{text}")).body(Body::empty()).ok()?.into_parts();
-    API.with(|Api { runtime, .. }| Some(runtime.block_on(Query::from_request_parts(&mut parts, &()))))
 }

@@ -60,7 +60,7 @@ pub use courier::is_over as webhook_is_over;
 pub use limits::{ApiLimits, DefaultTtls, PUSH_BYTES_CEILING};
 pub use middleware::access::TrustedProcess;
 pub use policy::{AccessPolicy, GoimNodes, KeyPolicy, Origin};
-pub use router::{router, routers};
+pub use router::{ApiRouter, router, routers};
 pub use routes::apps::fixed::fixed_app;
 
 use context::{Api, unexpected};

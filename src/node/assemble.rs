@@ -179,7 +179,7 @@ impl Components {
         let backend = Arc::new(self.backend(requests.clone(), Arc::clone(&view), Arc::clone(&hashes), feeds));
         let app_webhooks = self.app_webhooks(Arc::clone(&backend));
         let backups = self.scheduled_backups(&backend.backups);
-        let router = api::router(backend, self.settings.api.clone());
+        let (router, _) = api::routers(backend, self.settings.api.clone(), &[]);
         let limits = self.settings.api.listener(&self.process);
         let listener = PeerListener {
             raft: raft(),
@@ -191,7 +191,7 @@ impl Components {
             store: Arc::clone(&self.embedded_store),
             refusals: Arc::default(),
             relay: Relay::new(raft(), state(), others.routes().clone(), Arc::clone(&self.identity)),
-            api: ProcessApi::new(router.clone(), limits.clone()),
+            api: ProcessApi::new(router.clone().into(), limits.clone()),
         };
 
         let mut tasks = JoinSet::new();

@@ -354,7 +354,7 @@ fn note_receipts(request: &PushRequest, found: Vec<Receipt>, pushed: &mut PushRe
 /// Delivery to the detached clients of these connections.
 fn for_detached(PushRequest { message, devices, may_wait, .. }: &PushRequest, ids: &[ConnectionId]) -> Delivery {
     let without_payload = || {
-        let (id, link) = (Arc::clone(&message.id), message.link);
+        let (id, link) = (message.id.clone(), message.link);
         Arc::new(Message { id, link, timeout_ms: NOTICE_TIMEOUT_MS, ..Message::default() })
     };
     let message = if *may_wait { Arc::clone(message) } else { without_payload() };

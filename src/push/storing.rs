@@ -46,7 +46,7 @@ impl<V: View, L: Local> Router<V, L> {
         for (request, link) in requests.iter().zip(links) {
             stored.push(link.map(|link| {
                 let request = link.into_iter().fold(request.clone(), linked);
-                let id = Arc::clone(&request.message.id);
+                let id = (*request.message.id).into();
                 routed.push(request);
                 link.map(|link| StoredPush { id, position: link.position, is_routed: true })
             }));
@@ -122,13 +122,13 @@ fn account_of(PushRequest { target, storage, .. }: &PushRequest, rules: &Message
 }
 
 fn body_of(PushRequest { message, devices, except, .. }: &PushRequest) -> Bytes {
-    let (id, event, data) = (Arc::clone(&message.id), message.event.clone(), message.data.clone());
+    let (id, event, data) = ((*message.id).into(), message.event.clone(), message.data.clone());
     StoredMessage { id, event, data, devices: devices.clone(), except: except.clone() }.body()
 }
 
 fn key_of(PushRequest { message, storage, .. }: &PushRequest) -> Option<AppendKey> {
     let memory_s = storage.key_memory_s;
-    let key = || AppendKey { id: Arc::clone(&message.id), digest: key::digest(message), memory_s };
+    let key = || AppendKey { id: (*message.id).into(), digest: key::digest(message), memory_s };
     message.is_keyed.then(key)
 }
 

@@ -235,7 +235,7 @@ impl Sockets {
                 return self.broadcast(&delivery.message);
             }
             Recipients::Detached(to) => {
-                let id = if to.may_wait { Arc::clone(&delivery.message.id) } else { "missed".into() };
+                let id = if to.may_wait { Arc::<str>::from(&*delivery.message.id) } else { "missed".into() };
                 let keep = |target: &ConnectionId| match self.away.lock().unwrap().get(&target.serial) {
                     Some(DetachedStatus::Away) => {
                         self.kept.lock().unwrap().push((target.serial, Arc::clone(&id)));
@@ -256,7 +256,7 @@ impl Sockets {
             if *self.fenced.lock().unwrap() {
                 return TargetStatus::Fenced;
             }
-            self.sent.lock().unwrap().push((target.serial, Arc::clone(&delivery.message.id)));
+            self.sent.lock().unwrap().push((target.serial, Arc::<str>::from(&*delivery.message.id)));
             TargetStatus::Written
         };
         targets.iter().map(|target| Receipt::new(*target, status(target))).collect()

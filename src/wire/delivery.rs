@@ -10,9 +10,10 @@ use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
 use switchboard_directory::{ConnectionId, Revision};
 
+pub use crate::message_id::MessageId;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
 use crate::stored::Link;
-use crate::tagged::{is_default, shared, text};
+use crate::tagged::{is_default, shared};
 use crate::trace::Trace;
 
 /// List with one entry for each push or connection. A list of one needs no allocation.
@@ -26,8 +27,7 @@ pub const RESULTS_MAX: usize = 100;
 #[serde(default)]
 pub struct Message {
     /// Id, as clients and services see it.
-    #[serde(deserialize_with = "text")]
-    pub id: Arc<str>,
+    pub id: MessageId,
     /// Topic, if the message was pushed to one.
     #[serde(skip_serializing_if = "is_default")]
     pub topic: Option<Arc<str>>,

@@ -45,6 +45,7 @@ pub mod http;
 #[doc(hidden)]
 pub mod legacy;
 pub mod lines;
+mod message_id;
 #[cfg(feature = "directory")]
 pub mod peer;
 mod raw_value;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use postcard::{Error, Result};
 use rmp_serde::decode::Error::InvalidMarkerRead;
-use serde::de::{DeserializeOwned, IgnoredAny, Visitor};
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 
 /// First byte of a tagged frame. A positional frame begins with its id, which is never 0.
@@ -47,23 +47,4 @@ pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 /// Reads a shared value with one allocation. Serde alone takes two.
 pub(crate) fn shared<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> std::result::Result<Arc<T>, D::Error> {
     T::deserialize(from).map(Arc::new)
-}
-
-/// Like [`shared`], for a text.
-pub(crate) fn text<'de, D: Deserializer<'de>>(from: D) -> std::result::Result<Arc<str>, D::Error> {
-    struct Text;
-
-    impl Visitor<'_> for Text {
-        type Value = Arc<str>;
-
-        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-            f.write_str("a text")
-        }
-
-        fn visit_str<E>(self, text: &str) -> std::result::Result<Arc<str>, E> {
-            Ok(text.into())
-        }
-    }
-
-    from.deserialize_str(Text)
 }

@@ -1,7 +1,10 @@
-//! Counts that don't depend on the machine: allocations for a push and a registration, and bytes
-//! for a connection. Each limit is about a tenth above the count; lower it with the count.
+//! Counts that don't depend on the machine: allocations for a push and a registration, system calls
+//! for a push, and bytes for a connection. Each limit is about a tenth above the count; lower it
+//! with the count.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where what it believes is wrong")]
+
+mod system_calls;
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -192,8 +195,14 @@ fn a_gateway_allocates_little_for_a_client_and_for_a_push() {
     check("allocations of a new client", connected.count_total, CLIENTS - first, 100.0);
     while_serving(&runtime, || push(api, CLIENTS));
     let (pushed, ()) = while_serving(&runtime, || push(api, PUSHES));
-    check("allocations of a push", pushed.count_total, PUSHES, 90.0);
-    check("allocated bytes of a push", pushed.bytes_total, PUSHES, 23_500.0);
+    check("allocations of a push", pushed.count_total, PUSHES, 29.0);
+    check("allocated bytes of a push", pushed.bytes_total, PUSHES, 18_400.0);
     let (batched, ()) = while_serving(&runtime, || push_batches(api, PUSHES / ITEMS));
-    check("allocations of an item of a batch", batched.count_total, PUSHES, 50.0);
+    check("allocations of an item of a batch", batched.count_total, PUSHES, 5.0);
+
+    let Some(strace) = switchboard_test_kit::installed("strace") else { return };
+    let calls = system_calls::of_this_thread(&strace, || while_serving(&runtime, || push(api, PUSHES)).1);
+    check("system calls of a push", calls, PUSHES, 3.4);
+    let calls = system_calls::of_this_thread(&strace, || while_serving(&runtime, || push_batches(api, 10)).1);
+    check("system calls of an item of a batch", calls, 10 * ITEMS, 1.2);
 }

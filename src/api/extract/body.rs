@@ -16,8 +16,8 @@ use switchboard_deadline::Deadline;
 use switchboard_wire::http::{ErrorCode, InApp};
 
 use super::body_budget::BodyShare;
-use super::strict;
 use super::unknown_names::UnknownNames;
+use super::{Admitted, strict};
 use crate::{ApiLimits, Error};
 
 /// Maximum bytes to read and discard of a refused body, as a multiple of its limit. A client whose
@@ -87,7 +87,7 @@ pub(crate) async fn json_in_app<T: DeserializeOwned>(request: Request, limits: &
 }
 
 fn unknown_names(request: &Request) -> UnknownNames {
-    request.extensions().get().cloned().unwrap_or(UnknownNames::Refused)
+    request.extensions().get::<Admitted>().map_or(UnknownNames::Refused, |admitted| admitted.unknown.clone())
 }
 
 /// Parses the text of a body, which must be a JSON object.

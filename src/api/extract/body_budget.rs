@@ -9,7 +9,7 @@ use axum::http::request::Parts;
 use switchboard_deadline::Deadline;
 use switchboard_wire::http::{Applied, ErrorCode};
 
-use super::caller::Caller;
+use super::Admitted;
 use super::tenant::Tenant;
 use crate::Error;
 use crate::shares::{SharePermit, Shares};
@@ -45,7 +45,7 @@ impl BodyShare {
     pub(crate) async fn cover(parts: &Parts, whole: usize, deadline: Deadline) -> Result<(), Error> {
         let share = parts.extensions.get::<Self>().filter(|share| share.permit.get().is_none());
         let Some(Self { budget, permit }) = share else { return Ok(()) };
-        let tenant = parts.extensions.get::<Caller>().map(|caller| &caller.tenant).or(parts.extensions.get::<Tenant>());
+        let tenant = parts.extensions.get::<Admitted>().map(|of| &of.caller.tenant).or(parts.extensions.get());
         let taken = deadline.limit(budget.take(tenant.and_then(Tenant::app), whole)).await.map_err(|_| {
             let why = "too many large bodies are in flight; nothing was done, try again";
             Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond("bodies_bytes_max")

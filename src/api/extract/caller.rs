@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
+use axum::http::Extensions;
 use axum::http::request::Parts;
-use axum::http::{Extensions, StatusCode};
 use switchboard_directory::pattern::Pattern;
 use switchboard_directory::{ApiKey, ConnectionId, Role, scope};
 use switchboard_push::PushRequest;
 use switchboard_push::key::name_digest;
 use switchboard_wire::http::ErrorCode;
 
+use super::Admitted;
 use super::tenant::Tenant;
 use crate::Error;
 
@@ -34,11 +35,7 @@ impl Caller {
 
     /// Caller that the middleware has found.
     pub(crate) fn of(extensions: &Extensions) -> Result<&Self, Error> {
-        extensions.get::<Self>().ok_or_else(|| {
-            // The middleware has not seen the request. Then the request must not have all rights.
-            let why = "the caller of this request was not checked, which is a defect of this version";
-            Error::new(ErrorCode::Unavailable, why).temporary(false).status(StatusCode::INTERNAL_SERVER_ERROR)
-        })
+        Admitted::of(extensions).map(|admitted| &admitted.caller)
     }
 
     /// Whether the key belongs to another app than the default one.

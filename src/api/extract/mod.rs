@@ -9,3 +9,27 @@ pub(crate) mod sse;
 pub(crate) mod strict;
 pub(crate) mod tenant;
 pub(crate) mod unknown_names;
+
+use axum::http::{Extensions, StatusCode};
+use switchboard_wire::http::ErrorCode;
+
+use crate::Error;
+use crate::route::Route;
+
+/// Extension of a request that the middleware has let pass, with all that it has found out.
+#[derive(Clone)]
+pub(crate) struct Admitted {
+    pub(crate) route: &'static Route,
+    pub(crate) caller: caller::Caller,
+    pub(crate) unknown: unknown_names::UnknownNames,
+}
+
+impl Admitted {
+    pub(crate) fn of(extensions: &Extensions) -> Result<&Self, Error> {
+        extensions.get::<Self>().ok_or_else(|| {
+            // The middleware has not seen the request. Then the request must not have all rights.
+            let why = "the caller of this request was not checked, which is a defect of this version";
+            Error::new(ErrorCode::Unavailable, why).temporary(false).status(StatusCode::INTERNAL_SERVER_ERROR)
+        })
+    }
+}

@@ -1,20 +1,24 @@
 //! Parsing of paths, queries and `If-Match` headers.
 
+use std::convert::Infallible;
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{FromRequestParts, Path, Request};
-use axum::http::HeaderMap;
+use axum::extract::{FromRequestParts, Request};
 use axum::http::header::IF_MATCH;
 use axum::http::request::Parts;
+use axum::http::uri::PathAndQuery;
+use axum::http::{HeaderMap, Uri};
+use percent_encoding::percent_decode_str;
 use switchboard_directory::limits::{NAME_BYTES_MAX, USER_BYTES_MAX, is_name, is_optional_name, is_user};
 use switchboard_directory::{ConnectionId, Epoch, scope};
 use switchboard_push::trace::Trace;
 
+use super::Admitted;
+use crate::route::Route;
 use crate::spelling::start_of;
 use crate::{ApiLimits, Error};
 
@@ -28,19 +32,28 @@ pub(crate) struct Segment(String);
 impl<S: Send + Sync> FromRequestParts<S> for Segment {
     type Rejection = Error;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        let segment: Result<Path<String>, PathRejection> = Path::from_request_parts(parts, state).await;
-        match segment {
-            // Browsers and proxies remove the segments `.` and `..`, also encoded ones. A tab
-            // protects them, and is part of no name.
-            Ok(Path(text)) if matches!(&*text, ".\t" | "..\t") => Ok(Self(text.trim_end().to_owned())),
-            Ok(Path(text)) => Ok(Self(text)),
-            Err(rejection) => Err(Error::bad_request(format!("path: {}", rejection.body_text()))),
-        }
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Error> {
+        Self::of(Admitted::of(&parts.extensions)?.route, &parts.uri)
     }
 }
 
 impl Segment {
+    /// Finds the parameter of a route in the path of a request.
+    pub(crate) fn of(route: &Route, uri: &Uri) -> Result<Self, Error> {
+        let found = route.path.split('/').zip(uri.path().split('/')).find(|(name, _)| name.starts_with('{'));
+        let (name, encoded) = found.ok_or_else(|| Error::bad_request("path: no parameter"))?;
+        match percent_decode_str(encoded).decode_utf8() {
+            // Browsers and proxies remove the segments `.` and `..`, also encoded ones. A tab
+            // protects them, and is part of no name.
+            Ok(text) if matches!(&*text, ".\t" | "..\t") => Ok(Self(text.trim_end().to_owned())),
+            Ok(text) => Ok(Self(text.into_owned())),
+            Err(_) => {
+                let name = name.trim_matches(['{', '}']);
+                Err(Error::bad_request(format!("path: Invalid URL: Invalid UTF-8 in `{name}`")))
+            }
+        }
+    }
+
     /// Parses the segment as a connection id. Ids are opaque to callers, so a text of another form
     /// is not an error: it names no connection (`None`).
     pub(crate) fn connection(&self) -> Result<Option<ConnectionId>, Error> {
@@ -156,33 +169,46 @@ pub(crate) fn not_within(field: &str, value: impl Display, min: impl Display, ma
 /// Query of a request. Invalid values are refused here, unknown names before that by
 /// [`crate::middleware::parameters`].
 #[derive(Debug, Default)]
-pub(crate) struct Query(Vec<(String, String)>);
+pub(crate) struct Query {
+    /// Target of the request, if its query needs no decoding.
+    plain: Option<PathAndQuery>,
+    decoded: Vec<(String, String)>,
+}
 
 impl<S: Send + Sync> FromRequestParts<S> for Query {
-    type Rejection = Error;
+    type Rejection = Infallible;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Error> {
-        if parts.uri.query().is_none() {
-            return Ok(Self::default());
-        }
-        let query: Result<axum::extract::Query<Vec<(String, String)>>, QueryRejection> =
-            axum::extract::Query::from_request_parts(parts, state).await;
-        match query {
-            Ok(axum::extract::Query(pairs)) => Ok(Self(pairs)),
-            Err(rejection) => Err(Error::bad_request(format!("query: {}", rejection.body_text()))),
-        }
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+        Ok(Self::of(&parts.uri))
     }
 }
 
 impl Query {
+    pub(crate) fn of(uri: &Uri) -> Self {
+        match uri.query() {
+            None => Self::default(),
+            Some(query) if query.contains(['%', '+']) => {
+                Self { plain: None, decoded: form_urlencoded::parse(query.as_bytes()).into_owned().collect() }
+            }
+            Some(_) => Self { plain: uri.path_and_query().cloned(), decoded: Vec::new() },
+        }
+    }
+
+    /// All names with their values.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> + Clone {
+        let plain = self.plain.iter().filter_map(PathAndQuery::query).flat_map(|query| query.split('&'));
+        let plain = plain.filter(|pair| !pair.is_empty()).map(|pair| pair.split_once('=').unwrap_or((pair, "")));
+        plain.chain(self.decoded.iter().map(|(name, value)| (&**name, &**value)))
+    }
+
     /// All values of `name`, also empty ones.
     pub(crate) fn values<'q>(&'q self, name: &str) -> impl Iterator<Item = &'q str> {
-        self.0.iter().filter(move |(n, _)| n == name).map(|(_, value)| value.as_str())
+        self.pairs().filter(move |(other, _)| *other == name).map(|(_, value)| value)
     }
 
     /// Value of `name`, unless it is absent or empty.
     pub(crate) fn text(&self, name: &str) -> Option<&str> {
-        self.0.iter().find(|(n, value)| n == name && !value.is_empty()).map(|(_, value)| value.as_str())
+        self.values(name).find(|value| !value.is_empty())
     }
 
     /// Parsed value of `name`.
@@ -208,7 +234,7 @@ impl Query {
     }
 }
 
-/// Extension of a request: its id.
+/// Id of a request; an extension of those that the audit log may report.
 #[derive(Debug, Clone)]
 pub(crate) struct RequestId(pub(crate) axum::http::HeaderValue);
 

@@ -1,6 +1,6 @@
 //! Requests of an `EventSource`.
 
-use axum::extract::Request;
+use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue, header};
 
 /// Media type of a stream with one JSON value on each line.
@@ -18,6 +18,6 @@ pub(crate) fn accepts(headers: &HeaderMap, media_type: &str) -> bool {
 }
 
 /// Whether the request is such a watch, whose errors are events of the stream.
-pub(crate) fn is_watch(request: &Request) -> bool {
-    request.uri().path() == "/v1/watch" && is_asked_for(request.headers())
+pub(crate) fn is_watch(request: &Parts) -> bool {
+    request.uri.path() == "/v1/watch" && is_asked_for(&request.headers)
 }

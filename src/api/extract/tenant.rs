@@ -162,8 +162,7 @@ pub(crate) struct IgnoredApp;
 /// App in the query and in the header. Services of a cluster that never had an app may use the
 /// parameter for something else.
 async fn requested(api: &Api, parts: &mut Parts) -> Result<Tenant, Error> {
-    let query =
-        if parts.uri.query().is_some() { Query::from_request_parts(parts, &()).await? } else { Query::default() };
+    let query = Query::of(&parts.uri);
     if query.values("app").any(|id| id != DEFAULT_APP)
         && !parts.headers.contains_key(APP_HEADER)
         && !api.backend.has_had_apps()

@@ -13,7 +13,7 @@ use crate::spelling;
 /// Maximum warnings in an answer.
 const WARNINGS_MAX: usize = 8;
 
-/// Treatment of unknown names; an extension of each request.
+/// Treatment of the unknown names of a request.
 #[derive(Debug, Clone)]
 pub(crate) enum UnknownNames {
     /// All are refused.

@@ -8,10 +8,10 @@ mod browsers;
 mod connections;
 pub(crate) mod credentials;
 
-use axum::extract::{FromRequestParts, MatchedPath, Request};
+use axum::extract::Request;
 use axum::http::request::Parts;
-use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
 use switchboard_directory::{Role, scope};
 use switchboard_wire::http::{Applied, ErrorCode};
 
@@ -20,12 +20,13 @@ pub(crate) use credentials::end_of_key;
 
 use super::{parameters, unrouted};
 use crate::audit::{AuditTarget, AuditedRequest};
+use crate::extract::Admitted;
 use crate::extract::caller::Caller;
-use crate::extract::request::{self, Segment};
+use crate::extract::request::{self, RequestId, Segment};
 use crate::extract::sse;
 use crate::extract::tenant;
 use crate::extract::unknown_names::UnknownNames;
-use crate::route::RouteTable;
+use crate::route::{PathRoutes, RouteTable};
 use crate::rule::{Access, Reach, Rule, is_goim_path};
 use crate::{AccessPolicy, Api, Error, KeyPolicy};
 
@@ -39,65 +40,66 @@ pub struct TrustedProcess;
 
 /// Applies the rule of the route to every request, and reports control and admin requests to the
 /// audit log.
-pub(crate) async fn check(api: &Api, table: &RouteTable, mut request: Request, next: Next) -> Response {
-    let Some(path) = request.extensions().get::<MatchedPath>() else {
-        // Without a route, only the answer 404 follows.
-        return match admit(api, table, &mut request) {
-            Ok(_) => next.run(request).await,
-            Err(refused) => refused.into_response(),
-        };
-    };
-    let Some(route) = table.find(path.as_str(), request.method()) else {
-        return unrouted::no_method(table, request.method(), request.uri());
-    };
-    let rule = &route.rule;
+pub(crate) async fn check(
+    (api, table): (&Api, &RouteTable),
+    routes: Option<&PathRoutes>,
+    id: &RequestId,
+    request: Request,
+) -> Response {
     let (mut parts, body) = request.into_parts();
+    let Some(routes) = routes else {
+        let unrouted = |()| unrouted::no_path(table, &parts.method, &parts.uri);
+        return check_process(api, &parts).map(unrouted).into_response();
+    };
+    let Some(route) = routes.with(&parts.method) else { return unrouted::no_method(table, routes, &parts) };
+    let rule = &route.rule;
     if let Err(refused) = browsers::check(&api.limits, &parts) {
         return refused.into_response();
     }
+    if !rule.action.is_empty() {
+        parts.extensions.insert(id.clone());
+    }
     let is_needed =
         !rule.action.is_empty() || rule.reach == Reach::Connection || api.limits.access.keys != KeyPolicy::Ignored;
-    let segment = match route.path.contains('{') && is_needed {
-        true => Segment::from_request_parts(&mut parts, &()).await.ok(),
-        false => None,
-    };
+    let segment = is_needed.then(|| Segment::of(route, &parts.uri).ok()).flatten();
     let caller = identify(api, rule, &parts);
     let entry = AuditedRequest::new(api, rule, caller.as_ref().ok(), segment.as_ref(), &mut parts);
     let permitted = match caller {
         Ok(caller) => permit(api, rule, caller, segment.as_ref(), &mut parts).await,
         Err(refused) => Err(refused),
     };
-    let mut request = Request::from_parts(parts, body);
-    let admitted = permitted.and_then(|caller| {
-        request.extensions_mut().insert(caller);
-        admit(api, table, &mut request)
+    let answer = permitted.and_then(|caller| {
+        check_process(api, &parts)?;
+        let unknown = parameters::check(table, route, &parts)?;
+        parts.extensions.insert(Admitted { route, caller, unknown: unknown.clone() });
+        Ok((unknown, (route.handler)(Request::from_parts(parts, body), api.clone())))
     });
     match entry {
-        Some(entry) => Box::pin(entry.report(api.clone(), run(admitted, request, next))).await,
-        None => run(admitted, request, next).await,
+        Some(entry) => Box::pin(entry.report(api.clone(), run(answer))).await,
+        None => run(answer).await,
     }
 }
 
-/// Checks that this process may answer, and the parameters.
-fn admit(api: &Api, table: &RouteTable, request: &mut Request) -> Result<UnknownNames, Error> {
-    let path = request.uri().path();
+/// Checks that this process may answer.
+fn check_process(api: &Api, parts: &Parts) -> Result<(), Error> {
+    let path = parts.uri.path();
     if (path.starts_with("/v1/") || is_goim_path(path))
         && path != ABOUT_ITSELF
-        && !sse::is_watch(request)
+        && !sse::is_watch(parts)
         && let Some(why) = api.backend.shut_out()
     {
         return Err(Error::new(ErrorCode::Unavailable, why).temporary(false).applied(Applied::No));
     }
-    parameters::check(table, request)
+    Ok(())
 }
 
-/// Runs the handler of a request, unless the request is refused.
-async fn run(admitted: Result<UnknownNames, Error>, request: Request, next: Next) -> Response {
-    let unknown = match admitted {
-        Ok(unknown) => unknown,
+/// Waits for the handler of a request, unless the request is refused.
+async fn run(answer: Result<(UnknownNames, BoxFuture<'static, Response>), Error>) -> Response {
+    let (unknown, answer) = match answer {
+        Ok(admitted) => admitted,
         Err(refused) => return refused.into_response(),
     };
-    let mut response = next.run(request).await;
+    let mut response = answer.await;
     unknown.report(response.headers_mut());
     response
 }

@@ -9,6 +9,7 @@ use axum::extract::{ConnectInfo, MatchedPath, Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use axum::middleware::Next;
 use axum::response::Response;
+use bytes::Bytes;
 use switchboard_push::trace::{self, API_LOG, Trace, X_REQUEST_ID, log_hop};
 use switchboard_runtime::random;
 use switchboard_wire::trace::is_request_id;
@@ -23,7 +24,9 @@ const NO_ROUTE: &str = "none";
 
 /// Middleware for routes without further steps.
 pub(crate) async fn observe(State(api): State<Api>, mut request: Request, next: Next) -> Response {
-    let observation = Observation::begin(&api, &mut request);
+    let route = request.extensions().get::<MatchedPath>().cloned();
+    let observation = Observation::begin(&api, route.as_ref().map(MatchedPath::as_str), &mut request);
+    request.extensions_mut().insert(observation.id.clone());
     observation.end(&api, next.run(request).await)
 }
 
@@ -31,27 +34,24 @@ pub(crate) async fn observe(State(api): State<Api>, mut request: Request, next: 
 type Logged = (Method, Option<String>, Option<SocketAddr>);
 
 /// Request that is being answered.
-pub(crate) struct Observation {
+pub(crate) struct Observation<'r> {
     began: Instant,
-    id: HeaderValue,
+    pub(crate) id: RequestId,
     /// `None` if the caller has sent neither a request id nor a `traceparent`.
     trace: Option<Arc<Trace>>,
-    route: Option<MatchedPath>,
+    route: Option<&'r str>,
     /// `None` if requests are not logged.
     logged: Option<Box<Logged>>,
     _share: Option<BodyShare>,
 }
 
-impl Observation {
-    pub(crate) fn begin(api: &Api, request: &mut Request) -> Self {
-        let (began, id) = (Instant::now(), request_id(request.headers()));
-        let known = RequestId(id.clone());
-        let trace = trace::of_headers(request.headers()).map(|trace| Arc::new(trace.or_request_id(known.text())));
-        request.extensions_mut().insert(known);
+impl<'r> Observation<'r> {
+    pub(crate) fn begin(api: &Api, route: Option<&'r str>, request: &mut Request) -> Self {
+        let (began, id) = (Instant::now(), RequestId(request_id(request.headers())));
+        let trace = trace::of_headers(request.headers()).map(|trace| Arc::new(trace.or_request_id(id.text())));
         if let Some(trace) = &trace {
             request.extensions_mut().insert(Arc::clone(trace));
         }
-        let route = request.extensions().get::<MatchedPath>().cloned();
         let logged = tracing::enabled!(tracing::Level::DEBUG).then(|| {
             // Without the query, which may contain secrets. So may a path without a route: anything
             // can be pasted into a URL by mistake.
@@ -63,20 +63,20 @@ impl Observation {
     }
 
     pub(crate) fn end(self, api: &Api, mut response: Response) -> Response {
-        let route = self.route.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);
+        let route = self.route.unwrap_or(NO_ROUTE);
         let (status, took) = (response.status().as_u16(), self.began.elapsed());
         api.metrics.http_request(route, status, took);
         if let Some(Error { limit: Some(limit), .. }) = response.extensions().get() {
             telemetry::limit_exceeded(&api.process, limit);
         }
         if let Some((method, path, from)) = self.logged.as_deref() {
-            let (request_id, trace_id) = (self.id.to_str().ok(), self.trace.as_deref().and_then(Trace::trace_id));
+            let (request_id, trace_id) = (self.id.text(), self.trace.as_deref().and_then(Trace::trace_id));
             tracing::debug!(%method, path, route, status, ?took, ?from, request_id, trace_id, "request");
         }
         if let Some(trace) = &self.trace {
             log_hop!(API_LOG, trace, route, status, ?took, "answered a request");
         }
-        response.headers_mut().insert(X_REQUEST_ID, self.id);
+        response.headers_mut().insert(X_REQUEST_ID, self.id.0);
         instruct_proxies(&mut response);
         response
     }
@@ -101,6 +101,6 @@ fn instruct_proxies(response: &mut Response) {
 fn request_id(headers: &HeaderMap) -> HeaderValue {
     match headers.get(X_REQUEST_ID).filter(|id| is_request_id(id.as_bytes())) {
         Some(id) => id.clone(),
-        None => HeaderValue::try_from(random::nonce()).expect("letters and digits"),
+        None => HeaderValue::from_maybe_shared(Bytes::from(random::nonce())).expect("letters and digits"),
     }
 }

@@ -2,32 +2,31 @@
 //! names](crate::extract::unknown_names). The interface of goim has parameters of its own, and
 //! ignores others as goim does.
 
-use axum::extract::{MatchedPath, Query, Request};
 use axum::http::Method;
+use axum::http::request::Parts;
+use smallvec::SmallVec;
 
+use crate::extract::request::Query;
 use crate::extract::tenant::IgnoredApp;
 use crate::extract::unknown_names::UnknownNames;
-use crate::route::RouteTable;
+use crate::route::{Route, RouteTable};
 use crate::rule::is_goim_path;
 use crate::{Error, spelling};
 
+type Names<'a> = SmallVec<[&'a str; 8]>;
+
 /// Checks the parameters of a request. The result collects the warnings for its answer.
-pub(super) fn check(table: &RouteTable, request: &mut Request) -> Result<UnknownNames, Error> {
-    let unknown = UnknownNames::of(request.headers());
-    if request.uri().query().is_some_and(|query| !query.is_empty())
-        && let Some(path) = request.extensions().get::<MatchedPath>()
-        && !is_goim_path(path.as_str())
-        && let Some(route) = table.find(path.as_str(), request.method())
-        && let Ok(Query(pairs)) = Query::<Vec<(String, String)>>::try_from_uri(request.uri())
-    {
-        let is_read = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS);
-        let takes_app = route.rule.takes_app() && request.extensions().get::<IgnoredApp>().is_none();
-        let names: Vec<&str> =
-            pairs.iter().map(|(name, _)| &**name).filter(|name| !takes_app || *name != "app").collect();
-        let known = if is_read { table.of_reads.clone() } else { route.query().collect() };
-        check_names(&names, &known, &unknown).map_err(|why| Error::bad_request(format!("query: {why}")))?;
+pub(super) fn check(table: &RouteTable, route: &Route, request: &Parts) -> Result<UnknownNames, Error> {
+    let unknown = UnknownNames::of(&request.headers);
+    if request.uri.query().is_some() && !is_goim_path(route.path) {
+        let is_read = matches!(request.method, Method::GET | Method::HEAD | Method::OPTIONS);
+        let takes_app = route.rule.takes_app() && request.extensions.get::<IgnoredApp>().is_none();
+        let (query, own) = (Query::of(&request.uri), route.query().collect::<Names<'_>>());
+        let names: Names<'_> =
+            query.pairs().map(|(name, _)| name).filter(|name| !takes_app || *name != "app").collect();
+        let known = if is_read { &*table.of_reads } else { &*own };
+        check_names(&names, known, &unknown).map_err(|why| Error::bad_request(format!("query: {why}")))?;
     }
-    request.extensions_mut().insert(unknown.clone());
     Ok(unknown)
 }
 
@@ -49,7 +48,7 @@ mod tests {
         let check = |names: &[&str], known| check_names(names, known, &UnknownNames::Reported(Default::default()));
         let table =
             RouteTable::new(&crate::catalog::GROUPS.iter().flat_map(crate::route::Group::routes).collect::<Vec<_>>());
-        let of_delete: Vec<_> = table.find("/v1/connections/{id}", &Method::DELETE).unwrap().query().collect();
+        let of_delete: Vec<_> = table.at("/v1/connections/c").unwrap().with(&Method::DELETE).unwrap().query().collect();
         let (of_delete, of_reads) = (&*of_delete, &*table.of_reads);
         assert_eq!(check(&["code", "cod", "trace"], of_delete), Ok(()));
         assert_eq!(check(&["cod"], of_delete).unwrap_err(), "unknown parameter `cod`; did you mean `code`?");

@@ -1,11 +1,12 @@
 //! Answers to requests for which there is no route.
 
+use axum::http::request::Parts;
 use axum::http::{Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use switchboard_wire::http::ErrorCode;
 
 use crate::Error;
-use crate::route::RouteTable;
+use crate::route::{PathRoutes, RouteTable};
 use crate::rule::is_goim_path;
 
 pub(crate) fn no_path(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
@@ -15,14 +16,18 @@ pub(crate) fn no_path(table: &RouteTable, method: &Method, uri: &Uri) -> Respons
     }
 }
 
-pub(crate) fn no_method(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
-    if is_goim_path(uri.path()) { as_goim(table, method, uri) } else { Error::no_method(method, uri).into_response() }
+pub(crate) fn no_method(table: &RouteTable, routes: &PathRoutes, Parts { method, uri, .. }: &Parts) -> Response {
+    let allowed = [(header::ALLOW, routes.allowed())];
+    match is_goim_path(uri.path()) {
+        true => (allowed, as_goim(table, method, uri)).into_response(),
+        false => (allowed, Error::no_method(method, uri)).into_response(),
+    }
 }
 
 /// Answer for another method or path, as gin gives it: a route with a slash at its end leads to the
 /// route.
 fn as_goim(table: &RouteTable, method: &Method, uri: &Uri) -> Response {
-    let is_route = |path: &&str| table.find(path, method).is_some();
+    let is_route = |path: &&str| table.at(path).is_some_and(|routes| routes.with(method).is_some());
     let Some(path) = uri.path().strip_suffix('/').filter(is_route) else {
         return (StatusCode::NOT_FOUND, [(header::CONTENT_TYPE, "text/plain")], "404 page not found").into_response();
     };

@@ -6,8 +6,10 @@ pub(crate) mod parameter;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use axum::extract::Request;
 use axum::http::Method;
-use axum::routing::{MethodFilter, MethodRouter};
+use axum::response::Response;
+use futures_util::future::BoxFuture;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::de::DeserializeOwned;
 use switchboard_directory::Role;
@@ -19,6 +21,9 @@ use failure::Failure;
 use parameter::Parameter;
 
 pub(crate) const JSON: &str = "application/json";
+
+/// Call of a handler of axum.
+pub(crate) type Handler = fn(Request, Api) -> BoxFuture<'static, Response>;
 
 /// Routes about one subject.
 pub(crate) struct Group {
@@ -38,7 +43,7 @@ impl Group {
 pub(crate) struct Route {
     pub(crate) method: &'static str,
     pub(crate) path: &'static str,
-    pub(crate) handler: fn(MethodFilter) -> MethodRouter<Api>,
+    pub(crate) handler: Handler,
     pub(crate) rule: Rule,
     /// Name of the function in generated clients.
     pub(crate) id: &'static str,
@@ -53,11 +58,7 @@ pub(crate) struct Route {
 
 impl Route {
     /// Route for administrators of the cluster, with neither parameters nor a body.
-    pub(crate) const fn new(
-        method: &'static str,
-        path: &'static str,
-        handler: fn(MethodFilter) -> MethodRouter<Api>,
-    ) -> Self {
+    pub(crate) const fn new(method: &'static str, path: &'static str, handler: Handler) -> Self {
         let (rule, parameters, answers, failures) = (Rule::of_cluster(Role::Admin), &[], &[], &[]);
         Self {
             method,
@@ -91,23 +92,46 @@ impl Route {
 
 /// Routes by their paths.
 pub(crate) struct RouteTable {
-    by_path: BTreeMap<&'static str, Vec<&'static Route>>,
+    by_path: matchit::Router<PathRoutes>,
     /// Query parameters of all reads. Each read accepts them all without a warning.
     pub(crate) of_reads: Vec<&'static str>,
 }
 
 impl RouteTable {
     pub(crate) fn new(routes: &[&'static Route]) -> Self {
-        let mut by_path = BTreeMap::<_, Vec<_>>::new();
-        routes.iter().for_each(|route| by_path.entry(route.path).or_default().push(*route));
+        let (mut all, mut by_path) = (BTreeMap::<_, Vec<_>>::new(), matchit::Router::new());
+        routes.iter().for_each(|route| all.entry(route.path).or_default().push(*route));
+        for (path, routes) in all {
+            by_path.insert(path, PathRoutes { path, routes }).expect("no two routes take the same requests");
+        }
         let reads = routes.iter().filter(|route| route.method == "GET" && route.path.starts_with("/v1/"));
         Self { by_path, of_reads: reads.flat_map(|route| route.query()).collect::<BTreeSet<_>>().into_iter().collect() }
     }
 
-    /// Finds the route of a request. `HEAD` has that of `GET`, except in goim's interface.
-    pub(crate) fn find(&self, path: &str, method: &Method) -> Option<&'static Route> {
-        let with = |method: &str| self.by_path.get(path)?.iter().copied().find(|route| route.method == method);
-        with(method.as_str()).or_else(|| with("GET").filter(|_| method == Method::HEAD && !is_goim_path(path)))
+    /// Finds the routes for the path of a request.
+    pub(crate) fn at(&self, path: &str) -> Option<&PathRoutes> {
+        self.by_path.at(path).ok().map(|found| found.value)
+    }
+}
+
+/// Routes of one path.
+pub(crate) struct PathRoutes {
+    /// The path with the names of its parameters.
+    pub(crate) path: &'static str,
+    routes: Vec<&'static Route>,
+}
+
+impl PathRoutes {
+    /// Finds the route of a method. `HEAD` has that of `GET`, except in goim's interface.
+    pub(crate) fn with(&self, method: &Method) -> Option<&'static Route> {
+        let with = |method: &str| self.routes.iter().copied().find(|route| route.method == method);
+        with(method.as_str()).or_else(|| with("GET").filter(|_| method == Method::HEAD && !is_goim_path(self.path)))
+    }
+
+    /// Value of the header `Allow`.
+    pub(crate) fn allowed(&self) -> String {
+        let methods = self.routes.iter().map(|route| if route.method == "GET" { "GET,HEAD" } else { route.method });
+        methods.collect::<Vec<_>>().join(",")
     }
 }
 

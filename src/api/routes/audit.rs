@@ -1,9 +1,9 @@
 //! Route for the audit log.
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use axum::routing::on;
 use switchboard_directory::Role;
 use switchboard_directory::{AuditRecord, Directory, Revision};
 use switchboard_push::view::{AtRevision, View};
@@ -25,7 +25,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     parameters: &[parameter::OF_AUDIT, parameter::PAGE, parameter::OF_READS],
     answers: &[Success::json::<AuditList<InApp<AuditEntry>>>(200, "Page of entries, the newest first.")],
     failures: &[failure::TIMEOUT],
-    ..Route::new("GET", "/v1/audit", |method| on(method, list)).named("listAudit", "Read the audit log")
+    ..Route::new("GET", "/v1/audit", |request, api| list.call(request, api)).named("listAudit", "Read the audit log")
 }];
 
 /// `GET /v1/audit?limit=&cursor=&key=&user=`

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use switchboard_directory::Role;
@@ -35,7 +35,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_BANS, parameter::PAGE, parameter::OF_READS],
         answers: &[Success::json::<BanList>(200, "Page of bans, ordered by user.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/bans", |method| on(method, list)).named("listBans", "List bans")
+        ..Route::new("GET", "/v1/bans", |request, api| list.call(request, api)).named("listBans", "List bans")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::User).audited("user.ban"),
@@ -44,14 +44,15 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<BanBody>(r#"{"until":"2030-01-31T12:00:00Z","reason":"spam"}"#).optional()),
         answers: &[Success::json::<BanAnswer>(200, "The new ban.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/bans/{user}", |method| on(method, put)).named("banUser", "Ban a user")
+        ..Route::new("PUT", "/v1/bans/{user}", |request, api| put.call(request, api)).named("banUser", "Ban a user")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::User).audited("user.unban"),
         parameters: &[parameter::USER],
         answers: &[Success::empty(204, "The ban is lifted.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/bans/{user}", |method| on(method, delete)).named("unbanUser", "Lift a ban")
+        ..Route::new("DELETE", "/v1/bans/{user}", |request, api| delete.call(request, api))
+            .named("unbanUser", "Lift a ban")
     },
 ];
 

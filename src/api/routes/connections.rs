@@ -5,9 +5,9 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use axum::routing::on;
 use serde_json::value::RawValue;
 use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
@@ -36,14 +36,15 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_CONNECTIONS, parameter::PAGE, parameter::OF_READS],
         answers: &[Success::json::<ConnectionList>(200, "Page of connections, ordered by ID.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/connections", |method| on(method, list)).named("listConnections", "List connections")
+        ..Route::new("GET", "/v1/connections", |request, api| list.call(request, api))
+            .named("listConnections", "List connections")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::Connection),
         parameters: &[parameter::CONNECTION, parameter::OF_READS],
         answers: &[Success::json::<ConnectionBody>(200, "The connection with its user.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/connections/{id}", |method| on(method, get))
+        ..Route::new("GET", "/v1/connections/{id}", |request, api| get.call(request, api))
             .named("getConnection", "Look up a connection")
     },
 ];

@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
@@ -43,7 +43,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::CONNECTION, parameter::OF_CLOSE],
         answers: &[Success::empty(204, "The connection is closed, or will be.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/connections/{id}", |method| on(method, delete))
+        ..Route::new("DELETE", "/v1/connections/{id}", |request, api| delete.call(request, api))
             .named("disconnectConnection", "Disconnect one connection")
     },
     Route {
@@ -52,7 +52,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<serde_json::Map<String, serde_json::Value>>(r#"{"page":"checkout"}"#)),
         answers: &[Success::json::<MetaAnswer>(200, "New version of the metadata.")],
         failures: &[failure::NOT_FOUND, failure::FENCED, failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/connections/{id}/meta", |method| on(method, set_meta))
+        ..Route::new("PUT", "/v1/connections/{id}/meta", |request, api| set_meta.call(request, api))
             .named("setConnectionMeta", "Replace metadata of a connection")
     },
 ];
@@ -63,7 +63,7 @@ pub(crate) const OF_USERS: &[Route] = &[Route {
     body: Some(Content::of::<DisconnectBody>(r#"{"code":4003,"reason":"signed out"}"#).optional()),
     answers: &[Success::json::<DisconnectAnswer>(200, "Number of connections that are closed.")],
     failures: &[failure::TIMEOUT],
-    ..Route::new("POST", "/v1/users/{user}/disconnect", |method| on(method, disconnect))
+    ..Route::new("POST", "/v1/users/{user}/disconnect", |request, api| disconnect.call(request, api))
         .named("disconnectUser", "Disconnect a user")
 }];
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use switchboard_directory::Role;
 use switchboard_directory::limits::{DRAIN_TARGETS_MAX, is_name};
 use switchboard_directory::{Drain, DrainPlan, DrainRefused, Revision};
@@ -35,7 +35,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<DrainBody>(r#"{"rate_per_s":500,"deadline_ms":60000}"#).optional()),
         answers: &[Success::json::<DrainAnswer>(200, "The drain has started, or has a new plan.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/gateways/{id}/drain", |method| on(method, begin))
+        ..Route::new("POST", "/v1/gateways/{id}/drain", |request, api| begin.call(request, api))
             .named("drainGateway", "Drain a gateway")
     },
     Route {
@@ -43,7 +43,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::GATEWAY],
         answers: &[Success::empty(204, "The gateway accepts clients again.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/gateways/{id}/drain", |method| on(method, end))
+        ..Route::new("DELETE", "/v1/gateways/{id}/drain", |request, api| end.call(request, api))
             .named("undrainGateway", "End the drain of a gateway")
     },
 ];

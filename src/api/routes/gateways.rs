@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use axum::routing::on;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_directory::{Directory, Epoch, Session};
@@ -46,14 +46,15 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_COUNTS, parameter::OF_READS],
         answers: &[Success::json::<GatewayList>(200, "Gateways, ordered by name.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/gateways", |method| on(method, list)).named("listGateways", "List gateways")
+        ..Route::new("GET", "/v1/gateways", |request, api| list.call(request, api))
+            .named("listGateways", "List gateways")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::All),
         parameters: &[parameter::OF_COUNTS, parameter::OF_NODE, parameter::OF_READS],
         answers: &[Success::json::<Stats>(200, "Numbers of connections, users and topics.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/stats", |method| on(method, stats)).named("getStats", "Get totals")
+        ..Route::new("GET", "/v1/stats", |request, api| stats.call(request, api)).named("getStats", "Get totals")
     },
 ];
 

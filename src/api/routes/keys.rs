@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use switchboard_directory::limits::{KEY_PATTERNS_MAX, USER_BYTES_MAX, is_user};
@@ -40,7 +40,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_READS],
         answers: &[Success::json::<KeyList<InApp<KeyDetails>>>(200, "Keys without their texts, ordered by name.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/keys", |method| on(method, list)).named("listKeys", "List keys")
+        ..Route::new("GET", "/v1/keys", |request, api| list.call(request, api)).named("listKeys", "List keys")
     },
     Route {
         rule: Rule::of_all_apps(Role::Admin).audited("key.create"),
@@ -48,14 +48,15 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<InApp<KeyBody>>(r#"{"name":"chat","roles":["push","read"],"ttl":"90d"}"#)),
         answers: &[Success::json::<InApp<KeyCreated>>(201, "The new key.")],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/keys", |method| on(method, create)).named("createKey", "Create a key")
+        ..Route::new("POST", "/v1/keys", |request, api| create.call(request, api)).named("createKey", "Create a key")
     },
     Route {
         rule: Rule::of_all_apps(Role::Admin).audited("key.revoke"),
         parameters: &[parameter::KEY],
         answers: &[Success::empty(204, "The key is revoked.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/keys/{name}", |method| on(method, revoke)).named("revokeKey", "Revoke a key")
+        ..Route::new("DELETE", "/v1/keys/{name}", |request, api| revoke.call(request, api))
+            .named("revokeKey", "Revoke a key")
     },
 ];
 

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::on;
 use switchboard_directory::Role;
 use switchboard_directory::{Revocation, scope};
 use switchboard_runtime::clock;
@@ -30,7 +30,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     body: Some(Content::of::<LogoutBody>(r#"{"issued_before":"2030-01-31T12:00:00Z"}"#).optional()),
     answers: &[Success::json::<LogoutAnswer>(200, "The tokens are refused.")],
     failures: &[failure::TIMEOUT],
-    ..Route::new("POST", "/v1/users/{user}/logout", |method| on(method, post))
+    ..Route::new("POST", "/v1/users/{user}/logout", |request, api| post.call(request, api))
         .named("logOutUser", "Invalidate the tokens of a user")
 }];
 

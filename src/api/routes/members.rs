@@ -1,9 +1,9 @@
 //! Routes for the members and the leader of the directory group.
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::on;
 use switchboard_directory::Revision;
 use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
@@ -32,7 +32,8 @@ pub(crate) const ROUTES: &[Route] = &[
             Success::json::<MemberAnswer>(202, "The node is a learner. Promote it later."),
         ],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/cluster/members", |method| on(method, add)).named("addMember", "Add a directory node")
+        ..Route::new("POST", "/v1/cluster/members", |request, api| add.call(request, api))
+            .named("addMember", "Add a directory node")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("member.remove"),
@@ -40,7 +41,7 @@ pub(crate) const ROUTES: &[Route] = &[
         description: "If the node has the embedded message store, that moves first, and the answer waits for it.",
         answers: &[Success::json::<MemberRemoved>(200, "The node is removed.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/cluster/members/{id}", |method| on(method, remove))
+        ..Route::new("DELETE", "/v1/cluster/members/{id}", |request, api| remove.call(request, api))
             .named("removeMember", "Remove a directory node for ever")
     },
     Route {
@@ -48,7 +49,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::MEMBER],
         answers: &[Success::json::<MemberAnswer>(200, "The node is a voter.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/cluster/members/{id}/promote", |method| on(method, promote))
+        ..Route::new("POST", "/v1/cluster/members/{id}/promote", |request, api| promote.call(request, api))
             .named("promoteMember", "Make a learner a voter")
     },
     Route {
@@ -56,7 +57,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<TransferLeaderBody>(r#"{"to":2}"#)),
         answers: &[Success::json::<LeaderAnswer>(200, "The node leads.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/cluster/transfer-leader", |method| on(method, transfer_leader))
+        ..Route::new("POST", "/v1/cluster/transfer-leader", |request, api| transfer_leader.call(request, api))
             .named("transferLeader", "Make a voter the leader")
     },
 ];

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use switchboard_directory::limits::DEFAULT_APP;
@@ -35,7 +35,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_READS],
         answers: &[Success::of(&["application/octet-stream"], "Backup of the messages.")],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/message-store/backup", |method| on(method, save))
+        ..Route::new("GET", "/v1/message-store/backup", |request, api| save.call(request, api))
             .named("downloadMessageBackup", "Download a backup of the embedded message store")
     },
     Route {
@@ -45,7 +45,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content { is_required: true, ..Content::bytes() }),
         answers: &[Success::json::<MessagesRestored>(200, "Numbers of the messages, by their results.")],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/message-store/restore", |method| on(method, restore))
+        ..Route::new("POST", "/v1/message-store/restore", |request, api| restore.call(request, api))
             .named("restoreMessages", "Restore messages into the embedded message store")
     },
 ];

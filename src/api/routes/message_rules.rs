@@ -4,9 +4,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT};
 use switchboard_directory::{MessageRule, MessageRules, Retention, Revision, Role, StoreChoice, scope};
 use switchboard_push::view::{AtRevision, VIEW_AGE_MAX, View};
@@ -31,7 +31,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_READS],
         answers: &[Success::json::<MessageRuleList>(200, "Rules of the app, ordered by name.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/message-rules", |method| on(method, list))
+        ..Route::new("GET", "/v1/message-rules", |request, api| list.call(request, api))
             .named("listMessageRules", "List message rules")
     },
     Route {
@@ -42,7 +42,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<MessageRuleBody>(r#"{"topics":["room:*"],"count":100,"age_s":3600}"#)),
         answers: &[Success::json::<MessageRuleDetails>(200, "The rule.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/message-rules/{name}", |method| on(method, put))
+        ..Route::new("PUT", "/v1/message-rules/{name}", |request, api| put.call(request, api))
             .named("setMessageRule", "Create or replace a message rule")
     },
     Route {
@@ -51,7 +51,7 @@ pub(crate) const ROUTES: &[Route] = &[
         description: "Stored messages stay until they expire, and a later rule makes them readable again.",
         answers: &[Success::empty(204, "The rule is removed.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/message-rules/{name}", |method| on(method, remove))
+        ..Route::new("DELETE", "/v1/message-rules/{name}", |request, api| remove.call(request, api))
             .named("removeMessageRule", "Remove a message rule")
     },
     Route {
@@ -59,7 +59,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_READS],
         answers: &[Success::json::<MessageStoreReport>(200, "The store, in any state.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/message-store", |method| on(method, get_store))
+        ..Route::new("GET", "/v1/message-store", |request, api| get_store.call(request, api))
             .named("getMessageStore", "Show the message store")
     },
 ];

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::on;
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::DEFAULT_APP;
 use switchboard_directory::{AppRules, MessageRules, Role, StreamKind, StreamName, scope};
@@ -32,7 +32,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     description: "Shows all apps, unless the request or its key names one.",
     parameters: &[&[parameter::LIMIT]],
     answers: &[Success::json::<StreamList>(200, "The largest streams, and the sums of each app.")],
-    ..Route::new("GET", "/v1/message-streams", |method| on(method, list))
+    ..Route::new("GET", "/v1/message-streams", |request, api| list.call(request, api))
         .named("listMessageStreams", "List the largest streams of stored messages")
 }];
 

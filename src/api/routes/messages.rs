@@ -3,9 +3,9 @@
 mod paging;
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::on;
 use serde_json::json;
 use switchboard_directory::limits::{RETAINED_AGE_S, RETAINED_BYTES, RETAINED_COUNT};
 use switchboard_directory::{Retention, Role, Stream, StreamKind, StreamName, scope};
@@ -55,7 +55,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::USER, RANGE],
         answers: PAGES,
         failures: &[failure::CONFLICT],
-        ..Route::new("GET", "/v1/users/{user}/messages", |method| on(method, read_inbox))
+        ..Route::new("GET", "/v1/users/{user}/messages", |request, api| read_inbox.call(request, api))
             .named("listUserMessages", "Read the stored messages of a user")
     },
     Route {
@@ -64,7 +64,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::USER],
         answers: DELETED,
         failures: &[failure::CONFLICT],
-        ..Route::new("DELETE", "/v1/users/{user}/messages", |method| on(method, delete_inbox))
+        ..Route::new("DELETE", "/v1/users/{user}/messages", |request, api| delete_inbox.call(request, api))
             .named("deleteUserMessages", "Delete the stored messages of a user")
     },
     Route {
@@ -73,7 +73,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::TOPIC, RANGE],
         answers: PAGES,
         failures: &[failure::CONFLICT],
-        ..Route::new("GET", "/v1/topics/{topic}/messages", |method| on(method, read_topic))
+        ..Route::new("GET", "/v1/topics/{topic}/messages", |request, api| read_topic.call(request, api))
             .named("listTopicMessages", "Read the stored messages of a topic")
     },
     Route {
@@ -82,7 +82,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::TOPIC],
         answers: DELETED,
         failures: &[failure::CONFLICT],
-        ..Route::new("DELETE", "/v1/topics/{topic}/messages", |method| on(method, delete_topic))
+        ..Route::new("DELETE", "/v1/topics/{topic}/messages", |request, api| delete_topic.call(request, api))
             .named("deleteTopicMessages", "Delete the stored messages of a topic")
     },
 ];

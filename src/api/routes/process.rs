@@ -1,9 +1,9 @@
 //! Routes for the process itself, and for the state of the group.
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_deadline::Deadline;
@@ -42,31 +42,33 @@ pub(crate) const OF_CLUSTER: &[Route] = &[Route {
     parameters: &[parameter::OF_NODE],
     answers: &[Success::json::<Cluster>(200, "Directory nodes as the answering process sees them.")],
     failures: &[failure::TIMEOUT],
-    ..Route::new("GET", "/v1/cluster", |method| on(method, cluster)).named("getCluster", "List the directory nodes")
+    ..Route::new("GET", "/v1/cluster", |request, api| cluster.call(request, api))
+        .named("getCluster", "List the directory nodes")
 }];
 
 pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_process(Access::Health).for_recovery(),
         answers: &[Success::json::<Live>(200, "The process answers.")],
-        ..Route::new("GET", "/livez", |method| on(method, livez)).named("isLive", "Check whether the process answers")
+        ..Route::new("GET", "/livez", |request, api| livez.call(request, api))
+            .named("isLive", "Check whether the process answers")
     },
     Route {
         rule: Rule::of_process(Access::Health).for_recovery(),
         answers: &[Success::json::<Ready>(200, "The process can serve requests.")],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/readyz", |method| on(method, readyz))
+        ..Route::new("GET", "/readyz", |request, api| readyz.call(request, api))
             .named("isReady", "Check whether the process can serve requests")
     },
     Route {
         rule: Rule { tenancy: Tenancy::Cluster, ..Rule::of_process(Access::Metrics) }.for_recovery(),
         answers: &[Success::of(&["text/plain"], "Metrics in the text format of Prometheus.")],
-        ..Route::new("GET", "/metrics", |method| on(method, metrics)).named("getMetrics", "Get metrics")
+        ..Route::new("GET", "/metrics", |request, api| metrics.call(request, api)).named("getMetrics", "Get metrics")
     },
     Route {
         rule: Rule::of_process(Access::Role(Role::Read)).for_recovery(),
         answers: &[Success::json::<Info>(200, "Role, name and version of the process.")],
-        ..Route::new("GET", "/v1/info", |method| on(method, info)).named("getInfo", "Describe the process")
+        ..Route::new("GET", "/v1/info", |request, api| info.call(request, api)).named("getInfo", "Describe the process")
     },
 ];
 

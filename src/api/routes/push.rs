@@ -6,8 +6,8 @@ pub(crate) mod body;
 pub(crate) mod users;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::response::Response;
-use axum::routing::on;
 use switchboard_directory::{Epoch, Role};
 use switchboard_push::view::View;
 use switchboard_push::{PushRequest, PushResult, Target};
@@ -25,7 +25,7 @@ use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
 pub(crate) use answers::Outcome;
 use answers::outcome_label;
-use body::{KEY_BYTES_MAX, MessageId, PushBody};
+use body::{KEY_BYTES_MAX, PushBody, PushId};
 
 const MESSAGE: Content =
     Content::borrowing::<PushBody<'_>>(r#"{"event":"hello","data":"from a service"}"#, |example| {
@@ -47,7 +47,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/v1/users/{user}/push", |method| on(method, to_user))
+        ..Route::new("POST", "/v1/users/{user}/push", |request, api| to_user.call(request, api))
             .named("pushToUser", "Push to all connections of a user")
     },
     Route {
@@ -56,7 +56,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: &[failure::OFFLINE, failure::FENCED, failure::KEY_REUSED, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/connections/{id}/push", |method| on(method, to_connection))
+        ..Route::new("POST", "/v1/connections/{id}/push", |request, api| to_connection.call(request, api))
             .named("pushToConnection", "Push to one connection")
     },
     Route {
@@ -65,7 +65,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/v1/topics/{topic}/push", |method| on(method, to_topic))
+        ..Route::new("POST", "/v1/topics/{topic}/push", |request, api| to_topic.call(request, api))
             .named("pushToTopic", "Push to the subscribers of a topic")
     },
     Route {
@@ -74,7 +74,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(MESSAGE),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/v1/broadcast", |method| on(method, to_all))
+        ..Route::new("POST", "/v1/broadcast", |request, api| to_all.call(request, api))
             .named("pushToAll", "Push to every connection")
     },
 ];
@@ -82,7 +82,7 @@ pub(crate) const ROUTES: &[Route] = &[
 /// `POST /v1/users/{user}/push`
 async fn to_user(State(api): State<Api>, user: Segment, query: Query, request: Request) -> Result<Response, Error> {
     let user = Caller::of(request.extensions())?.tenant.user(user.text())?;
-    let id = MessageId::of(request.headers(), &["user", &user])?;
+    let id = PushId::of(request.headers(), &["user", &user])?;
     push(&api, (Ok(Target::User(user)), id, None), &query, request).await
 }
 
@@ -91,27 +91,27 @@ async fn to_connection(State(api): State<Api>, id: Segment, query: Query, reques
     let target =
         id.connection()?.map(Target::Connection).ok_or_else(|| no_such_connection(id.text(), api.backend.view()));
     let if_match = request::if_match(request.headers(), "epoch of the connection")?;
-    let id = MessageId::of(request.headers(), &["connection", id.text()])?;
+    let id = PushId::of(request.headers(), &["connection", id.text()])?;
     push(&api, (target, id, if_match), &query, request).await
 }
 
 /// `POST /v1/topics/{topic}/push`
 async fn to_topic(State(api): State<Api>, topic: Segment, query: Query, request: Request) -> Result<Response, Error> {
     let topic = Caller::of(request.extensions())?.tenant.topic(topic.text())?;
-    let id = MessageId::of(request.headers(), &["topic", &topic])?;
+    let id = PushId::of(request.headers(), &["topic", &topic])?;
     push(&api, (Ok(Target::Topic(topic)), id, None), &query, request).await
 }
 
 /// `POST /v1/broadcast`
 async fn to_all(State(api): State<Api>, query: Query, request: Request) -> Result<Response, Error> {
     let tenant = &Caller::of(request.extensions())?.tenant;
-    let id = MessageId::of(request.headers(), &[&tenant.stored("all")])?;
+    let id = PushId::of(request.headers(), &[&tenant.stored("all")])?;
     push(&api, (Ok(tenant.everybody()), id, None), &query, request).await
 }
 
 /// Target of a single push, its id, and the epoch that its connection must have. An invalid body
 /// goes before an error in the place of the target.
-type Address = (Result<Target, Error>, MessageId, Option<Epoch>);
+type Address = (Result<Target, Error>, PushId, Option<Epoch>);
 
 /// Carries out a single push.
 fn push(

@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{HeaderMap, Method, StatusCode};
 use axum::response::Response;
-use axum::routing::on;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use switchboard_directory::Role;
@@ -33,7 +33,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_cluster(Role::Read),
     parameters: &[LOCAL],
     answers: &[Success::json::<PushResults>(200, "Results of the last five minutes, of all apps.")],
-    ..Route::new("GET", "/v1/cluster/pushes", |method| on(method, get))
+    ..Route::new("GET", "/v1/cluster/pushes", |request, api| get.call(request, api))
         .named("getPushStats", "Count the results of recent pushes")
 }];
 

@@ -1,9 +1,9 @@
 //! Rights of a caller, for programs that show only what their key allows.
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
-use axum::routing::on;
 use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_wire::http::{InApp, KeyDetails};
@@ -35,7 +35,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_process(Access::Open),
     answers: &[Success::json::<Rights>(200, "Use of keys in this process, and the key of the request.")],
     failures: &[failure::UNAUTHORIZED],
-    ..Route::new("GET", "/v1/access", |method| on(method, rights))
+    ..Route::new("GET", "/v1/access", |request, api| rights.call(request, api))
         .named("getAccess", "Describe the rights of the caller")
 }];
 

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use switchboard_directory::Role;
 use switchboard_directory::limits::TEXT_BYTES_MAX;
 use switchboard_directory::{Batch, BatchRefused, Epoch, GatewayAddresses, Op, OpenSession, Reason, Revision, Serial};
@@ -38,7 +38,8 @@ pub(crate) const ROUTES: &[Route] = &[
         )),
         answers: &[Success::json::<SessionBody>(201, "The new session.")],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/sessions", |method| on(method, open)).named("openSession", "Open a session")
+        ..Route::new("POST", "/v1/sessions", |request, api| open.call(request, api))
+            .named("openSession", "Open a session")
     },
     Route {
         rule: Rule::of_cluster(Role::Gateway),
@@ -46,7 +47,8 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<EndSessionBody>(r#"{"fenced":true}"#).optional()),
         answers: &[Success::empty(204, "The session and its connections are removed.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/sessions/{session}", |method| on(method, end)).named("endSession", "End a session")
+        ..Route::new("DELETE", "/v1/sessions/{session}", |request, api| end.call(request, api))
+            .named("endSession", "End a session")
     },
     Route {
         rule: Rule::of_cluster(Role::Gateway),
@@ -54,7 +56,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<RenewBody>(r#"{"handled_revision":905}"#).optional()),
         answers: &[Success::json::<RenewAnswer>(200, "The lease is renewed.")],
         failures: &[failure::CONFLICT, failure::GONE, failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/sessions/{session}/renew", |method| on(method, renew))
+        ..Route::new("PUT", "/v1/sessions/{session}/renew", |request, api| renew.call(request, api))
             .named("renewSession", "Renew the lease of a session")
     },
     Route {
@@ -63,7 +65,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<BatchBody>(r#"{"seq":1,"ops":[{"op":"register","serial":7,"user":"alice"}]}"#)),
         answers: &[Success::json::<BatchAnswer>(200, "Result or error of each operation.")],
         failures: &[failure::CONFLICT, failure::FENCED, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/sessions/{session}/batch", |method| on(method, batch))
+        ..Route::new("POST", "/v1/sessions/{session}/batch", |request, api| batch.call(request, api))
             .named("changeConnections", "Change connections of a session")
     },
 ];

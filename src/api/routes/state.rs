@@ -2,9 +2,9 @@
 
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::{HeaderName, HeaderValue, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use futures_util::StreamExt;
 use switchboard_directory::Role;
 use switchboard_runtime::net::http::ListenerInfo;
@@ -30,7 +30,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_HASH, parameter::OF_NODE, parameter::CACHED],
         answers: &[Success::json::<StateHash>(200, "Hash of the state of the answering node.")],
         failures: &[failure::COMPACTED, failure::NOT_OFFERED, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/cluster/hash", |method| on(method, hash))
+        ..Route::new("GET", "/v1/cluster/hash", |request, api| hash.call(request, api))
             .named("getStateHash", "Hash the state of a node")
     },
     Route {
@@ -38,7 +38,7 @@ pub(crate) const ROUTES: &[Route] = &[
         description: "Only directory nodes have a state.",
         answers: &[Success::json::<SnapshotTaken>(200, "The snapshot is on the disk of the answering node.")],
         failures: &[failure::NOT_OFFERED, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/cluster/snapshot", |method| on(method, snapshot))
+        ..Route::new("POST", "/v1/cluster/snapshot", |request, api| snapshot.call(request, api))
             .named("takeSnapshot", "Take a snapshot")
     },
     Route {
@@ -47,7 +47,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_NODE, parameter::OF_READS],
         answers: &[Success::of(&["application/octet-stream"], "Backup file.")],
         failures: &[failure::NOT_OFFERED, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/cluster/backup", |method| on(method, backup))
+        ..Route::new("GET", "/v1/cluster/backup", |request, api| backup.call(request, api))
             .named("downloadBackup", "Download a backup")
     },
 ];

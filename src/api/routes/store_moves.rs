@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::on;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Revision, Role, StoreChoice};
 use switchboard_wire::http::{
@@ -37,7 +37,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<MessageStoreBody>(r#"{"node":2}"#)),
         answers: &[Success::json::<MessageStoreMoved>(200, "The node has the store.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("PUT", "/v1/message-store", |method| on(method, move_store))
+        ..Route::new("PUT", "/v1/message-store", |request, api| move_store.call(request, api))
             .named("moveMessageStore", "Move the embedded message store to another directory node")
     },
     Route {
@@ -45,7 +45,7 @@ pub(crate) const ROUTES: &[Route] = &[
         description: "Afterwards the file has no text of a message that was deleted or had expired before the request.",
         answers: &[Success::json::<MessageStoreCompacted>(200, "The file is rewritten.")],
         failures: &[failure::CONFLICT],
-        ..Route::new("POST", "/v1/message-store/compact", |method| on(method, compact))
+        ..Route::new("POST", "/v1/message-store/compact", |request, api| compact.call(request, api))
             .named("compactMessageStore", "Rewrite the file of the embedded message store")
     },
 ];

@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::on;
 use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
@@ -36,7 +36,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     )),
     answers: &[Success::json::<SyncAnswer>(200, "The lease is renewed.")],
     failures: &[failure::CONFLICT, failure::TIMEOUT],
-    ..Route::new("POST", "/v1/sessions:sync", |method| on(method, post))
+    ..Route::new("POST", "/v1/sessions:sync", |request, api| post.call(request, api))
         .named("syncSession", "Keep a gateway and its connections registered")
 }];
 

@@ -11,9 +11,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use axum::routing::on;
 use futures_util::future::join_all;
 use switchboard_directory::Role;
 use switchboard_directory::limits::OP_TOPICS_MAX;
@@ -52,14 +52,15 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_TOPICS, parameter::OF_READS],
         answers: &[Success::json::<TopicList>(200, "Topics with the most subscribers first.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/topics", |method| on(method, list)).named("listTopics", "List the largest topics")
+        ..Route::new("GET", "/v1/topics", |request, api| list.call(request, api))
+            .named("listTopics", "List the largest topics")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::Topic),
         parameters: &[parameter::TOPIC, parameter::OF_READS],
         answers: &[Success::json::<TopicBody>(200, "The topic, also one without subscribers.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/topics/{topic}", |method| on(method, get))
+        ..Route::new("GET", "/v1/topics/{topic}", |request, api| get.call(request, api))
             .named("getTopic", "Count the subscribers of a topic")
     },
     Route {
@@ -67,7 +68,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::TOPIC, parameter::PAGE, parameter::OF_READS],
         answers: &[Success::json::<TopicMembers>(200, "Page of subscribers.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/topics/{topic}/members", |method| on(method, members))
+        ..Route::new("GET", "/v1/topics/{topic}/members", |request, api| members.call(request, api))
             .named("listTopicMembers", "List the subscribers of a topic")
     },
 ];
@@ -79,7 +80,7 @@ pub(crate) const OF_USERS: &[Route] = &[
         body: Some(TOPICS),
         answers: &[Success::json::<SubscribeAnswer>(200, "Number of changed connections.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("POST", "/v1/users/{user}/subscribe", |method| on(method, subscribe))
+        ..Route::new("POST", "/v1/users/{user}/subscribe", |request, api| subscribe.call(request, api))
             .named("subscribeUser", "Subscribe a user to topics")
     },
     Route {
@@ -88,7 +89,7 @@ pub(crate) const OF_USERS: &[Route] = &[
         body: Some(TOPICS),
         answers: &[Success::json::<SubscribeAnswer>(200, "Number of changed connections.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("POST", "/v1/users/{user}/unsubscribe", |method| on(method, unsubscribe))
+        ..Route::new("POST", "/v1/users/{user}/unsubscribe", |request, api| unsubscribe.call(request, api))
             .named("unsubscribeUser", "End subscriptions of a user")
     },
 ];

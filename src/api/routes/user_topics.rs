@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::on;
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -46,7 +46,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     parameters: &[parameter::USER, parameter::OF_READS],
     answers: &[Success::json::<UserTopics>(200, "Topics of all connections of the user.")],
     failures: &[failure::TIMEOUT],
-    ..Route::new("GET", "/v1/users/{user}/topics", |method| on(method, get))
+    ..Route::new("GET", "/v1/users/{user}/topics", |request, api| get.call(request, api))
         .named("listUserTopics", "List the topics of a user")
 }];
 

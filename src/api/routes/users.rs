@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_directory::{Revision, scope};
@@ -29,14 +29,15 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::USER, parameter::OF_READS],
         answers: &[Success::json::<UserBody>(200, "State of the user, also of one who never connected.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/users/{user}", |method| on(method, get)).named("getUser", "Look up a user")
+        ..Route::new("GET", "/v1/users/{user}", |request, api| get.call(request, api))
+            .named("getUser", "Look up a user")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::User),
         parameters: &[parameter::USER, parameter::OF_READS],
         answers: &[Success::empty(200, "The user is online."), Success::empty(404, "The user is offline.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("HEAD", "/v1/users/{user}", |method| on(method, head))
+        ..Route::new("HEAD", "/v1/users/{user}", |request, api| head.call(request, api))
             .named("isUserOnline", "Check whether a user is online")
     },
     Route {
@@ -45,14 +46,15 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<UsersQuery>(r#"{"users":["alice","bob"]}"#)),
         answers: &[Success::json::<UsersBody>(200, "State of each user.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("POST", "/v1/users:lookup", |method| on(method, lookup)).named("getUsers", "Look up several users")
+        ..Route::new("POST", "/v1/users:lookup", |request, api| lookup.call(request, api))
+            .named("getUsers", "Look up several users")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::User),
         parameters: &[parameter::USER, parameter::OF_READS],
         answers: &[Success::json::<HistoryBody>(200, "Retained events of the user, the oldest first.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/users/{user}/history", |method| on(method, history))
+        ..Route::new("GET", "/v1/users/{user}/history", |request, api| history.call(request, api))
             .named("getUserHistory", "List the latest events of a user")
     },
 ];

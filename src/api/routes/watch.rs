@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream};
 use serde_json::json;
@@ -62,7 +62,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     parameters: &[OF_WATCH],
     answers: &[Success::of(&["application/x-ndjson", "text/event-stream"], "Stream of events without an end.")],
     failures: &[failure::COMPACTED],
-    ..Route::new("GET", "/v1/watch", |method| on(method, watch)).named("watch", "Follow all changes")
+    ..Route::new("GET", "/v1/watch", |request, api| watch.call(request, api)).named("watch", "Follow all changes")
 }];
 
 /// `GET /v1/watch`

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use schemars::JsonSchema;
@@ -72,7 +72,8 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_READS],
         answers: &[Success::json::<WebhookList>(200, "Webhooks in the order of their registration.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/webhooks", |method| on(method, list)).named("listWebhooks", "List webhooks")
+        ..Route::new("GET", "/v1/webhooks", |request, api| list.call(request, api))
+            .named("listWebhooks", "List webhooks")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::All).audited("webhook.create"),
@@ -80,14 +81,15 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<NewWebhook>(r#"{"url":"https://example.com/changes","types":["user.online"]}"#)),
         answers: &[Success::json::<WebhookAnswer>(201, "Events after `revision` are posted.")],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/webhooks", |method| on(method, create)).named("createWebhook", "Register a webhook")
+        ..Route::new("POST", "/v1/webhooks", |request, api| create.call(request, api))
+            .named("createWebhook", "Register a webhook")
     },
     Route {
         rule: Rule::of_app(Role::Control, Reach::All),
         parameters: &[parameter::WEBHOOK, parameter::OF_READS],
         answers: &[Success::json::<WebhookStatus>(200, "The webhook with its progress.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/webhooks/{id}", |method| on(method, get))
+        ..Route::new("GET", "/v1/webhooks/{id}", |request, api| get.call(request, api))
             .named("getWebhook", "Get the status of a webhook")
     },
     Route {
@@ -95,7 +97,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::WEBHOOK],
         answers: &[Success::empty(204, "The webhook is removed.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/webhooks/{id}", |method| on(method, delete))
+        ..Route::new("DELETE", "/v1/webhooks/{id}", |request, api| delete.call(request, api))
             .named("deleteWebhook", "Remove a webhook")
     },
     Route {
@@ -103,7 +105,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::WEBHOOK, parameter::OF_READS],
         answers: &[Success::json::<DeadLetters>(200, "Events that were given up, the newest first.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/webhooks/{id}/dead", |method| on(method, dead))
+        ..Route::new("GET", "/v1/webhooks/{id}/dead", |request, api| dead.call(request, api))
             .named("listDeadLetters", "List the dead letters of a webhook")
     },
 ];

@@ -183,7 +183,7 @@ impl Audience {
     /// Records that a moved client may miss these messages, if the sender did not know of the move.
     /// Returns `false` if the client has not moved to another gateway.
     fn pass_by(&self, sockets: &Sockets, serial: Serial, entries: &[OutgoingMessage]) -> bool {
-        let ids = entries.iter().map(|entry| &entry.message.id);
+        let ids = entries.iter().map(|entry| &*entry.message.id);
         sockets.table.late_broadcasts().missed(serial, self.resolved, &self.filter, ids)
     }
 

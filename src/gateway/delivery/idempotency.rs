@@ -12,7 +12,7 @@ use std::time::Duration;
 use switchboard_directory::limits::SHARES;
 use switchboard_directory::{Serial, scope};
 use switchboard_runtime::expiring_map::ExpiringMap;
-use switchboard_wire::delivery::Message;
+use switchboard_wire::delivery::{Message, MessageId};
 use tokio::time::Instant;
 
 use crate::delivery_results::Progress;
@@ -79,19 +79,19 @@ impl KeyedMessagesOfApps {
 #[derive(Debug, Default)]
 pub(super) struct KeyedMessages {
     /// Digests of the bodies, by message id.
-    bodies: ExpiringMap<Arc<str>, u64, Instant>,
+    bodies: ExpiringMap<MessageId, u64, Instant>,
     /// Progress by message id and serial, because a serial stays when the session changes.
-    taken: ExpiringMap<(Arc<str>, Serial), Arc<Progress>, Instant>,
+    taken: ExpiringMap<(MessageId, Serial), Arc<Progress>, Instant>,
 }
 
 impl KeyedMessages {
     /// Whether the key of a message stands for the body with this digest. A new key does so
     /// from now on.
-    pub(super) fn claim(&mut self, id: &Arc<str>, digest: u64, now: Instant, limits: &PeerLimits) -> bool {
+    pub(super) fn claim(&mut self, id: &MessageId, digest: u64, now: Instant, limits: &PeerLimits) -> bool {
         make_room(&mut self.bodies, now, limits);
         let is_same = self.bodies.get(id).is_none_or(|known| *known == digest);
         if is_same {
-            self.bodies.insert(Arc::clone(id), digest, now + limits.remembered_for);
+            self.bodies.insert(id.clone(), digest, now + limits.remembered_for);
         }
         is_same
     }
@@ -100,14 +100,14 @@ impl KeyedMessages {
     /// nothing and returns the progress of the first copy.
     pub(super) fn enter(
         &mut self,
-        message: &Arc<str>,
+        message: &MessageId,
         serial: Serial,
         progress: &Arc<Progress>,
         now: Instant,
         limits: &PeerLimits,
     ) -> Option<Arc<Progress>> {
         make_room(&mut self.taken, now, limits);
-        let key = (Arc::clone(message), serial);
+        let key = (message.clone(), serial);
         if let Some(first) = self.taken.get(&key) {
             return Some(Arc::clone(first));
         }
@@ -116,8 +116,8 @@ impl KeyedMessages {
     }
 
     /// Removes a message that was not written after all.
-    pub(super) fn forget(&mut self, message: &Arc<str>, serial: Serial) {
-        self.taken.remove(&(Arc::clone(message), serial));
+    pub(super) fn forget(&mut self, message: &MessageId, serial: Serial) {
+        self.taken.remove(&(message.clone(), serial));
     }
 }
 
@@ -142,8 +142,8 @@ mod tests {
     async fn a_keyed_message_is_new_once_until_it_is_forgotten() {
         let limits = PeerLimits { remembered_max: 2, ..PeerLimits::default() };
         let mut keyed = KeyedMessages::default();
-        let [a, b, c] = ["m-k-a", "m-k-b", "m-k-c"].map(Arc::<str>::from);
-        let mut is_new = |id: &Arc<str>, serial, forgotten: bool| {
+        let [a, b, c] = ["m-k-a", "m-k-b", "m-k-c"].map(MessageId::from);
+        let mut is_new = |id: &MessageId, serial, forgotten: bool| {
             if forgotten {
                 keyed.forget(id, serial);
             }
@@ -182,7 +182,7 @@ mod tests {
     async fn a_key_stands_for_one_body_in_any_encoding() {
         let limits = PeerLimits::default();
         let mut keyed = KeyedMessages::default();
-        let id = Arc::from("m-k-a");
+        let id = MessageId::from("m-k-a");
         let mut claims = |data| keyed.claim(&id, digest(&message(data)), Instant::now(), &limits);
         assert!(claims(r#"{"a":[1,"x",null],"b":{"c":1.5,"d":true}}"#));
         assert!(claims(r#"{ "b": {"d":true, "c":1.50}, "a": [1, "\u0078", null] }"#));

@@ -18,7 +18,7 @@ use switchboard_runtime::random::Hashing;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::{
     Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, DetachedRecipients, Message,
-    Receipt, Recipients,
+    MessageId, Receipt, Recipients,
 };
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::peer::{Ack, TargetStatus};
@@ -423,13 +423,13 @@ impl Sockets {
 
     /// Records a message with a key that waits for a detached client. Returns whether the message
     /// is new to this connection.
-    pub(super) fn remember(&self, message: &Arc<str>, handle: &Handle) -> bool {
+    pub(super) fn remember(&self, message: &MessageId, handle: &Handle) -> bool {
         self.first(message, handle, &Progress::queued()).is_none()
     }
 
     /// Returns the progress of a message that has come to this connection before; otherwise records
     /// `progress`.
-    fn first(&self, message: &Arc<str>, handle: &Handle, progress: &Arc<Progress>) -> Option<Arc<Progress>> {
+    fn first(&self, message: &MessageId, handle: &Handle, progress: &Arc<Progress>) -> Option<Arc<Progress>> {
         let (app, now) = (scope::app_of(&handle.client.user), Instant::now());
         self.remembered.lock().of(app, now, &self.limits).enter(message, handle.serial(), progress, now, &self.limits)
     }

@@ -33,7 +33,14 @@ impl Segment {
         let encode = |entry: &Entry| {
             let StoredMessage { id, event, data, devices, except } = StoredMessage::of(entry)?;
             let (topic, link) = (topic.cloned(), Some(entry.link));
-            let tail = PushTail::of(&Message { id, topic: topic.clone(), event, data, link, ..Message::default() });
+            let tail = PushTail::of(&Message {
+                id: (*id).into(),
+                topic: topic.clone(),
+                event,
+                data,
+                link,
+                ..Message::default()
+            });
             // No sender has resolved this copy, so it is due at every connection.
             let tail = if topic.is_some() { tail.shared(Revision::MAX) } else { tail };
             Some(Recovered { tail: Arc::new(tail), devices, except })

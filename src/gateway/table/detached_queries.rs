@@ -75,7 +75,7 @@ impl ConnectionTable {
         }
         let Some(ClientLocation::Moved(to)) = self.detached.find(client.serial) else { return };
         let pick = BroadcastFilter { devices: push.devices.clone(), ..BroadcastFilter::default() };
-        if self.late_broadcasts.missed(client.serial, push.resolved, &pick, [UNKNOWN_MESSAGE.into()].iter()) {
+        if self.late_broadcasts.missed(client.serial, push.resolved, &pick, [UNKNOWN_MESSAGE].into_iter()) {
             return;
         }
         if let Some(next) = self.get(to.serial)

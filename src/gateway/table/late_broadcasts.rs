@@ -147,7 +147,7 @@ impl LateBroadcasts {
         serial: Serial,
         resolved: Revision,
         filter: &BroadcastFilter,
-        messages: impl Iterator<Item = &'a Arc<str>>,
+        messages: impl Iterator<Item = &'a str>,
     ) -> bool {
         let mut elsewhere = self.elsewhere.lock();
         let MovedClients { clients, untold, .. } = &mut *elsewhere;
@@ -164,8 +164,8 @@ impl LateBroadcasts {
                 gone.onward.known_at = Revision::MAX;
                 break;
             }
-            if !gone.late.contains(id) {
-                gone.late.push(Arc::clone(id));
+            if gone.late.iter().all(|late| **late != *id) {
+                gone.late.push(id.into());
             }
         }
         if is_first && !gone.late.is_empty() {
@@ -281,10 +281,14 @@ mod tests {
         let late_broadcasts = LateBroadcasts::default();
         late_broadcasts.left(gone(1, &["room"], 10), 100);
         let ids = |count: usize| (0..count).map(|n| Arc::from(n.to_string())).collect::<Vec<Arc<str>>>();
-        let missed = |filter: &BroadcastFilter, count| late_broadcasts.missed(1, 9, filter, ids(count).iter());
-        assert!(!late_broadcasts.missed(7, 9, &BroadcastFilter::default(), ids(1).iter()), "it has not moved");
+        let missed =
+            |filter: &BroadcastFilter, count| late_broadcasts.missed(1, 9, filter, ids(count).iter().map(|id| &**id));
         assert!(
-            late_broadcasts.missed(1, 10, &BroadcastFilter::default(), ids(1).iter()),
+            !late_broadcasts.missed(7, 9, &BroadcastFilter::default(), ids(1).iter().map(|id| &**id)),
+            "it has not moved"
+        );
+        assert!(
+            late_broadcasts.missed(1, 10, &BroadcastFilter::default(), ids(1).iter().map(|id| &**id)),
             "the sender knew the new gateway"
         );
         assert!(missed(&BroadcastFilter { devices: vec!["ios".into()], ..BroadcastFilter::default() }, 1));

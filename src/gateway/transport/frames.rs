@@ -1,5 +1,6 @@
 //! Encoded frames on their way into a socket.
 
+use std::cell::Cell;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -40,6 +41,24 @@ pub(crate) struct Frames {
 #[derive(Debug, Default)]
 struct Labels(Vec<(usize, FrameLabel)>);
 
+/// Largest buffer that a thread keeps for the next frames.
+const SPARE_BYTES_MAX: usize = 4 << 10;
+
+thread_local! {
+    /// Empty buffer. Nearly all frames are written at once, so the sockets of a thread share one.
+    static SPARE: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+}
+
+impl Drop for Frames {
+    fn drop(&mut self) {
+        if (1..=SPARE_BYTES_MAX).contains(&self.bytes.capacity()) {
+            self.bytes.clear();
+            // The thread may be ending.
+            let _ = SPARE.try_with(|spare| spare.set(std::mem::take(&mut self.bytes)));
+        }
+    }
+}
+
 impl Frames {
     pub(crate) fn new(framing: Framing) -> Self {
         Self { bytes: Vec::new(), framing, written: 0, labels: None }
@@ -67,6 +86,9 @@ impl Frames {
 
     /// Makes room for this number of bytes.
     pub(crate) fn reserve(&mut self, bytes: usize) {
+        if self.bytes.capacity() == 0 {
+            self.bytes = SPARE.take();
+        }
         self.bytes.reserve(bytes);
     }
 
@@ -80,12 +102,12 @@ impl Frames {
     }
 
     /// Adds the frames of another buffer.
-    pub(crate) fn append(&mut self, others: Self) {
+    pub(crate) fn append(&mut self, mut others: Self) {
         if self.is_empty() && self.labels.is_none() {
             *self = others;
             return;
         }
-        if let Some(labels) = others.labels {
+        if let Some(labels) = others.labels.take() {
             let moved = labels.0.into_iter().map(|(end, label)| (self.bytes.len() + end, label));
             self.labels.get_or_insert_default().0.extend(moved);
         }

@@ -16,7 +16,7 @@ impl Sockets {
     pub(super) fn broadcast(&self, message: &Message) -> DeliveryResult {
         let epoch = self.epoch.lock().unwrap().unwrap();
         let open = self.open.lock().unwrap();
-        self.sent.lock().unwrap().extend(open.iter().map(|serial| (*serial, Arc::clone(&message.id))));
+        self.sent.lock().unwrap().extend(open.iter().map(|serial| (*serial, Arc::<str>::from(&*message.id))));
         let receipt = |serial: &u64| Receipt::new(ConnectionId { epoch, serial: *serial }, TargetStatus::Written);
         let totals = BroadcastTotals { delivered: open.len() as u64, ..BroadcastTotals::default() };
         DeliveryResult { receipts: open.iter().map(receipt).collect(), ..totals.into() }

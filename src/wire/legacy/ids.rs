@@ -27,14 +27,14 @@ impl From<&forms::Message> for Message {
         let forms::Message { id, topic, event, data, ack, timeout_ms, keep_ms } = message.clone();
         let (is_keyed, link) = (id.starts_with(KEYED_PREFIX), Link::of_message_id(&id));
         let sender = id.split_once('@').map(|(_, sender)| sender.into());
-        Self { id, topic, event, data, ack, timeout_ms, keep_ms, is_keyed, link, sender }
+        Self { id: (*id).into(), topic, event, data, ack, timeout_ms, keep_ms, is_keyed, link, sender }
     }
 }
 
 impl From<&Message> for forms::Message {
     fn from(message: &Message) -> Self {
         let Message { id, topic, event, data, ack, timeout_ms, keep_ms, .. } = message.clone();
-        Self { id, topic, event, data, ack, timeout_ms, keep_ms }
+        Self { id: (*id).into(), topic, event, data, ack, timeout_ms, keep_ms }
     }
 }
 

@@ -1,7 +1,9 @@
 //! Batches of independent pushes, each of which counts as a request of its own.
 
-use axum::http::Method;
+use axum::http::{HeaderMap, Method};
 use serde_json::{Value, json};
+use switchboard_test_kit::http::Client;
+use switchboard_test_support::patience;
 
 use crate::harness::{Cluster, Socket};
 
@@ -40,8 +42,18 @@ async fn each_push_has_the_id_and_the_answer_of_its_own_route() {
     let last = http.post(&api, BATCH, json!({ "independent": [other_body, { "user": "alice", "data": 6 }] })).await;
     assert_eq!([0, 1].map(|number| &last.body["results"][number]["status"]), [422, 200]);
     for data in [1, 2, 3, 6] {
-        assert_eq!(alice.expect_push().await["data"], data, "each arrives once");
+        assert_eq!(alice.expect_push().await, data, "each arrives once");
     }
+
+    // The gateway passes on what it need not understand.
+    let body = format!(
+        r#"{{"independent":[{{"user":"alice","data":["\ud83d",1e999,{}{}]}}]}}"#,
+        "[".repeat(200),
+        "]".repeat(200)
+    );
+    let (client, url) = (Client::default(), format!("{api}{BATCH}"));
+    let passed = client.request(Method::POST, &url, HeaderMap::new(), body.into(), patience()).await.unwrap();
+    assert_eq!(serde_json::from_slice::<Value>(&passed.body).unwrap()["results"][0]["status"], 200);
 
     let body = json!({ "independent": [] });
     let refused = http.send(Method::POST, &api, BATCH, &[("idempotency-key", "k")], Some(&body)).await.unwrap();
@@ -57,7 +69,7 @@ async fn the_largest_batch_reaches_another_gateway_whole_and_in_order() {
     let item = |number| json!({ "user": "alice", "data": [number, filler], "timeout_ms": 60_000 });
     let read = async {
         for number in 0..1000 {
-            assert_eq!(alice.expect_push().await["data"][0], number);
+            assert_eq!(alice.expect_push().await[0], number);
         }
     };
     let (pushed, ()) =

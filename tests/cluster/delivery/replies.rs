@@ -103,14 +103,14 @@ async fn broadcasts_lists_and_repetitions_say_which_replies_they_lack() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_reply_that_exceeds_a_frame_between_processes_leaves_their_link_open() {
+async fn a_large_reply_crosses_the_link_between_processes() {
     let mut cluster = Cluster::start(1, 0).await;
     cluster.start_gateway_with("gw-1", &["--frame-bytes-max", "8MiB"]).await;
     cluster.wait_ready().await;
     let (mut alice, _) = connect(&cluster, "gw-1", "user=alice").await;
     let pushed = post(&cluster, "/v1/users/alice/push", asking(json!({})));
     let ((_, pushed), ()) = tokio::join!(pushed, reply(&mut alice, json!("x".repeat(4 << 20))));
-    assert_eq!(told(&pushed), json!(["acked", null, "too_large", 1]), "{pushed}");
+    assert_eq!(pushed["results"][0]["reply"].as_str().map(str::len), Some(4 << 20));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

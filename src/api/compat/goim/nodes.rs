@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::Uri;
 use axum::response::Response;
-use axum::routing::on;
 use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
@@ -117,14 +117,14 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameters::OF_NODES],
         answers: &[Success::json::<Envelope<'_, Weighted>>(200, "Addresses for a client.")],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/nodes/weighted", |method| on(method, weighted))
+        ..Route::new("GET", "/goim/nodes/weighted", |request, api| weighted.call(request, api))
             .named("goimChooseNodes", "Choose gateways for a client")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::All),
         answers: &[Success::json::<Envelope<'_, Option<Vec<Instance>>>>(200, "All gateways; `null` without any.")],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/nodes/instances", |method| on(method, instances))
+        ..Route::new("GET", "/goim/nodes/instances", |request, api| instances.call(request, api))
             .named("goimListNodes", "List all gateways")
     },
 ];

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -61,7 +61,7 @@ pub(crate) const ROUTES: &[Route] = &[
             Success::empty(500, "The limit is negative."),
         ],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/online/top", |method| on(method, top))
+        ..Route::new("GET", "/goim/online/top", |request, api| top.call(request, api))
             .named("goimListRooms", "List the largest rooms")
     },
     Route {
@@ -69,14 +69,14 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameters::OF_ROOMS],
         answers: &[Success::json::<Envelope<'_, BTreeMap<String, u64>>>(200, "Number of clients in each room.")],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/online/room", |method| on(method, room))
+        ..Route::new("GET", "/goim/online/room", |request, api| room.call(request, api))
             .named("goimCountRooms", "Count the clients in rooms")
     },
     Route {
         rule: Rule::of_app(Role::Read, Reach::All),
         answers: &[Success::json::<Envelope<'_, Total>>(200, "Numbers of clients and of their addresses.")],
         failures: &[failure::UNAVAILABLE],
-        ..Route::new("GET", "/goim/online/total", |method| on(method, total))
+        ..Route::new("GET", "/goim/online/total", |request, api| total.call(request, api))
             .named("goimCountClients", "Count all clients")
     },
 ];

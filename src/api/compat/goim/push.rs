@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::response::Response;
-use axum::routing::on;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -28,7 +28,7 @@ use crate::extract::caller::Caller;
 use crate::extract::request::{self, Query};
 use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure};
-use crate::routes::push::body::{MessageId, PushBody, Text};
+use crate::routes::push::body::{PushBody, PushId, Text};
 use crate::routes::push::{self, IDEMPOTENCY, Outcome};
 use crate::rule::{Reach, Rule};
 use crate::{Api, Error};
@@ -38,7 +38,7 @@ const OUTCOME: &str = "outcome";
 
 /// Message of a service.
 struct Message {
-    id: MessageId,
+    id: PushId,
     operation: i64,
     payload: Bytes,
     rate_per_s: u64,
@@ -77,7 +77,8 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::bytes()),
         answers: PUSHED,
         failures: FAILURES,
-        ..Route::new("POST", "/goim/push/keys", |method| on(method, to_keys)).named("goimPushToKeys", "Push to keys")
+        ..Route::new("POST", "/goim/push/keys", |request, api| to_keys.call(request, api))
+            .named("goimPushToKeys", "Push to keys")
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::Request),
@@ -85,7 +86,8 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::bytes()),
         answers: PUSHED,
         failures: FAILURES,
-        ..Route::new("POST", "/goim/push/mids", |method| on(method, to_mids)).named("goimPushToMids", "Push to mids")
+        ..Route::new("POST", "/goim/push/mids", |request, api| to_mids.call(request, api))
+            .named("goimPushToMids", "Push to mids")
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::Request),
@@ -93,7 +95,8 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::bytes()),
         answers: PUSHED,
         failures: FAILURES,
-        ..Route::new("POST", "/goim/push/room", |method| on(method, to_room)).named("goimPushToRoom", "Push to a room")
+        ..Route::new("POST", "/goim/push/room", |request, api| to_room.call(request, api))
+            .named("goimPushToRoom", "Push to a room")
     },
     Route {
         rule: Rule::of_app(Role::Push, Reach::All),
@@ -101,7 +104,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::bytes()),
         answers: PUSHED,
         failures: FAILURES,
-        ..Route::new("POST", "/goim/push/all", |method| on(method, to_all))
+        ..Route::new("POST", "/goim/push/all", |request, api| to_all.call(request, api))
             .named("goimPushToAll", "Push to all clients")
     },
 ];
@@ -166,7 +169,7 @@ async fn message(
     target: &[&str],
     request: Request,
 ) -> Result<Message, Refusal> {
-    let (id, trace) = (MessageId::of(request.headers(), target)?, request::trace(&request));
+    let (id, trace) = (PushId::of(request.headers(), target)?, request::trace(&request));
     // Base64 makes the message longer by a third.
     let bytes_max = api.limits.push_bytes_max / 4 * 3;
     let payload = request::raw(request, bytes_max, &api.limits).await;

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use axum::Json;
 use axum::extract::{MatchedPath, State};
+use axum::handler::Handler;
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use serde::Serialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
@@ -95,7 +95,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE, PREFIX, INFO],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/channels", |method| on(method, channels))
+        ..Route::new("GET", "/apps/{app}/channels", |request, api| channels.call(request, api))
             .named("pusherListChannels", "List channels")
     },
     Route {
@@ -103,7 +103,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE, CHANNEL, INFO],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/channels/{name}", |method| on(method, channel))
+        ..Route::new("GET", "/apps/{app}/channels/{name}", |request, api| channel.call(request, api))
             .named("pusherGetChannel", "Describe a channel")
     },
     Route {
@@ -111,7 +111,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE, CHANNEL, USER_INFO],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/channels/{name}/users", |method| on(method, users))
+        ..Route::new("GET", "/apps/{app}/channels/{name}/users", |request, api| users.call(request, api))
             .named("pusherListUsers", "List the members of a channel")
     },
     Route {
@@ -119,7 +119,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("GET", "/apps/{app}/connections", |method| on(method, connections))
+        ..Route::new("GET", "/apps/{app}/connections", |request, api| connections.call(request, api))
             .named("pusherCountConnections", "Count connections")
     },
     Route {
@@ -127,16 +127,20 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[APP, SIGNATURE, USER],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/users/{name}/terminate_connections", |method| on(method, terminate))
-            .named("pusherTerminate", "Disconnect a user")
+        ..Route::new("POST", "/apps/{app}/users/{name}/terminate_connections", |request, api| {
+            terminate.call(request, api)
+        })
+        .named("pusherTerminate", "Disconnect a user")
     },
     Route {
         rule: Rule::of_process(Access::Pusher).audited("user.disconnect"),
         parameters: &[APP, SIGNATURE, USER],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/users/{name}/force_reconnect", |method| on(method, force_reconnect))
-            .named("pusherReconnect", "Make a user reconnect")
+        ..Route::new("POST", "/apps/{app}/users/{name}/force_reconnect", |request, api| {
+            force_reconnect.call(request, api)
+        })
+        .named("pusherReconnect", "Make a user reconnect")
     },
     // The library for Python leaves the app out.
     Route {
@@ -144,7 +148,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[SIGNATURE, USER],
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/users/{name}/terminate_connections", |method| on(method, terminate))
+        ..Route::new("POST", "/users/{name}/terminate_connections", |request, api| terminate.call(request, api))
             .named("pusherTerminateByKey", "Disconnect a user")
     },
     health_check("/up").named("pusherIsUp", "Check readiness, as with Reverb"),
@@ -260,6 +264,6 @@ pub(super) async fn health(State(api): State<Api>, path: MatchedPath) -> Respons
 
 const fn health_check(path: &'static str) -> Route {
     const READY: &[Success] = &[Success::of(&["text/plain", crate::route::JSON], "The process can serve requests.")];
-    let route = Route::new("GET", path, |method| on(method, health));
+    let route = Route::new("GET", path, |request, api| health.call(request, api));
     Route { rule: Rule::of_process(Access::Pusher), answers: READY, failures: &[failure::UNAVAILABLE], ..route }
 }

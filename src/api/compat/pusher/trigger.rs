@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::Json;
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::StatusCode;
-use axum::routing::on;
 use futures_util::future::join_all;
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -103,7 +103,8 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<PostedEvent>(r#"{"name":"hello","channel":"news","data":"{}"}"#)),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/events", |method| on(method, one)).named("pusherTrigger", "Send an event")
+        ..Route::new("POST", "/apps/{app}/events", |request, api| one.call(request, api))
+            .named("pusherTrigger", "Send an event")
     },
     Route {
         rule: Rule::of_process(Access::Pusher),
@@ -111,7 +112,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<PostedBatch>(r#"{"batch":[{"name":"hello","channel":"news","data":"{}"}]}"#)),
         answers: ANSWERS,
         failures: FAILURES,
-        ..Route::new("POST", "/apps/{app}/batch_events", |method| on(method, batch))
+        ..Route::new("POST", "/apps/{app}/batch_events", |request, api| batch.call(request, api))
             .named("pusherTriggerBatch", "Send several events")
     },
 ];

@@ -1,9 +1,9 @@
 //! Progress and dead letters of an app's webhooks.
 
 use axum::extract::State;
+use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
-use axum::routing::on;
 use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
@@ -71,7 +71,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     parameters: &[parameter::APP_ID, parameter::OF_READS],
     answers: &[Success::json::<AppDeliveries>(200, "Progress and dead letters of each receiver.")],
     failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-    ..Route::new("GET", "/v1/apps/{id}/webhooks", |method| on(method, get))
+    ..Route::new("GET", "/v1/apps/{id}/webhooks", |request, api| get.call(request, api))
         .named("getAppWebhooks", "Show the deliveries of an app's webhooks")
 }];
 

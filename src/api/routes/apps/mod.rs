@@ -7,9 +7,9 @@ pub(crate) mod fixed;
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use axum::routing::on;
 use switchboard_directory::Role;
 use switchboard_directory::{App, Apps, Revision};
 use switchboard_push::view::{AtRevision, View};
@@ -33,7 +33,7 @@ pub(crate) const ROUTES: &[Route] = &[
         parameters: &[parameter::OF_READS],
         answers: &[Success::json::<AppList>(200, "Apps without their secrets, ordered by ID.")],
         failures: &[failure::TIMEOUT],
-        ..Route::new("GET", "/v1/apps", |method| on(method, list)).named("listApps", "List apps")
+        ..Route::new("GET", "/v1/apps", |request, api| list.call(request, api)).named("listApps", "List apps")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("app.create"),
@@ -41,14 +41,14 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<AppBody>(r#"{"id":"4711","client_events":true}"#).optional()),
         answers: &[Success::json::<AppDetails>(201, "The new app.")],
         failures: &[failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/apps", |method| on(method, create)).named("createApp", "Create an app")
+        ..Route::new("POST", "/v1/apps", |request, api| create.call(request, api)).named("createApp", "Create an app")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin),
         parameters: &[parameter::APP_ID, parameter::OF_READS],
         answers: &[Success::json::<AppDetails>(200, "The app without its secret.")],
         failures: &[failure::NOT_FOUND, failure::TIMEOUT],
-        ..Route::new("GET", "/v1/apps/{id}", |method| on(method, get)).named("getApp", "Show an app")
+        ..Route::new("GET", "/v1/apps/{id}", |request, api| get.call(request, api)).named("getApp", "Show an app")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("app.update"),
@@ -57,7 +57,8 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<AppBody>(r#"{"connections_max":5000}"#)),
         answers: &[Success::json::<AppDetails>(200, "The changed app without its secret.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("PATCH", "/v1/apps/{id}", |method| on(method, update)).named("updateApp", "Change an app")
+        ..Route::new("PATCH", "/v1/apps/{id}", |request, api| update.call(request, api))
+            .named("updateApp", "Change an app")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("app.remove"),
@@ -65,7 +66,8 @@ pub(crate) const ROUTES: &[Route] = &[
         description: "Closes the clients of the app, and removes its keys and webhooks.",
         answers: &[Success::empty(204, "The app is removed.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("DELETE", "/v1/apps/{id}", |method| on(method, remove)).named("removeApp", "Remove an app")
+        ..Route::new("DELETE", "/v1/apps/{id}", |request, api| remove.call(request, api))
+            .named("removeApp", "Remove an app")
     },
     Route {
         rule: Rule::of_cluster(Role::Admin).audited("app.rotate"),
@@ -73,7 +75,7 @@ pub(crate) const ROUTES: &[Route] = &[
         body: Some(Content::of::<RotateBody>(r#"{"grace_ms":600000}"#).optional()),
         answers: &[Success::json::<AppDetails>(200, "The app with its new secret.")],
         failures: &[failure::NOT_FOUND, failure::CONFLICT, failure::TIMEOUT],
-        ..Route::new("POST", "/v1/apps/{id}/rotate", |method| on(method, rotate))
+        ..Route::new("POST", "/v1/apps/{id}/rotate", |request, api| rotate.call(request, api))
             .named("rotateAppSecret", "Replace the secret of an app")
     },
 ];

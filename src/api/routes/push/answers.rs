@@ -50,7 +50,7 @@ impl<'a> PushAnswer<'a> {
         let lacking = || pushed.results.iter().filter(|receipt| reply_of(receipt).is_err()).count() as u64;
         let (position, offline) = stored_fields(pushed);
         Self {
-            id: pushed.stored.as_ref().map_or(&request.message.id, |stored| &stored.id),
+            id: pushed.stored.as_ref().map_or(&*request.message.id, |stored| &stored.id),
             outcome: if is_accepted { PushOutcome::Accepted } else { word },
             delivered,
             failed,

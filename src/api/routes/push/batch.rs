@@ -1,16 +1,16 @@
 //! Route for several different pushes in one request.
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::on;
 use bytes::Bytes;
 use switchboard_directory::Role;
 use switchboard_push::{PushRequest, Target};
 use switchboard_wire::http::PushBatchAnswer;
 
 use super::answers::{BatchAnswer, ItemAnswer, PushAnswer, is_stale};
-use super::body::{MessageId, PushBatch, PushBody, PushItem, key_of};
+use super::body::{PushBatch, PushBody, PushId, PushItem, key_of};
 use super::{IDEMPOTENCY, no_such_connection, send};
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
@@ -34,7 +34,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     )),
     answers: &[Success::json::<PushBatchAnswer>(200, "Result or error of each push.")],
     failures: &[failure::TIMEOUT],
-    ..Route::new("POST", "/v1/push:batch", |method| on(method, batch))
+    ..Route::new("POST", "/v1/push:batch", |request, api| batch.call(request, api))
         .named("pushBatch", "Send several pushes in order")
 }];
 
@@ -48,7 +48,7 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     let of_batch = caller.tenant.stored("batch");
     for (index, item) in items.into_iter().enumerate() {
         let id =
-            (!is_independent).then(|| MessageId::new(key.as_deref(), &[&of_batch, itoa::Buffer::new().format(index)]));
+            (!is_independent).then(|| PushId::new(key.as_deref(), &[&of_batch, itoa::Buffer::new().format(index)]));
         let id = id.transpose()?;
         // The request itself has paid for one push.
         let is_allowed = if is_independent && index > 0 { access::check_rate(&api, &caller) } else { Ok(()) };
@@ -92,7 +92,7 @@ fn items_of<'a>(batch: PushBatch<'a>, has_key: bool, api: &Api) -> Result<(Vec<P
 /// Converts an item. Without an `id` it gets the one that the route of its target would give it.
 fn request_of(
     item: PushItem<'_>,
-    id: Option<MessageId>,
+    id: Option<PushId>,
     source: &Bytes,
     caller: &Caller,
     api: &Api,
@@ -110,7 +110,7 @@ fn request_of(
         Target::Topic(topic) => ["topic", topic],
         Target::Connection(_) | Target::All => ["connection", item.connection.as_deref().unwrap_or_default()],
     };
-    let id = id.map_or_else(|| MessageId::new(item.idempotency_key.as_deref().map(str::as_bytes), &named), Ok)?;
+    let id = id.map_or_else(|| PushId::new(item.idempotency_key.as_deref().map(str::as_bytes), &named), Ok)?;
     let body = PushBody { rate_per_s: item.rate_per_s, ..item.into_body() };
     body.check_size(&api.limits)?;
     body.request(source, (target, id), &caller.tenant, &api.limits)

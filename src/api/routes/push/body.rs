@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 use switchboard_directory::scope;
 use switchboard_push::{PushRequest, Storage, Target};
 use switchboard_runtime::{clock, random};
-use switchboard_wire::delivery::{Message, Payload};
+use switchboard_wire::delivery::{Message, MessageId, Payload};
 use switchboard_wire::peer::{Ack, KEYED_PREFIX};
 
 use crate::extract::request;
@@ -160,7 +160,7 @@ impl PushBody<'_> {
     pub(crate) fn request(
         self,
         source: &Bytes,
-        (target, id): (Target, MessageId),
+        (target, id): (Target, PushId),
         tenant: &Tenant,
         limits: &ApiLimits,
     ) -> Result<PushRequest, Error> {
@@ -226,12 +226,12 @@ fn payload(source: &Bytes, data: Option<&RawValue>, data_b64: Option<Text<'_>>) 
 /// Id of a message: a new one, or one derived from an idempotency key and the target. The receiving
 /// gateway recognises repeated messages by it.
 #[derive(Debug, Clone)]
-pub(crate) struct MessageId {
-    pub(super) text: Arc<str>,
+pub(crate) struct PushId {
+    pub(super) text: MessageId,
     is_keyed: bool,
 }
 
-impl MessageId {
+impl PushId {
     /// Creates the id for the `Idempotency-Key` of a request.
     pub(crate) fn of(headers: &HeaderMap, target: &[&str]) -> Result<Self, Error> {
         Self::new(key_of(headers), target)

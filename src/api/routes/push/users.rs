@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use axum::extract::{Request, State};
+use axum::handler::Handler;
 use axum::http::StatusCode;
 use axum::response::Response;
-use axum::routing::on;
 use serde::Serialize;
 use switchboard_directory::{Role, scope};
 use switchboard_push::{NotStored, PushRefused, PushRequest, PushResult, Target};
@@ -15,7 +15,7 @@ use switchboard_wire::http::{UserPushed, UsersPushAnswer};
 use switchboard_wire::stored::StoreError;
 
 use super::answers::{Outcome, is_default, is_stale, outcome_label, stored_fields};
-use super::body::{MessageId, UsersPushBody};
+use super::body::{PushId, UsersPushBody};
 use super::{IDEMPOTENCY, send};
 use crate::answer::RevisionHeaders;
 use crate::extract::caller::Caller;
@@ -37,7 +37,7 @@ pub(crate) const ROUTES: &[Route] = &[Route {
     )),
     answers: &[Success::json::<UsersPushAnswer>(200, "Result for each user.")],
     failures: &[failure::CONFLICT, failure::KEY_REUSED, failure::TIMEOUT],
-    ..Route::new("POST", "/v1/users:push", |method| on(method, to_users))
+    ..Route::new("POST", "/v1/users:push", |request, api| to_users.call(request, api))
         .named("pushToUsers", "Push to a list of users")
 }];
 
@@ -68,7 +68,7 @@ struct UserResult {
 /// `POST /v1/users:push`
 async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
     let fresh = Freshness::of_push(&query, &api.limits)?;
-    let (id, trace) = (MessageId::of(request.headers(), &[&caller.tenant.stored("users")])?, request::trace(&request));
+    let (id, trace) = (PushId::of(request.headers(), &[&caller.tenant.stored("users")])?, request::trace(&request));
     let body =
         request::json_text(request, api.limits.push_bytes_max + api.limits.lookup_bytes_max, &api.limits).await?;
     let (users, first) = parse(&body, &caller, id, &api.limits)?;
@@ -87,7 +87,7 @@ async fn to_users(State(api): State<Api>, caller: Caller, query: Query, request:
 fn parse(
     text: &JsonText,
     caller: &Caller,
-    id: MessageId,
+    id: PushId,
     limits: &ApiLimits,
 ) -> Result<(Vec<Arc<str>>, PushRequest), Error> {
     let mut body: UsersPushBody<'_> = text.parse()?;

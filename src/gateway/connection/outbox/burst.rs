@@ -2,6 +2,7 @@
 
 use switchboard_directory::Revision;
 use switchboard_wire::client::PushTail;
+use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Ack;
 
 use super::GrantNotice;
@@ -27,7 +28,7 @@ pub(crate) struct OutgoingPush<'a> {
 pub(crate) struct InFlightPushes {
     pub(super) messages: usize,
     pub(super) bytes: usize,
-    pub(super) tickets: Vec<(u64, Ticket, Ack)>,
+    pub(super) tickets: Batch<(u64, Ticket, Ack)>,
 }
 
 impl InFlightPushes {

@@ -364,7 +364,7 @@ pub(crate) fn look_into(
     loop {
         if let Some(ClientLocation::Moved(to)) = table.detached().find(serial) {
             // The client has moved on to another gateway, which gets the report.
-            if late_broadcasts.missed(serial, 0, &BroadcastFilter::default(), messages.iter()) {
+            if late_broadcasts.missed(serial, 0, &BroadcastFilter::default(), messages.iter().map(|id| &**id)) {
                 return;
             }
             serial = to.serial;

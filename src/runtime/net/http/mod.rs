@@ -28,7 +28,7 @@ pub use credentials::{has_plain_credentials, open_url, seal_url, with_headers, w
 pub use destinations::{AllowedDestination, Destinations, ForbiddenDestination};
 pub use proxies::{Network, Proxies, begins_header as begins_proxy_header};
 pub use refusals::warn_of_proxy_header;
-pub use serve::{ListenerInfo, LongTargets, ServeLimits, serve, serve_stream};
+pub use serve::{ListenerInfo, LongTargets, Responder, ServeLimits, serve, serve_stream};
 pub use socket::Socket;
 pub use takeover::taking_over;
 pub use tls::{Authorities, AuthoritiesError, DialFn, connect_encrypted, connect_unverified};

@@ -14,6 +14,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{Extensions, HeaderValue, Request, Response, StatusCode, Version, header};
+use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Either};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
@@ -150,13 +151,25 @@ impl ListenerInfo {
     }
 }
 
+/// Source of the answers of a listener. Each connection has a clone.
+pub trait Responder: Clone + Send + Sync + 'static {
+    /// Answers a request.
+    fn respond(&self, request: Request<Body>) -> impl Future<Output = Response<Body>> + Send;
+}
+
+impl Responder for Router {
+    fn respond(&self, request: Request<Body>) -> impl Future<Output = Response<Body>> + Send {
+        self.clone().call(request).map(|Ok(response)| response)
+    }
+}
+
 /// Serves `router` until `stop`. Then running requests may finish within [`ServeLimits::drain`],
 /// and the remaining connections are closed.
 ///
 /// Every request carries [`ConnectInfo<SocketAddr>`], with the address of the client if a trusted
 /// load balancer names it, and [`ListenerInfo`]. Sockets that a handler has upgraded or taken over
 /// are no longer part of the server: the handler must close them.
-pub async fn serve(listener: Listener, router: Router, limits: ServeLimits, stop: CancellationToken) {
+pub async fn serve(listener: Listener, router: impl Responder, limits: ServeLimits, stop: CancellationToken) {
     let open = Arc::new(Semaphore::new(limits.connections_max));
     let places = Arc::new(AddressLimit::new(u32::try_from(limits.per_address_max).unwrap_or(u32::MAX)));
     let limits = Arc::new(limits);
@@ -252,7 +265,7 @@ async fn connection(
     pace: Arc<ActivityTracker>,
     from: SocketAddr,
     to: Option<SocketAddr>,
-    router: Router,
+    router: impl Responder,
     limits: Arc<ServeLimits>,
     stop: CancellationToken,
 ) {
@@ -313,12 +326,12 @@ async fn connection(
 /// Tracks the body of an answer. An answer that takes the socket over goes into the slot instead,
 /// and hyper never gets it.
 async fn track(
-    answer: impl Future<Output = Result<Response<Body>, Infallible>>,
+    answer: impl Future<Output = Response<Body>>,
     pace: Arc<ActivityTracker>,
     slot: &Lock<Option<Takeover>>,
     limits: &ServeLimits,
 ) -> Result<Response<TrackedBody>, Infallible> {
-    let mut answer = answer.await?;
+    let mut answer = answer.await;
     if let Some(takeover) = Takeover::of(&answer) {
         *slot.lock() = Some(takeover);
         return pending().await;
@@ -371,20 +384,20 @@ async fn encrypted(
     false
 }
 
-fn answer(
+fn answer<'r, R: Responder>(
     mut request: Request<Incoming>,
-    router: &Router,
+    router: &'r R,
     from: SocketAddr,
     listener: &Arc<ListenerInfo>,
     limits: &ServeLimits,
-) -> impl Future<Output = Result<Response<Body>, Infallible>> + use<> {
+) -> impl Future<Output = Response<Body>> + use<'r, R> {
     if let Some(refusal) = refuse(&request, limits) {
-        return Either::Left(std::future::ready(Ok(refusal)));
+        return Either::Left(std::future::ready(refusal));
     }
     let client = limits.proxies.client(from, request.headers());
     request.extensions_mut().insert(ConnectInfo(client));
     request.extensions_mut().insert(Arc::clone(listener));
-    Either::Right(router.clone().call(request.map(Body::new)))
+    Either::Right(router.respond(request.map(Body::new)))
 }
 
 /// Refuses requests that no handler should see. With several `Host` headers, or none, two servers

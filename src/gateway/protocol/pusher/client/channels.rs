@@ -190,7 +190,7 @@ impl Client<'_> {
             _ if has_event || !is_cache(name) => {}
             Some(cached) => {
                 frames::event(&cached.message, None).into_iter().for_each(|event| out.parts(&[&event]));
-                self.channels.change(name, |channel| channel.phase = Phase::Replayed(Arc::clone(&cached.message.id)));
+                self.channels.change(name, |channel| channel.phase = Phase::Replayed((*cached.message.id).into()));
             }
             None => {
                 out.text(&frames::cache_miss(name));

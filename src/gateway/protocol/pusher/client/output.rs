@@ -40,7 +40,7 @@ impl Client<'_> {
             if let Phase::Pending { frames, has_event, .. } = phase {
                 frames.parts(&[event]);
                 *has_event |= !message.event.as_deref().is_some_and(|event| event.starts_with("client-"));
-            } else if !matches!(std::mem::replace(phase, Phase::Active), Phase::Replayed(id) if id == message.id) {
+            } else if !matches!(std::mem::replace(phase, Phase::Active), Phase::Replayed(id) if *id == *message.id) {
                 out.parts(&[event]);
             }
         })
