@@ -9,14 +9,13 @@
 //! - `transport`: WebSocket and TCP; `admission`: origin, limits, credentials, redirects
 //! - `protocol`: our own one, goim and Pusher, as adapters of the `driver`, which has the life
 //!   cycle of every connection
-//! - `connection`: the state of one client: outbox, heartbeat, time-outs, replay buffer, close
-//!   reason
-//! - `table`: all connections and their topics; draining and detached clients
+//! - `connection`: the state of one client: outbox, heartbeat, time-outs, close reason
+//! - `table`: all connections and their topics; draining clients
 //! - `session`: the lease of the gateway, and the registrar, which registers connections in batches
 //! - `replica`: a copy of the directory that follows a watch
 //! - `delivery`: pushes and broadcasts on their way into the outboxes
-//! - `streams`: reads of stored messages for clients that lack some
-//! - `peers`: requests of other processes, among them the resumption of clients at another gateway
+//! - `recovery`: all ways in which a client gets a message that it has missed, or learns of it
+//! - `peers`: requests of other processes
 //! - `presence`: subscribers of topics and online users, as clients see them
 //! - `upstream`: the operator's services, which admit clients and hear of their connections and
 //!   messages
@@ -63,11 +62,11 @@ mod presence;
 pub mod probe;
 mod protocol;
 mod readiness;
+mod recovery;
 mod removed_apps;
 mod replica;
 mod session;
 mod settings;
-mod streams;
 mod table;
 #[cfg(test)]
 mod testing;

@@ -1,7 +1,5 @@
 //! Delivery by HTTP to custom gateways.
 
-mod backlog;
-
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,16 +21,16 @@ use switchboard_wire::delivery::{
 use switchboard_wire::http::{DeliverAnswer, DeliverBody, DeliverResult};
 use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 
+use crate::recovery::backlog::Backlogs;
 use crate::trace::{self, Trace, log_traced};
 use crate::view::View;
-use backlog::Backlogs;
 
 /// Session and `deliver_url` of a custom gateway.
 pub(super) type Destination<'a> = (Epoch, &'a str);
 
 /// Reason why a request may not have reached its gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Failure {
+pub(crate) enum Failure {
     /// The URL can't be used, or leads to a refused destination.
     Unusable,
     /// There is no connection.
@@ -47,7 +45,7 @@ enum Failure {
 
 impl Failure {
     /// Whether the request has taken all of its time.
-    fn is_stall(self) -> bool {
+    pub(crate) fn is_stall(self) -> bool {
         matches!(self, Self::Unaccepted | Self::Silent)
     }
 }
@@ -221,7 +219,7 @@ fn reply_of(result: &DeliverResult) -> Option<ClientReply> {
 }
 
 /// Posts JSON. Returns the body of the answer, or `None` if the gateway has refused the request.
-async fn post(
+pub(crate) async fn post(
     http: &Client,
     url: &str,
     body: &impl Serialize,

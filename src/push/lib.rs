@@ -6,10 +6,9 @@
 //! - [`Router`] takes the pushes of a request as a unit, and sends one frame to each gateway
 //! - `named` resolves users and connections, and retries once
 //! - `broadcast` sends broadcasts, for which each gateway knows its own connections
-//! - `detached` leaves messages for detached clients, or the news that they missed one
-//! - `gateway_search` asks the gateways for detached clients that this process does not know
+//! - `recovery` sees to clients and custom gateways that have missed a message
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
-//! - `deliver_url` reaches custom gateways by HTTP, and tells them what they missed
+//! - `deliver_url` reaches custom gateways by HTTP
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
 //! - [`store`] numbers and keeps messages, in the form of [`stored`]; `storing` appends pushes
 //! - [`message_backup`] is the file with all stored messages
@@ -19,14 +18,13 @@
 
 mod broadcast;
 mod deliver_url;
-mod detached;
-mod gateway_search;
 pub mod hops;
 pub mod key;
 mod links;
 pub mod listeners;
 pub mod message_backup;
 mod named;
+mod recovery;
 mod request;
 mod router;
 pub mod store;
@@ -38,8 +36,8 @@ mod tests;
 pub mod trace;
 pub mod view;
 
-pub use gateway_search::SearchResult;
 pub use links::{GatewayPeer, Links, QueryLinks};
+pub use recovery::gateway_search::SearchResult;
 pub use request::{NotStored, PushRefused, PushReport, PushRequest, PushResult, Storage, StoredPush, Target};
 pub use router::{Local, Router};
 pub use tally::PushTally;

@@ -20,9 +20,9 @@ use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::trace::Trace;
 
 use crate::deliver_url::CustomGateways;
-use crate::gateway_search::GatewaySearch;
 use crate::hops;
 use crate::links::{GatewayPeer, Links};
+use crate::recovery::gateway_search::GatewaySearch;
 use crate::request::{PushRefused, PushRequest, PushResult};
 use crate::store::{MessageStore, PAUSE_MAX};
 use crate::view::{VIEW_AGE_MAX, View};

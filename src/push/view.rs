@@ -1,7 +1,6 @@
 //! Read access to the directory inside a process. There are two implementors: a directory node
 //! reads its state machine, a gateway its replica.
 
-mod former_connections;
 mod outage;
 mod reachability;
 
@@ -16,7 +15,7 @@ use switchboard_directory::{
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Who;
 
-pub use former_connections::{FormerConnections, RESUME_WINDOW_MAX};
+pub use crate::recovery::former_connections::{FormerConnections, RESUME_WINDOW_MAX};
 pub use outage::Outage;
 pub use reachability::{Confirmation, Reachability, VIEW_AGE_MAX};
 

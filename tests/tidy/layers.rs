@@ -39,7 +39,8 @@ const RUNTIME_ARROWS: [(&str, &[&str]); 13] = [
 ];
 
 /// Parts of `src/gateway/` that each part may import.
-const GATEWAY_ARROWS: [(&str, &[&str]); 26] = [
+const GATEWAY_ARROWS: [(&str, &[&str]); 27] = [
+    ("recovery", &[]),
     ("delivery_results", &[]),
     ("feed", &[]),
     ("lease", &[]),
@@ -307,7 +308,8 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 18] = [
+const PUSH_ARROWS: [(&str, &[&str]); 19] = [
+    ("recovery", &[]),
     ("view", &[]),
     ("listeners", &["view"]),
     ("key", &[]),
@@ -508,6 +510,21 @@ const LAYERS: [Layers; 7] = [
     Layers { folder: "raft/src/", arrows: &RAFT_ARROWS, code: Where::Shipped },
 ];
 
+/// Recovery reaches through the layers of a package, so each of its files stands in one of them.
+const RECOVERY: [(&str, &str, &str); 11] = [
+    ("src/gateway/", "cursors", "connection"),
+    ("src/gateway/", "replay_buffer", "connection"),
+    ("src/gateway/", "detached", "table"),
+    ("src/gateway/", "late_broadcasts", "table"),
+    ("src/gateway/", "streams", "streams"),
+    ("src/gateway/", "event_cache", "peers"),
+    ("src/gateway/", "resume", "peers"),
+    ("src/push/", "former_connections", "view"),
+    ("src/push/", "backlog", "deliver_url"),
+    ("src/push/", "gateway_search", "gateway_search"),
+    ("src/push/", "detached", "detached"),
+];
+
 #[test]
 fn arrows_point_down() {
     report(&LAYERS.iter().flat_map(upward_imports).collect::<Vec<_>>());
@@ -521,15 +538,16 @@ fn upward_imports(layers: &Layers) -> Vec<String> {
         let upward = below.iter().filter(|name| !arrows[..position].iter().any(|(lower, _)| lower == *name));
         findings.extend(upward.map(|name| format!("the table lets {part} import {name}, which is not below it")));
     }
-    let root = read(&format!("{folder}lib.rs"));
+    let root = in_layers(&read(&format!("{folder}lib.rs")), folder, "::");
     for source in sources() {
         let is_checked = |line| *code == Where::All || !source.is_test(line);
-        let Some(part) = part_of(&source.path, folder).filter(|_| is_checked(0)) else { continue };
+        let (path, text) = (in_layers(&source.path, folder, "/"), in_layers(&source.code, folder, "::"));
+        let Some(part) = part_of(&path, folder).filter(|_| is_checked(0)) else { continue };
         let Some((_, below)) = arrows.iter().find(|(name, _)| *name == part) else {
             findings.push(format!("{}: {part} has no place in the table of arrows", source.path));
             continue;
         };
-        for (line, name) in imports(&source.code).into_iter().filter(|(line, _)| is_checked(*line)) {
+        for (line, name) in imports(&text).into_iter().filter(|(line, _)| is_checked(*line)) {
             let name = home_of(name, &root);
             if name != part && !below.contains(&name) {
                 findings.push(format!("{}:{line}: {part} must not import {name}", source.path));
@@ -543,6 +561,13 @@ fn upward_imports(layers: &Layers) -> Vec<String> {
         }
     }
     findings
+}
+
+/// Text in which each file of `recovery` has the name of its part.
+fn in_layers(text: &str, folder: &str, separator: &str) -> String {
+    RECOVERY.iter().filter(|(package, ..)| *package == folder).fold(text.to_owned(), |text, (_, file, part)| {
+        text.replace(&format!("recovery{separator}{file}"), &format!("{part}{separator}{file}"))
+    })
 }
 
 /// Part from which the root of a package imports a name; otherwise the name itself.

@@ -33,12 +33,12 @@ use tokio::sync::oneshot;
 
 use super::acknowledgement::Acknowledgement;
 use super::close_reason::CloseReason;
-use super::cursors::{Cursors, Need};
 use super::decisions::Decisions;
 use super::heartbeat::Pings;
 use super::publication::Publication;
 use crate::connection::reply::{Notice, Reply};
 use crate::delivery_results::Ticket;
+use crate::recovery::cursors::{Cursors, Need};
 use crate::transport::frames::{Frames, Framing};
 use phase::{DrainNotice, Phase};
 use registration::Registration;
@@ -52,17 +52,17 @@ const IDLE_CAPACITY: usize = 16;
 
 /// Message that waits for one client.
 #[derive(Debug)]
-pub(super) struct Push {
-    pub(super) tail: Arc<PushTail>,
-    pub(super) publication: Option<Arc<Publication>>,
-    pub(super) epoch: Epoch,
-    pub(super) ticket: Option<(Ticket, Ack)>,
-    pub(super) origin: Origin,
+pub(crate) struct Push {
+    pub(crate) tail: Arc<PushTail>,
+    pub(crate) publication: Option<Arc<Publication>>,
+    pub(crate) epoch: Epoch,
+    pub(crate) ticket: Option<(Ticket, Ack)>,
+    pub(crate) origin: Origin,
 }
 
 /// Way by which a message has come to an outbox.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     /// From its sender, or from a replay buffer.
     Live,
     Store,
@@ -77,7 +77,7 @@ impl Push {
     }
 
     /// Message from the store.
-    pub(super) fn stored(tail: Arc<PushTail>, is_meant: bool) -> Self {
+    pub(crate) fn stored(tail: Arc<PushTail>, is_meant: bool) -> Self {
         Self { origin: if is_meant { Origin::Store } else { Origin::ForOthers }, ..Self::without_ticket(tail) }
     }
 
@@ -97,9 +97,9 @@ pub(crate) struct PushContent<'a> {
 
 /// Limits of a queue.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct BufferLimits {
-    pub(super) messages: usize,
-    pub(super) bytes: usize,
+pub(crate) struct BufferLimits {
+    pub(crate) messages: usize,
+    pub(crate) bytes: usize,
 }
 
 /// Number and size of the messages that wait or are being written.

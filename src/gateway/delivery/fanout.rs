@@ -27,7 +27,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use super::{OutgoingMessage, Sockets};
 use crate::connection::handle::Handle;
 use crate::delivery_results::PendingResults;
-use crate::table::detached::ClientLocation;
+use crate::recovery::detached::ClientLocation;
 use crate::table::subscriptions::Subscribers;
 
 /// Approximate interval between the slices of a broadcast with a limited rate.

@@ -30,10 +30,10 @@ use crate::connection::outbox::PushContent;
 use crate::connection::publication::Publication;
 use crate::delivery_results::{PendingResults, Progress};
 use crate::lease::Lease;
+use crate::recovery::detached::ClientLocation;
 use crate::replica::Replica;
 use crate::settings::PeerLimits;
 use crate::table::ConnectionTable;
-use crate::table::detached::ClientLocation;
 use fanout::{Audience, PendingBroadcast, RateLimitedBroadcasts, YieldCounter};
 use idempotency::KeyedMessagesOfApps;
 

@@ -9,16 +9,16 @@ use switchboard_runtime::lock::Lock;
 use switchboard_store::{SelectedStore, StoreUser};
 use tokio::sync::mpsc;
 
-use super::event_cache::EventCache;
-use super::resume::{HandOvers, ResumeTokenKey, SilentGateways};
 use crate::connection::handle::ConnectionContext;
 use crate::lease::Lease;
 use crate::metrics::GatewayMetrics;
 use crate::presence::topics::Presence;
+use crate::recovery::event_cache::EventCache;
+use crate::recovery::resume::{HandOvers, ResumeTokenKey, SilentGateways};
+use crate::recovery::streams::Streams;
 use crate::replica::Replica;
 use crate::session::registrar::RegistrarCommand;
 use crate::settings::Settings;
-use crate::streams::Streams;
 use crate::table::ConnectionTable;
 use crate::transport::sse::mailbox::Mailboxes;
 

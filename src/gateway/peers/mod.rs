@@ -2,10 +2,8 @@
 //! one.
 
 pub(super) mod context;
-mod event_cache;
 pub(super) mod link;
 pub(super) mod queries;
-pub(super) mod resume;
 pub(super) mod service_topics;
 
 use std::io;

@@ -18,8 +18,9 @@ use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest};
 use tokio::sync::mpsc;
 
 use super::context::PeerContext;
-use super::{WRITE_QUEUE, WRITE_STALL, resume, service_topics};
+use super::{WRITE_QUEUE, WRITE_STALL, service_topics};
 use crate::presence::subscribers;
+use crate::recovery::resume;
 
 /// Members in one answer, so that it fits into a frame with room to spare.
 const MEMBERS_MAX: usize = 4096;

@@ -10,9 +10,9 @@ use switchboard_push::view::View;
 use switchboard_wire::peer::{Subscribed, TopicDecision, TopicDecisions};
 
 use super::context::PeerContext;
-use crate::connection::cursors::{Request, Start};
 use crate::connection::handle::Handle;
 use crate::connection::reply::{Notice, SubscriptionError, TopicChanges};
+use crate::recovery::cursors::{Request, Start};
 use crate::session::requests::{confirmed, submit};
 use crate::session::subscription::UnconfirmedSubscription;
 

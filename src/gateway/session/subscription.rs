@@ -7,9 +7,9 @@ use serde_json::value::RawValue;
 use switchboard_directory::Revision;
 use tokio::sync::oneshot;
 
-use crate::connection::cursors::Request;
 use crate::connection::handle::Handle;
 use crate::connection::reply::{Reply, SubscriptionError};
+use crate::recovery::cursors::Request;
 use crate::table::ConnectionTable;
 use crate::table::subscriptions::TooManySubscriptions;
 

@@ -1,10 +1,7 @@
 //! Connection table: every connection that this gateway has or is registering, by serial. The table
 //! is the authority on the sockets of this gateway.
 
-pub(super) mod detached;
-mod detached_queries;
 mod draining;
-pub(super) mod late_broadcasts;
 pub(super) mod subscriptions;
 
 use std::sync::Arc;
@@ -15,9 +12,9 @@ use switchboard_runtime::random::Hashing;
 
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
-use detached::DetachedClients;
+use crate::recovery::detached::DetachedClients;
+use crate::recovery::late_broadcasts::LateBroadcasts;
 use draining::DrainingClients;
-use late_broadcasts::LateBroadcasts;
 use subscriptions::Subscriptions;
 
 /// Connections by serial, from the request for their registration until their socket is closed.
@@ -31,7 +28,7 @@ pub(super) struct ConnectionTable {
     /// Aliases that the directory lists in place of a connection, by the serial of that one.
     successors: HashMap<Serial, Arc<Handle>, Hashing>,
     /// All sessions that this process has had. A serial names the same client in each of them.
-    epochs: HashSet<Epoch, Hashing>,
+    pub(super) epochs: HashSet<Epoch, Hashing>,
     pub(super) draining: DrainingClients,
     subscriptions: Subscriptions,
     detached: DetachedClients,

@@ -8,7 +8,7 @@ use switchboard_wire::peer::TopicDecision;
 use switchboard_wire::stored::Position;
 
 use super::Handle;
-use crate::connection::cursors::{Check, Cursors, Finding, Need, Opening, Request, Start, StreamNotice};
+use crate::recovery::cursors::{Check, Cursors, Finding, Need, Opening, Request, Start, StreamNotice};
 use crate::transport::labels::StreamKey;
 
 impl Handle {

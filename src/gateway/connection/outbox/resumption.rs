@@ -12,8 +12,8 @@ use switchboard_wire::recovery::{ClientState, Missed};
 
 use super::{BufferLimits, Outbox, Push, QueueSize, settle};
 use crate::connection::close_reason::CloseReason;
-use crate::connection::replay_buffer::ReplayBuffer;
 use crate::delivery_results::Ticket;
+use crate::recovery::replay_buffer::ReplayBuffer;
 
 /// Replayed messages that are remembered per client, until all copies on their way have arrived.
 const REPLAYED_MAX: Limit = Limit::new("replayed_ids", 1024);

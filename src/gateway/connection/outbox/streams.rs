@@ -3,11 +3,11 @@
 use switchboard_wire::client::PushTail;
 
 use super::{Origin, Outbox, Push};
-use crate::connection::cursors::{Check, Cursors, Finding, INBOX, StreamNotice};
+use crate::recovery::cursors::{Check, Cursors, Finding, INBOX, StreamNotice};
 
 impl Outbox {
     /// Cursors of the client. The first stream creates them.
-    pub(in crate::connection) fn cursors(&mut self) -> &mut Cursors {
+    pub(crate) fn cursors(&mut self) -> &mut Cursors {
         self.cursors.get_or_insert_default()
     }
 

@@ -23,7 +23,7 @@ use crate::connection::handle::Handle;
 use crate::connection::outbox::{GrantNotice, OutgoingPush};
 use crate::connection::reply::TopicChanges;
 use crate::peers::context::PeerContext;
-use crate::peers::resume;
+use crate::recovery::resume;
 use crate::settings::ClientLimits;
 use crate::tokens::Grant;
 use crate::transport::frames::Frames;

@@ -12,12 +12,12 @@ use switchboard_directory::scope;
 use switchboard_wire::peer::TopicDecision;
 
 use super::recovery_request::RecoveryRequest;
-use crate::connection::cursors::{Check, Finding, INBOX, NoticeKind, Opening, Place, Start, StreamNotice};
 use crate::connection::decisions::take_unknown_topics;
 use crate::connection::handle::Handle;
 use crate::peers::context::PeerContext;
-use crate::peers::resume::ResumableClient;
-use crate::streams::Streams;
+use crate::recovery::cursors::{Check, Finding, INBOX, NoticeKind, Opening, Place, Start, StreamNotice};
+use crate::recovery::resume::ResumableClient;
+use crate::recovery::streams::Streams;
 use crate::transport::labels::StreamKey;
 use crate::transport::sse::event_id::EventId;
 

@@ -9,7 +9,7 @@ use serde_json::value::RawValue;
 use switchboard_directory::scope;
 use switchboard_wire::stored::Position;
 
-use crate::connection::cursors::Start;
+use crate::recovery::cursors::Start;
 
 /// Starts of the streams of a new connection, or of the topics of a `subscribe` frame.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

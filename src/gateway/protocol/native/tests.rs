@@ -44,7 +44,7 @@ use crate::lease::Lease;
 use crate::lifecycle::look_after;
 use crate::metrics::GatewayMetrics;
 use crate::peers::context::PeerContext;
-use crate::peers::resume::report_late_broadcasts;
+use crate::recovery::resume::report_late_broadcasts;
 use crate::replica::Replica;
 use crate::session::directory_events::DirectoryEventHandler;
 use crate::session::registrar::{Registrar, RegistrarChannels};

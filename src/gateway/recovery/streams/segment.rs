@@ -8,7 +8,7 @@ use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::Message;
 use switchboard_wire::stored::{Entry, Link, Page, Position};
 
-use crate::connection::cursors::Finding;
+use crate::recovery::cursors::Finding;
 
 /// Message from the store.
 #[derive(Debug)]

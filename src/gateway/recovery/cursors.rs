@@ -15,7 +15,7 @@ use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::TargetStatus;
 use switchboard_wire::stored::{Link, Position};
 
-use super::outbox::{Origin, Push, settle};
+use crate::connection::outbox::{Origin, Push, settle};
 use crate::transport::labels::StreamKey;
 
 /// Early messages that wait for their predecessors, for each stream. Further ones are read from the
@@ -219,7 +219,7 @@ struct Cursor {
 
 /// Cursors of one client, ordered by name.
 #[derive(Debug, Default)]
-pub(super) struct Cursors {
+pub(crate) struct Cursors {
     cursors: Vec<Cursor>,
     /// Number of the latest request.
     requests: u64,
@@ -237,24 +237,24 @@ pub(super) struct Cursors {
 
 /// Result of a message that is next in the outbox.
 #[derive(Debug, Default)]
-pub(super) struct Passage {
+pub(crate) struct Passage {
     /// The message, if it is to be written.
-    pub(super) due: Option<Push>,
+    pub(crate) due: Option<Push>,
     /// Early message that follows it.
-    pub(super) successor: Option<Push>,
+    pub(crate) successor: Option<Push>,
 }
 
 impl Cursors {
     /// Begins streams, or begins them again. They rest until the returned request is confirmed, so
     /// the answer to the client separates an old start from the new one.
-    pub(super) fn open_all(&mut self, openings: Vec<Opening>) -> Request {
+    pub(crate) fn open_all(&mut self, openings: Vec<Opening>) -> Request {
         self.requests += 1;
         openings.into_iter().for_each(|opening| self.open(opening, Request(self.requests)));
         Request(self.requests)
     }
 
     /// Begins a stream as part of a request.
-    pub(super) fn open(&mut self, Opening { name, start, place }: Opening, request: Request) {
+    pub(crate) fn open(&mut self, Opening { name, start, place }: Opening, request: Request) {
         self.remove(&name);
         let (phase, floor) = match (start, place) {
             (Start::Now, Place::At(position)) => (Phase::Starting, position.offset),
@@ -273,7 +273,7 @@ impl Cursors {
     }
 
     /// Begins a stream whose rule is newer than the subscription, unless it has a cursor.
-    pub(super) fn open_late(&mut self, name: &str) {
+    pub(crate) fn open_late(&mut self, name: &str) {
         if self.has(name) {
             return;
         }
@@ -285,11 +285,11 @@ impl Cursors {
     }
 
     /// Keeps positions until their topics begin or the client leaves them.
-    pub(super) fn keep_spare(&mut self, positions: Vec<(StreamKey, Position)>) {
+    pub(crate) fn keep_spare(&mut self, positions: Vec<(StreamKey, Position)>) {
         self.spare = positions;
     }
 
-    pub(super) fn spare(&self, topic: &str) -> Option<Position> {
+    pub(crate) fn spare(&self, topic: &str) -> Option<Position> {
         let wanted = StreamKey::of(Some(topic));
         self.spare.iter().find(|(key, _)| *key == wanted).map(|(_, position)| *position)
     }
@@ -303,7 +303,7 @@ impl Cursors {
     }
 
     /// Ends a stream that the client has left.
-    pub(super) fn close(&mut self, name: &str) {
+    pub(crate) fn close(&mut self, name: &str) {
         self.drop_spare(name);
         self.remove(name);
     }
@@ -314,7 +314,7 @@ impl Cursors {
         }
     }
 
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.find(name).is_ok()
     }
 
@@ -323,12 +323,12 @@ impl Cursors {
     }
 
     /// Records that the answer to a request is queued for the client.
-    pub(super) fn confirm(&mut self, request: Request) {
+    pub(crate) fn confirm(&mut self, request: Request) {
         self.confirmed.push(request);
     }
 
     /// Lets the streams of the confirmed requests go on: their answers are being written.
-    pub(super) fn join_confirmed(&mut self) {
+    pub(crate) fn join_confirmed(&mut self) {
         for request in std::mem::take(&mut self.confirmed) {
             for cursor in self.cursors.iter_mut().filter(|cursor| cursor.request == request) {
                 (cursor.is_joined, cursor.need, self.is_due) = (true, Some(Need::Fresh), true);
@@ -337,7 +337,7 @@ impl Cursors {
     }
 
     /// Asks for the heads of all streams. Nothing else reveals a lost last message.
-    pub(super) fn check_all(&mut self, need: Need) {
+    pub(crate) fn check_all(&mut self, need: Need) {
         (0..self.cursors.len()).for_each(|at| self.want(at, need));
     }
 
@@ -348,7 +348,7 @@ impl Cursors {
 
     /// Decides about the next message of the outbox. With `follows_all`, a message of an unknown
     /// stream begins that stream: its rule is newer than the subscription.
-    pub(super) fn pass(&mut self, push: Push, follows_all: bool) -> Passage {
+    pub(crate) fn pass(&mut self, push: Push, follows_all: bool) -> Passage {
         self.fed -= usize::from(push.origin != Origin::Live);
         let Some((topic, link)) = push.tail.stored() else {
             if let Some(link) = push.tail.link().filter(|_| self.rejected.len() < REJECTED_MAX) {
@@ -412,18 +412,18 @@ impl Cursors {
 
     /// Whether messages of the store wait in the outbox. Checks pause meanwhile, so a client
     /// catches up as fast as its socket drains.
-    pub(super) fn is_feeding(&self) -> bool {
+    pub(crate) fn is_feeding(&self) -> bool {
         self.fed > 0
     }
 
     /// Whether a stream has begun without a position of the client, and has had no `synced` yet.
-    pub(super) fn awaits_position(&self) -> bool {
+    pub(crate) fn awaits_position(&self) -> bool {
         let is_new = |cursor: &Cursor| matches!(cursor.place, Place::Awaited { .. }) || cursor.floor > 0;
         self.cursors.iter().any(|cursor| cursor.phase != Phase::Live && is_new(cursor))
     }
 
     /// Takes the next question that is due.
-    pub(super) fn next_check(&mut self) -> Option<Check> {
+    pub(crate) fn next_check(&mut self) -> Option<Check> {
         if !self.is_due || self.is_feeding() {
             return None;
         }
@@ -433,7 +433,7 @@ impl Cursors {
     }
 
     /// Applies an answer. Returns the notices for the client, and the messages that follow them.
-    pub(super) fn apply(&mut self, check: &Check, finding: Finding) -> (Vec<StreamNotice>, Vec<Push>) {
+    pub(crate) fn apply(&mut self, check: &Check, finding: Finding) -> (Vec<StreamNotice>, Vec<Push>) {
         let (mut notices, mut pushes) = (Vec::new(), Vec::new());
         let Some(at) = self.find(&check.name).ok().filter(|at| self.cursors[*at].request == check.request) else {
             return (notices, pushes);
@@ -484,7 +484,7 @@ impl Cursors {
     }
 
     /// Drops all messages, because the connection ends. The client gets them from the store.
-    pub(super) fn drop_messages(&mut self) {
+    pub(crate) fn drop_messages(&mut self) {
         self.cursors.iter_mut().for_each(|cursor| self.early_bytes -= cursor.drop_early(u64::MAX));
         self.fed = 0;
     }

@@ -9,9 +9,9 @@ use switchboard_wire::delivery::BroadcastFilter;
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
 use switchboard_wire::peer::Who;
 
-use super::ConnectionTable;
 use super::detached::{ClientLocation, FormerClient};
 use crate::connection::handle::Handle;
+use crate::table::ConnectionTable;
 
 /// Former connections of one user in an answer, so that it fits into a frame.
 const NAMED_MAX: Limit = Limit::new("named_detached_clients", 100_000);
@@ -23,7 +23,7 @@ impl ConnectionTable {
     /// Answers a query about the detached clients of this gateway.
     pub(crate) fn answer_detached(&self, ask: &DetachedAsk) -> DetachedAnswer {
         match ask {
-            DetachedAsk::Users => DetachedAnswer::Users(UserFilter::of(&self.detached.user_hashes())),
+            DetachedAsk::Users => DetachedAnswer::Users(UserFilter::of(&self.detached().user_hashes())),
             DetachedAsk::Of(who) => DetachedAnswer::Of(self.name_detached(who)),
             DetachedAsk::Missed(pushes) => {
                 for push in pushes {
@@ -36,9 +36,9 @@ impl ConnectionTable {
 
     fn former_clients(&self, who: &Who) -> Vec<FormerClient> {
         match who {
-            Who::User(user) => self.detached.of_user(user),
+            Who::User(user) => self.detached().of_user(user),
             Who::Holder(id) => {
-                self.detached.client(id.serial).filter(|_| self.names(*id, id.serial)).into_iter().collect()
+                self.detached().client(id.serial).filter(|_| self.names(*id, id.serial)).into_iter().collect()
             }
         }
     }
@@ -73,9 +73,9 @@ impl ConnectionTable {
         {
             return;
         }
-        let Some(ClientLocation::Moved(to)) = self.detached.find(client.serial) else { return };
+        let Some(ClientLocation::Moved(to)) = self.detached().find(client.serial) else { return };
         let pick = BroadcastFilter { devices: push.devices.clone(), ..BroadcastFilter::default() };
-        if self.late_broadcasts.missed(client.serial, push.resolved, &pick, [UNKNOWN_MESSAGE].into_iter()) {
+        if self.late_broadcasts().missed(client.serial, push.resolved, &pick, [UNKNOWN_MESSAGE].into_iter()) {
             return;
         }
         if let Some(next) = self.get(to.serial)

@@ -16,7 +16,7 @@ use switchboard_wire::watch::EndedConnection;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::FormerConnection;
+use crate::view::FormerConnection;
 use ring::{End, Ring};
 
 /// Maximum resume window: no gateway keeps messages for a detached client longer than this.

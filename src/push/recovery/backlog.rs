@@ -24,7 +24,7 @@ use switchboard_wire::http::DeliverBody;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::{Destination, Failure, post};
+use crate::deliver_url::{Destination, Failure, post};
 use crate::trace::{Trace, log_traced};
 use crate::view::View;
 
@@ -45,8 +45,8 @@ const WARN_EVERY: Duration = Duration::from_secs(30);
 const NAMES_MAX: Limit = Limit::new("names_in_notice", 1000);
 
 /// Backlogs of all custom gateways, by session.
-pub(super) struct Backlogs {
-    pub(super) http: Client,
+pub(crate) struct Backlogs {
+    pub(crate) http: Client,
     view: Arc<dyn View>,
     process: Arc<str>,
     warnings: LogThrottle,
@@ -95,19 +95,19 @@ impl Backlog {
 }
 
 impl Backlogs {
-    pub(super) fn new(http: Client, view: Arc<dyn View>, process: Arc<str>) -> Self {
+    pub(crate) fn new(http: Client, view: Arc<dyn View>, process: Arc<str>) -> Self {
         Self { http, view, process, warnings: LogThrottle::every(WARN_EVERY), by_session: Lock::default() }
     }
 
     /// Whether a gateway answers nothing. Waits a moment if a request has just timed out.
-    pub(super) async fn is_stalled(&self, epoch: Epoch) -> bool {
+    pub(crate) async fn is_stalled(&self, epoch: Epoch) -> bool {
         let stall = |backlog: &Backlog| backlog.stall.as_ref().map(|(deadline, end)| (*deadline, end.subscribe()));
         let Some((deadline, mut end)) = self.by_session.lock().get(&epoch).and_then(stall) else { return false };
         deadline.has_passed() || deadline.limit(end.changed()).await.is_err()
     }
 
     /// Records a push that failed, and has the gateway told by one of `tasks`.
-    pub(super) fn add(
+    pub(crate) fn add(
         self: &Arc<Self>,
         to: Destination<'_>,
         push: &DeliverBody,

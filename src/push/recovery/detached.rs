@@ -20,8 +20,8 @@ use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DetachedRecip
 use switchboard_wire::legacy::CONNECTIONS_MAX;
 use switchboard_wire::peer::{TargetStatus, Who};
 
-use crate::gateway_search::SearchResult;
 use crate::named::Attempt;
+use crate::recovery::gateway_search::SearchResult;
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
 use crate::router::{GatewayBatch, Local, Router, Terms};
 use crate::view::{Endpoints, FormerConnection, LINEARIZE_MAX, View};
@@ -57,7 +57,7 @@ fn has_result(pushed: &PushReport, id: ConnectionId) -> bool {
 
 impl<V: View, L: Local> Router<V, L> {
     /// Whether a push with this answer may concern detached clients.
-    pub(super) fn may_miss_detached(&self, request: &PushRequest, answer: &PushResult) -> bool {
+    pub(crate) fn may_miss_detached(&self, request: &PushRequest, answer: &PushResult) -> bool {
         match answer {
             Ok(pushed) if pushed.results.iter().any(has_left) => true,
             Ok(pushed) => self.has_departed(request, pushed.revision),
@@ -87,7 +87,7 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Leaves a message for those targets that are detached, and adds them to the results of the
     /// others.
-    pub(super) async fn reach_detached(
+    pub(crate) async fn reach_detached(
         &self,
         request: &PushRequest,
         answer: PushResult,

@@ -16,7 +16,7 @@
 //!
 //! *Without a gap.* A broadcast that reaches the old gateway too late would be missing. So the old
 //! gateway answers a moment later than it could, and reports even later ones to the new gateway,
-//! see [`LateBroadcasts`](crate::table::late_broadcasts::LateBroadcasts). The new gateway
+//! see [`LateBroadcasts`](crate::recovery::late_broadcasts::LateBroadcasts). The new gateway
 //! then closes the client, which comes back and starts without replay. While a gateway has no
 //! session, the directory does not know its subscriptions, and no process sends it broadcasts. So a
 //! client resumes from there only if the session has lasted all the time, or if the client has
@@ -43,16 +43,16 @@ use switchboard_wire::recovery::{ClientState, Missed, ResumeOffer};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
-use super::context::PeerContext;
-use super::queries;
-use crate::connection::MISSED_BYTES_MAX;
 use crate::connection::handle::Handle;
 use crate::connection::outbox::ResumePosition;
 use crate::lease::Lease;
+use crate::peers::context::PeerContext;
+use crate::peers::queries;
+use crate::recovery::detached::ClientLocation;
+use crate::recovery::late_broadcasts::{LateBroadcastReport, MovedClient};
+use crate::recovery::replay_buffer::MISSED_BYTES_MAX;
 use crate::replica::Replica;
 use crate::table::ConnectionTable;
-use crate::table::detached::ClientLocation;
-use crate::table::late_broadcasts::{LateBroadcastReport, MovedClient};
 pub(crate) use failure::ResumeFailure;
 use hand_overs::HandOver;
 pub(crate) use hand_overs::HandOvers;

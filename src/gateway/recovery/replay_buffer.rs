@@ -18,7 +18,7 @@ use switchboard_wire::client::PushTail;
 use switchboard_wire::peer::FRAME_BYTES_MAX;
 use switchboard_wire::recovery::Missed;
 
-use super::outbox::BufferLimits;
+use crate::connection::outbox::BufferLimits;
 
 /// Bytes counted per message beside its payload.
 const MESSAGE_OVERHEAD: usize = 32;
@@ -49,7 +49,7 @@ pub(crate) struct ReplayBuffer {
     /// Whether a push for the client was not kept.
     has_miss: bool,
     /// Whether a gateway has begun to resume the client.
-    pub(super) is_awaited: bool,
+    pub(crate) is_awaited: bool,
 }
 
 /// Size of the messages in a buffer.
@@ -153,12 +153,12 @@ impl ReplayBuffer {
     }
 
     /// Records that a push for the client was not kept.
-    pub(super) fn record_miss(&mut self) {
+    pub(crate) fn record_miss(&mut self) {
         self.has_miss = true;
     }
 
     /// Whether a push was not kept, or has waited for too long.
-    pub(super) fn has_miss(&self, now_ms: u64) -> bool {
+    pub(crate) fn has_miss(&self, now_ms: u64) -> bool {
         self.has_miss || self.waiting.iter().any(|(_, until_ms)| now_ms >= *until_ms)
     }
 
@@ -171,7 +171,7 @@ impl ReplayBuffer {
     }
 
     /// Whether a broadcast is missing.
-    pub(super) fn has_gap(&self) -> bool {
+    pub(crate) fn has_gap(&self) -> bool {
         self.has_gap
     }
 

@@ -23,9 +23,9 @@ use switchboard_wire::store_link::FirstAppend;
 use switchboard_wire::stored::Position;
 use tokio::time::sleep;
 
-use crate::connection::cursors::{Check, Finding, GapReason, INBOX, Need, Opening, Place, Start};
 use crate::connection::handle::Handle;
 use crate::metrics::GatewayMetrics;
+use crate::recovery::cursors::{Check, Finding, GapReason, INBOX, Need, Opening, Place, Start};
 use crate::replica::Replica;
 use crate::table::ConnectionTable;
 use reads::{NoAnswer, Reads};

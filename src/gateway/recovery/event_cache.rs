@@ -33,7 +33,7 @@ fn bytes(event: &CachedEvent) -> usize {
 
 impl EventCache {
     /// Replaces the event of a topic.
-    pub(super) fn store(&mut self, topic: Arc<str>, event: CachedEvent, now_ms: u64) {
+    pub(crate) fn store(&mut self, topic: Arc<str>, event: CachedEvent, now_ms: u64) {
         let events = self.0.entry(scope::split(&topic).0.unwrap_or_default().to_owned()).or_default();
         events.bytes += bytes(&event);
         events.bytes -= events.by_topic.get(&topic).map_or(0, bytes);
@@ -45,7 +45,7 @@ impl EventCache {
         }
     }
 
-    pub(super) fn get(&self, topic: &Arc<str>) -> Option<CachedEvent> {
+    pub(crate) fn get(&self, topic: &Arc<str>) -> Option<CachedEvent> {
         self.0.get(scope::split(topic).0?)?.by_topic.get(topic).cloned()
     }
 

@@ -114,19 +114,19 @@ impl DetachedClients {
     }
 
     /// Client that had this connection.
-    pub(super) fn client(&self, serial: Serial) -> Option<FormerClient> {
+    pub(crate) fn client(&self, serial: Serial) -> Option<FormerClient> {
         self.state.lock().clients.get(&serial).cloned()
     }
 
     /// Clients of a user, the oldest connection first.
-    pub(super) fn of_user(&self, user: &str) -> Vec<FormerClient> {
+    pub(crate) fn of_user(&self, user: &str) -> Vec<FormerClient> {
         let (state, hash) = (self.state.lock(), UserFilter::hash(user));
         let clients = state.by_user.range((hash, 0)..=(hash, Serial::MAX)).map(|(_, serial)| &state.clients[serial]);
         clients.filter(|client| *client.user == *user).cloned().collect()
     }
 
     /// Hashes of the users of all entries.
-    pub(super) fn user_hashes(&self) -> Vec<u64> {
+    pub(crate) fn user_hashes(&self) -> Vec<u64> {
         self.state.lock().by_user.iter().map(|(hash, _)| *hash).collect()
     }
 

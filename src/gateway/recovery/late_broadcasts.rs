@@ -188,7 +188,7 @@ impl LateBroadcasts {
     }
 
     /// Removes clients whose time is over.
-    pub(super) fn expire(&self, now_ms: u64) {
+    pub(crate) fn expire(&self, now_ms: u64) {
         let mut elsewhere = self.elsewhere.lock();
         while let Some(expired) = elsewhere.clients.pop_expired(now_ms) {
             elsewhere.leave_topics(expired);
