@@ -69,6 +69,12 @@ impl Program {
         Self::run(Command::new(program).args(args))
     }
 
+    /// Like [`Self::start`], as an argument of another command that keeps the process id.
+    pub(crate) fn start_under(prefix: &[String], args: &[&str]) -> Self {
+        let program = std::env::current_exe().expect("this program has a path");
+        Self::run(Command::new(&prefix[0]).args(&prefix[1..]).arg(program).args(args))
+    }
+
     pub(crate) fn run(command: &mut Command) -> Self {
         Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"))
     }
@@ -135,7 +141,12 @@ pub(crate) async fn ping_pong(address: &str, connections: usize, rate: Option<f6
 
 /// Connects, and waits for a process that is starting.
 pub(crate) async fn connect(address: &str) -> TcpStream {
-    let give_up = Instant::now() + Duration::from_secs(5);
+    connect_within(address, Duration::from_secs(5)).await
+}
+
+/// Like [`connect`], for a process that may take this time to start.
+pub(crate) async fn connect_within(address: &str, within: Duration) -> TcpStream {
+    let give_up = Instant::now() + within;
     loop {
         match TcpStream::connect(address).await {
             Ok(stream) => {

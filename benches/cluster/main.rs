@@ -44,15 +44,17 @@ mod uploads;
 use std::process::ExitCode;
 
 use futures_util::future::LocalBoxFuture;
+use peers::bare::Answer;
 use switchboard_bench_kit as processes;
 use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 23] = [
+const PARTS: [(&str, Part); 24] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("fleet", |table| Box::pin(fleet::run(table))),
     ("peers", |table| Box::pin(peers::run(table))),
+    ("instructions", |table| Box::pin(peers::instructions::run(table))),
     ("registrations", |table| Box::pin(registrations::run(table))),
     ("push", |table| Box::pin(push::run(table))),
     ("arrivals", |table| Box::pin(gateways::arrivals(table))),
@@ -90,7 +92,8 @@ async fn main() -> ExitCode {
             bare_log::BARE_LOG => bare_log::serve(address).await.expect("its files and streams work"),
             abuse::FLOOD => abuse::flood(address).await,
             tls::BARE => tls::serve(address).await,
-            peers::bare::BARE => peers::bare::serve(address).await,
+            peers::bare::BARE => peers::bare::serve(address, Answer::BeforeWrite).await,
+            peers::bare::BARE_WRITTEN => peers::bare::serve(address, Answer::AfterWrite).await,
             _ => {}
         }
     }

@@ -18,7 +18,7 @@ const SOCKETS: usize = 1000;
 
 /// Pushes per second, and connections for their requests.
 pub(crate) const RATE: f64 = 1500.0;
-const CALLERS: usize = 64;
+pub(crate) const CALLERS: usize = 64;
 
 /// Half of the target rate of a core.
 const HALF_RATE: f64 = 7500.0;

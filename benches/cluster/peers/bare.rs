@@ -1,7 +1,7 @@
 //! Floor of a push and of an idle client: a server on the same libraries as the gateway, with a map
-//! from names to sockets and nothing else. It parses only batches, and answers before it writes.
-//! With an exit, it forwards all pushes to that server over one stream, and answers when that
-//! one has read them.
+//! from names to sockets and nothing else. It parses only batches, and its answer has no results.
+//! With an exit, it forwards all pushes to that server over one stream, and answers when that one
+//! has answered.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -13,17 +13,22 @@ use axum::extract::{Path, Query, State};
 use axum::response::Response;
 use axum::routing::{get, post};
 use axum::serve::ListenerExt;
-use futures_util::SinkExt;
+use futures_util::future::try_join;
+use futures_util::{SinkExt, StreamExt, stream};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpListener;
+use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::floors::connect;
 
 /// Argument with which this program runs as that server.
 pub(crate) const BARE: &str = "bare-push";
+
+/// The same for a server that answers after its writes.
+pub(crate) const BARE_WRITTEN: &str = "bare-push-written";
 
 /// Read buffer of a client, in bytes, unless its parameter `buffer` names another size.
 const BUFFER: usize = 256;
@@ -34,13 +39,39 @@ pub(super) const EXIT: char = '>';
 /// Port of the stream from another server.
 const LINK_PORT: u16 = 7200;
 
-#[derive(Default)]
+/// Moment at which a request is answered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answer {
+    /// When its messages are in the queues of their sockets, as in NATS.
+    BeforeWrite,
+    /// When its messages are in their sockets, as in Switchboard.
+    AfterWrite,
+}
+
+impl Answer {
+    /// Argument with which this program runs as such a server.
+    pub(super) fn role(self) -> &'static str {
+        match self {
+            Self::BeforeWrite => BARE,
+            Self::AfterWrite => BARE_WRITTEN,
+        }
+    }
+}
+
 struct Server {
-    outboxes: RwLock<HashMap<String, mpsc::UnboundedSender<String>>>,
+    answer: Answer,
+    outboxes: RwLock<HashMap<String, mpsc::UnboundedSender<Queued>>>,
     link: Option<mpsc::UnboundedSender<Forwarded>>,
 }
 
-/// Pushes of a request, and the signal that the exit has read them. Each push is a line with the
+/// Share of a message in the answer to its request. Dropping the last share closes the channel.
+type Share = Arc<oneshot::Sender<()>>;
+
+/// Message in an outbox. It has the size of a `String`, because the queue counts in the memory of
+/// an idle client.
+type Queued = (Box<str>, Option<Share>);
+
+/// Pushes of a request, and the signal that the exit has answered. Each push is a line with the
 /// user and the message, and an empty line follows.
 type Forwarded = (String, oneshot::Sender<()>);
 
@@ -59,7 +90,10 @@ struct Item<'a> {
 impl Server {
     async fn push(&self, pushes: &[(&str, &str)]) {
         let Some(link) = &self.link else {
-            return pushes.iter().for_each(|(user, message)| self.deliver(user, message));
+            let (share, written) = self.begin_request();
+            pushes.iter().for_each(|(user, message)| self.deliver(user, message, share.clone()));
+            drop(share);
+            return until_written(written).await;
         };
         let lines = pushes.iter().flat_map(|(user, message)| [user, " ", message, "\n"]).chain(["\n"]).collect();
         let (signal, read) = oneshot::channel();
@@ -67,11 +101,23 @@ impl Server {
         read.await.expect("the exit answers");
     }
 
-    fn deliver(&self, user: &str, message: &str) {
+    /// Share for the messages of a request, and the end that waits for their writes.
+    fn begin_request(&self) -> (Option<Share>, Option<oneshot::Receiver<()>>) {
+        let channel = (self.answer == Answer::AfterWrite).then(oneshot::channel);
+        channel.map(|(share, written)| (Arc::new(share), written)).unzip()
+    }
+
+    fn deliver(&self, user: &str, message: &str, share: Option<Share>) {
         if let Some(outbox) = self.outboxes.read().expect("no handler panics").get(user) {
             // The clients count what arrives.
-            let _ = outbox.send(message.to_owned());
+            let _ = outbox.send((message.into(), share));
         }
+    }
+}
+
+async fn until_written(written: Option<oneshot::Receiver<()>>) {
+    if let Some(written) = written {
+        written.await.expect_err("shares are only dropped");
     }
 }
 
@@ -80,10 +126,10 @@ fn link_address(address: &str) -> String {
 }
 
 /// Serves for ever.
-pub(crate) async fn serve(address: &str) {
+pub(crate) async fn serve(address: &str, answer: Answer) {
     let (address, exit) = address.split_once(EXIT).map_or((address, None), |(own, exit)| (own, Some(exit)));
     let (link, lines) = mpsc::unbounded_channel();
-    let server = Arc::new(Server { link: exit.map(|_| link), ..Server::default() });
+    let server = Arc::new(Server { answer, outboxes: RwLock::default(), link: exit.map(|_| link) });
     match exit {
         Some(exit) => tokio::spawn(forward(link_address(exit), lines)),
         None => tokio::spawn(receive(link_address(address), Arc::clone(&server))),
@@ -117,18 +163,42 @@ async fn forward(exit: String, mut requests: mpsc::UnboundedReceiver<Forwarded>)
 }
 
 async fn receive(address: String, server: Arc<Server>) -> io::Result<()> {
-    let (stream, _) = TcpListener::bind(address).await?.accept().await?;
+    let (mut stream, _) = TcpListener::bind(address).await?.accept().await?;
     stream.set_nodelay(true)?;
-    let (mut stream, mut line, mut answers) = (BufReader::with_capacity(64 << 10, stream), String::new(), Vec::new());
-    while stream.read_line(&mut line).await? > 0 {
+    let ((reader, writer), (requests, unanswered)) = (stream.split(), mpsc::unbounded_channel());
+    try_join(read_requests(reader, &server, requests), answer_requests(writer, unanswered)).await.map(drop)
+}
+
+async fn read_requests(
+    reader: ReadHalf<'_>,
+    server: &Server,
+    requests: mpsc::UnboundedSender<Option<oneshot::Receiver<()>>>,
+) -> io::Result<()> {
+    let (mut reader, mut line) = (BufReader::with_capacity(64 << 10, reader), String::new());
+    let mut request = server.begin_request();
+    while reader.read_line(&mut line).await? > 0 {
         match line.trim_end().split_once(' ') {
-            Some((user, message)) => server.deliver(user, message),
-            None => answers.push(1),
+            Some((user, message)) => server.deliver(user, message, request.0.clone()),
+            None => {
+                let (_, written) = std::mem::replace(&mut request, server.begin_request());
+                requests.send(written).expect("the answers end after the requests");
+            }
         }
         line.clear();
-        if !stream.buffer().contains(&b'\n') {
-            stream.write_all(&std::mem::take(&mut answers)).await?;
-        }
+    }
+    Ok(())
+}
+
+/// Answers each request with a byte, in order. All answers that are due share a write.
+async fn answer_requests(
+    mut writer: WriteHalf<'_>,
+    mut unanswered: mpsc::UnboundedReceiver<Option<oneshot::Receiver<()>>>,
+) -> io::Result<()> {
+    let answers = [1; 256];
+    let due = stream::poll_fn(|context| unanswered.poll_recv(context)).then(until_written);
+    let mut due = std::pin::pin!(due.ready_chunks(answers.len()));
+    while let Some(requests) = due.next().await {
+        writer.write_all(&answers[..requests.len()]).await?;
     }
     Ok(())
 }
@@ -151,14 +221,14 @@ async fn upgrade(
 ) -> Response {
     let (outbox, messages) = mpsc::unbounded_channel();
     if query.contains_key("welcome") {
-        let _ = outbox.send(String::from(r#"{"type":"welcome"}"#));
+        let _ = outbox.send((r#"{"type":"welcome"}"#.into(), None));
     }
     server.outboxes.write().expect("no handler panics").insert(query.remove("user").unwrap_or_default(), outbox);
     let buffer = query.get("buffer").and_then(|bytes| bytes.parse().ok()).unwrap_or(BUFFER);
     upgrade.read_buffer_size(buffer).on_upgrade(|socket| write(socket, messages))
 }
 
-async fn write(mut socket: WebSocket, mut messages: mpsc::UnboundedReceiver<String>) {
+async fn write(mut socket: WebSocket, mut messages: mpsc::UnboundedReceiver<Queued>) {
     loop {
         let goes_on = tokio::select! {
             Some(first) = messages.recv() => write_waiting(&mut socket, first, &mut messages).await.is_ok(),
@@ -173,12 +243,14 @@ async fn write(mut socket: WebSocket, mut messages: mpsc::UnboundedReceiver<Stri
 /// Writes a message and all that wait behind it in one piece.
 async fn write_waiting(
     socket: &mut WebSocket,
-    first: String,
-    messages: &mut mpsc::UnboundedReceiver<String>,
+    (first, _share): Queued,
+    messages: &mut mpsc::UnboundedReceiver<Queued>,
 ) -> Result<(), axum::Error> {
-    socket.feed(Message::text(first)).await?;
-    while let Ok(text) = messages.try_recv() {
-        socket.feed(Message::text(text)).await?;
+    let mut shares = Vec::new();
+    socket.feed(Message::text(first.into_string())).await?;
+    while let Ok((text, share)) = messages.try_recv() {
+        shares.extend(share);
+        socket.feed(Message::text(text.into_string())).await?;
     }
     socket.flush().await
 }

@@ -16,6 +16,9 @@ use crate::floors::connect;
 /// First byte of each payload, and of nothing else that servers send.
 pub(super) const MARK: u8 = b'~';
 
+/// Size of a read, which has room for about 100 messages.
+const READ_BYTES: usize = 16 << 10;
+
 /// Way in which a client becomes the receiver for its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Dialect {
@@ -54,28 +57,40 @@ impl Dialect {
     }
 }
 
+/// Totals of all clients.
+#[derive(Default)]
+struct Counts {
+    messages: AtomicU64,
+    /// Reads of a socket that completed at least one message.
+    reads: AtomicU64,
+}
+
 /// Clients with the names `u0` and following. Dropping them closes their sockets.
 pub(super) struct Clients {
-    received: Arc<AtomicU64>,
+    counts: Arc<Counts>,
     _tasks: JoinSet<()>,
 }
 
 impl Clients {
     pub(super) async fn connect(address: &str, dialect: Dialect) -> Self {
-        let (received, mut tasks) = (Arc::<AtomicU64>::default(), JoinSet::new());
+        let (counts, mut tasks) = (Arc::<Counts>::default(), JoinSet::new());
         for n in 0..CLIENTS {
             let mut client = Client::upgrade(address, dialect, format!("u{n}")).await;
             let confirmed =
-                async { while dialect != Dialect::Plain && !client.read(&received).await.expect("it is open") {} };
+                async { while dialect != Dialect::Plain && !client.read(&counts).await.expect("it is open") {} };
             timeout(PATIENCE, confirmed).await.expect("the server confirms its client");
-            let received = Arc::clone(&received);
-            tasks.spawn(async move { while client.read(&received).await.is_some() {} });
+            let counts = Arc::clone(&counts);
+            tasks.spawn(async move { while client.read(&counts).await.is_some() {} });
         }
-        Self { received, _tasks: tasks }
+        Self { counts, _tasks: tasks }
     }
 
     pub(super) fn received(&self) -> u64 {
-        self.received.load(Ordering::Relaxed)
+        self.counts.messages.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn reads(&self) -> u64 {
+        self.counts.reads.load(Ordering::Relaxed)
     }
 
     /// Waits until no more messages arrive, and returns their number.
@@ -95,32 +110,39 @@ struct Client {
     dialect: Dialect,
     user: String,
     held: Vec<u8>,
+    /// Whether the latest read is in [`Counts::reads`].
+    is_read_counted: bool,
 }
 
 impl Client {
     async fn upgrade(address: &str, dialect: Dialect, user: String) -> Self {
-        let (mut stream, mut held) = (connect(address).await, Vec::with_capacity(4096));
+        let (mut stream, mut held) = (connect(address).await, Vec::with_capacity(READ_BYTES));
         stream.write_all(upgrade_to(address, &dialect.target(&user)).as_bytes()).await.expect("the server reads");
         loop {
             assert_ne!(stream.read_buf(&mut held).await.expect("the server answers"), 0, "{address} hung up");
             if let Some(head) = held.windows(4).position(|four| four == b"\r\n\r\n") {
                 assert!(held.starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&held));
                 held.drain(..head + 4);
-                return Self { stream, dialect, user, held };
+                return Self { stream, dialect, user, held, is_read_counted: false };
             }
         }
     }
 
     /// Handles the next frame. Returns whether it confirms the client; `None` at the end.
-    async fn read(&mut self, received: &AtomicU64) -> Option<bool> {
+    async fn read(&mut self, counts: &Counts) -> Option<bool> {
         let (header, length) = loop {
             match frame(&self.held).filter(|(header, length)| self.held.len() >= header + length) {
                 Some(lengths) => break lengths,
                 None => self.stream.read_buf(&mut self.held).await.ok().filter(|read| *read > 0)?,
             };
+            self.is_read_counted = false;
         };
         let payload = &self.held[header..header + length];
-        received.fetch_add(payload.iter().filter(|byte| **byte == MARK).count() as u64, Ordering::Relaxed);
+        let messages = payload.iter().filter(|byte| **byte == MARK).count() as u64;
+        if messages > 0 && !std::mem::replace(&mut self.is_read_counted, true) {
+            counts.reads.fetch_add(1, Ordering::Relaxed);
+        }
+        counts.messages.fetch_add(messages, Ordering::Relaxed);
         let (answer, is_confirmed) = self.dialect.react(&self.user, payload);
         self.held.drain(..header + length);
         if let Some(answer) = answer {

@@ -1,124 +1,266 @@
-//! Server CPU time of a push of 100 bytes to one of 1,000 clients, beside other servers and a
-//! floor. All servers run at once and take turns; the clients count what they receive.
+//! Server CPU time of a push of 100 bytes to one of 1,000 clients, beside other servers and two
+//! floors. All servers run at once and take turns; the clients count what they receive.
 
 pub(crate) mod bare;
 mod callers;
 mod clients;
+pub(crate) mod instructions;
 pub(crate) mod servers;
 
+use std::any::Any;
+use std::rc::Rc;
 use std::time::Duration;
 
 use switchboard_test_kit::{cpu_seconds, installed_as, kernel_seconds};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
+use super::floors;
 use super::plot::{self, Bar};
-use super::processes::{Cluster, Process};
+use super::processes::Cluster;
+use super::push::{CALLERS, RATE, Receivers};
 use super::table::{Table, Target, median};
-use callers::Callers;
+use bare::Answer;
+use callers::{BATCH, Callers, Protocol};
 use clients::{Clients, Dialect};
 
 const CLIENTS: usize = 1000;
-const ROUNDS: usize = 5;
-const ROUND: Duration = Duration::from_secs(2);
 
-/// Servers of one system, with their clients.
-struct Contender {
-    name: &'static str,
-    pids: Vec<u32>,
-    clients: Clients,
-    callers: Callers,
-    /// Processes that end with the contender.
-    _processes: Box<dyn std::any::Any>,
+/// Extent of a run.
+#[derive(Debug, Clone, Copy)]
+struct Plan {
+    rounds: usize,
+    /// Time of each contender in a round, in whole seconds as `wrk` needs it.
+    turn: Duration,
+    /// Whether Socket.IO and encrypted streams take part, which have no target.
+    has_extras: bool,
 }
 
-impl Contender {
+impl Plan {
+    fn of_flags() -> Self {
+        let has = |flag: &str| std::env::args().any(|argument| argument == flag);
+        let (rounds, seconds, has_extras) = match (has("--quick"), has("--targets")) {
+            (true, _) => (1, 1, false),
+            (false, true) => (5, 1, false),
+            (false, false) => (5, 2, true),
+        };
+        Self { rounds, turn: Duration::from_secs(seconds), has_extras }
+    }
+}
+
+/// Servers of one system, with their clients.
+struct System {
+    name: &'static str,
+    pids: Vec<u32>,
+    /// Address for callers.
+    entrance: String,
+    protocol: Protocol,
+    clients: Clients,
+    /// Processes that end with the system.
+    _processes: Box<dyn Any>,
+}
+
+impl System {
     /// Switchboard with its clients at the last gateway, and its callers at the first. The CPU time
     /// is that of the gateways and of the nodes, which confirm their views.
-    async fn switchboard(name: &'static str, cluster: &Cluster, gateways: Vec<Process>, batch: usize) -> Self {
-        let exit = gateways.last().expect("there is a gateway");
+    async fn switchboard(name: &'static str, cluster: &Cluster, gateway_count: usize) -> Self {
+        let mut gateways = Vec::new();
+        for n in 1..=gateway_count {
+            gateways.push(cluster.gateway(n, "3s").await);
+        }
         Self {
             name,
-            pids: gateways.iter().chain(&cluster.nodes).map(Process::pid).collect(),
-            clients: Clients::connect(&exit.clients, Dialect::Switchboard).await,
-            callers: Callers::http(cluster.dir(), &gateways[0].api, batch),
+            pids: gateways.iter().chain(&cluster.nodes).map(|process| process.pid()).collect(),
+            entrance: gateways[0].api.clone(),
+            protocol: Protocol::Http,
+            clients: Clients::connect(&gateways[gateway_count - 1].clients, Dialect::Switchboard).await,
             _processes: Box::new(gateways),
         }
     }
+}
 
-    /// Microseconds of CPU time for each message that a client has received: all of it, and the
-    /// part in the kernel.
-    async fn cpu_us(&self) -> [f64; 2] {
-        let cpu = || [cpu_seconds, kernel_seconds].map(|of| self.pids.iter().copied().map(of).sum::<f64>());
-        let (before, received) = (cpu(), self.clients.received());
-        let answered = self.callers.run(ROUND).await;
-        let received = self.clients.settled().await - received;
-        assert!(received >= answered && answered > 0, "{}: {received} of {answered} messages arrived", self.name);
-        let after = cpu();
-        [0, 1].map(|part| (after[part] - before[part]) * 1e6 / received as f64)
+/// System under one kind of load.
+struct Contender {
+    system: Rc<System>,
+    callers: Callers,
+}
+
+/// Result of a turn, or the medians of all turns.
+#[derive(Debug, Clone, Copy)]
+struct Cost {
+    name: &'static str,
+    /// CPU time for each message that a client has received.
+    cpu_us: f64,
+    /// Part of `cpu_us` in the kernel.
+    kernel_us: f64,
+    messages_per_read: f64,
+    messages_per_s: f64,
+}
+
+impl Contender {
+    async fn take_turn(&mut self, time: Duration) -> Cost {
+        let System { name, pids, clients, .. } = &*self.system;
+        let cpu = || [cpu_seconds, kernel_seconds].map(|of| pids.iter().copied().map(of).sum::<f64>());
+        let (before, received, reads, began) = (cpu(), clients.received(), clients.reads(), Instant::now());
+        let answered = self.callers.run(time, clients).await;
+        let took = began.elapsed();
+        let received = clients.settled().await - received;
+        assert!(received >= answered && answered > 0, "{name}: {received} of {answered} messages arrived");
+        let (after, received) = (cpu(), received as f64);
+        let [cpu_us, kernel_us] = [0, 1].map(|part| (after[part] - before[part]) * 1e6 / received);
+        let messages_per_read = received / (clients.reads() - reads) as f64;
+        Cost { name, cpu_us, kernel_us, messages_per_read, messages_per_s: received / took.as_secs_f64() }
     }
 }
 
-/// Measures the contenders in turns, and reports the first one beside each other one. The second
-/// one has the target.
-async fn compare(table: &mut Table, what: &str, ratio: f64, contenders: Vec<Option<Contender>>) -> Vec<Bar> {
-    let has_rival = contenders[1].is_some();
-    let contenders: Vec<Contender> = contenders.into_iter().flatten().collect();
-    let mut rounds = vec![Vec::new(); contenders.len()];
-    sleep(ROUND / 4).await;
-    for _ in 0..ROUNDS {
-        for (contender, rounds) in contenders.iter().zip(&mut rounds) {
-            rounds.push(contender.cpu_us().await);
+/// Contenders for those systems that are installed.
+fn contenders(systems: &[Option<Rc<System>>], callers: impl Fn(&System) -> Callers) -> Vec<Contender> {
+    systems.iter().flatten().map(|system| Contender { callers: callers(system), system: Rc::clone(system) }).collect()
+}
+
+/// Measures the contenders in turns, and returns the medians of each.
+async fn in_turns(plan: Plan, what: &str, mut contenders: Vec<Contender>) -> Vec<Cost> {
+    let mut turns = vec![Vec::new(); contenders.len()];
+    sleep(plan.turn / 4).await;
+    for _ in 0..plan.rounds {
+        for (contender, turns) in contenders.iter_mut().zip(&mut turns) {
+            turns.push(contender.take_turn(plan.turn).await);
         }
     }
-    let of = |rounds: &[[f64; 2]], part: usize| median(&rounds.iter().map(|round| round[part]).collect::<Vec<_>>());
-    let (own, mut bars) = (of(&rounds[0], 0).0, Vec::new());
-    for (position, (contender, rounds)) in contenders.iter().zip(&rounds).enumerate() {
-        let ((cpu_us, low, high), kernel) = (of(rounds, 0), of(rounds, 1).0);
-        println!("  {what}, {}: {cpu_us:.1} us ({low:.1} to {high:.1}), {kernel:.1} in the kernel", contender.name);
-        let target = if position == 1 && has_rival { Target::RatioAtMost(ratio) } else { Target::None };
-        if position > 0 {
-            table.line(&format!("CPU time of a push, {what}"), "us", target, own, Some((contender.name, cpu_us)));
+    let medians = |(contender, turns): (&Contender, &Vec<Cost>)| {
+        let of = |field: fn(&Cost) -> f64| median(&turns.iter().map(field).collect::<Vec<_>>());
+        let (name, (cpu_us, low, high)) = (contender.system.name, of(|cost| cost.cpu_us));
+        let kernel_us = of(|cost| cost.kernel_us).0;
+        let (messages_per_read, messages_per_s) =
+            (of(|cost| cost.messages_per_read).0, of(|cost| cost.messages_per_s).0);
+        println!(
+            "  {what}, {name}{}: {cpu_us:.1} us ({low:.1} to {high:.1}), {kernel_us:.1} in the kernel; \
+             {messages_per_s:.0}/s, {messages_per_read:.2} messages in a read",
+            contender.callers.remark()
+        );
+        Cost { name, cpu_us, kernel_us, messages_per_read, messages_per_s }
+    };
+    contenders.iter().zip(&turns).map(medians).collect()
+}
+
+/// Table and chart of a run.
+struct Report<'a> {
+    table: &'a mut Table,
+    bars: Vec<Bar>,
+}
+
+impl Report<'_> {
+    /// Adds the first cost beside each other one. The target applies beside the rival.
+    fn cpu(&mut self, what: &str, costs: &[Cost], rival: &str, target: Target) {
+        for other in &costs[1..] {
+            let target = if other.name == rival { target } else { Target::None };
+            let beside = Some((other.name, other.cpu_us));
+            self.table.line(&format!("CPU time of a push, {what}"), "us", target, costs[0].cpu_us, beside);
         }
-        let is_own = contender.name.starts_with("Switchboard");
-        bars.push(Bar { label: format!("{what}: {}", contender.name), value: cpu_us, is_own });
+        self.bars.extend(costs.iter().map(|cost| Bar {
+            label: format!("{what}: {}", cost.name),
+            value: cost.cpu_us,
+            is_own: cost.name.starts_with("Switchboard"),
+        }));
     }
-    bars
+
+    /// Adds the messages that share a read of a client. A read has at least one write of a server.
+    fn reads(&mut self, what: &str, costs: &[Cost]) {
+        let (what, own) = (format!("read of a client, {what}"), costs[0].messages_per_read);
+        for other in &costs[1..] {
+            self.table.line(&what, "messages", Target::None, own, Some((other.name, other.messages_per_read)));
+        }
+    }
 }
 
 pub(crate) async fn run(table: &mut Table) {
     if installed_as(&["wrk"]).is_none() {
         return;
     }
-    let cluster = Cluster::start().await;
-    let own = async |cluster: &Cluster, name, numbers: &[usize], batch| {
-        let mut gateways = Vec::new();
-        for n in numbers {
-            gateways.push(cluster.gateway(*n, "3s").await);
-        }
-        Some(Contender::switchboard(name, cluster, gateways, batch).await)
-    };
-    let one = vec![
-        own(&cluster, "Switchboard", &[1], 1).await,
+    let (plan, mut report) = (Plan::of_flags(), Report { table, bars: Vec::new() });
+    one_server(plan, &mut report).await;
+    across(plan, &mut report).await;
+    batches(plan, &mut report).await;
+    latency(plan, report.table).await;
+    plot::draw("pushes", "Server CPU time of a push in microseconds", &report.bars);
+}
+
+async fn one_server(plan: Plan, report: &mut Report<'_>) {
+    let (what, cluster) = ("one server", Cluster::start().await);
+    let systems = [
+        Some(System::switchboard("Switchboard", &cluster, 1).await),
         servers::nchan(&cluster).await,
-        Some(servers::bare(&cluster).await),
+        Some(servers::bare(&cluster, Answer::BeforeWrite).await),
+        Some(servers::bare(&cluster, Answer::AfterWrite).await),
     ];
-    let mut bars = compare(table, "one server", 1.25, one).await;
-    let (cluster, secured) = (Cluster::start().await, super::tls::start_encrypted().await);
-    let across = vec![
-        own(&cluster, "Switchboard", &[1, 2], 1).await,
-        servers::nchan_with_redis(&cluster).await,
-        Some(servers::bare_pair(&cluster, 1).await),
-        servers::socket_io(&cluster).await,
-        own(&secured, "Switchboard, encrypted streams", &[1, 2], 1).await,
-    ];
-    bars.extend(compare(table, "across", 0.8, across).await);
-    drop(secured);
+    let systems = systems.map(|system| system.map(Rc::new));
+    let costs =
+        in_turns(plan, what, contenders(&systems, |system| Callers::saturating(cluster.dir(), system, 1))).await;
+    report.cpu(what, &costs, servers::NCHAN, Target::RatioAtMost(1.2));
+}
+
+async fn across(plan: Plan, report: &mut Report<'_>) {
     let cluster = Cluster::start().await;
-    let batched = vec![
-        own(&cluster, "Switchboard", &[1, 2], callers::BATCH).await,
-        servers::nats(&cluster).await,
-        Some(servers::bare_pair(&cluster, callers::BATCH).await),
+    let secured = if plan.has_extras { Some(super::tls::start_encrypted().await) } else { None };
+    let mut systems = vec![
+        Some(System::switchboard("Switchboard", &cluster, 2).await),
+        servers::nchan_with_redis(&cluster).await,
+        Some(servers::bare_pair(&cluster, Answer::BeforeWrite).await),
+        Some(servers::bare_pair(&cluster, Answer::AfterWrite).await),
     ];
-    bars.extend(compare(table, "100 a request", 1.0, batched).await);
-    plot::draw("pushes", "Server CPU time of a push in microseconds", &bars);
+    if let Some(secured) = &secured {
+        systems.push(servers::socket_io(&cluster).await);
+        systems.push(Some(System::switchboard("Switchboard, encrypted streams", secured, 2).await));
+    }
+    let systems: Vec<_> = systems.into_iter().map(|system| system.map(Rc::new)).collect();
+    let mut all = contenders(&systems, |system| Callers::saturating(cluster.dir(), system, 1));
+    let (single_count, system) = (all.len(), Rc::clone(&all[0].system));
+    all.extend(Callers::node_library(&system).map(|callers| Contender { system, callers }));
+    let costs = in_turns(plan, "across", all).await;
+    let (singles, library) = costs.split_at(single_count);
+    report.cpu("across", singles, servers::NCHAN_WITH_REDIS, Target::RatioAtMost(1.0));
+    if let Some(library) = library.first() {
+        let rival = singles.iter().find(|cost| cost.name == servers::NCHAN_WITH_REDIS);
+        let target = rival.map_or(Target::None, |_| Target::RatioAtMost(0.6));
+        let what = "CPU time of a push, across, 64 concurrent calls of the Node library";
+        report.table.line(what, "us", target, library.cpu_us, rival.map(|cost| (cost.name, cost.cpu_us)));
+        report.bars.push(Bar::own("across: Switchboard, Node library", library.cpu_us));
+    }
+}
+
+async fn batches(plan: Plan, report: &mut Report<'_>) {
+    let cluster = Cluster::start().await;
+    let systems = [
+        Some(System::switchboard("Switchboard", &cluster, 2).await),
+        servers::nats(&cluster).await,
+        Some(servers::bare_pair(&cluster, Answer::BeforeWrite).await),
+        Some(servers::bare_pair(&cluster, Answer::AfterWrite).await),
+    ];
+    let systems = systems.map(|system| system.map(Rc::new));
+    let paced = contenders(&systems, Callers::paced);
+    let saturated = contenders(&systems, |system| Callers::saturating(cluster.dir(), system, BATCH));
+    // Under saturation, the servers differ in the messages of a write, and so in their work.
+    for (what, all, target) in [
+        ("100 a request, paced", paced, Target::RatioAtMost(1.2)),
+        ("100 a request, saturated", saturated, Target::None),
+    ] {
+        let costs = in_turns(plan, what, all).await;
+        report.cpu(what, &costs, servers::NATS, target);
+        report.reads(what, &costs);
+    }
+}
+
+/// Measures the time from a request to the frame at a client of another gateway, in turns with the
+/// round trips of a packet.
+async fn latency(plan: Plan, table: &mut Table) {
+    let cluster = Cluster::start().await;
+    let (entrance, exit) = (cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await);
+    let (receivers, echo) = (Receivers::gather(&entrance, &exit).await, format!("{}:9000", cluster.host(99)));
+    let (mut pushes, mut packets) = (Vec::new(), Vec::new());
+    for _ in 0..plan.rounds {
+        pushes.push(receivers.times(&entrance, RATE, plan.turn).await.percentile_ms(0.5));
+        packets.push(floors::ping_pong(&echo, CALLERS, Some(RATE), plan.turn).await.percentile_ms(0.5));
+    }
+    println!("  latency p50 of each round: pushes {pushes:.3?} ms, packets {packets:.3?} ms");
+    let beside = Some(("TCP there and back, same pace", median(&packets).0 * 1e3));
+    table.line("latency of a push across, p50", "us", Target::RatioAtMost(2.5), median(&pushes).0 * 1e3, beside);
 }

@@ -8,46 +8,51 @@ use std::time::Duration;
 use switchboard_test_kit::{installed_as, skip};
 use tokio::time::sleep;
 
-use super::Contender;
-use super::bare::{BARE, EXIT};
-use super::callers::Callers;
+use super::System;
+use super::bare::{Answer, EXIT};
+use super::callers::Protocol;
 use super::clients::{Clients, Dialect};
 use crate::floors::{Program, connect};
 use crate::processes::Cluster;
 
 /// Module of Debian's package `libnginx-mod-nchan`.
-const NCHAN: &str = "/usr/lib/nginx/modules/ngx_nchan_module.so";
+const MODULE: &str = "/usr/lib/nginx/modules/ngx_nchan_module.so";
+
+/// Names of the systems beside which a target applies.
+pub(super) const NCHAN: &str = "Nchan, one worker";
+pub(super) const NCHAN_WITH_REDIS: &str = "two Nchan with Redis";
+pub(super) const NATS: &str = "two NATS servers";
 
 /// Time for servers to connect to each other, which they don't report.
 pub(crate) const JOINING: Duration = Duration::from_secs(1);
 
-/// Contender with callers of HTTP at `entrance`, and clients at `exit`.
-async fn of_http(
-    name: &'static str,
-    cluster: &Cluster,
-    programs: Vec<Program>,
-    [entrance, exit]: [&str; 2],
-    dialect: Dialect,
-) -> Contender {
+/// System with callers of HTTP at `entrance`, and clients at `exit`.
+async fn of_http(name: &'static str, programs: Vec<Program>, [entrance, exit]: [&str; 2], dialect: Dialect) -> System {
     drop((connect(entrance).await, connect(exit).await));
     sleep(JOINING).await;
-    let (clients, callers) = (Clients::connect(exit, dialect).await, Callers::http(cluster.dir(), entrance, 1));
-    let pids = programs.iter().flat_map(Program::ids).collect();
-    Contender { name, pids, clients, callers, _processes: Box::new(programs) }
+    let clients = Clients::connect(exit, dialect).await;
+    let (pids, entrance) = (programs.iter().flat_map(Program::ids).collect(), entrance.to_owned());
+    System { name, pids, entrance, protocol: Protocol::Http, clients, _processes: Box::new(programs) }
 }
 
-pub(super) async fn bare(cluster: &Cluster) -> Contender {
-    let address = format!("{}:8000", cluster.host(90));
-    let programs = vec![Program::start(&[BARE, &address])];
-    of_http("bare server", cluster, programs, [&address, &address], Dialect::Plain).await
+pub(super) async fn bare(cluster: &Cluster, answer: Answer) -> System {
+    let (name, host) = match answer {
+        Answer::BeforeWrite => ("bare server", 90),
+        Answer::AfterWrite => ("bare server, answer after the write", 87),
+    };
+    let address = format!("{}:8000", cluster.host(host));
+    let programs = vec![Program::start(&[answer.role(), &address])];
+    of_http(name, programs, [&address, &address], Dialect::Plain).await
 }
 
-/// Two bare servers, with this number of pushes in a request.
-pub(super) async fn bare_pair(cluster: &Cluster, batch: usize) -> Contender {
-    let [a, b] = [88, 89].map(|n| format!("{}:8000", cluster.host(n)));
-    let programs = [&format!("{a}{EXIT}{b}"), &b].map(|address| Program::start(&[BARE, address])).into();
-    let pair = of_http("two bare servers", cluster, programs, [&a, &b], Dialect::Plain).await;
-    Contender { callers: Callers::http(cluster.dir(), &a, batch), ..pair }
+pub(super) async fn bare_pair(cluster: &Cluster, answer: Answer) -> System {
+    let (name, hosts) = match answer {
+        Answer::BeforeWrite => ("two bare servers", [88, 89]),
+        Answer::AfterWrite => ("two bare servers, answer after the write", [85, 86]),
+    };
+    let [a, b] = hosts.map(|n| format!("{}:8000", cluster.host(n)));
+    let programs = [&format!("{a}{EXIT}{b}"), &b].map(|address| Program::start(&[answer.role(), address])).into();
+    of_http(name, programs, [&a, &b], Dialect::Plain).await
 }
 
 /// Messages that Nchan keeps for each channel.
@@ -62,7 +67,7 @@ pub(crate) enum Retention {
 /// Starts nginx with one worker.
 pub(crate) fn nginx(dir: &Path, address: &str, redis: Option<&str>, retention: Retention) -> Option<Program> {
     let program = installed_as(&["nginx"])?;
-    if !Path::new(NCHAN).exists() {
+    if !Path::new(MODULE).exists() {
         skip("Nchan: libnginx-mod-nchan is not installed");
         return None;
     }
@@ -76,7 +81,7 @@ pub(crate) fn nginx(dir: &Path, address: &str, redis: Option<&str>, retention: R
         (format!("upstream store {{ nchan_redis_server redis://{redis}; {mode} }}"), "nchan_redis_pass store;")
     });
     let text = format!(
-        "load_module {NCHAN}; daemon off; worker_processes 1; pid {}; events {{ worker_connections 4096; }}
+        "load_module {MODULE}; daemon off; worker_processes 1; pid {}; events {{ worker_connections 4096; }}
          http {{ access_log off; keepalive_requests 1000000000; {upstream}
            server {{ listen {address}; {limits}
              location /ws {{ nchan_subscriber; nchan_channel_id $arg_user; {pass} }}
@@ -100,20 +105,20 @@ pub(crate) async fn redis_at(host: &str, dir: &Path) -> Option<(Program, String)
     Some((program, address))
 }
 
-pub(super) async fn nchan(cluster: &Cluster) -> Option<Contender> {
+pub(super) async fn nchan(cluster: &Cluster) -> Option<System> {
     let address = format!("{}:8000", cluster.host(91));
     let programs = vec![nginx(cluster.dir(), &address, None, Retention::Last)?];
-    Some(of_http("Nchan, one worker", cluster, programs, [&address, &address], Dialect::Plain).await)
+    Some(of_http(NCHAN, programs, [&address, &address], Dialect::Plain).await)
 }
 
-pub(super) async fn nchan_with_redis(cluster: &Cluster) -> Option<Contender> {
+pub(super) async fn nchan_with_redis(cluster: &Cluster) -> Option<System> {
     let ((redis, store), [a, b]) = (redis(cluster, 92).await?, [93, 94].map(|n| format!("{}:8000", cluster.host(n))));
     let start = |address| nginx(cluster.dir(), address, Some(&store), Retention::Last);
     let programs = vec![redis, start(&a)?, start(&b)?];
-    Some(of_http("two Nchan with Redis", cluster, programs, [&a, &b], Dialect::Plain).await)
+    Some(of_http(NCHAN_WITH_REDIS, programs, [&a, &b], Dialect::Plain).await)
 }
 
-pub(super) async fn socket_io(cluster: &Cluster) -> Option<Contender> {
+pub(super) async fn socket_io(cluster: &Cluster) -> Option<System> {
     const FOLDER: &str = "benches/cluster/peers/socket-io";
     let (node, scratch) = (installed_as(&["node"])?, Path::new(env!("CARGO_TARGET_TMPDIR")));
     let mut install = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/packages"));
@@ -126,10 +131,10 @@ pub(super) async fn socket_io(cluster: &Cluster) -> Option<Contender> {
     let start = |host: &String| Program::run(Command::new(&node).arg(&script).args([host, "8000", &store]));
     let (programs, [a, b]) =
         (vec![redis, start(&hosts[0]), start(&hosts[1])], hosts.map(|host| format!("{host}:8000")));
-    Some(of_http("two Socket.IO with Redis", cluster, programs, [&a, &b], Dialect::SocketIo).await)
+    Some(of_http("two Socket.IO with Redis", programs, [&a, &b], Dialect::SocketIo).await)
 }
 
-pub(super) async fn nats(cluster: &Cluster) -> Option<Contender> {
+pub(super) async fn nats(cluster: &Cluster) -> Option<System> {
     let (program, [a, b]) = (installed_as(&["nats-server"])?, [98, 99].map(|n| cluster.host(n)));
     let start = |host: &str| {
         let file = cluster.dir().join(format!("{host}.nats"));
@@ -144,11 +149,12 @@ pub(super) async fn nats(cluster: &Cluster) -> Option<Contender> {
     drop(connect(&format!("{a}:4222")).await);
     let programs = vec![first, start(&b)];
     sleep(JOINING).await;
-    Some(Contender {
-        name: "two NATS servers",
+    Some(System {
+        name: NATS,
         pids: programs.iter().flat_map(Program::ids).collect(),
         clients: Clients::connect(&format!("{b}:8000"), Dialect::Nats).await,
-        callers: Callers::Nats { address: format!("{a}:4222") },
+        entrance: format!("{a}:4222"),
+        protocol: Protocol::Nats,
         _processes: Box::new(programs),
     })
 }

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 pub const SECRET_VARIABLE: &str = "SWITCHBOARD_CLUSTER_SECRET_FILE";
 
 /// Maximum wait until a process or the group is ready.
-const READY: Duration = Duration::from_secs(120);
+pub const READY: Duration = Duration::from_secs(120);
 
 /// Maximum wait for one answer.
 const ANSWER: Duration = Duration::from_secs(3);
@@ -49,15 +49,16 @@ fn build_folder() -> PathBuf {
 }
 
 impl Process {
-    async fn start(program: PathBuf, mut arguments: Vec<String>, log: &Path, environment: &[(String, String)]) -> Self {
+    async fn start(
+        prefix: Vec<String>,
+        program: PathBuf,
+        mut arguments: Vec<String>,
+        log: &Path,
+        environment: &[(String, String)],
+    ) -> Self {
         arguments.extend(["--cluster", CLUSTER].map(str::to_owned));
-        let mut program = Program::new(Launch {
-            prefix: Vec::new(),
-            program,
-            arguments,
-            environment: environment.to_vec(),
-            log: log.to_owned(),
-        });
+        let mut program =
+            Program::new(Launch { prefix, program, arguments, environment: environment.to_vec(), log: log.to_owned() });
         let ready = program.start(READY).await.unwrap_or_else(|error| panic!("{error}"));
         let address = |key: &str| ready[key].as_str().unwrap_or_default().to_owned();
         Self { api: address("api"), clients: address("clients"), program }
@@ -158,7 +159,7 @@ impl Cluster {
         let founders: Vec<(u64, String)> = (1..).zip(self.peers()).collect();
         let data = self.dir.path().join(format!("node-{id}"));
         let arguments = arguments::directory_node(id as u64, &self.host(id), &data, &founders);
-        Process::start(program(), arguments, &data.with_extension("log"), &self.environment).await
+        Process::start(Vec::new(), program(), arguments, &data.with_extension("log"), &self.environment).await
     }
 
     /// Restarts a node with the data on its disk, and waits until it has caught up with the leader.
@@ -183,11 +184,27 @@ impl Cluster {
 
     /// Like [`Self::gateway_with`], of another build.
     pub async fn gateway_of(&self, program: PathBuf, n: usize, lease: &str, more: &[&str]) -> Process {
+        self.start_gateway(Vec::new(), program, n, lease, more).await
+    }
+
+    /// Like [`Self::gateway`], as an argument of another command that keeps the process id.
+    pub async fn gateway_under(&self, prefix: Vec<String>, n: usize, lease: &str) -> Process {
+        self.start_gateway(prefix, program(), n, lease, &[]).await
+    }
+
+    async fn start_gateway(
+        &self,
+        prefix: Vec<String>,
+        program: PathBuf,
+        n: usize,
+        lease: &str,
+        more: &[&str],
+    ) -> Process {
         let id = format!("gw-{n}");
         let mut arguments = arguments::gateway(&id, &self.host(10 + n), &self.peers());
         arguments.extend(["--lease", lease].iter().chain(more).map(|flag| (*flag).to_owned()));
         let log = self.dir.path().join(format!("{id}.log"));
-        let gateway = Process::start(program, arguments, &log, &self.environment).await;
+        let gateway = Process::start(prefix, program, arguments, &log, &self.environment).await;
         gateway.wait_until_ready(&self.http).await;
         gateway
     }

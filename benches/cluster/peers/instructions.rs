@@ -1,0 +1,132 @@
+//! Instructions of a push in user space, counted by callgrind, beside the floor that answers after
+//! its write. Unlike times, the counts hardly depend on other load.
+
+use std::path::{Path, PathBuf};
+
+use switchboard_test_kit::installed_as;
+use tokio::process::Command;
+
+use super::CLIENTS;
+use super::bare::{Answer, EXIT};
+use super::callers::{BATCH, push_rounds};
+use super::clients::{Clients, Dialect};
+use crate::floors::{Program, connect_within};
+use crate::processes::{Cluster, READY};
+use crate::push::CALLERS;
+use crate::table::{Table, Target, shown};
+
+/// Messages for each client in a measurement.
+const ROUNDS: usize = 5;
+
+/// Lease that outlasts the pauses of a gateway under valgrind.
+const LEASE: &str = "30s";
+
+/// Load of one measurement.
+struct Case {
+    /// Part of the names of the profiles.
+    name: &'static str,
+    what: &'static str,
+    is_across: bool,
+    callers: usize,
+    batch: usize,
+}
+
+/// Batches have one caller, so that each write to a client has one message.
+const CASES: [Case; 3] = [
+    Case { name: "single", what: "one server", is_across: false, callers: CALLERS, batch: 1 },
+    Case { name: "across", what: "across", is_across: true, callers: CALLERS, batch: 1 },
+    Case { name: "batch", what: "across, 100 a request", is_across: true, callers: 1, batch: BATCH },
+];
+
+/// Server under callgrind.
+struct Profiled {
+    /// Start of the names of its profiles.
+    name: &'static str,
+    pid: u32,
+    api: String,
+}
+
+/// Folder of the profiles, which stay for `callgrind_annotate`.
+fn folder() -> PathBuf {
+    Path::new(env!("CARGO_TARGET_TMPDIR")).join("callgrind")
+}
+
+/// Words before the command of the server with this name.
+fn callgrind(name: &str) -> Vec<String> {
+    let file = format!("--callgrind-out-file={}", folder().join(name).display());
+    // Valgrind runs one thread at a time; by default a busy one starves the others.
+    ["valgrind", "--quiet", "--tool=callgrind", "--fair-sched=yes", &file].map(str::to_owned).into()
+}
+
+impl Profiled {
+    async fn control(&self, command: &str) {
+        let output = Command::new("callgrind_control").args([command, &self.pid.to_string()]).output().await;
+        let output = output.expect("callgrind_control comes with valgrind");
+        assert!(output.status.success(), "{output:?}");
+    }
+
+    /// Writes the profile since the last `--zero`, and returns its instructions.
+    async fn dump(&self, number: usize, case: &Case) -> f64 {
+        self.control("--dump").await;
+        let [dumped, kept] = [&number.to_string(), case.name].map(|end| folder().join(self.name).with_extension(end));
+        std::fs::rename(dumped, &kept).expect("callgrind numbers its dumps from 1");
+        let profile = std::fs::read_to_string(kept).expect("a profile is text");
+        let total = profile.lines().find_map(|line| line.strip_prefix("totals:")?.trim().parse().ok());
+        total.expect("a profile has its sum")
+    }
+}
+
+/// Instructions of both servers for each push, for each of the [`CASES`].
+async fn count(servers: &[Profiled; 2], clients: &Clients) -> Vec<f64> {
+    let ([entrance, exit], pushes, mut counts) = (servers, ROUNDS * CLIENTS, Vec::new());
+    for (number, case) in (1..).zip(&CASES) {
+        let api = if case.is_across { &entrance.api } else { &exit.api };
+        // The first round opens links and fills buffers.
+        push_rounds(api, case.callers, case.batch, 1).await;
+        let received = clients.settled().await;
+        for server in servers {
+            server.control("--zero").await;
+        }
+        push_rounds(api, case.callers, case.batch, ROUNDS).await;
+        let each = [entrance.dump(number, case).await, exit.dump(number, case).await].map(|all| all / pushes as f64);
+        assert_eq!(clients.settled().await - received, pushes as u64, "{}: messages at the clients", case.what);
+        println!("  {}: {} in {}, {} in {}", case.what, shown(each[0]), entrance.name, shown(each[1]), exit.name);
+        counts.push(if case.is_across { each[0] + each[1] } else { each[1] });
+    }
+    counts
+}
+
+async fn of_floor(cluster: &Cluster) -> Vec<f64> {
+    let [a, b] = [88, 89].map(|n| format!("{}:8000", cluster.host(n)));
+    let start = async |name, api: &String, addresses: &str| {
+        let program = Program::start_under(&callgrind(name), &[Answer::AfterWrite.role(), addresses]);
+        drop(connect_within(api, READY).await);
+        (Profiled { name, pid: program.id(), api: api.clone() }, program)
+    };
+    let (exit, _exit) = start("bare-exit", &b, &b).await;
+    let (entrance, _entrance) = start("bare-entrance", &a, &format!("{a}{EXIT}{b}")).await;
+    count(&[entrance, exit], &Clients::connect(&b, Dialect::Plain).await).await
+}
+
+async fn of_gateways(cluster: &Cluster) -> Vec<f64> {
+    let start = async |name, n| {
+        let gateway = cluster.gateway_under(callgrind(name), n, LEASE).await;
+        (Profiled { name, pid: gateway.pid(), api: gateway.api.clone() }, gateway)
+    };
+    let ((entrance, _entrance), (exit, gateway)) = (start("gateway-entrance", 1).await, start("gateway-exit", 2).await);
+    count(&[entrance, exit], &Clients::connect(&gateway.clients, Dialect::Switchboard).await).await
+}
+
+pub(crate) async fn run(table: &mut Table) {
+    if installed_as(&["valgrind"]).is_none() {
+        return;
+    }
+    std::fs::create_dir_all(folder()).expect("a folder can be created");
+    let cluster = Cluster::start().await;
+    let (floors, own) = (of_floor(&cluster).await, of_gateways(&cluster).await);
+    for ((case, own), floor) in CASES.iter().zip(own).zip(floors) {
+        let beside = Some(("bare, answer after the write", floor));
+        table.line(&format!("push, {}", case.what), "instructions", Target::None, own, beside);
+    }
+    println!("  profiles: {}", folder().display());
+}

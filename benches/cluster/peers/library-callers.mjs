@@ -1,0 +1,23 @@
+// Concurrent callers of the Node library. Each line of the input is a time in milliseconds; after
+// pushing for that time, the program prints the number of pushes.
+// Usage: node library-callers.mjs API CALLERS CLIENTS PAYLOAD
+
+import { createInterface } from 'node:readline';
+
+import { Service } from '../../../clients/node/src/index.js';
+
+const [apis, callers, clients, data] = process.argv.slice(2);
+const service = new Service({ apis });
+
+for await (const line of createInterface({ input: process.stdin })) {
+  const end = performance.now() + Number(line);
+  let pushes = 0;
+  const call = async () => {
+    while (performance.now() < end) {
+      const result = await service.pushToUser(`u${(pushes++ * 7919) % Number(clients)}`, { data });
+      if (result.outcome !== 'delivered') throw new Error(JSON.stringify(result));
+    }
+  };
+  await Promise.all(Array.from({ length: Number(callers) }, call));
+  process.stdout.write(`${pushes}\n`);
+}
