@@ -26,6 +26,7 @@ mod examples;
 mod failures;
 mod following;
 mod full;
+mod gathering;
 mod global_names;
 mod goim;
 mod goim_http;

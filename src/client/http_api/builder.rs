@@ -115,7 +115,8 @@ impl ClientBuilder {
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(POOL_IDLE)
             .build(HttpsConnector::from((tcp, tls)));
-        Ok(Client { apis: Arc::new(Apis::new(pool, endpoints)), within, store_wait, freshness: Vec::new() })
+        let apis = Arc::new(Apis::new(pool, endpoints));
+        Ok(Client { apis, within, store_wait, freshness: Vec::new(), gatherer: Arc::default() })
     }
 }
 

@@ -6,7 +6,7 @@ use hyper::StatusCode;
 use hyper::header::RETRY_AFTER;
 use serde_json::{Map, Value};
 
-use super::requests::Response;
+use crate::gathering::Response;
 use switchboard_wire::http::{Applied, ErrorBody, ErrorCode, ErrorDetail};
 
 /// Maximum length of a foreign answer in an error message, in characters.

@@ -29,8 +29,10 @@ pub use messages::MessagePages;
 pub use push::{Checked, Push, ReplyErrors, Stored, StoredForUser, To};
 pub use watch::{Watch, WatchItem};
 
+use requests::Apis;
 pub(crate) use requests::Call;
-use requests::{Apis, Response};
+
+use crate::gathering::{Gatherer, Response};
 
 /// All characters except the unreserved ones of RFC 3986, so that any name fits into a segment of a
 /// path or a value of a query.
@@ -47,6 +49,8 @@ pub struct Client {
     store_wait: Duration,
     /// Parameters about the age of answers.
     freshness: Vec<(&'static str, String)>,
+    /// Shared by the clients with the same `freshness`, because a batch has one query.
+    gatherer: Arc<Gatherer>,
 }
 
 impl Client {
@@ -82,7 +86,7 @@ impl Client {
     fn with(&self, parameters: &[(&'static str, String)]) -> Self {
         let kept = self.freshness.iter().filter(|(name, _)| parameters.iter().all(|(other, _)| other != name));
         let freshness = kept.chain(parameters).cloned().collect();
-        Self { freshness, ..self.clone() }
+        Self { freshness, gatherer: Arc::default(), ..self.clone() }
     }
 
     /// Sends a request to a route for which this client has no method, and returns the JSON of the

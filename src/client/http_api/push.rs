@@ -1,6 +1,8 @@
 //! Pushes to users, connections, topics and everybody.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use base64::Engine;
@@ -11,12 +13,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 
 use super::{Call, Client, Error, Response, encoded, header, json, query, read};
+use crate::gathering::{BATCH_PATH, Item, Route, Target, Waits};
 use crate::random;
 use switchboard_wire::http::storing::{PushBody, UsersPushBody};
 use switchboard_wire::http::{Ack, PushAnswer, ReplyError, UserPushed, UsersPushAnswer};
 
 /// Path of a push to a list of users.
 const TO_USERS: &str = "/v1/users:push";
+
+const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 /// Receivers of a push.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -169,12 +174,26 @@ impl Push {
     fn headers(&self) -> Result<HeaderMap, Error> {
         let mut headers = HeaderMap::new();
         if let Some(key) = self.key.clone().or_else(|| (self.body.store == Some(true)).then(random::token)) {
-            headers.extend(header("idempotency-key", &key)?);
+            headers.extend(header(IDEMPOTENCY_KEY, &key)?);
         }
         if let Some(epoch) = self.epoch {
             headers.extend(header("if-match", &format!("\"{epoch}\""))?);
         }
         Ok(headers)
+    }
+
+    /// Receiver in a batch; `None` if the push needs its own request. A batch has no epoch, and all
+    /// its pushes wait as long as the slowest one, whatever their own timeouts are.
+    fn target_in_batch<'a>(&self, to: To<'a>) -> Option<Target<'a>> {
+        if self.epoch.is_some() || self.body.timeout_ms.is_some() || self.body.rate_per_s > 0 {
+            return None;
+        }
+        match to {
+            To::User(user) => Some(Target::User(user)),
+            To::Connection(id) => Some(Target::Connection(id)),
+            To::Topic(topic) => Some(Target::Topic(topic)),
+            To::Everybody => None,
+        }
     }
 
     /// Check for routes that know no epoch, and so would reach the connections of any epoch.
@@ -289,7 +308,8 @@ impl Marks {
 }
 
 impl Client {
-    /// Pushes a message.
+    /// Pushes a message. Concurrent calls of a client and its clones may share a request; each has
+    /// its own result.
     ///
     /// # Errors
     /// [`Error::Offline`] if there is no receiver, which is exact. See [`Error`] for the others. A
@@ -305,7 +325,8 @@ impl Client {
     /// # Errors
     /// Those of [`push`](Self::push).
     pub async fn push_checked(&self, to: To<'_>, push: &Push) -> Result<Checked<PushAnswer>, Error> {
-        self.post_checked(&to.path(push)?, push, &push.body).await
+        let (call, response) = self.post_to(to, push).await?;
+        checked(&call, &response)
     }
 
     /// Stores a message for a user or a topic, and pushes it. An offline user is no error here.
@@ -315,7 +336,7 @@ impl Client {
     /// for the others.
     pub async fn push_stored(&self, to: To<'_>, push: &Push) -> Result<Stored, Error> {
         let push = push.clone().store(true);
-        let (call, response) = self.post(&to.path(&push)?, &push, &push.body).await?;
+        let (call, response) = self.post_to(to, &push).await?;
         let marks: Marks = read(&call, &response)?;
         let (reply_errors, Marks { position, offline, .. }) = (marks.reply_errors(), marks);
         let why = || String::from("the message was pushed but not stored: the API is of an earlier release");
@@ -333,7 +354,7 @@ impl Client {
         push: &Push,
     ) -> Result<Vec<StoredForUser>, Error> {
         let push = push.clone().store(true);
-        let (call, response) = self.post(TO_USERS, &push, &push.for_users(users)?).await?;
+        let (call, response) = self.post_to_users(users, &push).await?;
         Ok(read::<StoredForUsers>(&call, &response)?.results)
     }
 
@@ -355,36 +376,66 @@ impl Client {
         users: &[U],
         push: &Push,
     ) -> Result<Checked<UsersPushAnswer>, Error> {
-        self.post_checked(TO_USERS, push, &push.for_users(users)?).await
+        let (call, response) = self.post_to_users(users, push).await?;
+        checked(&call, &response)
     }
 
-    async fn post_checked<A: DeserializeOwned>(
-        &self,
-        path: &str,
-        push: &Push,
-        body: &impl Serialize,
-    ) -> Result<Checked<A>, Error> {
-        let (call, response) = self.post(path, push, body).await?;
-        let marks: Marks = read(&call, &response)?;
-        Ok(Checked { answer: read(&call, &response)?, is_stale: marks.stale, reply_errors: marks.reply_errors() })
-    }
-
-    async fn post(&self, path: &str, push: &Push, body: &impl Serialize) -> Result<(Call, Response), Error> {
-        let headers = push.headers()?;
-        let may_be_stored = push.body.store.unwrap_or_else(|| path.starts_with("/v1/topics/"));
-        let fresh: Vec<_> = self.freshness.iter().map(|(name, value)| (*name, Some(value.as_str()))).collect();
-        let call = Call {
-            method: Method::POST,
-            path: format!("{path}{}", query(&fresh)),
-            body: json(body)?,
-            within: self.within + Duration::from_millis(push.body.timeout_ms.unwrap_or(2000)),
-            last_chance: if may_be_stored { self.store_wait } else { Duration::ZERO },
-            is_repeatable: headers.contains_key("idempotency-key"),
-            headers,
-        };
+    async fn post_to_users<U: AsRef<str>>(&self, users: &[U], push: &Push) -> Result<(Call, Response), Error> {
+        let call = self.push_call(TO_USERS, push, &push.for_users(users)?)?;
         let response = self.apis.send(&call).await?;
         Ok((call, response))
     }
+
+    async fn post_to(&self, to: To<'_>, push: &Push) -> Result<(Call, Response), Error> {
+        let call = self.push_call(&to.path(push)?, push, &push.body)?;
+        let response = match push.target_in_batch(to) {
+            Some(target) => self.gather(&call, target, Waits { ack: push.body.ack, store: push.body.store }).await?,
+            None => self.apis.send(&call).await?,
+        };
+        Ok((call, response))
+    }
+
+    /// Sends the request of a push. Its first attempt may be part of a batch.
+    async fn gather(&self, call: &Call, target: Target<'_>, waits: Waits) -> Result<Response, Error> {
+        let key = call.headers.get(IDEMPOTENCY_KEY);
+        let idempotency_key = key.map(|key| str::from_utf8(key.as_bytes()).expect("the header was made of a text"));
+        // All pushes of a batch have the same time limits.
+        let (apis, &Call { within, last_chance, is_repeatable, .. }) = (Arc::clone(&self.apis), call);
+        let path = self.with_freshness(BATCH_PATH);
+        let send = move |body| async move {
+            let (method, headers) = (Method::POST, HeaderMap::new());
+            apis.send_once(&Call { method, path, body, headers, within, last_chance, is_repeatable }).await
+        };
+        match self.gatherer.route(Item { target, body: &call.body, idempotency_key, waits }, send).await {
+            Route::Alone(place) => place.hold(pin!(self.apis.send(call))).await,
+            Route::Gathered(reply) => self.apis.resume(call, reply).await,
+        }
+    }
+
+    fn push_call(&self, path: &str, push: &Push, body: &impl Serialize) -> Result<Call, Error> {
+        let headers = push.headers()?;
+        let may_be_stored = push.body.store.unwrap_or_else(|| path.starts_with("/v1/topics/"));
+        Ok(Call {
+            method: Method::POST,
+            path: self.with_freshness(path),
+            body: json(body)?,
+            within: self.within + Duration::from_millis(push.body.timeout_ms.unwrap_or(2000)),
+            last_chance: if may_be_stored { self.store_wait } else { Duration::ZERO },
+            is_repeatable: headers.contains_key(IDEMPOTENCY_KEY),
+            headers,
+        })
+    }
+
+    /// Path with the query of this client.
+    fn with_freshness(&self, path: &str) -> String {
+        let fresh: Vec<_> = self.freshness.iter().map(|(name, value)| (*name, Some(value.as_str()))).collect();
+        format!("{path}{}", query(&fresh))
+    }
+}
+
+fn checked<A: DeserializeOwned>(call: &Call, response: &Response) -> Result<Checked<A>, Error> {
+    let marks: Marks = read(call, response)?;
+    Ok(Checked { answer: read(call, response)?, is_stale: marks.stale, reply_errors: marks.reply_errors() })
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -8,7 +8,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 use hyper::body::Incoming;
 use hyper::header::{ACCEPT, CONTENT_TYPE, USER_AGENT};
-use hyper::{HeaderMap, Method, Request, StatusCode};
+use hyper::{HeaderMap, Method, Request};
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::{Client as Pool, Error as PoolError};
@@ -16,6 +16,7 @@ use switchboard_deadline::Deadline;
 
 use super::Error;
 use super::endpoint::Endpoint;
+use crate::gathering::{NoAnswer, Reply, Response};
 
 /// Maximum size of an answer, in bytes. The largest one is a look-up of 10,000 users.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
@@ -62,14 +63,6 @@ impl Call {
     }
 }
 
-/// Complete answer.
-#[derive(Debug)]
-pub(crate) struct Response {
-    pub(crate) status: StatusCode,
-    pub(crate) headers: HeaderMap,
-    pub(crate) body: Bytes,
-}
-
 /// APIs of one cluster, with a pool of connections.
 pub(crate) struct Apis {
     pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>,
@@ -84,13 +77,6 @@ impl fmt::Debug for Apis {
     }
 }
 
-/// Reason for a missing answer.
-struct NoAnswer {
-    why: String,
-    /// Whether the API may have received the request.
-    was_sent: bool,
-}
-
 impl Apis {
     pub(super) fn new(pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>, endpoints: Vec<Endpoint>) -> Self {
         Self { pool, endpoints, latest: AtomicUsize::new(0) }
@@ -103,7 +89,36 @@ impl Apis {
 
     /// Sends a request, and reads the whole answer.
     pub(crate) async fn send(&self, call: &Call) -> Result<Response, Error> {
-        let (endpoint, answer, deadline) = self.answered(call).await?;
+        self.send_after(call, None).await
+    }
+
+    /// Makes only the first attempt of a request, and reads its answer of any status.
+    pub(super) async fn send_once(&self, call: &Call) -> Reply {
+        let (api, within) = (self.latest.load(Ordering::Relaxed), self.wait_in_turn(call, 0));
+        let deadline = Deadline::after(within);
+        let answer = match self.ask(&self.endpoints[api], call, within).await {
+            Ok(answer) => {
+                let limit = if answer.status().is_success() { ANSWER_BYTES_MAX } else { ERROR_BYTES_MAX };
+                read_all(answer, limit, deadline).await.map_err(|why| NoAnswer { why, was_sent: true })
+            }
+            Err(missing) => Err(missing),
+        };
+        Reply { api, answer }
+    }
+
+    /// Like [`Self::send`], for a request whose first attempt has this reply already.
+    pub(super) async fn resume(&self, call: &Call, Reply { api, answer }: Reply) -> Result<Response, Error> {
+        let endpoint = &self.endpoints[api];
+        let error = match answer {
+            Ok(answer) if answer.status.is_success() => return Ok(answer),
+            Ok(answer) => Error::of_answer(&endpoint.to_string(), &answer, call.changes()),
+            Err(missing) => unanswered(endpoint, call, &missing),
+        };
+        self.send_after(call, Some((api, error))).await
+    }
+
+    async fn send_after(&self, call: &Call, failed: Option<(usize, Error)>) -> Result<Response, Error> {
+        let (endpoint, answer, deadline) = self.answered(call, failed).await?;
         let read = read_all(answer, ANSWER_BYTES_MAX, deadline).await;
         read.map_err(|why| Error::without_answer(format!("{endpoint}: {why}"), call.changes()))
     }
@@ -112,29 +127,33 @@ impl Apis {
     pub(super) async fn lines(&self, call: &Call) -> Result<Lines, Error> {
         let mut call = call.clone();
         call.headers.insert(ACCEPT, NDJSON.parse().expect("a media type is a header"));
-        let (_, answer, _) = self.answered(&call).await?;
+        let (_, answer, _) = self.answered(&call, None).await?;
         Ok(Lines { body: answer.into_body(), buffer: BytesMut::new(), silence: None })
     }
 
     /// Sends the request to one API after another, until one answers with success, or with a
-    /// refusal that the others would repeat.
-    async fn answered(&self, call: &Call) -> Result<(&Endpoint, hyper::Response<Incoming>, Deadline), Error> {
-        let first = self.latest.load(Ordering::Relaxed);
+    /// refusal that the others would repeat. `failed` is the endpoint and the error of a first
+    /// attempt that was made already.
+    async fn answered(
+        &self,
+        call: &Call,
+        mut failed: Option<(usize, Error)>,
+    ) -> Result<(&Endpoint, hyper::Response<Incoming>, Deadline), Error> {
+        let first = failed.as_ref().map_or_else(|| self.latest.load(Ordering::Relaxed), |(index, _)| *index);
         let (mut failures, mut may_have_applied, mut retry_after) = (Vec::new(), false, None);
         for turn in 0..self.endpoints.len() {
-            let index = (first + turn) % self.endpoints.len();
-            let is_last = !call.is_repeatable || turn + 1 == self.endpoints.len();
-            let within = call.within + if is_last { call.last_chance } else { Duration::ZERO };
+            let (index, within) = ((first + turn) % self.endpoints.len(), self.wait_in_turn(call, turn));
             let (endpoint, deadline) = (&self.endpoints[index], Deadline::after(within));
-            let error = match self.ask(endpoint, call, within).await {
-                Ok(answer) if answer.status().is_success() => {
-                    self.latest.store(index, Ordering::Relaxed);
-                    return Ok((endpoint, answer, deadline));
-                }
-                Ok(answer) => refusal(endpoint, call, answer, deadline).await,
-                Err(NoAnswer { why, was_sent }) => {
-                    Error::without_answer(format!("{endpoint}: {why}"), was_sent && call.changes())
-                }
+            let error = match failed.take() {
+                Some((_, error)) => error,
+                None => match self.ask(endpoint, call, within).await {
+                    Ok(answer) if answer.status().is_success() => {
+                        self.latest.store(index, Ordering::Relaxed);
+                        return Ok((endpoint, answer, deadline));
+                    }
+                    Ok(answer) => refusal(endpoint, call, answer, deadline).await,
+                    Err(missing) => unanswered(endpoint, call, &missing),
+                },
             };
             match error {
                 Error::Unavailable { why, retry_after: pause } => {
@@ -155,6 +174,12 @@ impl Apis {
         }
         let why = failures.join("; ");
         Err(if may_have_applied { Error::Unknown { why } } else { Error::Unavailable { why, retry_after } })
+    }
+
+    /// Maximum wait for the attempt with this number.
+    fn wait_in_turn(&self, call: &Call, turn: usize) -> Duration {
+        let is_last = !call.is_repeatable || turn + 1 == self.endpoints.len();
+        call.within + if is_last { call.last_chance } else { Duration::ZERO }
     }
 
     async fn ask(
@@ -179,6 +204,10 @@ impl Apis {
             Err(_) => Err(NoAnswer { why: format!("no answer within {within:?}"), was_sent: true }),
         }
     }
+}
+
+fn unanswered(endpoint: &Endpoint, call: &Call, NoAnswer { why, was_sent }: &NoAnswer) -> Error {
+    Error::without_answer(format!("{endpoint}: {why}"), *was_sent && call.changes())
 }
 
 /// Error of an answer without success.

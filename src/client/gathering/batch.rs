@@ -1,0 +1,99 @@
+//! Body of a batch of independent pushes, and the meaning of its answer for each of them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use hyper::header::{HeaderValue, RETRY_AFTER};
+use hyper::{HeaderMap, StatusCode};
+use serde::Deserialize;
+use serde_json::value::RawValue;
+
+use super::{Item, NoAnswer, Response, Target};
+
+/// Header `Retry-After` of the API, which a result in a batch lacks.
+const RETRY_AFTER_SECONDS: HeaderValue = HeaderValue::from_static("1");
+
+/// JSON of an item: its receiver and key, and then the fields of its body.
+pub(super) fn item(item: &Item<'_>) -> Vec<u8> {
+    let (field, name) = match item.target {
+        Target::User(name) => (r#"{"user":"#, name),
+        Target::Connection(name) => (r#"{"connection":"#, name),
+        Target::Topic(name) => (r#"{"topic":"#, name),
+    };
+    let key = item.idempotency_key.map(|key| (r#","idempotency_key":"#, key));
+    let mut json = Vec::new();
+    for (field, text) in [(field, name)].into_iter().chain(key) {
+        json.extend_from_slice(field.as_bytes());
+        serde_json::to_writer(&mut json, text).expect("a text has a JSON form");
+    }
+    json.push(b',');
+    json.extend_from_slice(item.body.strip_prefix(b"{").expect("the body of a push is an object"));
+    json
+}
+
+/// Body of a request with these items.
+pub(super) fn body<'a>(items: impl Iterator<Item = &'a [u8]>) -> Bytes {
+    let items = items.collect::<Vec<_>>().join(&b',');
+    [br#"{"independent":["#.as_slice(), &items, b"]}"].concat().into()
+}
+
+/// Meaning of the answer to a batch.
+pub(super) enum Verdict {
+    /// Answer of each push, as from its own route.
+    Results(Vec<Response>),
+    /// Nothing was pushed, and further batches would be refused, too.
+    Refused,
+    /// Nothing was pushed, and the key may still have room for some of the pushes.
+    RateLimited,
+    /// Failure of the API or the network, which each push would have met alone, too.
+    Failed(Result<Response, NoAnswer>),
+    /// Success without a result for each push.
+    Unreadable(NoAnswer),
+}
+
+pub(super) fn verdict(answer: Result<Response, NoAnswer>, count: usize) -> Verdict {
+    match &answer {
+        Ok(whole) if whole.status.is_success() => match results(&whole.body) {
+            Some(results) if results.len() == count => Verdict::Results(results),
+            _ => {
+                let why = String::from("the answer to a batch can't be read; does the address belong to Switchboard?");
+                Verdict::Unreadable(NoAnswer { why, was_sent: true })
+            }
+        },
+        Ok(whole) if whole.status == StatusCode::TOO_MANY_REQUESTS => Verdict::RateLimited,
+        Ok(whole) if !whole.status.is_server_error() => Verdict::Refused,
+        _ => Verdict::Failed(answer),
+    }
+}
+
+#[derive(Deserialize)]
+struct Results<'a> {
+    #[serde(borrow)]
+    results: Vec<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+struct Status {
+    status: u16,
+}
+
+fn results(body: &Bytes) -> Option<Vec<Response>> {
+    let Results { results } = serde_json::from_slice(body).ok()?;
+    results.into_iter().map(|result| single(body.slice_ref(result.get().as_bytes()))).collect()
+}
+
+/// Answer of the single route, from a result of a batch.
+fn single(result: Bytes) -> Option<Response> {
+    let status = StatusCode::from_u16(serde_json::from_slice::<Status>(&result).ok()?.status).ok()?;
+    let mut headers = HeaderMap::new();
+    if status.is_success() {
+        return Some(Response { status, headers, body: result });
+    }
+    if matches!(status, StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+        headers.insert(RETRY_AFTER, RETRY_AFTER_SECONDS);
+    }
+    // Callers see all fields of an error.
+    let mut fields: BTreeMap<String, &RawValue> = serde_json::from_slice(&result).ok()?;
+    fields.remove("status");
+    Some(Response { status, headers, body: serde_json::to_vec(&fields).ok()?.into() })
+}
