@@ -1,5 +1,6 @@
 //! Client of the HTTP API: pushes, watches, and the identity of the cluster.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -8,13 +9,14 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use switchboard_client::gathering::{self, BATCH_PATH, Gatherer, Item, NoAnswer, Place, Reply, Route, Target};
 use switchboard_runtime::net::http::{Client, PeerKind, Response, ResponseStream, without_secrets};
 use switchboard_wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
 use switchboard_wire::peer::TargetStatus;
 
 use crate::delivery::{Attempt, Outcome};
 use crate::health::PartHealth;
-use crate::rules::Push;
+use crate::rules::{Push, Receiver};
 
 /// Longest wait for an answer. A push waits 2 s for its connections, and up to 5 s for a read.
 const WITHIN: Duration = Duration::from_secs(15);
@@ -50,6 +52,7 @@ pub struct Api {
     /// Number of the target in use, modulo their count.
     turn: AtomicUsize,
     health: PartHealth,
+    gatherer: Gatherer,
 }
 
 /// Cluster and its revision at the moment.
@@ -107,13 +110,18 @@ impl Api {
     /// If there is none.
     pub fn new(targets: Vec<ApiTarget>, health: PartHealth) -> Self {
         assert!(!targets.is_empty(), "a bridge has an API");
-        Self { client: Client::new().limit_attempts(PeerKind::Process), targets, turn: AtomicUsize::new(0), health }
+        let client = Client::new().limit_attempts(PeerKind::Process);
+        Self { client, targets, turn: AtomicUsize::new(0), health, gatherer: Gatherer::default() }
     }
 
     /// Target in use, and its turn.
     fn target(&self) -> (usize, &ApiTarget) {
         let turn = self.turn.load(Ordering::Relaxed);
-        (turn, &self.targets[turn % self.targets.len()])
+        (turn, self.target_in(turn))
+    }
+
+    fn target_in(&self, turn: usize) -> &ApiTarget {
+        &self.targets[turn % self.targets.len()]
     }
 
     /// Goes on to the next target, unless another request has done so.
@@ -158,26 +166,50 @@ impl Api {
         roles.iter().find(|role| lacks(role)).map_or(Ok(()), |role| Err(format!("it needs a key with the role {role}")))
     }
 
-    /// Attempts to push a message.
-    pub async fn push(&self, push: Push) -> Attempt {
-        let (turn, target) = self.target();
-        let mut headers = target.headers.clone();
-        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        let key = HeaderValue::try_from(push.idempotency_key).expect("it has letters and digits");
-        headers.insert(HeaderName::from_static("idempotency-key"), key);
-        let url = format!("{}{}", target.url, push.path);
-        let attempt = match self.client.request(Method::POST, &url, headers, push.body, WITHIN).await {
-            Ok(response) if push.path.starts_with("/goim/") => goim_attempt(&response),
-            Ok(response) => attempt(&response),
-            Err(error) => Attempt::Unavailable(error.to_string()),
+    /// Attempts to push a message. Concurrent attempts may share a request.
+    pub async fn push(self: &Arc<Self>, push: Push) -> Attempt {
+        let api = Arc::clone(self);
+        let send = move |body| async move { api.post(BATCH_PATH, None, body).await };
+        let route = match item(&push) {
+            Some(item) => self.gatherer.route(item, send).await,
+            None => Route::Alone(Place::default()),
+        };
+        let Reply { api: turn, answer } = match route {
+            Route::Alone(place) => place.hold(self.post(&push.path, Some(&push.idempotency_key), push.body)).await,
+            Route::Gathered(reply) => reply,
+        };
+        let attempt = match answer {
+            Ok(gathering::Response { status, headers, body }) => {
+                let meaning = if push.path.starts_with("/goim/") { goim_attempt } else { attempt };
+                meaning(&Response { status, headers, body })
+            }
+            Err(missing) => Attempt::Unavailable(missing.why),
         };
         match &attempt {
             Attempt::Unavailable(problem) => {
-                self.avoid(turn, &format!("{}: {problem}", without_secrets(&target.url)));
+                self.avoid(turn, &format!("{}: {problem}", without_secrets(&self.target_in(turn).url)));
             }
             _ => self.health.works(),
         }
         attempt
+    }
+
+    /// Posts to the target in use. The reply names the turn of that target.
+    async fn post(&self, path: &str, idempotency_key: Option<&str>, body: Bytes) -> Reply {
+        let (turn, target) = self.target();
+        let mut headers = target.headers.clone();
+        headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+        if let Some(key) = idempotency_key {
+            let key = HeaderValue::try_from(key).expect("it has letters and digits");
+            headers.insert(HeaderName::from_static("idempotency-key"), key);
+        }
+        let url = format!("{}{path}", target.url);
+        let answer = match self.client.request(Method::POST, &url, headers, body, WITHIN).await {
+            Ok(Response { status, headers, body }) => Ok(gathering::Response { status, headers, body }),
+            // Every push has a key, so a retry is safe whether or not the request was sent.
+            Err(error) => Err(NoAnswer { why: error.to_string(), was_sent: true }),
+        };
+        Reply { api: turn, answer }
     }
 
     /// Asks for the identity and revision of the cluster.
@@ -224,6 +256,16 @@ impl Api {
         self.avoid(turn, &why);
         Err(WatchError::Unavailable(why))
     }
+}
+
+/// Push as an item of a batch; `None` if it needs its own request.
+fn item(push: &Push) -> Option<Item<'_>> {
+    let target = match &push.receiver {
+        Receiver::User(user) => Target::User(user),
+        Receiver::Topic(topic) => Target::Topic(topic),
+        Receiver::Everybody => return None,
+    };
+    Some(Item { target, body: &push.body, idempotency_key: Some(&push.idempotency_key), waits: push.gathering? })
 }
 
 fn cluster_state(answer: &Response) -> Result<ClusterState, String> {

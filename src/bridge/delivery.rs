@@ -23,7 +23,7 @@ use crate::health::Health;
 use crate::message::Message;
 use crate::rules::{Push, Receiver, Rules};
 
-/// Requests in flight in each of the [`Lanes`] of one source. More would only queue in the API.
+/// Pushes in flight in each of the [`Lanes`] of one source. More would only queue in the API.
 const PARALLEL: usize = 128;
 
 /// Time for which a push is repeated that reached none of the user's connections. A gateway that
@@ -270,7 +270,7 @@ impl<R> Drop for Deliveries<R> {
 
 impl Lanes {
     /// Pushes until there is an outcome. The error is the reason for a dead letter.
-    async fn deliver(&self, push: Push) -> Result<Outcome, String> {
+    async fn deliver(&self, mut push: Push) -> Result<Outcome, String> {
         let (mut backoff, mut unreached) = (Backoff::default(), None);
         let (mut permit, mut is_first, mut _obstacle) = (self.first.acquire().await.ok(), true, None);
         loop {
@@ -289,6 +289,8 @@ impl Lanes {
             if std::mem::take(&mut is_first) {
                 permit = None;
             }
+            // A receiver that has failed once would delay the other pushes of a batch.
+            push.gathering = None;
             counter!("switchboard_bridge_retries_total").increment(1);
             backoff.pause().await;
             if permit.is_none() {

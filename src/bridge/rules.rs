@@ -10,6 +10,7 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use switchboard_api::pusher::names::connection_of;
+use switchboard_client::gathering::Waits;
 use switchboard_directory::ConnectionId;
 use switchboard_wire::http::hex;
 use switchboard_wire::http::storing::PushBody;
@@ -70,6 +71,8 @@ pub struct Push {
     pub body: Bytes,
     /// Key with which a repetition is written once.
     pub idempotency_key: String,
+    /// Fields that select the batch of this attempt; `None` if it needs its own request.
+    pub gathering: Option<Waits>,
 }
 
 /// Rules for all messages of a bridge.
@@ -116,9 +119,11 @@ impl Rules {
         // A key has at most 128 bytes, and names of channels can be longer.
         let key = format!("bridge-{}", hex(&Sha256::digest(&message.identity)[..16]));
         let (body, has_many) = (Bytes::from(body), paths.len() > 1);
+        // A batch can't express the routes of goim.
+        let gathering = (self.format != Format::Goim).then_some(Waits { ack: self.ack, store: self.store });
         let push = |(n, (receiver, path))| {
             let idempotency_key = if has_many { format!("{key}-{n}") } else { key.clone() };
-            Push { receiver, path, body: body.clone(), idempotency_key }
+            Push { receiver, path, body: body.clone(), idempotency_key, gathering }
         };
         Ok(paths.into_iter().enumerate().map(push).collect())
     }

@@ -15,6 +15,8 @@ struct Api {
     planned: Lock<HashMap<String, Vec<Attempt>>>,
     /// Numbers of the pushed messages, by user.
     pushed: Lock<HashMap<String, Vec<u64>>>,
+    /// Whether each attempt was allowed in a batch.
+    may_gather: Lock<Vec<bool>>,
     buried: Lock<Vec<String>>,
     /// Error for every dead letter.
     burial_error: Lock<Option<String>>,
@@ -30,6 +32,7 @@ impl Api {
 
     fn answer(&self, push: &Push) -> Attempt {
         let Receiver::User(user) = &push.receiver else { panic!("no message has a topic") };
+        self.may_gather.lock().push(push.gathering.is_some());
         let planned = self.planned.lock().get_mut(&**user).filter(|left| !left.is_empty()).map(|left| left.remove(0));
         let attempt = planned.unwrap_or(Attempt::Done(Outcome::Delivered));
         if matches!(attempt, Attempt::Done(_)) {
@@ -99,6 +102,16 @@ async fn messages_of_a_user_stay_in_order_while_others_overtake() {
     assert_eq!(all_settled(&mut deliveries).await, [11, 12, 13, 1, 2, 3]);
     assert_eq!((api.pushed_to("ann"), api.pushed_to("bob")), (vec![1, 2, 3], vec![1, 2, 3]));
     assert!(began.elapsed() < Duration::from_secs(6), "different users go in parallel");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_retry_joins_no_batch() {
+    let api = Api::planning("ann", &[Attempt::Unreached(String::from("timeout"))]);
+    let mut deliveries = api.deliveries(MANY);
+    deliveries.add(numbered("ann", 1), 1);
+    deliveries.add(numbered("ann", 2), 2);
+    all_settled(&mut deliveries).await;
+    assert_eq!(*api.may_gather.lock(), [true, false, true]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,7 @@
 //! Bridges between a real Redis and a cluster, while either of them and the bridge itself fail.
 
 mod failures;
+mod gathering;
 mod mishaps;
 mod servers;
 mod stored;
