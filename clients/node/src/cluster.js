@@ -3,6 +3,7 @@ import { validateHeaderValue } from 'node:http';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { Endpoint } from './endpoint.js';
 import { SwitchboardError, isTransient } from './errors.js';
+import { Gatherer } from './gathering.js';
 
 /** First and longest pause after all processes have failed. */
 const PAUSE_MS = { first: 50, max: 2000 };
@@ -28,13 +29,17 @@ const DEADLINE_MS = { call: 10_000, push: 20_000 };
  */
 
 /**
- * Request that is safe to repeat. `waitMs` is the time that it asks the cluster to wait.
- * @typedef {import('./endpoint.js').Request & CallOptions & { waitMs?: number, isPush?: boolean }} Call
+ * Request that is safe to repeat. `waitMs` is the time that it asks the cluster to wait. With an
+ * `item`, its first attempt may share a request with other calls.
+ * @typedef {import('./endpoint.js').Request & CallOptions
+ *   & { waitMs?: number, isPush?: boolean, item?: import('./gathering.js').Item }} Call
  */
 
 /** HTTP APIs of one cluster. */
 export class Cluster {
   #endpoints;
+  /** @type {Map<Endpoint, Gatherer>} */
+  #gatherers = new Map();
   #headers;
   #deadlineMs;
   #attemptMs;
@@ -47,6 +52,8 @@ export class Cluster {
     const addresses = (typeof apis === 'string' ? apis.split(',') : apis).map((api) => api.trim()).filter(Boolean);
     if (addresses.length === 0) throw new TypeError('apis: at least one URL is needed');
     this.#endpoints = addresses.map((address) => new Endpoint(address, ca));
+    for (const endpoint of this.#endpoints)
+      this.#gatherers.set(endpoint, new Gatherer((request, withinMs) => this.#send(endpoint, request, withinMs)));
     this.#headers = {
       'Content-Type': 'application/json',
       // This header leaves `Authorization` to the credentials of a proxy in the URL.
@@ -64,17 +71,22 @@ export class Cluster {
    * @returns {Promise<{ answer: any, lost: boolean }>} `lost`: an earlier attempt may have applied
    */
   async call(call) {
-    const { waitMs = 0, isPush, signal } = call;
+    const { waitMs = 0, isPush, signal, item } = call;
     const deadlineMs = call.deadlineMs ?? this.#deadlineMs ?? (isPush ? DEADLINE_MS.push : DEADLINE_MS.call);
     const deadline = performance.now() + deadlineMs + waitMs;
     const left = () => deadline - performance.now();
+    const firstMs = Math.min(deadlineMs, this.#attemptMs) + waitMs;
     const failures = new Failures();
     for (let round = 0; ; round++) {
       for (const endpoint of this.#inTurn()) {
+        const send = () => this.#send(endpoint, call, Math.max(1, Math.min(left(), this.#attemptMs + waitMs)));
+        // A retry goes alone, so that the push that has failed a request can't fail the next one.
+        const gatherer = item && failures.isEmpty && this.#gatherers.get(endpoint);
         try {
-          const answer = await this.#send(endpoint, call, Math.max(1, Math.min(left(), this.#attemptMs + waitMs)));
+          const answer = await (gatherer ? gatherer.send(item, firstMs, send) : send());
           return { answer, lost: failures.lost };
         } catch (error) {
+          this.#avoid(endpoint, error);
           failures.add(endpoint.name, error);
         }
         if (left() <= 0) throw failures.summary();
@@ -90,8 +102,14 @@ export class Cluster {
    * Sends a request once. After a failure, the next request goes to another process.
    * @param {import('./endpoint.js').Request} request
    */
-  attempt(request) {
-    return this.#send(/** @type {Endpoint} */ (this.#endpoints[this.#preferred]), request, this.#attemptMs);
+  async attempt(request) {
+    const endpoint = /** @type {Endpoint} */ (this.#endpoints[this.#preferred]);
+    try {
+      return await this.#send(endpoint, request, this.#attemptMs);
+    } catch (error) {
+      this.#avoid(endpoint, error);
+      throw error;
+    }
   }
 
   /** Sends the next request to another process. */
@@ -121,13 +139,17 @@ export class Cluster {
    * @param {import('./endpoint.js').Request} request
    * @param {number} withinMs
    */
-  async #send(endpoint, request, withinMs) {
-    try {
-      return await endpoint.send({ ...request, headers: { ...this.#headers, ...request.headers } }, withinMs);
-    } catch (error) {
-      if (isTransient(error) && this.#endpoints[this.#preferred] === endpoint) this.rotate();
-      throw error;
-    }
+  #send(endpoint, request, withinMs) {
+    return endpoint.send({ ...request, headers: { ...this.#headers, ...request.headers } }, withinMs);
+  }
+
+  /**
+   * Sends the next request to another process, if that can mend the error.
+   * @param {Endpoint} endpoint
+   * @param {unknown} error
+   */
+  #avoid(endpoint, error) {
+    if (isTransient(error) && this.#endpoints[this.#preferred] === endpoint) this.rotate();
   }
 }
 
@@ -138,6 +160,10 @@ class Failures {
   retryAfterMs = 0;
   /** @type {Map<string, string>} */
   #reasons = new Map();
+
+  get isEmpty() {
+    return this.#reasons.size === 0;
+  }
 
   /**
    * Notes a failure, and throws if another attempt is of no use.

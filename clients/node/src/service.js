@@ -3,6 +3,7 @@ import { randomUUID } from 'node:crypto';
 import { Cluster } from './cluster.js';
 import { camelCased, json, query, segment } from './encoding.js';
 import { SwitchboardError } from './errors.js';
+import { itemOf } from './gathering.js';
 import { readMessages } from './messages.js';
 import { NAMES } from './options.js';
 import { errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
@@ -11,6 +12,7 @@ import { Watch } from './watch.js';
 
 /**
  * @import { CallOptions, ClusterSettings } from './cluster.js'
+ * @import { Receiver } from './gathering.js'
  * @import { MessageRange } from './messages.js'
  * @import { Attempts, BatchItem, Offline, Push, PushOptions } from './pushes.js'
  * @import { PushResult, Refused, Unsettled, UserResult } from './pushes.js'
@@ -102,7 +104,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToUser(user, push, options) {
-    return this.#pushOne(`/v1/users/${segment(user)}/push`, push, options, NAMES.toSome);
+    return this.#pushOne({ kind: 'user', name: user }, push, options, NAMES.toSome);
   }
 
   /**
@@ -112,7 +114,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToConnection(connection, push, options) {
-    return this.#pushOne(`/v1/connections/${segment(connection)}/push`, push, options, NAMES.toConnection);
+    return this.#pushOne({ kind: 'connection', name: connection }, push, options, NAMES.toConnection);
   }
 
   /**
@@ -122,7 +124,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async pushToTopic(topic, push, options) {
-    return this.#pushOne(`/v1/topics/${segment(topic)}/push`, push, options, NAMES.toSome);
+    return this.#pushOne({ kind: 'topic', name: topic }, push, options, NAMES.toSome);
   }
 
   /**
@@ -131,7 +133,7 @@ export class Service {
    * @param {PushOptions} [options]
    */
   async broadcast(push, options) {
-    return this.#pushOne('/v1/broadcast', push, options, NAMES.toEverybody);
+    return this.#pushOne(undefined, push, options, NAMES.toEverybody);
   }
 
   /**
@@ -332,15 +334,16 @@ export class Service {
   }
 
   /**
-   * @param {string} path
+   * @param {Receiver | undefined} receiver none for everybody
    * @param {Push} push
    * @param {PushOptions | undefined} options
    * @param {Names} names
    * @returns {Promise<PushResult>}
    */
-  async #pushOne(path, push, options, names) {
+  async #pushOne(receiver, push, options, names) {
+    const path = receiver ? `/v1/${receiver.kind}s/${segment(receiver.name)}/push` : '/v1/broadcast';
     checkPush(push, options, names);
-    const pushed = await this.#push(path, pushBody(push), push.timeoutMs, options);
+    const pushed = await this.#push(path, pushBody(push), push.timeoutMs, options, receiver);
     return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
   }
 
@@ -350,13 +353,16 @@ export class Service {
    * @param {object} body
    * @param {number | undefined} waitMs
    * @param {PushOptions} [options]
+   * @param {Receiver} [receiver] of a push that may share a request
    * @returns {Promise<(Attempts & { answer: any }) | Offline | Unsettled>}
    */
-  async #push(path, body, waitMs, options = {}) {
+  async #push(path, body, waitMs, options = {}, receiver) {
     const { idempotencyKey = randomUUID(), deadlineMs, signal } = options;
     // Node writes a header as Latin-1, and other callers of the API write UTF-8.
     const headers = { 'Idempotency-Key': Buffer.from(idempotencyKey).toString('latin1') };
-    const request = { method: 'POST', path: path + query(freshness(options)), body: json(body), headers };
+    const parts = { body: json(body), query: query(freshness(options)), idempotencyKey, signal };
+    const item = receiver && itemOf(receiver, body, parts);
+    const request = { method: 'POST', path: path + parts.query, body: parts.body, headers, item };
     try {
       return {
         ...(await this.#cluster.call({ ...request, changes: true, isPush: true, waitMs, deadlineMs, signal })),

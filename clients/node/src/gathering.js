@@ -1,0 +1,266 @@
+/**
+ * Gathering of concurrent pushes into one request. It replaces only the first attempt of a call,
+ * and ends as that attempt would. Deadlines, retries and results stay with each call.
+ */
+import { nextTick } from 'node:process';
+import { clearTimeout, setTimeout } from 'node:timers';
+import { SwitchboardError, errorOf, isTransient } from './errors.js';
+
+/** @import { Request } from './endpoint.js' */
+
+/** Time for which a request can hold later calls back. */
+const HOLD_MS = 5;
+
+/** Calls in flight from which later ones wait. Two callers never wait for each other. */
+const BUSY_CALLS = 2;
+
+/** Limits of a request. Their product is below 1 MiB, the default body limit of nginx. */
+const ITEMS_MAX = 100;
+const ITEM_BYTES_MAX = 8192;
+
+/** Default `timeoutMs` of the API, and the longest time that a push may make others wait. */
+const TIMEOUT_MS = 2000;
+
+/** Time that an attempt needs beyond `timeoutMs`, to outlast a slow push of another call. */
+const MARGIN_MS = 500;
+
+/** Time for which a refused request lowers the limit of items. */
+const REFUSAL_MS = 60_000;
+
+/** `Retry-After` that the API sends with 429 and 503. The result of an item has no headers. */
+const RETRY_AFTER_MS = 1000;
+
+/** Idempotency key that HTTP passes on unchanged. */
+const PLAIN_KEY = /^(?! )[^\p{Cc}\p{Cs}]+(?<! )$/u;
+
+/** @typedef {{ kind: 'user' | 'connection' | 'topic', name: string }} Receiver */
+
+/**
+ * Push as a part of a gathered request.
+ * @typedef {object} Item
+ * @property {string} text JSON
+ * @property {string} query
+ * @property {number} timeoutMs
+ * @property {string} group equal for pushes that wait for the same things
+ * @property {AbortSignal} [signal]
+ */
+
+/**
+ * Item for a push, unless the push needs a request of its own.
+ * @param {Receiver} receiver
+ * @param {{ ack?: string, timeout_ms?: number, store?: boolean, rate_per_s?: number }} fields
+ * @param {{ body: Buffer, query: string, idempotencyKey: string, signal?: AbortSignal }} request
+ * @returns {Item | undefined}
+ */
+export function itemOf({ kind, name }, fields, { body, query, idempotencyKey, signal }) {
+  const { ack = 'written', store, rate_per_s: ratePerS } = fields;
+  const timeoutMs = fields.timeout_ms ?? TIMEOUT_MS;
+  const isQuick = (ack === 'written' || ack === 'none') && timeoutMs <= TIMEOUT_MS && !ratePerS;
+  if (!isQuick || typeof idempotencyKey !== 'string' || !PLAIN_KEY.test(idempotencyKey)) return undefined;
+  const head = JSON.stringify({ [kind]: `${name}`, idempotency_key: idempotencyKey });
+  if (body.length <= '{}'.length || Buffer.byteLength(head) + body.length > ITEM_BYTES_MAX) return undefined;
+  // A request waits for the store if one of its pushes does. Without `store`, the rule of a topic
+  // decides that, and only the cluster knows the rules.
+  const receivers = kind !== 'topic' ? 'users' : typeof store === 'boolean' ? 'topics' : `topic ${name}`;
+  const group = `${ack} ${timeoutMs} ${store === true} ${query} ${receivers}`;
+  return { text: `${head.slice(0, -1)},${body.toString('utf8', 1)}`, query, timeoutMs, group, signal };
+}
+
+/** Calls that start together. */
+class Batch {
+  /**
+   * Items whose calls have not left, in the order of the calls.
+   * @type {Set<Item>}
+   */
+  items = new Set();
+  startedAt = Infinity;
+  /** Whether the process has refused the request as malformed. */
+  isMalformed = false;
+  /** @type {AbortController | undefined} */
+  request;
+  /** @type {(results: Promise<Map<Item, any> | undefined>) => void} */
+  settle = () => {};
+  /**
+   * Result of each item, or nothing if each call has to send its own request.
+   * @type {Promise<Map<Item, any> | undefined>}
+   */
+  results = new Promise((resolve) => (this.settle = resolve));
+
+  /**
+   * @param {string} query
+   * @param {number} withinMs
+   */
+  constructor(query, withinMs) {
+    this.query = query;
+    this.endsAt = performance.now() + withinMs;
+  }
+}
+
+/**
+ * Batches of calls that may share a request.
+ * @typedef {object} Lane
+ * @property {string} key
+ * @property {Batch} [open] batch that takes further calls
+ * @property {Set<Batch>} started
+ * @property {boolean} [isReviewed] whether the open batch is looked at when this tick ends
+ * @property {NodeJS.Timeout} [timer]
+ */
+
+/** Gatherer of the pushes to one process. */
+export class Gatherer {
+  #post;
+  /** @type {Map<string, Lane>} */
+  #lanes = new Map();
+  #lowered = { itemsMax: ITEMS_MAX, until: 0 };
+
+  /** @param {(request: Request, withinMs: number) => Promise<any>} post */
+  constructor(post) {
+    this.#post = post;
+  }
+
+  /**
+   * Makes one attempt of a push, and returns or throws what its own route would.
+   * @param {Item} item
+   * @param {number} withinMs
+   * @param {() => Promise<any>} sendAlone runs in the asynchronous context of the caller
+   */
+  async send(item, withinMs, sendAlone) {
+    item.signal?.throwIfAborted();
+    if (!(withinMs >= item.timeoutMs + MARGIN_MS) || this.#itemsMax() < 2) return sendAlone();
+    const lane = this.#lane(`${withinMs} ${item.group}`);
+    const batch = (lane.open ??= new Batch(item.query, withinMs));
+    batch.items.add(item);
+    if (batch.items.size >= this.#itemsMax()) this.#start(lane, batch);
+    else this.#review(lane);
+    try {
+      const results = await unlessAborted(batch.results, item.signal);
+      return results ? answerOf(results.get(item)) : await sendAlone();
+    } catch (error) {
+      // This push explains the refusal, so the process may well take gathered requests.
+      if (batch.isMalformed && error instanceof SwitchboardError && error.status === 400) this.#lowered.until = 0;
+      throw error;
+    } finally {
+      this.#leave(lane, batch, item);
+    }
+  }
+
+  #itemsMax() {
+    return performance.now() < this.#lowered.until ? this.#lowered.itemsMax : ITEMS_MAX;
+  }
+
+  /** @param {string} key */
+  #lane(key) {
+    const lane = this.#lanes.get(key) ?? { key, started: new Set() };
+    this.#lanes.set(key, lane);
+    return lane;
+  }
+
+  /**
+   * Starts the open batch when it is due. The end of the tick comes after all settled promises, so
+   * callers that have just got their results join first.
+   * @param {Lane} lane
+   */
+  #review(lane) {
+    if (lane.isReviewed) return;
+    lane.isReviewed = true;
+    nextTick(() => {
+      lane.isReviewed = false;
+      const { open } = lane;
+      if (!open) return;
+      const ms = holdMs(lane.started);
+      if (ms === 0) this.#start(lane, open);
+      else lane.timer ??= setTimeout(() => this.#start(lane, open), ms);
+    });
+  }
+
+  /**
+   * @param {Lane} lane
+   * @param {Batch} batch
+   */
+  #start(lane, batch) {
+    close(lane);
+    lane.started.add(batch);
+    batch.startedAt = performance.now();
+    batch.settle(this.#request(batch));
+  }
+
+  /**
+   * @param {Lane} lane
+   * @param {Batch} batch
+   * @param {Item} item
+   */
+  #leave(lane, batch, item) {
+    batch.items.delete(item);
+    if (batch.items.size > 0) return;
+    batch.request?.abort();
+    lane.started.delete(batch);
+    if (lane.open === batch) close(lane);
+    if (lane.open) this.#review(lane);
+    else if (lane.started.size === 0) this.#lanes.delete(lane.key);
+  }
+
+  /** @param {Batch} batch */
+  async #request(batch) {
+    const items = [...batch.items].filter(({ signal }) => !signal?.aborted);
+    if (items.length < 2) return undefined;
+    const { signal } = (batch.request = new AbortController());
+    const body = Buffer.from(`{"independent":[${items.map(({ text }) => text).join(',')}]}`);
+    const request = { method: 'POST', path: `/v1/push:batch${batch.query}`, body, changes: true, signal };
+    try {
+      const results = (await this.#post(request, Math.max(1, batch.endsAt - performance.now())))?.results;
+      if (results?.length !== items.length) throw new SwitchboardError('unknown', 'the response lacks results');
+      return new Map(items.map((item, index) => [item, results[index]]));
+    } catch (error) {
+      if (!(error instanceof SwitchboardError) || isTransient(error)) throw error;
+      // Nothing was pushed. The cause is an earlier release, a limit, a proxy or a malformed item.
+      const itemsMax = Math.min(this.#itemsMax(), error.status === 413 ? Math.floor(items.length / 2) : 1);
+      this.#lowered = { itemsMax, until: performance.now() + REFUSAL_MS };
+      batch.isMalformed = error.status === 400;
+      return undefined;
+    }
+  }
+}
+
+/**
+ * Ends the wait of the open batch for further calls.
+ * @param {Lane} lane
+ */
+function close(lane) {
+  clearTimeout(lane.timer);
+  lane.open = lane.timer = undefined;
+}
+
+/**
+ * Time for which the requests in flight still hold a batch back.
+ * @param {Set<Batch>} started
+ */
+function holdMs(started) {
+  const since = performance.now() - HOLD_MS;
+  const recent = [...started].filter(({ startedAt }) => startedAt > since);
+  const calls = recent.reduce((sum, { items }) => sum + items.size, 0);
+  return calls < BUSY_CALLS ? 0 : Math.max(...recent.map(({ startedAt }) => startedAt)) - since;
+}
+
+/**
+ * Answer of the single route, from the result of an item.
+ * @param {any} result
+ */
+function answerOf({ status, ...body }) {
+  if (!body.error) return body;
+  throw errorOf(body, true, { status, retryAfterMs: status === 429 || status === 503 ? RETRY_AFTER_MS : undefined });
+}
+
+/**
+ * @template T
+ * @param {Promise<T>} promise
+ * @param {AbortSignal | undefined} signal
+ * @returns {Promise<T>}
+ */
+function unlessAborted(promise, signal) {
+  if (!signal) return promise;
+  return new Promise((resolve, reject) => {
+    const abort = () => reject(signal.reason);
+    signal.addEventListener('abort', abort);
+    promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', abort));
+  });
+}
