@@ -44,15 +44,15 @@ class AsyncService:
 
     async def push_to_user(self, user: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes a JSON value, or bytes, to all connections of a user."""
-        return await self._transport.run(_pushes.to_one("users", user, data, options))
+        return await self._transport.run(_pushes.to_one(("user", user), data, options))
 
     async def push_to_connection(self, connection: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes to one connection."""
-        return await self._transport.run(_pushes.to_one("connections", connection, data, options))
+        return await self._transport.run(_pushes.to_one(("connection", connection), data, options))
 
     async def push_to_topic(self, topic: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes to the subscribers of a topic."""
-        return await self._transport.run(_pushes.to_one("topics", topic, data, options))
+        return await self._transport.run(_pushes.to_one(("topic", topic), data, options))
 
     async def broadcast(self, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes to every connection."""

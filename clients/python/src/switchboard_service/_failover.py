@@ -11,6 +11,7 @@ import httpx
 
 from ._encoding import present
 from ._errors import SwitchboardError, is_transient
+from ._gathering import Item
 
 DEADLINE, ATTEMPT = 10.0, 4.0
 """Default time for all attempts of a call, and for one, in seconds."""
@@ -51,6 +52,8 @@ class Call(Generic[T]):
     """Time that the request asks the cluster to wait."""
     deadline: float | None = None
     is_push: bool = False
+    item: Item | None = None
+    """Form in which the first attempt may share a request with other calls."""
 
 
 @dataclass(frozen=True)
@@ -118,15 +121,28 @@ class Attempts:
         """Whether an attempt may have taken effect."""
         self._cluster, self._call = cluster, call
         deadlines = call.deadline, cluster.deadline, PUSH_DEADLINE if call.is_push else DEADLINE
-        self._end = time.monotonic() + call.wait + next(deadline for deadline in deadlines if deadline is not None)
+        deadline = next(deadline for deadline in deadlines if deadline is not None)
+        self._end = time.monotonic() + call.wait + deadline
+        self.first_within = min(deadline, cluster.attempt) + call.wait
+        """Time for the first attempt."""
         self._turn = cluster.in_turn()
         self._rounds = 0
         self._retry_after = 0.0
         self._reasons: dict[str, str] = {}
 
+    @property
+    def endpoint(self) -> Endpoint:
+        return self._turn[0]
+
+    @property
+    def item(self) -> Item | None:
+        """Item for this attempt. A retry goes alone, so that the push that has failed a request
+        can't fail the next one."""
+        return None if self._reasons else self._call.item
+
     def request(self) -> httpx.Request:
         within = min(self._end - time.monotonic(), self._cluster.attempt + self._call.wait)
-        return self._turn[0].request(self._call, max(within, 0.001))
+        return self.endpoint.request(self._call, max(within, 0.001))
 
     def failed(self, error: SwitchboardError) -> float:
         """Returns the pause before the next attempt, or raises the error of the whole call."""

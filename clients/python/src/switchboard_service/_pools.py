@@ -10,10 +10,13 @@ import importlib
 import os
 import ssl
 import sys
+import threading
 from collections.abc import AsyncGenerator, Iterable
-from typing import Any, Generic, Self, TypeVar
+from typing import Any, Generic, NamedTuple, Self, TypeVar
 
 import httpx
+
+from ._gathering import Gatherer
 
 IDLE_LOOPS_MAX = 16
 """Event loops that keep their connections while they neither run nor have been closed."""
@@ -81,18 +84,28 @@ class _PerProcess(Generic[T]):
             abandon(self._values.pop(process, None))
 
 
-class Pools(_PerProcess[httpx.Client]):
+class Pool(NamedTuple):
+    client: httpx.Client
+    gatherer: Gatherer[threading.Event]
+
+
+class AsyncPool(NamedTuple):
+    client: httpx.AsyncClient
+    gatherer: Gatherer[asyncio.Event]
+
+
+class Pools(_PerProcess[Pool]):
     """Blocking connections, which the threads of a process share."""
 
-    def _make(self, tls: ssl.SSLContext) -> httpx.Client:
+    def _make(self, tls: ssl.SSLContext) -> Pool:
         _import_now(LATE_IMPORTS)
-        return httpx.Client(**_settings(tls))
+        return Pool(httpx.Client(**_settings(tls)), Gatherer(threading.Event))
 
-    def current(self) -> httpx.Client:
+    def current(self) -> Pool:
         return self._own()
 
 
-_OfLoops = dict[asyncio.AbstractEventLoop, tuple[httpx.AsyncClient, AsyncGenerator[None, None]]]
+_OfLoops = dict[asyncio.AbstractEventLoop, tuple[AsyncPool, AsyncGenerator[None, None]]]
 
 
 class AsyncPools(_PerProcess[tuple[ssl.SSLContext, _OfLoops]]):
@@ -104,17 +117,17 @@ class AsyncPools(_PerProcess[tuple[ssl.SSLContext, _OfLoops]]):
         sys.modules.setdefault("sniffio", None)  # type: ignore[arg-type]
         return tls, {}
 
-    async def current(self) -> httpx.AsyncClient:
+    async def current(self) -> AsyncPool:
         (tls, pools), loop = self._own(), asyncio.get_running_loop()
         if known := pools.get(loop):
             return known[0]
         _forget_ended(pools)
         connections = httpx.AsyncHTTPTransport(**_settings(tls))
-        client = httpx.AsyncClient(transport=connections, trust_env=False)
+        pool = AsyncPool(httpx.AsyncClient(transport=connections, trust_env=False), Gatherer(asyncio.Event))
         lifetime = _lifetime(connections, this_process())
-        pools[loop] = client, lifetime
+        pools[loop] = pool, lifetime
         await anext(lifetime)
-        return client
+        return pool
 
 
 async def _lifetime(connections: httpx.AsyncHTTPTransport, owner: Process) -> AsyncGenerator[None, None]:

@@ -9,6 +9,7 @@ from typing import Literal, TypeVar
 from ._encoding import Json, decode, encode, listed, milliseconds, present, query, segment
 from ._errors import SwitchboardError, error_of, is_transient
 from ._failover import Call, header_value
+from ._gathering import Receiver, item_of
 from ._lookups import freshness
 from ._options import BatchItem, BatchOptions, MessageOptions, PushOptions, check
 
@@ -92,10 +93,9 @@ class Refused:
 PushResult = Sent | Offline | Unsettled
 
 
-def to_one(
-    kind: Literal["users", "connections", "topics"], name: str, data: object, options: PushOptions
-) -> Call[PushResult]:
-    return _single(f"/v1/{kind}/{segment(name)}/push", data, options)
+def to_one(receiver: Receiver, data: object, options: PushOptions) -> Call[PushResult]:
+    kind, name = receiver
+    return _single(f"/v1/{kind}s/{segment(name)}/push", data, options, receiver)
 
 
 def to_everybody(data: object, options: PushOptions) -> Call[PushResult]:
@@ -138,9 +138,9 @@ def batch(items: Iterable[BatchItem], options: BatchOptions) -> Call[list[PushRe
     )
 
 
-def _single(path: str, data: object, options: PushOptions) -> Call[PushResult]:
+def _single(path: str, data: object, options: PushOptions, receiver: Receiver | None = None) -> Call[PushResult]:
     check(options, PushOptions)
-    push = _Push(options)
+    push = _Push(options, receiver)
     return push.call(path, _message(data, options), options.get("timeout") or 0, push.sent, lambda result: result)
 
 
@@ -168,10 +168,11 @@ def _message(data: object, options: MessageOptions) -> Json:
 class _Push:
     """All attempts of a push, with one key. `lost`: an earlier one may have been delivered."""
 
-    def __init__(self, options: BatchOptions) -> None:
+    def __init__(self, options: BatchOptions, receiver: Receiver | None = None) -> None:
+        """A push with a `receiver` may share a request."""
         key = options.get("idempotency_key")
         self._key = str(uuid.uuid4()) if key is None else key
-        self._options = options
+        self._options, self._receiver = options, receiver
 
     def call(
         self, path: str, body: Json, wait: float, read: Callable[[Json, bool], T], spread: Callable[[PushResult], T]
@@ -184,10 +185,20 @@ class _Push:
                 raise error
             return spread(result)
 
-        headers = {"Idempotency-Key": header_value("idempotency_key", self._key)}
-        path, deadline = path + query(freshness(self._options)), self._options.get("deadline")
+        key = header_value("idempotency_key", self._key)
+        parameters, text = query(freshness(self._options)), encode(body)
         return Call(
-            "POST", path, read, recover, encode(body), headers, changes=True, wait=wait, deadline=deadline, is_push=True
+            "POST",
+            path + parameters,
+            read,
+            recover,
+            text,
+            {"Idempotency-Key": key},
+            changes=True,
+            wait=wait,
+            deadline=self._options.get("deadline"),
+            is_push=True,
+            item=self._receiver and item_of(self._receiver, body, text, parameters, key),
         )
 
     def sent(self, answer: Json, lost: bool) -> PushResult:

@@ -1,14 +1,20 @@
 """Execution of calls with httpx, blocking and in asyncio."""
 
 import asyncio
+import threading
 import time
-from typing import TypeVar
+from contextlib import suppress
+from typing import Any, TypeVar
 
 import httpx
 
 from ._errors import SwitchboardError, no_answer, refusal
-from ._failover import Attempts, Call, Cluster
+from ._failover import Attempts, Call, Cluster, Endpoint
+from ._gathering import Batch, Gatherer
 from ._pools import AsyncPools, Pools
+
+PHASES = 4
+"""Phases of a request, for each of which httpx allows the time of an attempt."""
 
 T = TypeVar("T")
 
@@ -26,7 +32,7 @@ class Transport:
         try:
             while True:
                 try:
-                    return call.read(self._send(call, attempts.request()), attempts.lost)
+                    return call.read(self._gather(call, attempts), attempts.lost)
                 except SwitchboardError as error:
                     time.sleep(attempts.failed(error))
         except SwitchboardError as error:
@@ -34,11 +40,37 @@ class Transport:
 
     def close(self) -> None:
         """Closes the connections of this process."""
-        self.pools.current().close()
+        self.pools.current().client.close()
+
+    def _gather(self, call: Call[T], attempts: Attempts) -> object:
+        """Makes one attempt, in one request with the pushes of other threads if there are any."""
+        gatherer, endpoint, item = self.pools.current().gatherer, attempts.endpoint, attempts.item
+        if not item or not gatherer.takes(endpoint.url, item, attempts.first_within):
+            return self._send(call, attempts.request())
+        with gatherer.join(endpoint.url, item, attempts.first_within) as (batch, is_first):
+            if is_first:
+                self._send_batch(gatherer, batch, endpoint)
+            elif not batch.done.wait(PHASES * attempts.first_within):
+                raise SwitchboardError("unknown", "no response to a gathered request")
+            return batch.answer(item) or self._send(call, attempts.request())
+
+    def _send_batch(
+        self, gatherer: Gatherer[threading.Event], batch: Batch[threading.Event], endpoint: Endpoint
+    ) -> None:
+        try:
+            if hold := gatherer.hold(batch):
+                batch.due.wait(hold)
+            if body := gatherer.start(batch):
+                call = _batch_call(batch.query, body)
+                gatherer.answered(batch, self._send(call, endpoint.request(call, batch.left())))
+        except SwitchboardError as error:
+            gatherer.failed(batch, error)
+        finally:
+            gatherer.finish(batch)
 
     def _send(self, call: Call[T], request: httpx.Request) -> object:
         try:
-            response = self.pools.current().send(request, stream=call.streams)
+            response = self.pools.current().client.send(request, stream=call.streams)
             if not response.is_success:
                 response.read()
             return _answer(call, response)
@@ -59,7 +91,7 @@ class AsyncTransport:
         try:
             while True:
                 try:
-                    return call.read(await self._send(call, attempts.request()), attempts.lost)
+                    return call.read(await self._gather(call, attempts), attempts.lost)
                 except SwitchboardError as error:
                     await asyncio.sleep(attempts.failed(error))
         except SwitchboardError as error:
@@ -71,16 +103,55 @@ class AsyncTransport:
 
     async def close(self) -> None:
         """Closes the connections of the running loop."""
-        await (await self.pools.current()).aclose()
+        await (await self.pools.current()).client.aclose()
+
+    async def _gather(self, call: Call[T], attempts: Attempts) -> object:
+        """Makes one attempt, in one request with the pushes of other tasks if there are any."""
+        gatherer, endpoint, item = (await self.pools.current()).gatherer, attempts.endpoint, attempts.item
+        if not item or not gatherer.takes(endpoint.url, item, attempts.first_within):
+            return await self._send(call, attempts.request())
+        with gatherer.join(endpoint.url, item, attempts.first_within) as (batch, is_first):
+            if is_first:
+                # The task begins after the tasks that are ready now, so their pushes join.
+                batch.task = asyncio.create_task(self._send_batch(gatherer, batch, endpoint))
+                batch.task.add_done_callback(lambda task: _ended(task, gatherer, batch))
+            await batch.done.wait()
+            return batch.answer(item) or await self._send(call, attempts.request())
+
+    async def _send_batch(
+        self, gatherer: Gatherer[asyncio.Event], batch: Batch[asyncio.Event], endpoint: Endpoint
+    ) -> None:
+        if hold := gatherer.hold(batch):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(hold):
+                    await batch.due.wait()
+        if body := gatherer.start(batch):
+            call = _batch_call(batch.query, body)
+            try:
+                gatherer.answered(batch, await self._send(call, endpoint.request(call, batch.left())))
+            except SwitchboardError as error:
+                gatherer.failed(batch, error)
 
     async def _send(self, call: Call[T], request: httpx.Request) -> object:
         try:
-            response = await (await self.pools.current()).send(request, stream=call.streams)
+            response = await (await self.pools.current()).client.send(request, stream=call.streams)
             if not response.is_success:
                 await response.aread()
             return _answer(call, response)
         except (httpx.RequestError, OSError, ValueError) as error:
             raise no_answer(error, call.changes) from error
+
+
+def _batch_call(query: str, body: bytes) -> Call[Any]:
+    return Call("POST", f"/v1/push:batch{query}", lambda answer, _: answer, body=body, changes=True)
+
+
+def _ended(task: asyncio.Task[None], gatherer: Gatherer[asyncio.Event], batch: Batch[asyncio.Event]) -> None:
+    """End of the sender of a batch, which a cancellation can bring about before its first line."""
+    gatherer.finish(batch)
+    if not task.cancelled():
+        # The retry of each call raises such an error again, as that of a closed service.
+        task.exception()
 
 
 def _answer(call: Call[T], response: httpx.Response) -> object:

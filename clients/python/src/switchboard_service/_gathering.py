@@ -1,0 +1,212 @@
+"""Gathering of concurrent pushes into one request. The transports do the waiting and the sending.
+
+It replaces only the first attempt of a call, and ends as that attempt would. Deadlines, retries and
+results stay with each call.
+"""
+
+import asyncio
+import copy
+import math
+import threading
+import time
+from collections.abc import Callable, Hashable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from typing import Any, Generic, Literal, TypeVar
+
+from ._encoding import Json, encode
+from ._errors import SwitchboardError, error_of, is_transient
+
+HOLD = 0.005
+"""Time for which a request can hold later calls back, in seconds."""
+
+BUSY_CALLS = 2
+"""Calls in flight from which later ones wait. Two callers never wait for each other."""
+
+ITEMS_MAX, ITEM_BYTES_MAX = 100, 8192
+"""Limits of a request. Their product is below 1 MiB, the default body limit of nginx."""
+
+TIMEOUT_MS = 2000
+"""Default `timeout_ms` of the API, and the longest time that a push may make others wait."""
+
+MARGIN = 0.5
+"""Time that an attempt needs beyond `timeout`, so that it outlasts a slow push of another call."""
+
+REFUSAL = 60.0
+"""Time for which a refused request lowers the limit of items, in seconds."""
+
+RETRY_AFTER = 1.0
+"""`Retry-After` that the API sends with 429 and 503. The result of an item has no headers."""
+
+Receiver = tuple[Literal["user", "connection", "topic"], str]
+
+Event = TypeVar("Event", threading.Event, asyncio.Event)
+
+
+@dataclass(frozen=True, eq=False)
+class Item:
+    """Push as a part of a gathered request."""
+
+    text: bytes
+    query: str
+    timeout: float
+    group: Hashable
+    """Equal for pushes that wait for the same things."""
+
+
+def item_of(receiver: Receiver, fields: Json, body: bytes, query: str, key: bytes) -> Item | None:
+    """Item for a push, unless the push needs a request of its own."""
+    (kind, name), store = receiver, fields.get("store")
+    ack, timeout_ms = fields.get("ack", "written"), fields.get("timeout_ms", TIMEOUT_MS)
+    is_quick = ack in ("written", "none") and timeout_ms <= TIMEOUT_MS and not fields.get("rate_per_s")
+    if not is_quick or not isinstance(name, str):
+        return None
+    head = encode({kind: name, "idempotency_key": key.decode()})
+    if len(head) + len(body) > ITEM_BYTES_MAX:
+        return None
+    # A request waits for the store if one of its pushes does. Without `store`, the rule of a topic
+    # decides that, and only the cluster knows the rules.
+    receivers = "users" if kind != "topic" else "topics" if isinstance(store, bool) else receiver
+    group = ack, timeout_ms, store is True, query, receivers
+    return Item(head[:-1] + b"," + body[1:], query, timeout_ms / 1000, group)
+
+
+@dataclass(eq=False)
+class Batch(Generic[Event]):
+    """Calls that start together."""
+
+    url: str
+    query: str
+    lane: Hashable
+    """Equal for batches whose calls may share a request."""
+    ends_at: float
+    due: Event
+    """End of the wait for further calls."""
+    done: Event
+    items: list[Item] = field(default_factory=list)
+    """Items whose calls have not left, in the order of the calls."""
+    started_at: float = math.inf
+    sent: list[Item] = field(default_factory=list)
+    outcome: dict[Item, Json] | SwitchboardError | None = None
+    """Result of each item, or the failure of the request. Without both, each call goes alone."""
+    is_malformed: bool = False
+    """Whether the process has refused the request as malformed."""
+    task: asyncio.Task[None] | None = None
+    """With asyncio: sender of the request, which outlives the cancellation of single calls."""
+
+    def left(self) -> float:
+        return max(self.ends_at - time.monotonic(), 0.001)
+
+    def answer(self, item: Item) -> Json | None:
+        """Answer of the single route, or `None` if the call has to send its own request."""
+        if self.outcome is None:
+            return None
+        if isinstance(self.outcome, SwitchboardError):
+            raise copy.copy(self.outcome)
+        body = self.outcome[item]
+        status = body.pop("status", None)
+        if "error" in body:
+            raise error_of(body, True, status, RETRY_AFTER if status in (429, 503) else None)
+        return body
+
+
+class Gatherer(Generic[Event]):
+    """Batches of one process or event loop. A child makes its own, so no fork copies a taken lock
+    into use."""
+
+    def __init__(self, event: Callable[[], Event]) -> None:
+        self._event: Callable[[], Event] = event
+        # A signal handler may push while its thread has the lock.
+        self._lock = threading.RLock()
+        self._open: dict[Hashable, Batch[Event]] = {}
+        self._started: dict[Hashable, list[Batch[Event]]] = {}
+        self._lowered: dict[str, tuple[int, float]] = {}
+        """Limit of items, and its end, for each URL that has refused a request."""
+
+    def takes(self, url: str, item: Item, within: float) -> bool:
+        return within >= item.timeout + MARGIN and self._items_max(url) > 1
+
+    @contextmanager
+    def join(self, url: str, item: Item, within: float) -> Iterator[tuple[Batch[Event], bool]]:
+        """Membership of a call in a batch. The flag says that this call has opened the batch, and
+        has to start it."""
+        lane = url, within, item.group
+        with self._lock:
+            if is_first := lane not in self._open:
+                self._open[lane] = Batch(url, item.query, lane, time.monotonic() + within, self._event(), self._event())
+            batch = self._open[lane]
+            batch.items.append(item)
+            if len(batch.items) >= self._items_max(url):
+                self._close(batch)
+        try:
+            yield batch, is_first
+        except SwitchboardError as error:
+            if batch.is_malformed and error.status == 400:
+                # This push explains the refusal, so the process may well take gathered requests.
+                self._lowered.pop(url, None)
+            raise
+        finally:
+            self._leave(batch, item)
+
+    def hold(self, batch: Batch[Event]) -> float:
+        """Time for which the requests in flight still hold a batch back."""
+        since = time.monotonic() - HOLD
+        with self._lock:
+            recent = [other for other in self._started.get(batch.lane, ()) if other.started_at > since]
+            is_busy = sum(len(other.items) for other in recent) >= BUSY_CALLS
+        return max(other.started_at for other in recent) - since if is_busy else 0
+
+    def start(self, batch: Batch[Event]) -> bytes | None:
+        """Returns the body of the request, or `None` for a lone call."""
+        with self._lock:
+            self._close(batch)
+            batch.started_at, batch.sent = time.monotonic(), batch.items.copy()
+            if batch.sent:
+                self._started.setdefault(batch.lane, []).append(batch)
+            if len(batch.sent) < 2:
+                return None
+            # This outcome stays if the sender is interrupted.
+            batch.outcome = SwitchboardError("unknown", "no response to a gathered request")
+        return b'{"independent":[' + b",".join(item.text for item in batch.sent) + b"]}"
+
+    def answered(self, batch: Batch[Event], answer: Any) -> None:
+        results = answer.get("results") if isinstance(answer, dict) else None
+        if isinstance(results, list) and len(results) == len(batch.sent):
+            batch.outcome = dict(zip(batch.sent, results, strict=True))
+
+    def failed(self, batch: Batch[Event], error: SwitchboardError) -> None:
+        if is_transient(error):
+            batch.outcome = error
+            return
+        # Nothing was pushed. The cause is an earlier release, a limit, a proxy or a malformed item.
+        items_max = min(self._items_max(batch.url), len(batch.sent) // 2 if error.status == 413 else 1)
+        self._lowered[batch.url] = items_max, time.monotonic() + REFUSAL
+        batch.outcome, batch.is_malformed = None, error.status == 400
+
+    def finish(self, batch: Batch[Event]) -> None:
+        """Wakes the calls of a batch, also if its sender was interrupted before the start."""
+        with self._lock:
+            self._close(batch)
+        batch.done.set()
+
+    def _items_max(self, url: str) -> int:
+        items_max, until = self._lowered.get(url, (ITEMS_MAX, 0))
+        return items_max if time.monotonic() < until else ITEMS_MAX
+
+    def _close(self, batch: Batch[Event]) -> None:
+        if self._open.get(batch.lane) is batch:
+            del self._open[batch.lane]
+            batch.due.set()
+
+    def _leave(self, batch: Batch[Event], item: Item) -> None:
+        with self._lock:
+            batch.items.remove(item)
+            if batch.items:
+                return
+            self._close(batch)
+            if others := [other for other in self._started.pop(batch.lane, ()) if other is not batch]:
+                self._started[batch.lane] = others
+            if (waiting := self._open.get(batch.lane)) and not self.hold(waiting):
+                waiting.due.set()
+        if batch.task:
+            batch.task.cancel()
