@@ -12,6 +12,8 @@ const service = new Service({ apis: process.env.API ?? '', deadlineMs: patienceM
 async function lookUp() {
   const names = Array.from({ length: 20 }, () => randomUUID());
   assert.deepEqual(await Promise.all(names.map(async (name) => (await service.user(name)).user)), names);
+  const pushed = await Promise.all(names.map((name) => service.pushToUser(name, { data: 1 })));
+  assert.deepEqual(new Set(pushed.map(({ outcome }) => outcome)), new Set(['offline']));
 }
 
 await lookUp();

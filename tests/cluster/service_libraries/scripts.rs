@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use switchboard_test_kit::{RELEASES, released_program};
 use tokio::process::Command;
 
 use super::driver::{NODE, PYTHON};
@@ -12,6 +13,25 @@ use crate::harness::{Cluster, patience, scaled};
 async fn run_with_cluster(script: &mut Command) {
     let mut cluster = Cluster::start(1, 0).await;
     cluster.start_steady_gateways(1).await;
+    run_with(&cluster, script).await;
+}
+
+/// Runs a script with a new cluster in which two gateways refuse gathered requests.
+async fn run_with_mixed_cluster(script: &mut Command) {
+    let mut cluster = Cluster::start(1, 0).await;
+    cluster.start_steady_gateways(1).await;
+    cluster.start_gateway_with("gw-2", &["--push-items-max=3"]).await;
+    script.env("LIMITED_API", cluster.gateway("gw-2").api());
+    if let Some(program) = released_program(RELEASES[2]) {
+        cluster.program = program;
+        cluster.start_gateway("gw-3").await;
+        script.env("RELEASED_API", cluster.gateway("gw-3").api());
+    }
+    cluster.wait_ready().await;
+    run_with(&cluster, script.env("CLIENTS", cluster.gateway("gw-1").address("clients"))).await;
+}
+
+async fn run_with(cluster: &Cluster, script: &mut Command) {
     script.env("API", cluster.node(1).api()).env("PATIENCE", patience().as_secs().to_string());
     run_program(script, scaled(Duration::from_secs(120))).await.unwrap_or_else(|output| panic!("{output}"));
 }
@@ -33,4 +53,17 @@ async fn a_service_in_node_works_in_workers_and_threads() {
 async fn node_refuses_near_misses_of_options() {
     let Some(folder) = NODE.folder().await else { return };
     run_with_cluster(Command::new("node").arg(folder.join("spelling.js"))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_gathers_concurrent_pushes() {
+    let Some(folder) = NODE.folder().await else { return };
+    run_with_mixed_cluster(Command::new("node").arg(folder.join("gathering.js"))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn python_gathers_concurrent_pushes() {
+    let Some(folder) = PYTHON.sources.folder().await else { return };
+    let mut python = Command::new(folder.join(".venv/bin/python"));
+    run_with_mixed_cluster(python.arg(folder.join("tests/gathering.py")).env("PYTHONPATH", folder.join("src"))).await;
 }
