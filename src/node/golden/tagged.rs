@@ -14,6 +14,7 @@ use super::*;
 
 const ID: ConnectionId = ConnectionId { epoch: EPOCH, serial: 7 };
 
+#[allow(clippy::needless_update, reason = "a later field must leave these frames as they are")]
 fn message() -> Arc<Message> {
     Arc::new(Message {
         id: "m-1".into(),
@@ -26,6 +27,7 @@ fn message() -> Arc<Message> {
         is_keyed: true,
         link: Some(Link { position: Position { offset: 16, tag: 2 }, previous_tag: 3 }),
         sender: Some("alice".into()),
+        ..Message::default()
     })
 }
 

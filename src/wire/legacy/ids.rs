@@ -25,9 +25,9 @@ impl Link {
 impl From<&forms::Message> for Message {
     fn from(message: &forms::Message) -> Self {
         let forms::Message { id, topic, event, data, ack, timeout_ms, keep_ms } = message.clone();
-        let (is_keyed, link) = (id.starts_with(KEYED_PREFIX), Link::of_message_id(&id));
+        let plain = Self { id: (*id).into(), topic, event, data, ack, timeout_ms, keep_ms, ..Self::default() };
         let sender = id.split_once('@').map(|(_, sender)| sender.into());
-        Self { id: (*id).into(), topic, event, data, ack, timeout_ms, keep_ms, is_keyed, link, sender }
+        Self { is_keyed: id.starts_with(KEYED_PREFIX), link: Link::of_message_id(&id), sender, ..plain }
     }
 }
 
