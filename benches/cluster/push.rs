@@ -56,16 +56,22 @@ impl Receivers {
 
     /// Like [`Self::gather`], over TLS if there is such a client.
     pub(crate) async fn gather_with(entrance: &Process, exit: &Process, tls: Option<&TlsClient>) -> Self {
+        Self::at((&entrance.api, &exit.clients), "", tls).await
+    }
+
+    /// Like [`Self::gather_with`], for any server with these addresses. Each client adds `more` to
+    /// its query.
+    pub(crate) async fn at((api, clients): (&str, &str), more: &str, tls: Option<&TlsClient>) -> Self {
         let clock = Arc::new(PushTimes {
             zero: Instant::now(),
             left: (0..NUMBERS).map(|_| AtomicU64::new(0)).collect(),
             took: Mutex::default(),
         });
         let arrivals = Arc::clone(&clock);
-        let users = (0..SOCKETS).map(|n| format!("u{n}")).collect();
-        let sockets = Sockets::open_with(&exit.clients, tls, users, move |text| arrivals.arrived(text)).await;
+        let users = (0..SOCKETS).map(|n| format!("u{n}{more}")).collect();
+        let sockets = Sockets::open_with(clients, tls, users, move |text| arrivals.arrived(text)).await;
         let receivers = Self { clock, next: Arc::default(), _sockets: sockets };
-        receivers.p99_ms(entrance, HALF_RATE, WARM_UP).await;
+        receivers.times(api, HALF_RATE, WARM_UP).await;
         receivers
     }
 
@@ -77,12 +83,12 @@ impl Receivers {
 
     /// Sends `rate` pushes per second, and returns the 99th percentile of their durations.
     pub(crate) async fn p99_ms(&self, entrance: &Process, rate: f64, time: Duration) -> f64 {
-        self.times(entrance, rate, time).await.percentile_ms(0.99)
+        self.times(&entrance.api, rate, time).await.percentile_ms(0.99)
     }
 
     /// Sends `rate` pushes per second, and returns their durations.
-    pub(crate) async fn times(&self, entrance: &Process, rate: f64, time: Duration) -> Times {
-        round(entrance, &self.clock, &self.next, Load { rate: Some(rate), batch: 1 }, time).await;
+    pub(crate) async fn times(&self, api: &str, rate: f64, time: Duration) -> Times {
+        round(api, &self.clock, &self.next, Load { rate: Some(rate), batch: 1 }, time).await;
         self.clock.taken()
     }
 }
@@ -113,7 +119,7 @@ pub(crate) async fn run(table: &mut Table) {
     let (gateways, nodes, own) = (entrance.cpu() + exit.cpu(), cluster.cpu(), own_cpu());
     let mut total = 0;
     for _ in 0..RUNS {
-        let sent = round(&entrance, &clock, &next, paced, RUN).await;
+        let sent = round(&entrance.api, &clock, &next, paced, RUN).await;
         let mut times = clock.taken();
         assert_eq!(times.len(), sent.times.len(), "a push did not arrive");
         total += times.len();
@@ -156,7 +162,7 @@ pub(crate) async fn run(table: &mut Table) {
 async fn flood(gateways: [&Process; 2], clock: &Arc<PushTimes>, next: &Arc<AtomicU64>, batch: usize) -> (f64, f64) {
     let cpu = || gateways.iter().map(|gateway| gateway.cpu()).sum::<f64>();
     let before = cpu();
-    round(gateways[0], clock, next, Load { rate: None, batch }, FLOOD).await;
+    round(&gateways[0].api, clock, next, Load { rate: None, batch }, FLOOD).await;
     let (pushes, cpu) = (clock.taken().len() as f64, cpu() - before);
     let rate = pushes / FLOOD.as_secs_f64();
     println!(
@@ -170,7 +176,7 @@ async fn flood(gateways: [&Process; 2], clock: &Arc<PushTimes>, next: &Arc<Atomi
 async fn at_half(table: &mut Table, entrance: &Process, clock: &Arc<PushTimes>, next: &Arc<AtomicU64>, load: Load) {
     let (mut p99s, mut late) = (Vec::new(), 0);
     for _ in 0..RUNS {
-        late += round(entrance, clock, next, load, RUN / 2).await.late;
+        late += round(&entrance.api, clock, next, load, RUN / 2).await.late;
         p99s.push(clock.taken().percentile_ms(0.99));
     }
     let rate = load.rate.unwrap_or_default();
@@ -206,18 +212,12 @@ struct CallerStats {
 }
 
 /// Sends pushes through all callers for some time.
-async fn round(
-    entrance: &Process,
-    clock: &Arc<PushTimes>,
-    next: &Arc<AtomicU64>,
-    load: Load,
-    time: Duration,
-) -> CallerStats {
+async fn round(api: &str, clock: &Arc<PushTimes>, next: &Arc<AtomicU64>, load: Load, time: Duration) -> CallerStats {
     let every = floors::every(CALLERS, load.rate.map(|rate| rate / load.batch as f64));
     let begin = Instant::now() + Duration::from_millis(50);
     let callers: Vec<_> = (0..CALLERS)
         .map(|caller| {
-            let (clock, next, api) = (Arc::clone(clock), Arc::clone(next), entrance.api.clone());
+            let (clock, next, api) = (Arc::clone(clock), Arc::clone(next), api.to_owned());
             tokio::spawn(async move {
                 let mut stream = floors::connect(&api).await;
                 let (begin, mut sent) = (begin + every.mul_f64(caller as f64 / CALLERS as f64), CallerStats::default());

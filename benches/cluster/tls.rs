@@ -96,7 +96,7 @@ async fn pushes(table: &mut Table, plain: &Cluster, encrypted: &Cluster) {
     let mut times = [Vec::new(), Vec::new()];
     for _ in 0..ROUNDS {
         for ((entrance, _, receivers), times) in ways.iter().zip(&mut times) {
-            times.push(receivers.times(entrance, RATE, ROUND).await);
+            times.push(receivers.times(&entrance.api, RATE, ROUND).await);
         }
     }
     println!("  {ROUNDS} rounds of {ROUND:?} with and without encryption; load {}", load());

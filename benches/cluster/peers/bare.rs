@@ -23,6 +23,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::floors::connect;
+use crate::push::DELIVERED;
 
 /// Argument with which this program runs as that server.
 pub(crate) const BARE: &str = "bare-push";
@@ -205,7 +206,7 @@ async fn answer_requests(
 
 async fn push(State(server): State<Arc<Server>>, Path(user): Path<String>, body: String) -> &'static str {
     server.push(&[(&user, &body)]).await;
-    "accepted"
+    DELIVERED
 }
 
 async fn push_batch(State(server): State<Arc<Server>>, body: String) -> &'static str {

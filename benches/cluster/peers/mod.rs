@@ -104,8 +104,13 @@ impl Contender {
         let answered = self.callers.run(time, clients).await;
         let took = began.elapsed();
         let received = clients.settled().await - received;
-        assert!(received >= answered && answered > 0, "{name}: {received} of {answered} messages arrived");
-        let (after, received) = (cpu(), received as f64);
+        // A saturated Nchan with Redis can lose messages. They count in its favour.
+        let may_lose = *name == servers::NCHAN_WITH_REDIS;
+        assert!((received >= answered || may_lose) && answered > 0, "{name}: {received} of {answered} arrived");
+        if received < answered {
+            println!("  {name}: only {received} of {answered} messages arrived");
+        }
+        let (after, received) = (cpu(), received.max(answered) as f64);
         let [cpu_us, kernel_us] = [0, 1].map(|part| (after[part] - before[part]) * 1e6 / received);
         let messages_per_read = received / (clients.reads() - reads) as f64;
         Cost { name, cpu_us, kernel_us, messages_per_read, messages_per_s: received / took.as_secs_f64() }
@@ -255,12 +260,19 @@ async fn latency(plan: Plan, table: &mut Table) {
     let cluster = Cluster::start().await;
     let (entrance, exit) = (cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await);
     let (receivers, echo) = (Receivers::gather(&entrance, &exit).await, format!("{}:9000", cluster.host(99)));
-    let (mut pushes, mut packets) = (Vec::new(), Vec::new());
+    let (_programs, [bare_api, bare_exit]) = servers::start_bare_pair(&cluster, Answer::AfterWrite, [85, 86]);
+    let of_bare = Receivers::at((&bare_api, &bare_exit), "&welcome", None).await;
+    let (mut pushes, mut bare, mut packets) = (Vec::new(), Vec::new(), Vec::new());
     for _ in 0..plan.rounds {
-        pushes.push(receivers.times(&entrance, RATE, plan.turn).await.percentile_ms(0.5));
+        pushes.push(receivers.times(&entrance.api, RATE, plan.turn).await.percentile_ms(0.5));
+        bare.push(of_bare.times(&bare_api, RATE, plan.turn).await.percentile_ms(0.5));
         packets.push(floors::ping_pong(&echo, CALLERS, Some(RATE), plan.turn).await.percentile_ms(0.5));
     }
-    println!("  latency p50 of each round: pushes {pushes:.3?} ms, packets {packets:.3?} ms");
-    let beside = Some(("TCP there and back, same pace", median(&packets).0 * 1e3));
-    table.line("latency of a push across, p50", "us", Target::RatioAtMost(2.5), median(&pushes).0 * 1e3, beside);
+    println!("  latency p50 of each round: pushes {pushes:.3?} ms, bare {bare:.3?} ms, packets {packets:.3?} ms");
+    for (name, times, target) in
+        [("TCP there and back, same pace", packets, Target::RatioAtMost(2.5)), ("two bare servers", bare, Target::None)]
+    {
+        let beside = Some((name, median(&times).0 * 1e3));
+        table.line("latency of a push across, p50", "us", target, median(&pushes).0 * 1e3, beside);
+    }
 }

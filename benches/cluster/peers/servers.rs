@@ -50,9 +50,14 @@ pub(super) async fn bare_pair(cluster: &Cluster, answer: Answer) -> System {
         Answer::BeforeWrite => ("two bare servers", [88, 89]),
         Answer::AfterWrite => ("two bare servers, answer after the write", [85, 86]),
     };
-    let [a, b] = hosts.map(|n| format!("{}:8000", cluster.host(n)));
-    let programs = [&format!("{a}{EXIT}{b}"), &b].map(|address| Program::start(&[answer.role(), address])).into();
+    let (programs, [a, b]) = start_bare_pair(cluster, answer, hosts);
     of_http(name, programs, [&a, &b], Dialect::Plain).await
+}
+
+/// Starts two bare servers. Returns the addresses of the entrance and of the exit, too.
+pub(super) fn start_bare_pair(cluster: &Cluster, answer: Answer, hosts: [usize; 2]) -> (Vec<Program>, [String; 2]) {
+    let [a, b] = hosts.map(|n| format!("{}:8000", cluster.host(n)));
+    ([&format!("{a}{EXIT}{b}"), &b].map(|address| Program::start(&[answer.role(), address])).into(), [a, b])
 }
 
 /// Messages that Nchan keeps for each channel.
