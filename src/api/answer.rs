@@ -11,7 +11,7 @@ pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json"
 pub(super) const X_REVISION: HeaderName = HeaderName::from_static("x-revision");
 pub(super) const X_STALENESS: HeaderName = HeaderName::from_static("x-staleness-ms");
 
-/// First capacity of a body. The answer to a push fits into it.
+/// First capacity of a body.
 const BODY_BYTES_USUAL: usize = 256;
 
 /// Headers that describe the state behind an answer.
@@ -30,7 +30,9 @@ impl RevisionHeaders {
 
     /// Creates a JSON answer with these headers.
     pub(super) fn json(self, status: StatusCode, body: &impl Serialize) -> Response {
-        self.onto(sized_json(status, body, BODY_BYTES_USUAL))
+        let mut text = Vec::with_capacity(BODY_BYTES_USUAL);
+        serde_json::to_writer(&mut text, body).expect("bodies of ours have a JSON form");
+        self.onto(encoded(status, text))
     }
 
     /// Adds these headers to an answer.
@@ -52,10 +54,8 @@ pub(super) fn json(status: StatusCode, body: &impl Serialize) -> Response {
     RevisionHeaders::default().json(status, body)
 }
 
-/// Like [`json`], for a body of about this many bytes.
-pub(super) fn sized_json(status: StatusCode, body: &impl Serialize, bytes: usize) -> Response {
-    let mut text = Vec::with_capacity(bytes);
-    serde_json::to_writer(&mut text, body).expect("bodies of ours have a JSON form");
+/// Like [`json`], for a body that is JSON text already.
+pub(super) fn encoded(status: StatusCode, text: Vec<u8>) -> Response {
     let mut response = Response::new(text.into());
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, JSON);

@@ -37,10 +37,19 @@ pub fn nonce() -> String {
 /// Like [`nonce`], after a prefix of at most 16 bytes.
 pub fn nonce_after<T: for<'a> From<&'a str>>(prefix: &str) -> T {
     const LENGTH: usize = 16;
+    const DIGITS: &[u8; 62] = b"0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz";
     let mut buffer = [0; 2 * LENGTH];
     let text = &mut buffer[..prefix.len() + LENGTH];
     text[..prefix.len()].copy_from_slice(prefix.as_bytes());
-    RNG.with_borrow_mut(|rng| text[prefix.len()..].fill_with(|| rng.alphanumeric() as u8));
+    for half in text[prefix.len()..].chunks_exact_mut(LENGTH / 2) {
+        // The digits of a random fraction, of whose 64 bits they take 48.
+        let mut fraction = number();
+        half.fill_with(|| {
+            let shifted = u128::from(fraction) * DIGITS.len() as u128;
+            fraction = shifted as u64;
+            DIGITS[(shifted >> 64) as usize]
+        });
+    }
     str::from_utf8(text).expect("letters and digits follow a text").into()
 }
 

@@ -38,17 +38,19 @@ impl<S: Send + Sync> FromRequestParts<S> for Segment {
 }
 
 impl Segment {
-    /// Finds the parameter of a route in the path of a request.
+    /// Finds the parameter of a route in a path that matches it.
     pub(crate) fn of(route: &Route, uri: &Uri) -> Result<Self, Error> {
-        let found = route.path.split('/').zip(uri.path().split('/')).find(|(name, _)| name.starts_with('{'));
-        let (name, encoded) = found.ok_or_else(|| Error::bad_request("path: no parameter"))?;
+        let start = route.path.bytes().position(|byte| byte == b'{');
+        let start = start.ok_or_else(|| Error::bad_request("path: it names nothing"))?;
+        let rest = &uri.path()[start..];
+        let encoded = &rest[..rest.bytes().position(|byte| byte == b'/').unwrap_or(rest.len())];
         match percent_decode_str(encoded).decode_utf8() {
             // Browsers and proxies remove the segments `.` and `..`, also encoded ones. A tab
             // protects them, and is part of no name.
             Ok(text) if matches!(&*text, ".\t" | "..\t") => Ok(Self(text.trim_end().to_owned())),
             Ok(text) => Ok(Self(text.into_owned())),
             Err(_) => {
-                let name = name.trim_matches(['{', '}']);
+                let name = route.path[start + 1..].split('}').next().unwrap_or_default();
                 Err(Error::bad_request(format!("path: Invalid URL: Invalid UTF-8 in `{name}`")))
             }
         }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::FromRequestParts;
+use axum::http::HeaderName;
 use axum::http::request::Parts;
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::{DEFAULT_APP, is_app_key};
@@ -174,7 +175,11 @@ async fn requested(api: &Api, parts: &mut Parts) -> Result<Tenant, Error> {
             return Ok(Tenant::default());
         }
     }
-    let of_headers = parts.headers.get_all(APP_HEADER).iter().map(|value| String::from_utf8_lossy(value.as_bytes()));
+    let of_headers = parts
+        .headers
+        .get_all(const { HeaderName::from_static(APP_HEADER) })
+        .iter()
+        .map(|value| String::from_utf8_lossy(value.as_bytes()));
     let mut ids = of_headers.chain(query.values("app").map(Into::into));
     let Some(id) = ids.next() else { return Ok(Tenant::default()) };
     if ids.any(|other| other != id) {

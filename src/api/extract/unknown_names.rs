@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use axum::http::header::WARNING;
-use axum::http::{HeaderMap, HeaderValue};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
 use switchboard_runtime::lock::Lock;
 
 use crate::spelling;
@@ -27,7 +27,8 @@ pub(crate) enum UnknownNames {
 impl UnknownNames {
     /// Treatment that a request asks for: `Prefer: handling=strict` (RFC 7240) refuses all.
     pub(crate) fn of(headers: &HeaderMap) -> Self {
-        let lines = headers.get_all("prefer").iter().filter_map(|line| line.to_str().ok());
+        let lines =
+            headers.get_all(const { HeaderName::from_static("prefer") }).iter().filter_map(|line| line.to_str().ok());
         let mut preferences = lines.flat_map(|line| line.split([',', ';']));
         let is_strict =
             preferences.any(|text| text.replace([' ', '\t', '"'], "").eq_ignore_ascii_case("handling=strict"));

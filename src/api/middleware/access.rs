@@ -61,7 +61,7 @@ pub(crate) async fn check(
     }
     let is_needed =
         !rule.action.is_empty() || rule.reach == Reach::Connection || api.limits.access.keys != KeyPolicy::Ignored;
-    let segment = is_needed.then(|| Segment::of(route, &parts.uri).ok()).flatten();
+    let segment = (is_needed && route.path.contains('{')).then(|| Segment::of(route, &parts.uri).ok()).flatten();
     let caller = identify(api, rule, &parts);
     let entry = AuditedRequest::new(api, rule, caller.as_ref().ok(), segment.as_ref(), &mut parts);
     let permitted = match caller {

@@ -15,7 +15,6 @@ use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::PushAnswer;
 use tokio::time::Instant;
 
-use crate::answer::RevisionHeaders;
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
 use crate::extract::request::{self, Query, Segment};
@@ -141,8 +140,7 @@ fn push(
         };
         let results = send(api, route, &requests).await;
         let report = results[0].as_ref().map_err(Clone::clone)?;
-        let answer = answers::PushAnswer::new(&requests[0], report);
-        Ok(RevisionHeaders::revision(report.revision).json(answer.status(), &answer))
+        Ok(answers::single((&requests[0], report)))
     }
 }
 

@@ -249,9 +249,16 @@ impl PushTail {
 /// Text of a tail before its data. It lives on the stack, unless its names are long.
 type Head = SmallVec<[u8; 256]>;
 
+#[inline]
 fn field(to: &mut Head, name: &str, value: &str) {
     ["\"", name, "\":"].iter().for_each(|part| to.extend_from_slice(part.as_bytes()));
-    serde_json::to_writer(&mut *to, value).expect("a vector takes all bytes");
+    if value.bytes().all(|byte| byte >= b' ' && byte != b'"' && byte != b'\\') {
+        to.push(b'"');
+        to.extend_from_slice(value.as_bytes());
+        to.push(b'"');
+    } else {
+        serde_json::to_writer(&mut *to, value).expect("a vector takes all bytes");
+    }
     to.push(b',');
 }
 

@@ -4,27 +4,29 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use axum::http::header::{ACCEPT_LANGUAGE, HOST, ORIGIN, USER_AGENT};
+use axum::http::header::{ACCEPT_LANGUAGE, AsHeaderName, HOST, ORIGIN, USER_AGENT};
 use axum::http::request::Parts;
 use axum::http::uri::Authority;
-use axum::http::{HeaderMap, Method};
+use axum::http::{HeaderMap, HeaderName, Method};
 use switchboard_runtime::net::http::ListenerInfo;
 use switchboard_wire::http::ErrorCode;
 
 use crate::{ApiLimits, Error, KeyPolicy, Origin};
 
 /// Refuses a request that a browser sends for a page of an origin that is not allowed.
+const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
 pub(super) fn check(limits: &ApiLimits, parts: &Parts) -> Result<(), Error> {
     let (headers, allowed) = (&parts.headers, &limits.cors_origins);
-    let (origin, site) = (text(headers, ORIGIN.as_str()), text(headers, "sec-fetch-site"));
+    let (origin, site) = (text(headers, ORIGIN), text(headers, SEC_FETCH_SITE));
     // Old browsers, and all on plain HTTP, send neither header with a GET of the same origin.
     let is_browser = origin.or(site).is_some()
         || (headers.contains_key(ACCEPT_LANGUAGE)
-            && text(headers, USER_AGENT.as_str()).is_some_and(|agent| agent.starts_with("Mozilla/")));
+            && text(headers, USER_AGENT).is_some_and(|agent| agent.starts_with("Mozilla/")));
     if !is_browser || limits.access.keys == KeyPolicy::Required {
         return Ok(());
     }
-    let host = text(headers, HOST.as_str()).unwrap_or_default();
+    let host = text(headers, HOST).unwrap_or_default();
     if is_allowed(allowed, origin.unwrap_or(&format!("http://{host}"))) {
         return Ok(());
     }
@@ -42,7 +44,7 @@ pub(super) fn check(limits: &ApiLimits, parts: &Parts) -> Result<(), Error> {
     Err(Error::new(ErrorCode::Forbidden, why))
 }
 
-fn text<'h>(headers: &'h HeaderMap, name: &str) -> Option<&'h str> {
+fn text(headers: &HeaderMap, name: impl AsHeaderName) -> Option<&str> {
     headers.get(name).map(|value| value.to_str().unwrap_or_default())
 }
 

@@ -1,73 +1,117 @@
 //! Answers to pushes: the one place that turns results into JSON. The released structs of
 //! `wire::http` describe the same fields, and have no place for further ones.
 
-use std::sync::Arc;
-
 use axum::http::StatusCode;
-use serde::{Serialize, Serializer};
+use axum::response::Response;
+use serde::Serialize;
 use serde_json::value::RawValue;
-use switchboard_directory::{ConnectionId, Epoch, Revision};
 use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, StoredPush};
 use switchboard_wire::delivery::Receipt;
-use switchboard_wire::http::{ErrorBody, PushOutcome};
+use switchboard_wire::http::PushOutcome;
 use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
 
 use crate::Error;
+use crate::answer::{self, RevisionHeaders};
 
-/// Answer to one push.
-#[derive(Serialize)]
-pub(super) struct PushAnswer<'a> {
-    id: &'a str,
-    outcome: PushOutcome,
-    delivered: u64,
-    failed: u64,
-    #[serde(skip_serializing_if = "is_default")]
-    queued: u64,
-    #[serde(skip_serializing_if = "is_default")]
-    reply_errors: u64,
-    revision: Revision,
-    #[serde(serialize_with = "receipts")]
-    results: &'a [Receipt],
-    #[serde(skip_serializing_if = "is_default")]
-    unanswered: &'a [Arc<str>],
-    #[serde(skip_serializing_if = "is_default")]
-    position: Option<String>,
-    #[serde(skip_serializing_if = "is_default")]
-    offline: Option<bool>,
-    /// Whether the push may have passed over clients without their notice.
-    #[serde(skip_serializing_if = "is_default")]
-    stale: bool,
-    /// Status of an independent push of a batch.
-    #[serde(skip_serializing_if = "is_default")]
-    status: Option<u16>,
+/// Usual size of the answer to one push, in bytes.
+const ANSWER_BYTES_USUAL: usize = 224;
+
+/// Result of a push, with its request.
+pub(super) type Pushed<'a> = (&'a PushRequest, &'a PushReport);
+
+/// Answer to a single push.
+pub(super) fn single(pushed: Pushed<'_>) -> Response {
+    let mut json = Json(Vec::with_capacity(ANSWER_BYTES_USUAL));
+    let status = json.push(pushed);
+    json.flag(",\"stale\":", &pushed.1.is_stale).raw("}");
+    RevisionHeaders::revision(pushed.1.revision).onto(answer::encoded(status, json.0))
 }
 
-impl<'a> PushAnswer<'a> {
-    pub(super) fn new(request: &'a PushRequest, pushed: &'a PushReport) -> Self {
+/// Answer to a batch. An independent push has all that its own request would have told.
+pub(super) fn batch<'a>(
+    items: impl ExactSizeIterator<Item = Result<Pushed<'a>, Error>>,
+    is_independent: bool,
+    is_stale: bool,
+) -> Response {
+    let mut json = Json(Vec::with_capacity(items.len() * ANSWER_BYTES_USUAL));
+    json.raw("{\"results\":[");
+    for (index, item) in items.enumerate() {
+        json.raw(if index == 0 { "" } else { "," });
+        match item {
+            Ok(pushed) => {
+                let status = json.push(pushed).as_u16();
+                if is_independent {
+                    json.flag(",\"stale\":", &pushed.1.is_stale).field(",\"status\":", &status);
+                }
+                json.raw("}")
+            }
+            Err(error) if is_independent => {
+                json.field("", &error.clone().with("status", error.http_status().as_u16()).into_body())
+            }
+            Err(error) => json.field("", &error.into_body()),
+        };
+    }
+    json.raw("]").flag(",\"stale\":", &is_stale).raw("}");
+    answer::encoded(StatusCode::OK, json.0)
+}
+
+/// JSON text whose names and punctuation are literals. Serde would search each name for characters
+/// to escape, which takes a fifth of the time for a push in a batch.
+struct Json(Vec<u8>);
+
+impl Json {
+    fn raw(&mut self, text: &str) -> &mut Self {
+        self.0.extend_from_slice(text.as_bytes());
+        self
+    }
+
+    fn field(&mut self, before: &str, value: &(impl Serialize + ?Sized)) -> &mut Self {
+        serde_json::to_writer(&mut self.raw(before).0, value).expect("bodies of ours have a JSON form");
+        self
+    }
+
+    /// Like [`Self::field`], unless the value is its default.
+    fn flag<T: Serialize + Default + PartialEq>(&mut self, before: &str, value: &T) -> &mut Self {
+        if is_default(value) { self } else { self.field(before, value) }
+    }
+
+    /// Adds the answer to a push without its closing brace, and returns its status.
+    fn push(&mut self, (request, pushed): Pushed<'_>) -> StatusCode {
         let Outcome { delivered, failed, queued, word } = Outcome::of(pushed);
         // Without acknowledgements, a broadcast is only accepted.
         let is_accepted = request.target.is_many() && request.message.ack == Ack::None && word != PushOutcome::Failed;
+        let outcome = if is_accepted { PushOutcome::Accepted } else { word };
         let lacking = || pushed.results.iter().filter(|receipt| reply_of(receipt).is_err()).count() as u64;
         let (position, offline) = stored_fields(pushed);
-        Self {
-            id: pushed.stored.as_ref().map_or(&*request.message.id, |stored| &stored.id),
-            outcome: if is_accepted { PushOutcome::Accepted } else { word },
-            delivered,
-            failed,
-            queued,
-            reply_errors: pushed.totals.as_ref().map_or_else(lacking, |totals| totals.reply_errors),
-            revision: pushed.revision,
-            results: &pushed.results,
-            unanswered: pushed.totals.as_ref().map_or(&[], |totals| &totals.unanswered),
-            position,
-            offline,
-            stale: pushed.is_stale,
-            status: None,
+        self.field("{\"id\":", pushed.stored.as_ref().map_or(&*request.message.id, |stored| &stored.id))
+            .field(",\"outcome\":", &outcome)
+            .field(",\"delivered\":", &delivered)
+            .field(",\"failed\":", &failed)
+            .flag(",\"queued\":", &queued)
+            .flag(",\"reply_errors\":", &pushed.totals.as_ref().map_or_else(lacking, |totals| totals.reply_errors))
+            .field(",\"revision\":", &pushed.revision)
+            .raw(",\"results\":[");
+        for (index, receipt) in pushed.results.iter().enumerate() {
+            self.raw(if index == 0 { "" } else { "," }).receipt(receipt);
         }
+        self.raw("]")
+            .flag(",\"unanswered\":", &pushed.totals.as_ref().map_or(&[][..], |totals| &totals.unanswered))
+            .flag(",\"position\":", &position)
+            .flag(",\"offline\":", &offline);
+        if outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK }
     }
 
-    pub(super) fn status(&self) -> StatusCode {
-        if self.outcome == PushOutcome::Accepted { StatusCode::ACCEPTED } else { StatusCode::OK }
+    fn receipt(&mut self, receipt: &Receipt) {
+        self.field("{\"connection\":\"c-", &receipt.id.epoch)
+            .field("-", &receipt.id.serial)
+            .field("\",\"gateway\":", &*receipt.gateway)
+            .field(",\"epoch\":", &receipt.id.epoch)
+            .field(",\"status\":", &receipt.status);
+        match reply_of(receipt) {
+            Ok(None) => self.raw("}"),
+            Ok(Some(reply)) => self.field(",\"reply\":", reply).raw("}"),
+            Err(error) => self.field(",\"reply_error\":", &error).raw("}"),
+        };
     }
 }
 
@@ -77,30 +121,6 @@ pub(super) fn stored_fields(pushed: &PushReport) -> (Option<String>, Option<bool
     (Some(stored.position.to_string()), stored.is_routed.then_some(pushed.is_offline))
 }
 
-fn receipts<S: Serializer>(receipts: &[Receipt], to: S) -> Result<S::Ok, S::Error> {
-    #[derive(Serialize)]
-    struct Fields<'a> {
-        #[serde(serialize_with = "text")]
-        connection: ConnectionId,
-        gateway: &'a str,
-        epoch: Epoch,
-        status: TargetStatus,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        reply: Option<&'a RawValue>,
-        #[serde(skip_serializing_if = "is_default")]
-        reply_error: Option<ReplyError>,
-    }
-
-    to.collect_seq(receipts.iter().map(|receipt @ Receipt { id, gateway, status, .. }| {
-        let (reply, reply_error) = reply_of(receipt).map_or_else(|error| (None, Some(error)), |reply| (reply, None));
-        Fields { connection: *id, gateway, epoch: id.epoch, status: *status, reply, reply_error }
-    }))
-}
-
-fn text<S: Serializer>(id: &ConnectionId, to: S) -> Result<S::Ok, S::Error> {
-    to.collect_str(id)
-}
-
 fn reply_of(receipt: &Receipt) -> Result<Option<&RawValue>, ReplyError> {
     let text = receipt.reply.as_ref().map(|reply| reply.as_deref().map_err(|error| *error)).transpose()?;
     text.map(|text| serde_json::from_str(text).map_err(|_| ReplyError::Invalid)).transpose()
@@ -108,34 +128,6 @@ fn reply_of(receipt: &Receipt) -> Result<Option<&RawValue>, ReplyError> {
 
 pub(super) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
-}
-
-/// Answer to a batch.
-#[derive(Serialize)]
-pub(super) struct BatchAnswer<'a> {
-    pub(super) results: Vec<ItemAnswer<'a>>,
-    #[serde(skip_serializing_if = "is_default")]
-    pub(super) stale: bool,
-}
-
-/// Answer to one push of a batch.
-#[derive(Serialize)]
-#[serde(untagged)]
-pub(super) enum ItemAnswer<'a> {
-    Done(PushAnswer<'a>),
-    Failed(ErrorBody),
-}
-
-impl<'a> ItemAnswer<'a> {
-    /// Creates the answer. An independent push has all that its own request would have told.
-    pub(super) fn new(answer: Result<PushAnswer<'a>, Error>, is_independent: bool) -> Self {
-        match (answer, is_independent) {
-            (Ok(answer), true) => Self::Done(PushAnswer { status: Some(answer.status().as_u16()), ..answer }),
-            (Ok(answer), false) => Self::Done(PushAnswer { stale: false, ..answer }),
-            (Err(error), true) => Self::Failed(error.clone().with("status", error.http_status().as_u16()).into_body()),
-            (Err(error), false) => Self::Failed(error.into_body()),
-        }
-    }
 }
 
 pub(super) fn is_stale(pushed: &PushResult) -> bool {

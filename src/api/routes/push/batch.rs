@@ -2,14 +2,13 @@
 
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use switchboard_directory::Role;
 use switchboard_push::{PushRequest, Target};
 use switchboard_wire::http::PushBatchAnswer;
 
-use super::answers::{BatchAnswer, ItemAnswer, PushAnswer, is_stale};
+use super::answers::{self, is_stale};
 use super::body::{PushBatch, PushBody, PushId, PushItem, key_of};
 use super::{IDEMPOTENCY, no_such_connection, send};
 use crate::extract::caller::Caller;
@@ -18,10 +17,7 @@ use crate::extract::request::{self, Query};
 use crate::middleware::access;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
-use crate::{Api, Error, answer};
-
-/// Usual size of the answer to one push, in bytes.
-const ANSWER_BYTES_USUAL: usize = 224;
+use crate::{Api, Error};
 
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Push, Reach::Request),
@@ -64,11 +60,9 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     let mut pushes = requests.iter().zip(&results);
     let item = |checked: Result<(), Error>| {
         let (request, result) = checked.map(|()| pushes.next().expect("every push has a result"))?;
-        Ok(PushAnswer::new(request, result.as_ref().map_err(Clone::clone)?))
+        Ok((request, result.as_ref().map_err(Clone::clone)?))
     };
-    let items: Vec<_> = checks.into_iter().map(item).map(|item| ItemAnswer::new(item, is_independent)).collect();
-    let (bytes, stale) = (items.len() * ANSWER_BYTES_USUAL, results.iter().any(is_stale));
-    Ok(answer::sized_json(StatusCode::OK, &BatchAnswer { results: items, stale }, bytes))
+    Ok(answers::batch(checks.into_iter().map(item), is_independent, results.iter().any(is_stale)))
 }
 
 /// Items of a batch, and whether they are independent.

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use axum::http::HeaderMap;
+use axum::http::{HeaderMap, HeaderName};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
@@ -259,5 +259,5 @@ impl PushId {
 
 /// `Idempotency-Key` of a request.
 pub(super) fn key_of(headers: &HeaderMap) -> Option<&[u8]> {
-    headers.get("idempotency-key").map(|key| key.as_bytes())
+    headers.get(const { HeaderName::from_static("idempotency-key") }).map(|key| key.as_bytes())
 }
