@@ -104,13 +104,8 @@ impl Contender {
         let answered = self.callers.run(time, clients).await;
         let took = began.elapsed();
         let received = clients.settled().await - received;
-        // A saturated Nchan with Redis can lose messages. They count in its favour.
-        let may_lose = *name == servers::NCHAN_WITH_REDIS;
-        assert!((received >= answered || may_lose) && answered > 0, "{name}: {received} of {answered} arrived");
-        if received < answered {
-            println!("  {name}: only {received} of {answered} messages arrived");
-        }
-        let (after, received) = (cpu(), received.max(answered) as f64);
+        assert!(received >= answered && answered > 0, "{name}: {received} of {answered} messages arrived");
+        let (after, received) = (cpu(), received as f64);
         let [cpu_us, kernel_us] = [0, 1].map(|part| (after[part] - before[part]) * 1e6 / received);
         let messages_per_read = received / (clients.reads() - reads) as f64;
         Cost { name, cpu_us, kernel_us, messages_per_read, messages_per_s: received / took.as_secs_f64() }

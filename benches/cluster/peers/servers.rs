@@ -85,9 +85,10 @@ pub(crate) fn nginx(dir: &Path, address: &str, redis: Option<&str>, retention: R
         let mode = format!("nchan_redis_storage_mode {mode};");
         (format!("upstream store {{ nchan_redis_server redis://{redis}; {mode} }}"), "nchan_redis_pass store;")
     });
+    // With its default of shared memory, Nchan drops messages after a few fast turns.
     let text = format!(
         "load_module {MODULE}; daemon off; worker_processes 1; pid {}; events {{ worker_connections 4096; }}
-         http {{ access_log off; keepalive_requests 1000000000; {upstream}
+         http {{ access_log off; keepalive_requests 1000000000; nchan_shared_memory_size 2g; {upstream}
            server {{ listen {address}; {limits}
              location /ws {{ nchan_subscriber; nchan_channel_id $arg_user; {pass} }}
              location ~ ^/v1/users/(\\w+)/push {{ nchan_publisher; nchan_channel_id $1; {pass} }} }} }}",
