@@ -112,8 +112,12 @@ struct EarlyMessages {
 pub(super) struct EnteredBytes(usize);
 
 impl EnteredBytes {
+    pub(super) fn of(delivery: &Delivery) -> usize {
+        delivery.message.data.bytes() + MESSAGE_OVERHEAD
+    }
+
     pub(super) fn add(&mut self, delivery: &Delivery) {
-        self.0 += delivery.message.data.bytes() + MESSAGE_OVERHEAD;
+        self.0 += Self::of(delivery);
     }
 
     pub(super) fn is_due(&self) -> bool {

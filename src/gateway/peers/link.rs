@@ -40,7 +40,11 @@ impl Lane {
     }
 }
 
-/// Serves the link of the process `from`. With `open_max` open frames the link is not read.
+/// Bytes for which a frame counts as one more among the open ones.
+const BYTES_PER_PLACE: usize = 256 << 10;
+
+/// Serves the link of the process `from`. With `open_max` open frames the link is not read. Frames
+/// that were read are carried out even if the link ends, so that no broadcast stops halfway.
 pub(crate) async fn serve(
     (mut reader, writer): (FrameReader<ReadHalf>, WriteHalf),
     (from, version): (&str, u8),
@@ -54,7 +58,7 @@ pub(crate) async fn serve(
         };
         let results = deliveries.results(&batch.deliveries, pending).await;
         hops::handled(batch.trace.as_ref(), Some(from), &batch.deliveries, &results);
-        framed::encode(&LinkAnswer::new(version, &batch, results))
+        (places(&batch), framed::encode(&LinkAnswer::new(version, &batch, results)))
     };
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
     let read = async move {
@@ -62,31 +66,37 @@ pub(crate) async fn serve(
         let mut lanes = HashMap::<Lane, Vec<DeliveryBatch>, Hashing>::default();
         let (mut entering, mut finishing) = (FuturesUnordered::new(), FuturesUnordered::new());
         let (mut open, mut due, mut bytes) = (0, Vec::new(), EnteredBytes::default());
-        loop {
+        // Without `answers` the link has ended, and the writer closes it.
+        let (mut answers, mut ended) = (Some(answers), Ok(()));
+        while answers.is_some() || open > 0 {
+            let has_room = answers.is_some() && open < open_max;
             tokio::select! {
                 biased;
-                Some(answer) = finishing.next() => {
-                    open -= 1;
-                    if answers.send(answer).await.is_err() {
-                        return Ok(());
+                Some((places, answer)) = finishing.next() => {
+                    open -= places;
+                    if let Some(to) = &answers && to.send(answer).await.is_err() {
+                        answers = None;
                     }
                 }
                 Some((lane, entered)) = entering.next() => {
                     finishing.extend(Vec::into_iter(entered).map(|(batch, pending)| finish(batch, Some(pending))));
                     due.push(lane);
                 }
-                first = async { bytes.yield_if_due().await; reader.next::<LinkRequest>().await }, if open < open_max => {
-                    let Some(first) = first? else { return Ok(()) };
-                    let mut next = Some(first);
-                    while let Some(batch) = next.map(DeliveryBatch::from) {
+                first = async { bytes.yield_if_due().await; reader.next::<LinkRequest>().await }, if has_room => {
+                    let mut next = first.transpose().or_else(|| answers.take().and(None));
+                    while let Some(read) = next {
+                        let Ok(batch) = read.map(DeliveryBatch::from).map_err(|error| ended = Err(error)) else {
+                            answers = None;
+                            break;
+                        };
                         batch.deliveries.iter().for_each(|delivery| bytes.add(delivery));
+                        open += places(&batch);
                         match Lane::of(version, &batch).map(|lane| lanes.entry(lane)) {
                             None => finishing.push(finish(batch, None)),
                             Some(Entry::Occupied(mut lane)) => lane.get_mut().push(batch),
                             Some(Entry::Vacant(lane)) => due.push(lane.insert_entry(vec![batch]).key().clone()),
                         }
-                        open += 1;
-                        next = if open < open_max && !bytes.is_due() { reader.buffered()? } else { None };
+                        next = if open < open_max && !bytes.is_due() { reader.buffered().transpose() } else { None };
                     }
                 }
             }
@@ -97,8 +107,15 @@ pub(crate) async fn serve(
                 }
             }
         }
+        ended
     };
-    tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL)).map(|((), ())| ())
+    let (read, written) = tokio::join!(read, async move { framed::write_all(writer, &mut queue, WRITE_STALL).await });
+    read.and(written)
+}
+
+/// Places that a frame takes among the open ones.
+fn places(batch: &DeliveryBatch) -> usize {
+    1 + batch.deliveries.iter().map(EnteredBytes::of).sum::<usize>() / BYTES_PER_PLACE
 }
 
 /// Puts the frames of a lane into the outboxes. Neighbouring broadcasts enter as one batch.

@@ -129,3 +129,19 @@ async fn many_frames_at_once_do_not_make_a_client_slow_that_reads() {
         .await;
     }
 }
+
+#[tokio::test]
+async fn the_end_of_a_link_cuts_no_broadcast_short() {
+    let bench = Bench::start(|_| {}).await;
+    let mut crowd = futures_util::future::join_all((0..200).map(|user| subscriber(&bench, user, "large"))).await;
+    let listener = Listener::bind("127.0.0.1:0").await.unwrap();
+    let (reader, writer) = net::connect(&listener.address().to_string()).await.unwrap().into_split();
+    let (from, to) = listener.accept().await.0.into_split();
+    let mut sender = Sender { version: 14, reader: FrameReader::new(reader, FRAME_BYTES_MAX), writer };
+    sender.send(&[&[to_topic("large", "m-1")], &[to_topic("large", "m-2")]]).await;
+    drop(sender);
+    let _ = link::serve((FrameReader::new(from, FRAME_BYTES_MAX), to), ("a test", 14), &bench.deliveries, 1024).await;
+    for client in &mut crowd {
+        assert_eq!([&client.expect("push").await["id"], &client.expect("push").await["id"]], ["m-1", "m-2"]);
+    }
+}
