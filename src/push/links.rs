@@ -16,6 +16,7 @@ use switchboard_runtime::random::Hashing;
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
 use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Hello, Purpose};
+use switchboard_wire::tagged;
 use tokio::time::Instant;
 
 use crate::trace::{Trace, log_traced};
@@ -23,6 +24,12 @@ use crate::trace::{Trace, log_traced};
 /// Connections that one frame names, so that their receipts fit into the answer. A batch with more
 /// is sent in parts, each after the answer to the one before.
 const CONNECTIONS_PER_FRAME: usize = 250_000;
+
+/// Bytes of the messages in one frame, well below the limit of a frame.
+const BYTES_PER_FRAME: usize = tagged::FRAME_BYTES_MAX / 2;
+
+/// Bytes that are counted for a message beside its payload.
+const MESSAGE_OVERHEAD: usize = 1024;
 
 /// Longest time to connect to a gateway and get its answer to the hello. A frozen gateway accepts
 /// connections and stays silent.
@@ -129,18 +136,18 @@ impl Links {
         trace: Option<&Arc<Trace>>,
     ) -> Batch<DeliveryResult> {
         let mut results = Batch::with_capacity(deliveries.len());
-        while !deliveries.is_empty() {
-            let mut connections = 0;
-            let has_room = |next: &&Delivery| {
-                connections += next.connections().len();
-                connections <= CONNECTIONS_PER_FRAME
-            };
-            let (part, rest) = deliveries.split_at(deliveries.iter().take_while(has_room).count().max(1));
+        let (count, is_lost) = (deliveries.len(), |result: &DeliveryResult| {
+            matches!(result.failure, Some(DeliveryFailure::NotSent | DeliveryFailure::NoAnswer))
+        });
+        // No part may overtake one that is lost or late.
+        while !deliveries.is_empty() && !results.last().is_some_and(is_lost) {
+            let (part, rest) = deliveries.split_at(fitting(deliveries));
             let end = results.len() + part.len();
             self.deliver_part(to, part, trace, &mut results).await;
             results.resize(end, DeliveryFailure::NotSent.into());
             deliveries = rest;
         }
+        results.resize(count, DeliveryFailure::NotSent.into());
         results
     }
 
@@ -173,6 +180,17 @@ impl Links {
             results.resize(end, DeliveryFailure::NoAnswer.into());
         }
     }
+}
+
+/// Number of deliveries that the next frame takes, at least one.
+fn fitting(deliveries: &[Delivery]) -> usize {
+    let (mut connections, mut bytes) = (0, 0);
+    let has_room = |next: &&Delivery| {
+        connections += next.connections().len();
+        bytes += next.message.data.bytes() + MESSAGE_OVERHEAD;
+        connections <= CONNECTIONS_PER_FRAME && bytes <= BYTES_PER_FRAME
+    };
+    deliveries.iter().take_while(has_room).count().max(1)
 }
 
 impl QueryLinks {
@@ -278,5 +296,23 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
             next.insert(to.clone(), Arc::new(Slot { state: State::None.into(), lasting: ArcSwapOption::empty() }));
             self.slots.compare_and_swap(&slots, Arc::new(next));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use switchboard_runtime::net::framed::encode;
+    use switchboard_wire::delivery::{Message, Payload, Recipients};
+    use switchboard_wire::versions::TAGGED_FRAMES;
+
+    use super::*;
+
+    #[test]
+    fn the_copies_of_a_stored_message_for_a_long_list_fit_into_their_frames() {
+        let message = Arc::new(Message { data: Payload::Json(vec![b'1'; 6700].into()), ..Message::default() });
+        let all =
+            vec![Delivery { message, to: Recipients::Connections(Batch::new()), resolved: 0, granted: 0 }; 10_000];
+        let frame = encode(&LinkRequest::new(TAGGED_FRAMES, 1, &all[..fitting(&all)], None));
+        assert!(frame.len() < tagged::FRAME_BYTES_MAX);
     }
 }

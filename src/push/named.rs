@@ -6,14 +6,15 @@
 //!
 //! *Order.* All pushes for one connection see the same resolution, and are retried in order, after
 //! all first attempts have answered. So a later push can't overtake an earlier one that needs a new
-//! resolution: both find the same connection gone.
+//! resolution: all pushes to a receiver take part in its retry.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use futures_util::{FutureExt, StreamExt, stream};
+use futures_util::{FutureExt, StreamExt, TryFutureExt, stream};
 use smallvec::smallvec;
+use switchboard_directory::ConnectionId;
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, Receipt, Recipients};
 use switchboard_wire::legacy::CONNECTIONS_MAX;
 use switchboard_wire::peer::{Ack, TargetStatus, Who};
@@ -38,7 +39,7 @@ pub(super) struct Attempt<'r> {
     /// Receipts whose gateway has not answered.
     unanswered: usize,
     /// Result that no receipt changes.
-    refusal: Option<PushRefused>,
+    pub(super) refusal: Option<PushRefused>,
 }
 
 impl<V: View, L: Local> Router<V, L> {
@@ -54,7 +55,7 @@ impl<V: View, L: Local> Router<V, L> {
     /// Makes the pushes to each receiver a unit of their own, so that a silent client delays the
     /// retry of no other one.
     async fn push_to_each(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
-        let units = by_receiver(requests, 0..requests.len()).map(async |positions| {
+        let units = self.by_receiver(requests, 0..requests.len()).await.into_iter().map(async |positions| {
             let unit: Vec<_> = positions.iter().map(|position| requests[*position].clone()).collect();
             positions.into_iter().zip(self.push_together(&unit, terms).await)
         });
@@ -73,7 +74,7 @@ impl<V: View, L: Local> Router<V, L> {
         };
         self.attempt(&mut attempts, terms).await;
         if attempts.iter().any(Attempt::needs_retry) {
-            Box::pin(self.retry(&mut attempts, terms)).await;
+            Box::pin(self.retry(requests, &mut attempts, terms)).await;
         }
         let mut results: Batch<_> = attempts.iter_mut().map(Attempt::conclude).collect();
         let may_miss = |position: &usize| self.may_miss_detached(&requests[*position], &results[*position]);
@@ -104,6 +105,10 @@ impl<V: View, L: Local> Router<V, L> {
         }
         let of_users: Vec<Resolution> = match self.view.users(&users).await {
             Ok(all) => all.into_iter().map(|at| Ok(at.endpoints())).collect(),
+            // One user has too many connections for an answer.
+            Err(FreshnessError::TooMany) if users.len() > 1 => {
+                join_all(users.iter().map(|user| self.view.user(user).map_ok(AtRevision::endpoints))).await
+            }
             // No node can be asked, but the users in memory are still known.
             Err(stale) => {
                 let known =
@@ -171,22 +176,51 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Reads linearizably, and sends the messages again to targets that did not get them.
-    async fn retry(&self, attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
-        let mut open: Vec<_> = attempts.iter_mut().filter(|attempt| attempt.needs_retry()).collect();
-        self.count_reresolve(reason(open.iter().flat_map(|attempt| &attempt.receipts)));
-        let again = async {
-            let resolutions = match self.view.refresh(LINEARIZE_MAX).await {
-                Ok(()) => self.look_up(open.iter().map(|attempt| &attempt.request.target).collect(), true).await,
-                Err(stale) => vec![Err(stale); open.len()],
-            };
-            let mut again: Vec<_> = open.iter().zip(resolutions).map(|(first, found)| first.next(found)).collect();
-            self.attempt(&mut again, terms).await;
-            again
-        };
-        match terms.deadline.limit(again).await {
-            Ok(again) => open.into_iter().zip(again).for_each(|(first, second)| first.finish(second)),
-            Err(_) => open.iter_mut().for_each(|attempt| attempt.refusal = Some(PushRefused::Timeout)),
+    async fn retry(&self, requests: &[PushRequest], attempts: &mut [Attempt<'_>], terms: Terms<'_>) {
+        let refreshed = self.view.refresh(LINEARIZE_MAX).await;
+        let mut groups = self.by_receiver(requests, (0..attempts.len()).filter(|at| attempts[*at].is_open())).await;
+        groups.retain(|positions| positions.iter().any(|at| attempts[*at].needs_retry()));
+        for positions in groups.iter().take(if is_list(requests) { 1 } else { usize::MAX }) {
+            self.count_reresolve(reason(positions.iter().flat_map(|at| &attempts[*at].receipts)));
         }
+        let mut open = groups.concat();
+        open.sort_unstable();
+        let found = async {
+            refreshed?;
+            let found = terms.deadline.limit(self.look_up(open.iter().map(|at| &requests[*at].target).collect(), true));
+            found.await.map_err(|_| FreshnessError::Timeout)
+        };
+        let resolutions = found.await.unwrap_or_else(|stale| vec![Err(stale); open.len()]);
+        let mut again: Vec<_> = open.iter().zip(resolutions).map(|(at, found)| attempts[*at].next(found)).collect();
+        self.attempt(&mut again, terms).await;
+        open.into_iter().zip(again).for_each(|(at, second)| attempts[at].finish(second));
+    }
+
+    /// Groups positions so that pushes of different groups share no client.
+    async fn by_receiver(&self, requests: &[PushRequest], positions: impl Iterator<Item = usize>) -> Vec<Vec<usize>> {
+        let has_users = requests.iter().any(|request| matches!(request.target, Target::User(_)));
+        let (mut groups, mut is_confirmed) = (BTreeMap::<_, Vec<_>>::new(), false);
+        for position in positions {
+            let mut receiver = requests[position].target.clone();
+            if let Target::Connection(id) = receiver
+                && has_users
+            {
+                let mut user = self.user_of(id).await;
+                // A connection that was welcomed a moment ago may appear before the next lookup.
+                if user.is_none() && !std::mem::replace(&mut is_confirmed, true) {
+                    let _ = self.view.refresh(LINEARIZE_MAX).await;
+                    user = self.user_of(id).await;
+                }
+                receiver = user.map_or(receiver, Target::User);
+            }
+            groups.entry(receiver).or_default().push(position);
+        }
+        groups.into_values().collect()
+    }
+
+    async fn user_of(&self, id: ConnectionId) -> Option<Arc<str>> {
+        let live = self.view.connection(id).await.ok().and_then(|found| found.value);
+        live.map(|found| Arc::clone(&found.connection.user)).or_else(|| self.view.departed().user_of(id))
     }
 
     /// Looks for the detached clients of the pushes at these positions.
@@ -199,7 +233,7 @@ impl<V: View, L: Local> Router<V, L> {
     ) {
         let at_once = if is_list(requests) { LOOKED_FOR_AT_ONCE } else { positions.len() };
         let mut chains = Vec::new();
-        for positions in by_receiver(requests, positions) {
+        for positions in self.by_receiver(requests, positions.into_iter()).await {
             let take =
                 |position: usize| (position, std::mem::replace(&mut results[position], Err(PushRefused::Timeout)));
             let mut chain: Vec<_> = positions.into_iter().map(take).collect();
@@ -235,21 +269,6 @@ fn add(deliveries: &mut Batch<Delivery>, request: &PushRequest, found: &Endpoint
     }
 }
 
-/// Groups positions so that pushes of different groups share no client. Any connection may be one
-/// of a user, so pushes to both kinds of targets stay together.
-fn by_receiver(
-    requests: &[PushRequest],
-    positions: impl IntoIterator<Item = usize>,
-) -> impl Iterator<Item = Vec<usize>> {
-    let kind = |request: &PushRequest| std::mem::discriminant(&request.target);
-    let is_mixed = requests.iter().any(|request| kind(request) != kind(&requests[0]));
-    let mut groups = BTreeMap::<_, Vec<_>>::new();
-    for position in positions {
-        groups.entry((!is_mixed).then_some(&requests[position].target)).or_default().push(position);
-    }
-    groups.into_values()
-}
-
 fn has_endpoints(resolution: &Resolution) -> bool {
     resolution.as_ref().is_ok_and(|found| !found.value.is_empty())
 }
@@ -280,9 +299,12 @@ impl<'r> Attempt<'r> {
         Self { request, resolution, receipts: Batch::new(), unanswered: 0, refusal: None }
     }
 
+    fn is_open(&self) -> bool {
+        self.resolution.is_ok() && self.refusal.is_none()
+    }
+
     fn needs_retry(&self) -> bool {
-        let is_open = self.resolution.is_ok() && self.refusal.is_none();
-        is_open && (self.receipts.is_empty() || self.receipts.iter().any(wants_retry))
+        self.is_open() && (self.receipts.is_empty() || self.receipts.iter().any(wants_retry))
     }
 
     /// Second attempt. A target that was not reached at first, and does not exist any more, was

@@ -200,16 +200,22 @@ impl<V: View, L: Local> Router<V, L> {
     pub(super) async fn send(&self, batch: &mut GatewayBatch, Terms { trace, deadline }: Terms<'_>) {
         let GatewayBatch { epoch, session, deliveries, results, .. } = batch;
         let all = |failure: DeliveryFailure| smallvec![failure.into(); deliveries.len()];
+        let unanswered = |_| all(DeliveryFailure::NoAnswer);
         if self.local.epoch() == Some(*epoch) {
-            *results = self.local.deliver(deliveries).await;
+            let timeout_ms = deliveries.iter().map(|delivery| delivery.message.timeout_ms).max().unwrap_or_default();
+            // The sockets keep the timeouts, so only a late attempt needs a further timer.
+            *results = match deadline.left() > Duration::from_millis(timeout_ms.into()) {
+                true => self.local.deliver(deliveries).await,
+                false => Box::pin(deadline.limit(self.local.deliver(deliveries))).await.unwrap_or_else(unanswered),
+            };
             hops::handled(trace, None, deliveries, results);
         } else if let Some(to) = GatewayPeer::of(session) {
             hops::sending(trace, deliveries, &session.gateway, "link");
-            *results = self.links.deliver(&to, deliveries, trace).await;
+            *results = deadline.limit(self.links.deliver(&to, deliveries, trace)).await.unwrap_or_else(unanswered);
         } else if let Some(url) = &session.addresses.deliver_url {
             hops::sending(trace, deliveries, &session.gateway, "deliver_url");
             let posted = deadline.limit(Box::pin(self.custom.deliver((*epoch, url), deliveries, trace)));
-            *results = posted.await.unwrap_or_else(|_| all(DeliveryFailure::NoAnswer));
+            *results = posted.await.unwrap_or_else(unanswered);
         } else {
             *results = all(DeliveryFailure::NotSent);
         }

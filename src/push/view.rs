@@ -23,6 +23,10 @@ pub use reachability::{Confirmation, Reachability, VIEW_AGE_MAX};
 /// election takes less than a second.
 pub const LINEARIZE_MAX: Duration = Duration::from_secs(2);
 
+/// Connections that one call collects under the lock of a view. A batch can name a user with many
+/// connections many times.
+pub const ENDPOINTS_AT_ONCE: usize = 1 << 16;
+
 /// Connection that ended recently, and whose client may resume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FormerConnection {
@@ -133,7 +137,7 @@ pub trait View: Send + Sync + 'static {
     }
 
     /// Connections of all these receivers at one revision, from memory. `None` if one of them is
-    /// not there.
+    /// not there, or if they have more than [`ENDPOINTS_AT_ONCE`] connections.
     fn endpoints(&self, _whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
         None
     }

@@ -38,7 +38,7 @@ pub(crate) fn json<T: DeserializeOwned>(
 pub(crate) struct JsonText {
     pub(crate) bytes: Bytes,
     bytes_max: usize,
-    unknown: UnknownNames,
+    pub(crate) unknown: UnknownNames,
 }
 
 impl JsonText {

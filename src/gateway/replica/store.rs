@@ -10,7 +10,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use switchboard_directory::{Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Revision, Session};
-use switchboard_push::view::{AtRevision, ConnectionCounts, Drains, Endpoint, Endpoints, LocatedConnection};
+use switchboard_push::view::{
+    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints, LocatedConnection,
+};
 use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Who;
@@ -79,7 +81,9 @@ impl Store {
             Some(Endpoint { id, granted, device, session: Arc::clone(&state.sessions.get(&id.epoch)?.0) })
         };
         let mut all = Batch::with_capacity(whom.size_hint().1.unwrap_or_default());
+        let mut left = ENDPOINTS_AT_ONCE;
         for who in whom {
+            left = left.checked_sub(all.last().map_or(0, |found: &Endpoints| found.value.len()))?;
             all.push(match who {
                 Who::Holder(id) => self.connection_in(&state, id)?.endpoints(),
                 Who::User(user) if self.uses(&user) => {

@@ -10,8 +10,8 @@ use switchboard_directory::{
     ConnectionId, Epoch, LiveConnection, MessageRules, Revision, Session, StoreChoice, Stream, StreamKind,
 };
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError, LINEARIZE_MAX,
-    LocatedConnection, Outage, Reachability, View,
+    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoints, FormerConnections, FreshnessError,
+    LINEARIZE_MAX, LocatedConnection, Outage, Reachability, View,
 };
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
@@ -104,14 +104,16 @@ impl View for NodeView {
 
     fn endpoints(&self, whom: &mut dyn Iterator<Item = Who>) -> Option<Batch<Endpoints>> {
         let directory = self.state.read();
+        let mut left = ENDPOINTS_AT_ONCE;
         let look = |who| {
             let live = match who {
                 Who::User(user) => directory.connections_of(&user),
                 Who::Holder(id) => directory.connection(id).into_iter().collect(),
             };
-            AtRevision { value: live.into_iter().map(found), revision: directory.revision() }.endpoints()
+            left = left.checked_sub(live.len())?;
+            Some(AtRevision { value: live.into_iter().map(found), revision: directory.revision() }.endpoints())
         };
-        Some(whom.map(look).collect())
+        whom.map(look).collect()
     }
 
     fn connection(

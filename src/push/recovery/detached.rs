@@ -118,7 +118,7 @@ impl<V: View, L: Local> Router<V, L> {
             if let Some(gateway) = unsettled.ended.take() {
                 moves.extend(self.moves_from_ended(request, &gateway, pushed.revision).await);
             }
-            sought = self.follow(request, moves, &mut pushed, &mut unsettled, terms).await;
+            sought = self.follow(request, moves, &mut pushed, &mut unsettled, terms).await?;
         }
         unsettled.gateways.extend(sought.into_values());
         if !unsettled.gateways.is_empty() {
@@ -279,7 +279,7 @@ impl<V: View, L: Local> Router<V, L> {
         pushed: &mut PushReport,
         unsettled: &mut Unsettled,
         terms: Terms<'_>,
-    ) -> DetachedCandidates {
+    ) -> Result<DetachedCandidates, PushRefused> {
         let mut sought = DetachedCandidates::new();
         let is_current =
             moves.iter().all(|of| has_result(pushed, of.to)) || self.view.refresh(LINEARIZE_MAX).await.is_ok();
@@ -290,13 +290,12 @@ impl<V: View, L: Local> Router<V, L> {
                     unsettled.gateways.insert(old_gateway);
                     continue;
                 };
-                sought.extend(
-                    self.push_to_next(request, id, found.endpoints(), pushed, terms).await.map(|gateway| (id, gateway)),
-                );
+                let left = self.push_to_next(request, id, found.endpoints(), pushed, terms).await?;
+                sought.extend(left.map(|gateway| (id, gateway)));
             }
             from.into_iter().for_each(|from| self.view.departed().set_notified(from, self.view.revision()));
         }
-        sought
+        Ok(sought)
     }
 
     /// Pushes to the connection with which a client has resumed. Returns its gateway if the client
@@ -308,20 +307,22 @@ impl<V: View, L: Local> Router<V, L> {
         found: Endpoints,
         pushed: &mut PushReport,
         terms: Terms<'_>,
-    ) -> Option<Arc<str>> {
+    ) -> Result<Option<Arc<str>>, PushRefused> {
         if found.value.is_empty() {
             let session = self.view.sessions().value.into_iter().find(|(epoch, ..)| *epoch == id.epoch);
             let remembered = || self.view.departed().connection(id).map(|former| former.gateway);
-            return session.map(|(_, session, _)| Arc::clone(&session.gateway)).or_else(remembered);
+            return Ok(session.map(|(_, session, _)| Arc::clone(&session.gateway)).or_else(remembered));
         }
         let mut attempt = [Attempt::new(request, Ok(found))];
         self.attempt(&mut attempt, terms).await;
-        let receipt = attempt[0].receipts.pop()?;
-        if receipt.status == TargetStatus::Gone {
-            return Some(receipt.gateway);
+        if attempt[0].refusal.is_some() {
+            return Err(PushRefused::KeyReused { partly: true });
         }
-        pushed.results.push(receipt);
-        None
+        match attempt[0].receipts.pop() {
+            Some(receipt) if receipt.status == TargetStatus::Gone => return Ok(Some(receipt.gateway)),
+            receipt => pushed.results.extend(receipt),
+        }
+        Ok(None)
     }
 }
 

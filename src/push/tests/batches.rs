@@ -34,3 +34,26 @@ async fn pushes_that_wait_for_clients_are_one_unit_for_each_receiver() {
     let serials: Vec<_> = pushed.iter().map(|pushed| statuses(pushed.as_ref().unwrap())[0].0).collect();
     assert_eq!((serials, bench.frames()), (vec![2, 1, 2], vec![1, 2]));
 }
+
+#[tokio::test]
+async fn a_retry_keeps_the_order_of_all_pushes_to_its_user() {
+    let bench = Bench::new();
+    bench.client(1, "a", "web");
+    bench.view.catch_up();
+    bench.client(2, "a", "phone");
+    let to_phone = PushRequest { devices: vec!["phone".into()], is_cached: true, ..to_user("a", "second") };
+    bench.router.push(&[PushRequest { is_cached: true, ..to_user("a", "first") }, to_phone]).await;
+    assert_eq!(bench.sent(), [(1, "first".into()), (2, "first".into()), (2, "second".into())]);
+}
+
+#[tokio::test]
+async fn a_connection_in_a_batch_shares_its_unit_only_with_its_user() {
+    let bench = Bench::new();
+    let of_a = bench.client(1, "a", "web");
+    bench.client(2, "b", "web");
+    bench.view.catch_up();
+    let asking = |target| PushRequest::new(target, Message { ack: Ack::Client, ..Message::default() });
+    let targets = [Target::Connection(of_a), Target::User("b".into()), Target::User("a".into())];
+    assert!(bench.router.push(&targets.map(asking)).await.iter().all(Result::is_ok));
+    assert_eq!(bench.frames(), [2, 1]);
+}

@@ -115,14 +115,17 @@ impl Reachability {
             return;
         }
         let last = load.last_push.swap(now, SeqCst);
-        if last > 0 && now <= last + millis(STEADY_PAUSE_MAX) && load.steady_until.fetch_max(until, SeqCst) <= now {
+        if last > 0
+            && now <= last + millis(STEADY_PAUSE_MAX)
+            && load.steady_until.fetch_max(until, SeqCst) <= load.now()
+        {
             self.has_become_steady.notify_one();
         }
     }
 
     /// Waits until the view has to be confirmed ahead of further pushes. Cancel-safe.
     pub async fn read_is_due(&self) {
-        while self.load.steady_until.load(SeqCst) <= self.load.now() {
+        while self.load.now() >= self.load.steady_until.load(SeqCst) {
             self.has_become_steady.notified().await;
         }
         let next = *self.load.next_read.lock();

@@ -62,7 +62,10 @@ async fn each_push_has_the_id_and_the_answer_of_its_own_route() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_largest_batch_reaches_another_gateway_whole_and_in_order() {
-    let cluster = Cluster::start(1, 2).await;
+    let mut cluster = Cluster::start(1, 0).await;
+    cluster.start_gateway_with("gw-1", &["--outbox-bytes-max", "32MiB"]).await;
+    cluster.start_gateway_with("gw-2", &[]).await;
+    cluster.wait_ready().await;
     let mut alice = Socket::open(cluster.gateway("gw-1"), "/ws?user=alice").await;
     alice.welcome().await;
     let (filler, api) = ("x".repeat(16_000), cluster.gateway("gw-2").api());
@@ -76,4 +79,14 @@ async fn the_largest_batch_reaches_another_gateway_whole_and_in_order() {
         tokio::join!(cluster.http.post(&api, BATCH, json!({ "items": Vec::from_iter((0..1000).map(item)) })), read);
     let results = pushed.body["results"].as_array().unwrap();
     assert_eq!(results.iter().filter(|result| result["outcome"] == "delivered").count(), 1000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_item_of_a_plain_batch_is_told_that_its_key_is_ignored() {
+    let cluster = Cluster::start(1, 0).await;
+    let body = json!({ "items": [{ "user": "alice", "data": 1, "idempotency_key": "k" }] });
+    let (api, strict) = (cluster.node(1).api(), [("prefer", "handling=strict")]);
+    let ignored = cluster.http.send(Method::POST, &api, BATCH, &[], Some(&body)).await.unwrap();
+    assert_eq!(ignored.headers["warning"], "299 - \"unknown field `idempotency_key` is ignored\"");
+    assert_eq!(cluster.http.send(Method::POST, &api, BATCH, &strict, Some(&body)).await.unwrap().status, 400);
 }

@@ -40,6 +40,11 @@ async fn batch(State(api): State<Api>, caller: Caller, query: Query, request: Re
     let (key, trace) = (key_of(request.headers()).map(<[u8]>::to_vec), request::trace(&request));
     let body = request::json_text(request, api.limits.push_batch_bytes_max, &api.limits).await?;
     let (items, is_independent) = items_of(body.parse()?, key.is_some(), &api)?;
+    if !is_independent && items.iter().any(|item| item.idempotency_key.is_some()) {
+        body.unknown
+            .meet("field", "idempotency_key", &[])
+            .map_err(|why| Error::bad_request(format!("items: {why}")))?;
+    }
     let (mut requests, mut checks) = (Vec::with_capacity(items.len()), Vec::with_capacity(items.len()));
     let of_batch = caller.tenant.stored("batch");
     for (index, item) in items.into_iter().enumerate() {
