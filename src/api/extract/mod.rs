@@ -14,12 +14,12 @@ use axum::http::{Extensions, StatusCode};
 use switchboard_wire::http::ErrorCode;
 
 use crate::Error;
-use crate::route::Route;
 
 /// Extension of a request that the middleware has let pass, with all that it has found out.
 #[derive(Clone)]
 pub(crate) struct Admitted {
-    pub(crate) route: &'static Route,
+    /// Path of the route, with the names of its parameters.
+    pub(crate) route: &'static str,
     pub(crate) caller: caller::Caller,
     pub(crate) unknown: unknown_names::UnknownNames,
 }

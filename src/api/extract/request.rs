@@ -18,7 +18,6 @@ use switchboard_directory::{ConnectionId, Epoch, scope};
 use switchboard_push::trace::Trace;
 
 use super::Admitted;
-use crate::route::Route;
 use crate::spelling::start_of;
 use crate::{ApiLimits, Error};
 
@@ -39,8 +38,8 @@ impl<S: Send + Sync> FromRequestParts<S> for Segment {
 
 impl Segment {
     /// Finds the parameter of a route in a path that matches it.
-    pub(crate) fn of(route: &Route, uri: &Uri) -> Result<Self, Error> {
-        let start = route.path.bytes().position(|byte| byte == b'{');
+    pub(crate) fn of(route: &str, uri: &Uri) -> Result<Self, Error> {
+        let start = route.bytes().position(|byte| byte == b'{');
         let start = start.ok_or_else(|| Error::bad_request("path: it names nothing"))?;
         let rest = &uri.path()[start..];
         let encoded = &rest[..rest.bytes().position(|byte| byte == b'/').unwrap_or(rest.len())];
@@ -50,7 +49,7 @@ impl Segment {
             Ok(text) if matches!(&*text, ".\t" | "..\t") => Ok(Self(text.trim_end().to_owned())),
             Ok(text) => Ok(Self(text.into_owned())),
             Err(_) => {
-                let name = route.path[start + 1..].split('}').next().unwrap_or_default();
+                let name = route[start + 1..].split('}').next().unwrap_or_default();
                 Err(Error::bad_request(format!("path: Invalid URL: Invalid UTF-8 in `{name}`")))
             }
         }

@@ -61,7 +61,7 @@ pub(crate) async fn check(
     }
     let is_needed =
         !rule.action.is_empty() || rule.reach == Reach::Connection || api.limits.access.keys != KeyPolicy::Ignored;
-    let segment = (is_needed && route.path.contains('{')).then(|| Segment::of(route, &parts.uri).ok()).flatten();
+    let segment = (is_needed && route.path.contains('{')).then(|| Segment::of(route.path, &parts.uri).ok()).flatten();
     let caller = identify(api, rule, &parts);
     let entry = AuditedRequest::new(api, rule, caller.as_ref().ok(), segment.as_ref(), &mut parts);
     let permitted = match caller {
@@ -71,7 +71,7 @@ pub(crate) async fn check(
     let answer = permitted.and_then(|caller| {
         check_process(api, &parts)?;
         let unknown = parameters::check(table, route, &parts)?;
-        parts.extensions.insert(Admitted { route, caller, unknown: unknown.clone() });
+        parts.extensions.insert(Admitted { route: route.path, caller, unknown: unknown.clone() });
         Ok((unknown, (route.handler)(Request::from_parts(parts, body), api.clone())))
     });
     match entry {
