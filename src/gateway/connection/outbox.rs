@@ -22,6 +22,7 @@
 //!
 //! A push gets its `seq` when it is sent, and then stays in the replay buffer for a while.
 
+use std::cell::Cell;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -49,6 +50,14 @@ const MESSAGE_OVERHEAD: usize = 96;
 
 /// Capacity that an empty queue keeps, so that a past burst does not cost memory for ever.
 const IDLE_CAPACITY: usize = 16;
+
+/// Largest list of tickets that a thread keeps for the next burst.
+const SPARE_TICKETS_MAX: usize = 64;
+
+thread_local! {
+    /// Empty list. Nearly all bursts are written at once, so the sockets of a thread share one.
+    static SPARE_TICKETS: Cell<Vec<(u64, Ticket, Ack)>> = const { Cell::new(Vec::new()) };
+}
 
 /// Message that waits for one client.
 #[derive(Debug)]
@@ -447,6 +456,7 @@ impl Outbox {
     ) {
         burst.frames.reserve(self.queued.bytes.min(bytes_max + MESSAGE_OVERHEAD));
         if self.pushes.front().is_some_and(|push| push.ticket.is_some()) {
+            burst.sent.tickets = SPARE_TICKETS.take();
             burst.sent.tickets.reserve(self.pushes.len());
         }
         while burst.sent.bytes < bytes_max && self.has_due_push() {
@@ -476,10 +486,10 @@ impl Outbox {
     }
 
     /// Settles a burst that is in the socket.
-    pub(super) fn written(&mut self, sent: InFlightPushes, unacked_max: usize) {
+    pub(super) fn written(&mut self, mut sent: InFlightPushes, unacked_max: usize) {
         self.queued.subtract(sent.messages, sent.bytes);
         self.resumption.note_written(sent.messages, sent.bytes);
-        for (seq, mut ticket, ack) in sent.tickets {
+        for (seq, mut ticket, ack) in sent.tickets.drain(..) {
             match ack {
                 Ack::None | Ack::Written => ticket.settle(TargetStatus::Written),
                 Ack::Client => {
@@ -487,6 +497,9 @@ impl Outbox {
                     self.await_ack(seq, ticket, unacked_max);
                 }
             }
+        }
+        if (1..=SPARE_TICKETS_MAX).contains(&sent.tickets.capacity()) {
+            SPARE_TICKETS.set(sent.tickets);
         }
     }
 

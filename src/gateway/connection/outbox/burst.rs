@@ -2,7 +2,6 @@
 
 use switchboard_directory::Revision;
 use switchboard_wire::client::PushTail;
-use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Ack;
 
 use super::GrantNotice;
@@ -28,7 +27,7 @@ pub(crate) struct OutgoingPush<'a> {
 pub(crate) struct InFlightPushes {
     pub(super) messages: usize,
     pub(super) bytes: usize,
-    pub(super) tickets: Batch<(u64, Ticket, Ack)>,
+    pub(super) tickets: Vec<(u64, Ticket, Ack)>,
 }
 
 impl InFlightPushes {
