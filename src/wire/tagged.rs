@@ -1,8 +1,7 @@
 //! Tagged form of frames to and from gateways: a zero byte, and MessagePack with the names of the
 //! fields. A reader skips unknown fields, and takes the default for missing ones.
 //!
-//! So the name of a field is a part of the protocol. A new variant of an enum still needs a new
-//! version.
+//! The names of the fields belong to the protocol. A new variant of an enum needs a new version.
 
 use std::sync::Arc;
 
