@@ -1,5 +1,5 @@
 //! Floor of a push and of an idle client: a server on the same libraries as the gateway, with a map
-//! from names to sockets and nothing else. It parses only batches, and its answer has no results.
+//! from names to sockets and nothing else. It parses only batches, and its results are constant.
 //! With an exit, it forwards all pushes to that server over one stream, and answers when that one
 //! has answered.
 
@@ -23,13 +23,15 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::floors::connect;
-use crate::push::DELIVERED;
 
 /// Argument with which this program runs as that server.
 pub(crate) const BARE: &str = "bare-push";
 
 /// The same for a server that answers after its writes.
 pub(crate) const BARE_WRITTEN: &str = "bare-push-written";
+
+/// Shortest result of a push that the Node library takes.
+const RESULT: &str = r#"{"outcome":"delivered","results":[]}"#;
 
 /// Read buffer of a client, in bytes, unless its parameter `buffer` names another size.
 const BUFFER: usize = 256;
@@ -78,7 +80,7 @@ type Forwarded = (String, oneshot::Sender<()>);
 
 #[derive(Deserialize)]
 struct Batch<'a> {
-    #[serde(borrow)]
+    #[serde(borrow, alias = "independent")]
     items: Vec<Item<'a>>,
 }
 
@@ -206,13 +208,13 @@ async fn answer_requests(
 
 async fn push(State(server): State<Arc<Server>>, Path(user): Path<String>, body: String) -> &'static str {
     server.push(&[(&user, &body)]).await;
-    DELIVERED
+    RESULT
 }
 
-async fn push_batch(State(server): State<Arc<Server>>, body: String) -> &'static str {
+async fn push_batch(State(server): State<Arc<Server>>, body: String) -> String {
     let Batch { items } = serde_json::from_str(&body).expect("the callers send batches");
-    server.push(&items.into_iter().map(|item| (item.user, item.data.get())).collect::<Vec<_>>()).await;
-    "accepted"
+    server.push(&items.iter().map(|item| (item.user, item.data.get())).collect::<Vec<_>>()).await;
+    format!(r#"{{"results":[{}]}}"#, vec![RESULT; items.len()].join(","))
 }
 
 async fn upgrade(

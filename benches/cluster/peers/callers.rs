@@ -43,8 +43,8 @@ pub(super) enum Callers {
     Nats { address: String },
     /// One caller with a batch every [`PACE`].
     Paced { address: String, protocol: Protocol },
-    /// Process that calls the Node library. It stays between turns, so that its code is compiled.
-    NodeLibrary(Box<Child>),
+    /// 64 concurrent calls of `pushToUser`.
+    NodeLibrary(Box<NodeLibrary>),
 }
 
 /// Payload of 100 bytes.
@@ -100,15 +100,6 @@ impl Callers {
         Self::Paced { address: system.entrance.clone(), protocol: system.protocol }
     }
 
-    /// 64 concurrent calls of `pushToUser` in one process; `None` without Node.
-    pub(super) fn node_library(system: &System) -> Option<Self> {
-        let mut command = Command::new(installed_as(&["node"])?);
-        command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/cluster/peers/library-callers.mjs"));
-        command.args([format!("http://{}", system.entrance), CALLERS.to_string(), CLIENTS.to_string(), payload()]);
-        let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn();
-        Some(Self::NodeLibrary(Box::new(child.expect("Node starts"))))
-    }
-
     /// Addition to the name of a system that has several kinds of callers in one comparison.
     pub(super) fn remark(&self) -> &'static str {
         if matches!(self, Self::NodeLibrary(_)) { ", Node library" } else { "" }
@@ -120,7 +111,7 @@ impl Callers {
             Self::Wrk { url, script, batch } => wrk(url, script, time).await * *batch as u64,
             Self::Nats { address } => join_all((0..CALLERS).map(|n| publish(address, n, time))).await.into_iter().sum(),
             Self::Paced { address, protocol } => keep_pace(address, *protocol, time, clients).await,
-            Self::NodeLibrary(child) => call_library(child, time).await,
+            Self::NodeLibrary(library) => library.call(time, usize::MAX).await,
         }
     }
 }
@@ -192,12 +183,29 @@ async fn keep_pace(address: &str, protocol: Protocol, time: Duration, clients: &
     answered
 }
 
-async fn call_library(child: &mut Child, time: Duration) -> u64 {
-    let (input, output) = (child.stdin.as_mut().expect("it is piped"), child.stdout.as_mut().expect("it is piped"));
-    input.write_all(format!("{}\n", time.as_millis()).as_bytes()).await.expect("Node reads");
-    let mut line = String::new();
-    BufReader::new(output).read_line(&mut line).await.expect("Node answers");
-    line.trim().parse().expect("Node prints a count, or else its error above")
+/// Process that calls the Node library. It stays between turns, so that its code is compiled.
+pub(super) struct NodeLibrary(Child);
+
+impl NodeLibrary {
+    /// Starts the process for the API at this address; `None` without Node.
+    pub(super) fn start(api: &str) -> Option<Self> {
+        let mut command = Command::new(installed_as(&["node"])?);
+        command.arg(Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/cluster/peers/library-callers.mjs"));
+        command.args([format!("http://{api}"), CALLERS.to_string(), CLIENTS.to_string(), payload()]);
+        Some(Self(
+            command.stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true).spawn().expect("Node starts"),
+        ))
+    }
+
+    /// Pushes until the first of the two limits, and returns the number of pushes.
+    pub(super) async fn call(&mut self, time: Duration, pushes_max: usize) -> u64 {
+        let (input, output) =
+            (self.0.stdin.as_mut().expect("it is piped"), self.0.stdout.as_mut().expect("it is piped"));
+        input.write_all(format!("{} {pushes_max}\n", time.as_millis()).as_bytes()).await.expect("Node reads");
+        let mut line = String::new();
+        BufReader::new(output).read_line(&mut line).await.expect("Node answers");
+        line.trim().parse().expect("Node prints a count, or else its error above")
+    }
 }
 
 /// Sends `rounds` messages to each client over HTTP, with this number of pushes in a request.

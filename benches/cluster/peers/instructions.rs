@@ -2,14 +2,16 @@
 //! its write. Unlike times, the counts hardly depend on other load.
 
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use switchboard_test_kit::installed_as;
 use tokio::process::Command;
 
 use super::CLIENTS;
 use super::bare::{Answer, EXIT};
-use super::callers::{BATCH, push_rounds};
+use super::callers::{BATCH, NodeLibrary, push_rounds};
 use super::clients::{Clients, Dialect};
+use super::profile::{PARTS, Profile};
 use crate::floors::{Program, connect_within};
 use crate::processes::{Cluster, READY};
 use crate::push::CALLERS;
@@ -21,21 +23,35 @@ const ROUNDS: usize = 5;
 /// Lease that outlasts the pauses of a gateway under valgrind.
 const LEASE: &str = "30s";
 
+/// Longest time of the Node library for its pushes.
+const LIBRARY_WITHIN: Duration = Duration::from_secs(120);
+
 /// Load of one measurement.
 struct Case {
     /// Part of the names of the profiles.
     name: &'static str,
     what: &'static str,
     is_across: bool,
-    callers: usize,
-    batch: usize,
+    load: Load,
+}
+
+/// Senders of the pushes.
+enum Load {
+    Requests { callers: usize, batch: usize },
+    NodeLibrary,
 }
 
 /// Batches have one caller, so that each write to a client has one message.
-const CASES: [Case; 3] = [
-    Case { name: "single", what: "one server", is_across: false, callers: CALLERS, batch: 1 },
-    Case { name: "across", what: "across", is_across: true, callers: CALLERS, batch: 1 },
-    Case { name: "batch", what: "across, 100 a request", is_across: true, callers: 1, batch: BATCH },
+const CASES: [Case; 4] = [
+    Case { name: "single", what: "one server", is_across: false, load: Load::Requests { callers: CALLERS, batch: 1 } },
+    Case { name: "across", what: "across", is_across: true, load: Load::Requests { callers: CALLERS, batch: 1 } },
+    Case {
+        name: "batch",
+        what: "across, 100 a request",
+        is_across: true,
+        load: Load::Requests { callers: 1, batch: BATCH },
+    },
+    Case { name: "library", what: "across, Node library", is_across: true, load: Load::NodeLibrary },
 ];
 
 /// Server under callgrind.
@@ -65,38 +81,53 @@ impl Profiled {
         assert!(output.status.success(), "{output:?}");
     }
 
-    /// Writes the profile since the last `--zero`, and returns its instructions.
-    async fn dump(&self, number: usize, case: &Case) -> f64 {
+    /// Writes the profile since the last `--zero`, and reads it.
+    async fn dump(&self, number: usize, case: &Case) -> Profile {
         self.control("--dump").await;
         let [dumped, kept] = [&number.to_string(), case.name].map(|end| folder().join(self.name).with_extension(end));
         std::fs::rename(dumped, &kept).expect("callgrind numbers its dumps from 1");
-        let profile = std::fs::read_to_string(kept).expect("a profile is text");
-        let total = profile.lines().find_map(|line| line.strip_prefix("totals:")?.trim().parse().ok());
-        total.expect("a profile has its sum")
+        Profile::of(&std::fs::read_to_string(kept).expect("a profile is text"))
     }
 }
 
-/// Instructions of both servers for each push, for each of the [`CASES`].
-async fn count(servers: &[Profiled; 2], clients: &Clients) -> Vec<f64> {
-    let ([entrance, exit], pushes, mut counts) = (servers, ROUNDS * CLIENTS, Vec::new());
+/// Instructions of both servers for each push, for each of the [`CASES`]. Without Node, the last
+/// case is missing.
+async fn count(servers: &[Profiled; 2], clients: &Clients) -> Vec<Profile> {
+    let ([entrance, exit], pushes, mut profiles) = (servers, ROUNDS * CLIENTS, Vec::new());
+    let mut library = NodeLibrary::start(&entrance.api);
     for (number, case) in (1..).zip(&CASES) {
         let api = if case.is_across { &entrance.api } else { &exit.api };
+        let mut push = async |rounds: usize| {
+            match case.load {
+                Load::Requests { callers, batch } => push_rounds(api, callers, batch, rounds).await,
+                Load::NodeLibrary => drop(library.as_mut()?.call(LIBRARY_WITHIN, rounds * CLIENTS).await),
+            }
+            Some(())
+        };
         // The first round opens links and fills buffers.
-        push_rounds(api, case.callers, case.batch, 1).await;
+        let Some(()) = push(1).await else { break };
         let received = clients.settled().await;
         for server in servers {
             server.control("--zero").await;
         }
-        push_rounds(api, case.callers, case.batch, ROUNDS).await;
-        let each = [entrance.dump(number, case).await, exit.dump(number, case).await].map(|all| all / pushes as f64);
+        push(ROUNDS).await;
+        let [first, second] =
+            [entrance.dump(number, case).await, exit.dump(number, case).await].map(|all| all.per(pushes));
         assert_eq!(clients.settled().await - received, pushes as u64, "{}: messages at the clients", case.what);
-        println!("  {}: {} in {}, {} in {}", case.what, shown(each[0]), entrance.name, shown(each[1]), exit.name);
-        counts.push(if case.is_across { each[0] + each[1] } else { each[1] });
+        println!(
+            "  {}: {} in {}, {} in {}",
+            case.what,
+            shown(first.total()),
+            entrance.name,
+            shown(second.total()),
+            exit.name
+        );
+        profiles.push(if case.is_across { first.plus(second) } else { second });
     }
-    counts
+    profiles
 }
 
-async fn of_floor(cluster: &Cluster) -> Vec<f64> {
+async fn of_floor(cluster: &Cluster) -> Vec<Profile> {
     let [a, b] = [88, 89].map(|n| format!("{}:8000", cluster.host(n)));
     let start = async |name, api: &String, addresses: &str| {
         let program = Program::start_under(&callgrind(name), &[Answer::AfterWrite.role(), addresses]);
@@ -108,7 +139,7 @@ async fn of_floor(cluster: &Cluster) -> Vec<f64> {
     count(&[entrance, exit], &Clients::connect(&b, Dialect::Plain).await).await
 }
 
-async fn of_gateways(cluster: &Cluster) -> Vec<f64> {
+async fn of_gateways(cluster: &Cluster) -> Vec<Profile> {
     let start = async |name, n| {
         let gateway = cluster.gateway_under(callgrind(name), n, LEASE).await;
         (Profiled { name, pid: gateway.pid(), api: gateway.api.clone() }, gateway)
@@ -124,9 +155,14 @@ pub(crate) async fn run(table: &mut Table) {
     std::fs::create_dir_all(folder()).expect("a folder can be created");
     let cluster = Cluster::start().await;
     let (floors, own) = (of_floor(&cluster).await, of_gateways(&cluster).await);
+    for (index, (part, _)) in PARTS.iter().enumerate() {
+        let cell =
+            |(own, floor): (&Profile, &Profile)| format!("{:.1} ({:.1})", own.0[index] / 1e3, floor.0[index] / 1e3);
+        println!("  | {part} | {} |", own.iter().zip(&floors).map(cell).collect::<Vec<_>>().join(" | "));
+    }
     for ((case, own), floor) in CASES.iter().zip(own).zip(floors) {
-        let beside = Some(("bare, answer after the write", floor));
-        table.line(&format!("push, {}", case.what), "instructions", Target::None, own, beside);
+        let beside = Some(("bare, answer after the write", floor.total()));
+        table.line(&format!("push, {}", case.what), "instructions", Target::None, own.total(), beside);
     }
     println!("  profiles: {}", folder().display());
 }

@@ -1,5 +1,5 @@
-// Concurrent callers of the Node library. Each line of the input is a time in milliseconds; after
-// pushing for that time, the program prints the number of pushes.
+// Concurrent callers of the Node library. Each line of the input has two limits: a time in
+// milliseconds, and a number of pushes. At the first of them, the program prints its pushes.
 // Usage: node library-callers.mjs API CALLERS CLIENTS PAYLOAD
 
 import { createInterface } from 'node:readline';
@@ -10,10 +10,11 @@ const [apis, callers, clients, data] = process.argv.slice(2);
 const service = new Service({ apis });
 
 for await (const line of createInterface({ input: process.stdin })) {
-  const end = performance.now() + Number(line);
+  const [ms, pushesMax] = line.split(' ').map(Number);
+  const end = performance.now() + ms;
   let pushes = 0;
   const call = async () => {
-    while (performance.now() < end) {
+    while (performance.now() < end && pushes < pushesMax) {
       const result = await service.pushToUser(`u${(pushes++ * 7919) % Number(clients)}`, { data });
       if (result.outcome !== 'delivered') throw new Error(JSON.stringify(result));
     }

@@ -5,6 +5,7 @@ pub(crate) mod bare;
 mod callers;
 mod clients;
 pub(crate) mod instructions;
+mod profile;
 pub(crate) mod servers;
 
 use std::any::Any;
@@ -20,7 +21,7 @@ use super::processes::Cluster;
 use super::push::{CALLERS, RATE, Receivers};
 use super::table::{Table, Target, median};
 use bare::Answer;
-use callers::{BATCH, Callers, Protocol};
+use callers::{BATCH, Callers, NodeLibrary, Protocol};
 use clients::{Clients, Dialect};
 
 const CLIENTS: usize = 1000;
@@ -201,29 +202,32 @@ async fn one_server(plan: Plan, report: &mut Report<'_>) {
 async fn across(plan: Plan, report: &mut Report<'_>) {
     let cluster = Cluster::start().await;
     let secured = if plan.has_extras { Some(super::tls::start_encrypted().await) } else { None };
+    let own = Rc::new(System::switchboard("Switchboard", &cluster, 2).await);
+    let floor = Rc::new(servers::bare_pair(&cluster, Answer::AfterWrite).await);
     let mut systems = vec![
-        Some(System::switchboard("Switchboard", &cluster, 2).await),
-        servers::nchan_with_redis(&cluster).await,
-        Some(servers::bare_pair(&cluster, Answer::BeforeWrite).await),
-        Some(servers::bare_pair(&cluster, Answer::AfterWrite).await),
+        Some(Rc::clone(&own)),
+        servers::nchan_with_redis(&cluster).await.map(Rc::new),
+        Some(Rc::new(servers::bare_pair(&cluster, Answer::BeforeWrite).await)),
+        Some(Rc::clone(&floor)),
     ];
     if let Some(secured) = &secured {
-        systems.push(servers::socket_io(&cluster).await);
-        systems.push(Some(System::switchboard("Switchboard, encrypted streams", secured, 2).await));
+        systems.push(servers::socket_io(&cluster).await.map(Rc::new));
+        systems.push(Some(Rc::new(System::switchboard("Switchboard, encrypted streams", secured, 2).await)));
     }
-    let systems: Vec<_> = systems.into_iter().map(|system| system.map(Rc::new)).collect();
     let mut all = contenders(&systems, |system| Callers::saturating(cluster.dir(), system, 1));
-    let (single_count, system) = (all.len(), Rc::clone(&all[0].system));
-    all.extend(Callers::node_library(&system).map(|callers| Contender { system, callers }));
+    let single_count = all.len();
+    all.extend([own, floor].into_iter().filter_map(|system| {
+        Some(Contender { callers: Callers::NodeLibrary(Box::new(NodeLibrary::start(&system.entrance)?)), system })
+    }));
     let costs = in_turns(plan, "across", all).await;
     let (singles, library) = costs.split_at(single_count);
     report.cpu("across", singles, servers::NCHAN_WITH_REDIS, Target::RatioAtMost(1.0));
-    if let Some(library) = library.first() {
-        let rival = singles.iter().find(|cost| cost.name == servers::NCHAN_WITH_REDIS);
-        let target = rival.map_or(Target::None, |_| Target::RatioAtMost(0.6));
-        let what = "CPU time of a push, across, 64 concurrent calls of the Node library";
-        report.table.line(what, "us", target, library.cpu_us, rival.map(|cost| (cost.name, cost.cpu_us)));
-        report.bars.push(Bar::own("across: Switchboard, Node library", library.cpu_us));
+    if let [own, floor] = *library {
+        let rival = singles.iter().copied().find(|cost| cost.name == servers::NCHAN_WITH_REDIS);
+        let costs: Vec<_> = [own].into_iter().chain(rival).chain([floor]).collect();
+        report.cpu("across, Node library", &costs, servers::NCHAN_WITH_REDIS, Target::RatioAtMost(0.6));
+        // Nchan has no library, and its bar is among those of single requests.
+        report.bars.retain(|bar| bar.label != format!("across, Node library: {}", servers::NCHAN_WITH_REDIS));
     }
 }
 
