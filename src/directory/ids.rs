@@ -3,7 +3,8 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
+use serde::ser::SerializeStruct;
+use serde::{Deserialize, Serialize, Serializer};
 
 /// Index of a directory state in the replicated log. Newer states have larger revisions.
 pub type Revision = u64;
@@ -16,12 +17,26 @@ pub type Serial = u64;
 
 /// Identity of a connection, never reused. Ids are ordered by epoch, then serial. This is *not* the
 /// order in which the connections of a user were granted (see [`super::Connection::granted`]).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
 pub struct ConnectionId {
     /// Session that holds the connection.
     pub epoch: Epoch,
     /// Number of the connection within that session.
     pub serial: Serial,
+}
+
+/// Binary forms have a pair, also those that name the fields of other structs: each push carries
+/// two ids, and an id never gets another field.
+impl Serialize for ConnectionId {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        if !to.is_human_readable() {
+            return (self.epoch, self.serial).serialize(to);
+        }
+        let mut fields = to.serialize_struct("ConnectionId", 2)?;
+        fields.serialize_field("epoch", &self.epoch)?;
+        fields.serialize_field("serial", &self.serial)?;
+        fields.end()
+    }
 }
 
 impl fmt::Display for ConnectionId {
