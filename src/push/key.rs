@@ -8,7 +8,7 @@ use std::hash::Hasher;
 
 use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use siphasher::sip::SipHasher13;
-use switchboard_wire::delivery::{Message, Payload};
+use switchboard_wire::delivery::{Message, MessageId, Payload};
 
 /// End of a text. UTF-8 never has this byte.
 const TEXT_END: &[u8] = &[0xff];
@@ -34,6 +34,11 @@ pub fn digest(message: &Message) -> u64 {
 pub fn name_digest(name: &str) -> u32 {
     let JsonDigest(digest) = JsonDigest::of("name", &[name.as_bytes()]);
     (digest as u32).max(1)
+}
+
+/// Short substitute for the id of a message, for the memory of one process.
+pub fn id_digest(id: &MessageId) -> [u8; 16] {
+    siphasher::sip128::SipHasher13::new().hash(id.as_bytes()).as_bytes()
 }
 
 /// Digest of a JSON value.

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use switchboard_directory::limits::SHARES;
 use switchboard_directory::{Serial, scope};
+use switchboard_push::key::id_digest;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_wire::delivery::{Message, MessageId};
 use tokio::time::Instant;
@@ -75,13 +76,17 @@ impl KeyedMessagesOfApps {
     }
 }
 
+/// Id of a message in a third of its size. Each map holds its keys twice, and every push of the
+/// libraries has a key.
+type ShortId = [u8; 16];
+
 /// Recent messages with a key of one app.
 #[derive(Debug, Default)]
 pub(super) struct KeyedMessages {
     /// Digests of the bodies, by message id.
-    bodies: ExpiringMap<MessageId, u64, Instant>,
+    bodies: ExpiringMap<ShortId, u64, Instant>,
     /// Progress by message id and serial, because a serial stays when the session changes.
-    taken: ExpiringMap<(MessageId, Serial), Arc<Progress>, Instant>,
+    taken: ExpiringMap<(ShortId, Serial), Arc<Progress>, Instant>,
 }
 
 impl KeyedMessages {
@@ -89,9 +94,10 @@ impl KeyedMessages {
     /// from now on.
     pub(super) fn claim(&mut self, id: &MessageId, digest: u64, now: Instant, limits: &PeerLimits) -> bool {
         make_room(&mut self.bodies, now, limits);
-        let is_same = self.bodies.get(id).is_none_or(|known| *known == digest);
+        let id = id_digest(id);
+        let is_same = self.bodies.get(&id).is_none_or(|known| *known == digest);
         if is_same {
-            self.bodies.insert(id.clone(), digest, now + limits.remembered_for);
+            self.bodies.insert(id, digest, now + limits.remembered_for);
         }
         is_same
     }
@@ -107,7 +113,7 @@ impl KeyedMessages {
         limits: &PeerLimits,
     ) -> Option<Arc<Progress>> {
         make_room(&mut self.taken, now, limits);
-        let key = (message.clone(), serial);
+        let key = (id_digest(message), serial);
         if let Some(first) = self.taken.get(&key) {
             return Some(Arc::clone(first));
         }
@@ -117,7 +123,7 @@ impl KeyedMessages {
 
     /// Removes a message that was not written after all.
     pub(super) fn forget(&mut self, message: &MessageId, serial: Serial) {
-        self.taken.remove(&(message.clone(), serial));
+        self.taken.remove(&(id_digest(message), serial));
     }
 }
 
