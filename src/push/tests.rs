@@ -40,6 +40,8 @@ struct LaggingView {
     outage: view::Outage,
     /// Error for users who are not in memory when no node can be asked.
     nobody_to_ask: Mutex<Option<FreshnessError>>,
+    /// User with more connections than an answer takes.
+    crowded: Mutex<Option<&'static str>>,
     linearized: Mutex<u32>,
     age: Mutex<Duration>,
     departed: FormerConnections,
@@ -112,6 +114,9 @@ impl View for LaggingView {
         Box::pin(async move {
             if let Some(stale) = *self.nobody_to_ask.lock().unwrap() {
                 return Err(stale);
+            }
+            if self.crowded.lock().unwrap().is_some_and(|crowded| users.contains(&crowded)) {
+                return Err(FreshnessError::TooMany);
             }
             let known = self.known.lock().unwrap();
             let look = |user: &&str| known.connections_of(user).into_iter().map(found).collect();
@@ -220,12 +225,15 @@ struct Sockets {
     frames: Mutex<Vec<usize>>,
     /// Whether the `Idempotency-Key` of all messages was used with another body.
     key_reused: Mutex<bool>,
+    /// Single connections for which the key was used with another body.
+    key_reused_at: Mutex<BTreeSet<ConnectionId>>,
 }
 
 impl Sockets {
     fn take(&self, delivery: &Delivery) -> DeliveryResult {
         *self.taken.lock().unwrap() += 1;
-        if *self.key_reused.lock().unwrap() {
+        let is_reused_at = |id| self.key_reused_at.lock().unwrap().contains(id);
+        if *self.key_reused.lock().unwrap() || delivery.connections().iter().any(is_reused_at) {
             return DeliveryFailure::KeyReused.into();
         }
         let targets = match &delivery.to {

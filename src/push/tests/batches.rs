@@ -57,3 +57,15 @@ async fn a_connection_in_a_batch_shares_its_unit_only_with_its_user() {
     assert!(bench.router.push(&targets.map(asking)).await.iter().all(Result::is_ok));
     assert_eq!(bench.frames(), [2, 1]);
 }
+
+#[tokio::test]
+async fn a_user_with_too_many_connections_fails_no_other_push_of_the_batch() {
+    let bench = Bench::new();
+    bench.client(1, "a", "web");
+    bench.client(2, "b", "web");
+    bench.view.catch_up();
+    *bench.view.crowded.lock().unwrap() = Some("crowd");
+    let pushed = bench.router.push(&["a", "crowd", "b"].map(|user| to_user(user, user))).await;
+    assert_eq!(pushed[1], Err(FreshnessError::TooMany.into()));
+    assert_eq!(bench.sent(), [(1, "a".into()), (2, "b".into())]);
+}

@@ -49,3 +49,15 @@ async fn the_known_past_of_a_client_counts_as_no_moves() {
     let pushed = bench.push(PushRequest { may_wait: true, ..to_user("a", "m-1") }).await.unwrap();
     assert_eq!((statuses(&pushed), pushed.is_stale), (vec![(9, TargetStatus::Written)], false));
 }
+
+#[tokio::test]
+async fn a_key_that_the_next_gateway_knows_with_another_body_is_refused() {
+    let bench = Bench::new();
+    bench.leaves(bench.client(1, "a", "web"));
+    let next = bench.client(2, "a", "web");
+    bench.view.catch_up();
+    bench.sockets.away.lock().unwrap().insert(1, DetachedStatus::Moved(next));
+    bench.sockets.key_reused_at.lock().unwrap().insert(next);
+    let pushed = bench.reach_detached(&PushRequest { may_wait: true, ..to_user("a", "m-1") }, OFFLINE).await;
+    assert_eq!((pushed, bench.sent()), (Err(PushRefused::KeyReused { partly: true }), vec![]));
+}
