@@ -110,6 +110,32 @@ async fn a_file_that_is_overwritten_in_place_shows_a_gap_although_all_processes_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_gap_of_a_rollback_without_a_trace_comes_when_its_only_witness_returns() {
+    let mut cluster = Cluster::start(1, 1).await;
+    open_store(&cluster).await;
+    let gateway = cluster.gateway("gw-1").api();
+    let since = format!("since={}", store(&cluster, &gateway, "kept").await);
+    cluster.node(1).freeze();
+    let copy = fs::read(file(&cluster, 1)).unwrap();
+    cluster.node(1).thaw();
+    let lost = store(&cluster, &gateway, "lost").await;
+
+    cluster.gateway("gw-1").freeze();
+    cluster.nodes.get_mut(&1).unwrap().kill();
+    fs::write(file(&cluster, 1), copy).unwrap();
+    let files = fs::read_dir(file(&cluster, 1).parent().unwrap()).unwrap().map(|entry| entry.unwrap().path());
+    files.filter(|path| path.to_string_lossy().contains("/receipt-")).for_each(|path| fs::remove_file(path).unwrap());
+    cluster.start_node(1).await;
+    let new = store(&cluster, &cluster.node(1).api(), "new").await;
+    let offset = |position: &str| position.split_once('-').unwrap().0.to_owned();
+    assert!(offset(&new) == offset(&lost) && new != lost, "{new} after {lost}");
+
+    cluster.gateway("gw-1").thaw();
+    assert_eq!(read(&cluster, &since).await, (json!(["new"]), false));
+    assert!(!read(&cluster, &format!("since={lost}")).await.1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_full_store_and_a_process_with_another_engine_say_what_to_set() {
     let mut cluster = Cluster::start_with(1, 1, &["--message-store-max-size", "64KiB"]).await;
     open_store(&cluster).await;

@@ -7,8 +7,11 @@ use crate::history::{History, Kind, Operation};
 /// Fault in which two servers take messages, each at its own offsets.
 const FAILOVER: &str = "store-failover";
 
+/// Return to older files. With `in_place` they show nothing, like a snapshot of the disk.
+const ROLLBACK: &str = "store-rollback";
+
 /// Faults that cause a gap with every engine that has them.
-pub(super) const CERTAIN: [&str; 3] = ["store-rollback", "store-flush", FAILOVER];
+pub(super) const CERTAIN: [&str; 3] = [ROLLBACK, "store-flush", FAILOVER];
 
 /// Restart of the store. A client of Redis can't know what a restart has kept.
 const RESTART: &str = "store-kill";
@@ -19,18 +22,25 @@ pub const MOVE_STORE: &str = "store-move";
 /// Faults that may take the node of the embedded store away for good.
 const REMOVALS: [&str; 3] = ["replace", "corrupt", "shrink"];
 
-/// Time for a process to reach Redis after another fault has kept it away, in ns.
+/// Time for a process to reach the store after a fault has kept it away, in ns.
 const RETURN_NS: u64 = 3_000_000_000;
+
+/// Time for the running processes to report to the embedded store after its start, in ns.
+const REPORT_NS: u64 = 1_000_000_000;
 
 /// Times from the start of such a fault to the end of its healing.
 #[derive(Debug)]
 pub(super) struct Losses {
     all: Vec<Range<u64>>,
-    /// Those with two servers.
+    /// Those with two histories of a stream.
     splits: Vec<Range<u64>>,
+    /// Splits whose histories have the same offsets.
+    forks: Vec<Range<u64>>,
 }
 
 impl Losses {
+    /// After a rollback without a trace, the store goes on at its old offsets until a process
+    /// reports a later state.
     pub(super) fn of_embedded(history: &History) -> Self {
         let faults = history.faults();
         // A skipped removal still happens later, and the store moves at some time after it.
@@ -38,23 +48,23 @@ impl Losses {
             fault.f() == MOVE_STORE && fault.result().is_some_and(|result| result["kept"] == false)
         };
         let removals = faults.iter().filter(|fault| REMOVALS.contains(&fault.f()) || is_lossy_move(fault));
-        let certain = times(history, |name| CERTAIN.contains(&name));
-        Self { all: removals.map(|fault| fault.began()..u64::MAX).chain(certain).collect(), splits: Vec::new() }
+        let certain = times(history, |fault| CERTAIN.contains(&fault.f()));
+        let others = times(history, |fault| !CERTAIN.contains(&fault.f()));
+        let has_no_trace =
+            |fault: &Operation<'_>| fault.f() == ROLLBACK && fault.result().is_some_and(|it| it["in_place"] == true);
+        let until_reported = |time: Range<u64>| prolonged(time.start..time.end.saturating_add(REPORT_NS), &others);
+        let forks: Vec<_> = times(history, has_no_trace).into_iter().map(until_reported).collect();
+        let all = removals.map(|fault| fault.began()..u64::MAX).chain(certain).chain(forks.clone()).collect();
+        Self { all, splits: forks.clone(), forks }
     }
 
-    /// A process reports a former server when it reaches the new one, so a simultaneous fault of
-    /// that process prolongs a loss.
+    /// A process reports a former server when it reaches the new one.
     pub(super) fn of_redis(history: &History) -> Self {
-        let is_loss = |name: &str| CERTAIN.contains(&name) || name == RESTART;
-        let others = times(history, |name| !is_loss(name));
-        // Only a fault has an end; healings and notes have none.
-        let prolonged = |loss: Range<u64>| {
-            let simultaneous =
-                others.iter().filter(|other| other.end < u64::MAX && overlaps(other, loss.start, loss.end));
-            loss.start..simultaneous.map(|other| other.end + RETURN_NS).fold(loss.end, u64::max)
-        };
-        let splits = times(history, |name| name == FAILOVER).into_iter().map(prolonged).collect();
-        Self { all: times(history, is_loss).into_iter().map(prolonged).collect(), splits }
+        let is_loss = |fault: &Operation<'_>| CERTAIN.contains(&fault.f()) || fault.f() == RESTART;
+        let others = times(history, |fault| !is_loss(fault));
+        let until_reported = |times: Vec<_>| times.into_iter().map(|time| prolonged(time, &others)).collect();
+        let splits = until_reported(times(history, |fault| fault.f() == FAILOVER));
+        Self { all: until_reported(times(history, is_loss)), splits, forks: Vec::new() }
     }
 
     /// Whether the store may have lost messages between these two times.
@@ -62,12 +72,17 @@ impl Losses {
         self.all.iter().any(|loss| overlaps(loss, from, to))
     }
 
-    /// Whether two servers were in use at some moment between these two times.
+    /// Whether two histories were in use at some moment between these two times.
     pub(super) fn is_split(&self, from: u64, to: u64) -> bool {
         self.splits.iter().any(|split| overlaps(split, from, to))
     }
 
-    /// End of the time with two servers that includes this moment, or else the moment itself.
+    /// Whether an offset may have been given out again between these two times.
+    pub(super) fn is_forked(&self, from: u64, to: u64) -> bool {
+        self.forks.iter().any(|fork| overlaps(fork, from, to))
+    }
+
+    /// End of the time with two histories that includes this moment, or else the moment itself.
     pub(super) fn end_of_split(&self, moment: u64) -> u64 {
         self.splits.iter().filter(|split| overlaps(split, moment, moment)).map(|split| split.end).fold(moment, u64::max)
     }
@@ -77,9 +92,16 @@ fn overlaps(time: &Range<u64>, from: u64, to: u64) -> bool {
     time.start <= to && from <= time.end
 }
 
-fn times(history: &History, is_wanted: impl Fn(&str) -> bool) -> Vec<Range<u64>> {
+/// Time of a loss that a process has to report. A simultaneous fault may keep that process away.
+fn prolonged(loss: Range<u64>, others: &[Range<u64>]) -> Range<u64> {
+    // Only a fault has an end; healings and notes have none.
+    let simultaneous = others.iter().filter(|other| other.end < u64::MAX && overlaps(other, loss.start, loss.end));
+    loss.start..simultaneous.map(|other| other.end + RETURN_NS).fold(loss.end, u64::max)
+}
+
+fn times(history: &History, is_wanted: impl Fn(&Operation<'_>) -> bool) -> Vec<Range<u64>> {
     let faults = history.faults();
-    let wanted = faults.iter().enumerate().filter(|(_, fault)| is_wanted(fault.f()) && fault.kind() != Kind::Fail);
+    let wanted = faults.iter().enumerate().filter(|(_, fault)| is_wanted(fault) && fault.kind() != Kind::Fail);
     let time = |(nth, fault): (usize, &Operation<'_>)| {
         let healing = faults[nth..].iter().find(|later| later.f().strip_suffix("-end") == Some(fault.f()));
         fault.began()..healing.and_then(|healing| healing.known()).unwrap_or(u64::MAX)

@@ -41,6 +41,8 @@ pub(super) struct Entry {
     shown: u64,
     /// Time of the first answer with this position.
     pub(super) acknowledged: Option<u64>,
+    /// Messages that got the same offset after a rollback.
+    rivals: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -59,7 +61,7 @@ fn text(value: &Value) -> &str {
 
 impl Streams {
     /// Collects the messages of the senders and of the nemesis.
-    pub(super) fn of(history: &History, anomalies: &mut Vec<Anomaly>) -> Self {
+    pub(super) fn of(history: &History, losses: &Losses, anomalies: &mut Vec<Anomaly>) -> Self {
         let mut streams = Self::default();
         for attempt in history.of(STORE) {
             let (asked, stream) = (&attempt.invoked.value, streams.named(attempt.key()));
@@ -69,7 +71,7 @@ impl Streams {
             let name = text(&asked["message"]);
             stream.messages.entry(name.to_owned()).or_insert(new).is_refused &= attempt.kind() == Kind::Fail;
             if let Some(answer) = attempt.ended.filter(|ended| ended.kind == Kind::Ok) {
-                anomalies.extend(stream.add(name, text(&answer.value["position"]), answer, true));
+                anomalies.extend(stream.add(name, text(&answer.value["position"]), answer, true, losses));
             }
         }
         for fault in history.faults().iter().filter(|fault| fault.f() == KILL_SENDER) {
@@ -78,14 +80,14 @@ impl Streams {
                 let (name, stream) = (text(&orphan["message"]), streams.named(text(&orphan["stream"])));
                 let message = Message { began: fault.began(), is_orphan: true, ..Message::default() };
                 stream.messages.insert(name.to_owned(), message);
-                anomalies.extend(stream.add(name, text(&orphan["position"]), ended, true));
+                anomalies.extend(stream.add(name, text(&orphan["position"]), ended, true, losses));
             }
         }
         streams
     }
 
     /// Adds the messages that clients got. A message that one client got is due to the others, too.
-    pub(super) fn add_arrivals(&mut self, history: &History, anomalies: &mut Vec<Anomaly>) {
+    pub(super) fn add_arrivals(&mut self, history: &History, losses: &Losses, anomalies: &mut Vec<Anomaly>) {
         for (event, observation) in observations(history) {
             let Observation::Frame(Frame { stream: of, position, message: Some(name), .. }) = observation else {
                 continue;
@@ -101,7 +103,7 @@ impl Streams {
                 }
                 _ => {}
             }
-            anomalies.extend(stream.add(&name, &position.unwrap_or_default(), event, false));
+            anomalies.extend(stream.add(&name, &position.unwrap_or_default(), event, false, losses));
         }
     }
 
@@ -126,7 +128,8 @@ impl Streams {
     pub(super) fn due(&self, stream: &str, device: &str, after: u64, upto: u64) -> Vec<&Entry> {
         let Some(stream) = self.0.get(stream).filter(|_| after < upto) else { return Vec::new() };
         let entries = stream.entries.range((Excluded(after), Included(upto))).map(|(_, entry)| entry);
-        entries.filter(|entry| stream.messages[&entry.name].is_for(device)).collect()
+        let is_for = |name: &String| stream.messages[name].is_for(device);
+        entries.filter(|entry| is_for(&entry.name) && entry.rivals.iter().all(is_for)).collect()
     }
 
     /// Entries for this device up to an offset whose first attempt began after this time.
@@ -175,7 +178,7 @@ impl Streams {
 
 impl Stream {
     /// Notes that an event shows a message at a position.
-    fn add(&mut self, name: &str, position: &str, event: &Event, is_answer: bool) -> Option<Anomaly> {
+    fn add(&mut self, name: &str, position: &str, event: &Event, is_answer: bool, losses: &Losses) -> Option<Anomaly> {
         let Some(offset) = offset_of(position) else {
             return Some(anomaly(
                 "no position",
@@ -190,9 +193,16 @@ impl Stream {
             event: event.index,
             shown: event.time,
             acknowledged: None,
+            rivals: Vec::new(),
         };
         let entry = self.entries.entry(offset).or_insert(new);
         if entry.name != name || entry.position != position {
+            // Both messages were stored between their first attempts and their first appearances.
+            let mut began = |name: &str| self.messages.entry(name.to_owned()).or_default().began;
+            if losses.is_forked(began(&name).min(began(&entry.name)), event.time.max(entry.shown)) {
+                entry.rivals.push(name);
+                return None;
+            }
             let what = format!("{name} at {position} has the offset of {} at {}.", entry.name, entry.position);
             return Some(anomaly("two orders", what, &[entry.event, event.index]));
         }

@@ -178,6 +178,21 @@ fn all_clients_have_the_order_of_the_senders() {
 }
 
 #[test]
+fn only_a_rollback_without_a_trace_gives_an_offset_out_again_and_a_gap_still_follows() {
+    let reused = |in_place: bool| {
+        let mut story = Story::new();
+        story.store("lost", 11).push("ann", "lost", 11).0.fault("store-rollback", json!({ "in_place": in_place }));
+        story.0.fault("store-rollback-end", Value::Null);
+        story.store("new", 11).store("after the era", 51);
+        story
+    };
+    reused(true).gap(50).push("ann", "after the era", 51).end("ann").has(&[]);
+    reused(true).end("ann").has(&["never arrived"]);
+    reused(true).push("ann", "new", 11).has(&["out of order"]);
+    reused(false).has(&["two orders"]);
+}
+
+#[test]
 fn no_frame_passes_a_message_in_silence() {
     Story::new().store("a", 11).store("b", 12).push("ann", "b", 12).has(&["silent gap"]);
     Story::new().store("a", 11).connect("ann").synced("ann", 11, true).has(&["silent gap"]);
