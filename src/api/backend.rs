@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope};
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{PushRequest, PushResult, PushTally, SearchResult};
+use switchboard_push::{CallRequest, CallResult, PushRequest, PushResult, PushTally, SearchResult};
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, SnapshotTaken, StateHash};
 use switchboard_wire::peer::{Answer, Failure, GatewayAnswer, GatewayAsk, Who};
@@ -75,6 +75,9 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Delivers pushes in order, and returns a result for each.
     fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>>;
+
+    /// Calls one client, and waits for its answer. Dropping the future gives the call up.
+    fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult>;
 
     /// Asks the gateways for detached clients that [`View::departed`] may lack. A caller reads that
     /// memory first.

@@ -10,9 +10,9 @@ use crate::compat::{goim, pusher};
 use crate::route::Group;
 use crate::route::{Route, Success};
 use crate::routes::{
-    apps, audit, bans, connections, control, drain, gateways, keys, logout, members, message_backup, message_rules,
-    message_streams, messages, process, push, push_stats, rights, sessions, state, store_moves, sync, topics,
-    user_topics, users, watch, webhooks,
+    apps, audit, bans, calls, connections, control, drain, gateways, keys, logout, members, message_backup,
+    message_rules, message_streams, messages, process, push, push_stats, rights, sessions, state, store_moves, sync,
+    topics, user_topics, users, watch, webhooks,
 };
 use crate::rule::{Access, Rule};
 use crate::{Api, openapi};
@@ -24,6 +24,7 @@ pub(crate) const GROUPS: &[Group] = &[
         description: "Messages to clients",
         routes: &[push::ROUTES, push::batch::ROUTES, push::users::ROUTES],
     },
+    Group { name: "Calls", description: "Requests to one client, with its answer", routes: &[calls::ROUTES] },
     Group {
         name: "Users",
         description: "Lookups, disconnects and bans of users",

@@ -61,6 +61,8 @@ pub(crate) struct ApiState {
     pub(crate) limits: Arc<ApiLimits>,
     /// Permits for open watches.
     pub(crate) watches: Arc<shares::Shares>,
+    /// Permits for open calls.
+    pub(crate) calls: Arc<shares::Shares>,
     /// Permits for requests that wait for the leader.
     pub(crate) asks: Arc<Semaphore>,
     /// Budget for large bodies.
@@ -86,6 +88,7 @@ impl Api {
         Self(Arc::new(ApiState {
             backend,
             watches: shares::Shares::within(limits.watches_max, limits.listener.connections_max / 2),
+            calls: shares::Shares::within(limits.calls_max(), limits.listener.connections_max / 3),
             asks: Arc::new(Semaphore::new(limits.leader_requests_max)),
             bodies: shares::Shares::new(limits.bodies_bytes_max),
             limits: Arc::new(limits),

@@ -145,6 +145,12 @@ impl ApiLimits {
         self.watches_max = self.watches_max.min(self.listener.connections_max / 2);
     }
 
+    /// Maximum open calls of one app. Each occupies a connection. All apps have a third of the
+    /// connections for calls and half for watches, so that other requests always find one.
+    pub(crate) fn calls_max(&self) -> usize {
+        self.listener.connections_max.div_ceil(4)
+    }
+
     /// Limits of this process's listener. Services run on few machines, so one address may have
     /// many connections, but not all.
     pub fn listener(&self, process: &Arc<str>) -> ServeLimits {

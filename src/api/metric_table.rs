@@ -116,7 +116,7 @@ pub(crate) const METRICS: &[Metric] = &[
         .by(&[
             "limit=api_connections_max|handshake_timeout|header_bytes_max|uri_bytes|body_bytes|bodies_bytes_max",
             "limit=batch_ops_max|leader_requests_max|list_entries|lookup_users_max|rate_per_second|watches_max",
-            "limit=push_bytes_max|push_items_max|push_users_max",
+            "limit=push_bytes_max|push_items_max|push_users_max|open_calls",
             "limit=connections_max|connections_per_address_max|handshakes_max|connect_timeout|max",
             "limit=frame_bytes_max|messages_per_second|outbox|pong_timeout|subscriptions_max",
         ]),
@@ -253,6 +253,16 @@ pub(crate) const METRICS: &[Metric] = &[
         ]),
     histogram("switchboard_upstream_request_duration_seconds", "Time for an answer of the upstream, by type."),
     gauge("switchboard_upstream_waiting", "Requests that wait for the upstream."),
+
+    // Calls
+    counter(SERVERS, "switchboard_call_requests_total", "Calls by route and outcome.")
+        .by(&[
+            "route=user|connection outcome=reply|error|offline|conflict|rate_limited|unavailable",
+            "route=user|connection outcome=timeout|disconnected|gateway_lost|cancelled",
+        ]),
+    histogram("switchboard_call_duration_seconds", "Time to answer calls, with the wait for a connection."),
+    gauge("switchboard_calls_open", "Calls that wait for a connection or for an answer."),
+    counter(GATEWAY, "switchboard_call_stray_answers_total", "Answers of clients that were late, doubled or for an unknown call."),
 
     // Pushes
     counter(SERVERS, "switchboard_push_requests_total", "Pushes by route and outcome.")

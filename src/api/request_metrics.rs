@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use metrics::{Counter, Histogram, counter, histogram};
+use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 
 use crate::telemetry::PROCESS_LABEL;
 
@@ -16,6 +16,9 @@ pub(crate) struct RequestMetrics {
     process: Arc<str>,
     requests: ArcSwap<ByRoute<u16>>,
     pushes: ArcSwap<ByRoute<&'static str>>,
+    calls: ArcSwap<ByRoute<&'static str>>,
+    /// Calls that wait for a connection or for an answer.
+    pub(crate) open_calls: Gauge,
 }
 
 /// Duration of each route, and its counters by result.
@@ -23,7 +26,9 @@ type ByRoute<R> = BTreeMap<Box<str>, (Histogram, BTreeMap<R, Counter>)>;
 
 impl RequestMetrics {
     pub(crate) fn new(process: Arc<str>) -> Self {
-        Self { process, requests: ArcSwap::default(), pushes: ArcSwap::default() }
+        let (requests, pushes, calls) = Default::default();
+        let open_calls = gauge!("switchboard_calls_open", PROCESS_LABEL => Arc::clone(&process));
+        Self { process, requests, pushes, calls, open_calls }
     }
 
     /// Records an answered HTTP request.
@@ -36,6 +41,12 @@ impl RequestMetrics {
     pub(crate) fn pushes(&self, route: &str, took: Duration, outcomes: impl IntoIterator<Item = &'static str>) {
         let names = ("switchboard_push_duration_seconds", "switchboard_push_requests_total", "outcome");
         self.record(&self.pushes, names, route, took, outcomes);
+    }
+
+    /// Records a call. `route` is `user` or `connection`.
+    pub(crate) fn call(&self, route: &str, took: Duration, outcome: &'static str) {
+        let names = ("switchboard_call_duration_seconds", "switchboard_call_requests_total", "outcome");
+        self.record(&self.calls, names, route, took, [outcome]);
     }
 
     fn record<R: Ord + Copy + ToString>(

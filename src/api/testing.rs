@@ -17,7 +17,7 @@ use switchboard_directory::{
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, FormerConnections, FreshnessError, LocatedConnection, Outage, Reachability,
-    View,
+    View, Waiters,
 };
 use switchboard_push::{PushRefused, PushReport, PushRequest, PushResult, Target};
 use switchboard_wire::delivery::{Batch, BroadcastTotals, Receipt};
@@ -88,6 +88,7 @@ pub(super) struct TestView {
     told: Mutex<(Option<FreshnessError>, Option<Duration>, Option<FreshnessError>)>,
     departed: FormerConnections,
     reachability: Reachability,
+    waiters: Waiters,
     outage: Outage,
 }
 
@@ -100,6 +101,7 @@ impl TestBackend {
             told: Mutex::new((None, Some(Duration::from_millis(7)), None)),
             departed: FormerConnections::default(),
             reachability: Reachability::default(),
+            waiters: Waiters::default(),
         };
         Arc::new(Self {
             view,
@@ -260,6 +262,10 @@ impl View for TestView {
 
     fn departed(&self) -> &FormerConnections {
         &self.departed
+    }
+
+    fn waiters(&self) -> &Waiters {
+        &self.waiters
     }
 
     fn reachability(&self) -> &Reachability {
@@ -507,6 +513,10 @@ impl Backend for TestBackend {
 
     fn pushes(&self) -> &switchboard_push::PushTally {
         &self.tally
+    }
+
+    fn call<'a>(&'a self, _: &'a switchboard_push::CallRequest) -> BoxFuture<'a, switchboard_push::CallResult> {
+        Box::pin(ready(Err(switchboard_push::CallFailure::Offline { as_of: self.view.revision() })))
     }
 
     fn push<'a>(&'a self, pushes: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {

@@ -29,6 +29,11 @@ impl TokenBucket {
         self.take_many(1, per_second, burst, now_ms)
     }
 
+    /// Returns the token that was just taken.
+    pub fn refund(&mut self) {
+        self.left += 1000;
+    }
+
     /// Takes all of these tokens, or none.
     fn take_many(&mut self, tokens: u32, per_second: u32, burst: u32, now_ms: u64) -> bool {
         let cost = u64::from(tokens) * 1000;

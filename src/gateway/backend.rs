@@ -10,7 +10,7 @@ use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Ses
 use switchboard_peer::Directory;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::View;
-use switchboard_push::{PushRequest, PushResult, PushTally, Router, SearchResult};
+use switchboard_push::{CallRequest, CallResult, PushRequest, PushResult, PushTally, Router, SearchResult};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::http::{Info, cluster_id};
@@ -128,6 +128,10 @@ impl Backend for GatewayBackend {
 
     fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
         Box::pin(self.pushes().push(&self.router, requests))
+    }
+
+    fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult> {
+        Box::pin(self.router.call(request))
     }
 
     fn search_detached<'a>(&'a self, who: &'a Who) -> BoxFuture<'a, SearchResult> {

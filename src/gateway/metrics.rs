@@ -217,6 +217,12 @@ impl GatewayMetrics {
         telemetry::limit_exceeded(&self.0.process, limit);
     }
 
+    /// Counts an answer of a client to no open call.
+    pub(super) fn stray_answer(&self) {
+        metrics::counter!("switchboard_call_stray_answers_total", "process" => Arc::clone(&self.0.process))
+            .increment(1);
+    }
+
     /// Sets the number of bytes in all outboxes.
     pub(super) fn queued_bytes(&self, bytes: i64) {
         self.0.queued_bytes.set(bytes as f64);

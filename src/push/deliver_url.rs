@@ -229,12 +229,8 @@ pub(crate) async fn post(
     const OF_PROXIES: [StatusCode; 3] =
         [StatusCode::BAD_GATEWAY, StatusCode::SERVICE_UNAVAILABLE, StatusCode::GATEWAY_TIMEOUT];
     let body = serde_json::to_vec(body).expect("the body has a JSON form");
-    let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
-    if let Some(trace) = trace {
-        trace::add_headers(trace, &mut headers);
-    }
     let deadline = Deadline::after(within);
-    match http.request(Method::POST, url, headers, body.into(), within).await {
+    match http.request(Method::POST, url, json_headers(trace), body.into(), within).await {
         Ok(answer) if answer.status.is_success() => Ok(Some(answer.body.into())),
         Ok(answer) => {
             let url = without_secrets(url);
@@ -253,6 +249,15 @@ pub(crate) async fn post(
             }
         }
     }
+}
+
+/// Headers of a request to a custom gateway.
+pub(crate) fn json_headers(trace: Option<&Trace>) -> HeaderMap {
+    let mut headers = HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+    if let Some(trace) = trace {
+        trace::add_headers(trace, &mut headers);
+    }
+    headers
 }
 
 /// Adds the audience of a broadcast to a body.

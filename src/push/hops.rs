@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use switchboard_directory::scope;
+use switchboard_wire::call::CallOutcome;
 use switchboard_wire::delivery::{
     BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message, Receipt, Recipients,
 };
@@ -29,6 +30,12 @@ pub fn handled(trace: Option<&Arc<Trace>>, from: Option<&str>, deliveries: &[Del
         let result = || Counts::of_delivery(to, result).text();
         log_hop!(PUSH_LOG, trace, message_id = &*message.id, from, result = result(), "handled a push");
     }
+}
+
+/// Logs the outcome of the call with this id at a socket of this gateway.
+pub fn handled_call(trace: Option<&Trace>, id: &str, outcome: &CallOutcome) {
+    let Some(trace) = trace else { return };
+    log_hop!(PUSH_LOG, trace, message_id = id, result = outcome.word(), "handled a call");
 }
 
 /// Logs the results of a batch. Pushes that share a message count as one.

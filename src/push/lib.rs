@@ -6,6 +6,7 @@
 //! - [`Router`] takes the pushes of a request as a unit, and sends one frame to each gateway
 //! - `named` resolves users and connections, and retries once
 //! - `broadcast` sends broadcasts, for which each gateway knows its own connections
+//! - `call` asks one connection, at most once, and waits for its answer
 //! - `recovery` sees to clients and custom gateways that have missed a message
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
 //! - `deliver_url` reaches custom gateways by HTTP
@@ -17,6 +18,7 @@
 //! - [`view`] is the read access to the directory, from memory
 
 mod broadcast;
+mod call;
 mod deliver_url;
 pub mod hops;
 pub mod key;
@@ -36,6 +38,7 @@ mod tests;
 pub mod trace;
 pub mod view;
 
+pub use call::{CallFailure, CallReport, CallRequest, CallResult};
 pub use links::{GatewayPeer, Links, QueryLinks};
 pub use recovery::gateway_search::SearchResult;
 pub use request::{NotStored, PushRefused, PushReport, PushRequest, PushResult, Storage, StoredPush, Target};

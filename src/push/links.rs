@@ -1,5 +1,5 @@
 //! Long-lived, multiplexed links to gateways. The first message opens the link; each gateway
-//! has one link for messages and one for queries.
+//! has one link for messages, and one for each user of queries.
 
 use std::collections::HashMap;
 use std::io;
@@ -41,7 +41,7 @@ const FAILURE_REMEMBERED: Duration = Duration::from_millis(100);
 
 /// Time added to a message's own time-out before its gateway counts as silent: the way there and
 /// back.
-const ANSWER_GRACE: Duration = Duration::from_millis(500);
+pub(crate) const ANSWER_GRACE: Duration = Duration::from_millis(500);
 
 /// Links for messages.
 pub type Links = GatewayLinks<LinkAnswer>;
@@ -235,7 +235,7 @@ impl<A: TaggedAnswer> GatewayLinks<A> {
     }
 
     /// Returns the link to a gateway, and opens one if necessary.
-    async fn open(&self, to: &GatewayPeer, trace: Option<&Trace>) -> Option<Arc<RequestLink<A>>> {
+    pub(crate) async fn open(&self, to: &GatewayPeer, trace: Option<&Trace>) -> Option<Arc<RequestLink<A>>> {
         match self.lasting(to) {
             None => Box::pin(self.renew(to, trace)).await,
             link => link,

@@ -15,10 +15,12 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{Epoch, Session};
 use switchboard_runtime::net::http::Client;
 use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::call::{Call, CallOutcome, Obstacle};
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::trace::Trace;
 
+use crate::call::CallRoutes;
 use crate::deliver_url::CustomGateways;
 use crate::hops;
 use crate::links::{GatewayPeer, Links};
@@ -44,6 +46,11 @@ pub trait Local: Send + Sync + 'static {
     /// Delivers messages in order, with one result for each.
     fn deliver(&self, deliveries: &[Delivery]) -> impl Future<Output = Batch<DeliveryResult>> + Send;
 
+    /// Writes a call to a client, and waits for its answer.
+    fn call(&self, _call: Call) -> impl Future<Output = CallOutcome> + Send {
+        std::future::ready(Obstacle::Gone.into())
+    }
+
     /// Answers a query about the detached clients of this process. `None` without sockets.
     fn detached(&self, _ask: &DetachedAsk) -> Option<DetachedAnswer> {
         None
@@ -60,6 +67,7 @@ pub struct Router<V, L> {
     pub(super) local: Arc<L>,
     links: Links,
     custom: CustomGateways,
+    pub(super) calls: CallRoutes,
     pub(super) store: Arc<dyn MessageStore>,
     pub(super) search: Arc<GatewaySearch>,
     process: Arc<str>,
@@ -110,6 +118,7 @@ impl<V: View, L: Local> Router<V, L> {
         store: Arc<dyn MessageStore>,
         process: Arc<str>,
     ) -> Self {
+        let calls = CallRoutes::new(links.another(), http.clone());
         let custom = CustomGateways::new(http, Arc::<V>::clone(&view), Arc::clone(&process));
         let sockets = Arc::clone(&local);
         let own =
@@ -117,7 +126,7 @@ impl<V: View, L: Local> Router<V, L> {
         let search = Arc::new(GatewaySearch::new(Arc::<V>::clone(&view), own, links.another(), Arc::clone(&process)));
         let tasks = TaskSet::new("search for detached clients");
         tasks.run(Arc::clone(&search).run());
-        Self { view, local, links, custom, store, search, process, _tasks: tasks }
+        Self { view, local, links, custom, calls, store, search, process, _tasks: tasks }
     }
 
     /// Store of the cluster.
@@ -170,17 +179,19 @@ impl<V: View, L: Local> Router<V, L> {
     /// Waits until the view shows every client that is confirmed by now. Returns `false` if no
     /// majority answers.
     pub(super) async fn freshen(&self, requests: &[PushRequest]) -> bool {
-        if requests.iter().all(|request| request.is_cached) {
-            return true;
-        }
-        self.view.reachability().note_push();
-        let is_young = self.view.staleness().is_some_and(|age| age <= VIEW_AGE_MAX);
-        if (is_young && !self.skips_a_gateway(requests)) || self.view.refresh(FRESH_WITHIN).await.is_ok() {
+        if requests.iter().all(|request| request.is_cached) || self.freshen_view(self.skips_a_gateway(requests)).await {
             return true;
         }
         let labels = [("process", Arc::clone(&self.process))];
         metrics::counter!("switchboard_push_stale_total", &labels).increment(requests.len() as u64);
         false
+    }
+
+    /// Reads linearizably if the view is old or in doubt. Returns `false` if no majority answers.
+    pub(super) async fn freshen_view(&self, is_in_doubt: bool) -> bool {
+        self.view.reachability().note_push();
+        let is_young = self.view.staleness().is_some_and(|age| age <= VIEW_AGE_MAX);
+        (is_young && !is_in_doubt) || self.view.refresh(FRESH_WITHIN).await.is_ok()
     }
 
     pub(super) fn count_reresolve(&self, reason: &'static str) {

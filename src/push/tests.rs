@@ -28,7 +28,7 @@ use switchboard_wire::peer::{Ack, TargetStatus, Who};
 use super::*;
 use crate::view::{
     AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError, LocatedConnection,
-    Reachability, View,
+    Reachability, View, Waiters,
 };
 
 /// View of a process, beside the true state of the directory.
@@ -46,6 +46,7 @@ struct LaggingView {
     age: Mutex<Duration>,
     departed: FormerConnections,
     reachability: Reachability,
+    waiters: Waiters,
 }
 
 impl LaggingView {
@@ -167,6 +168,10 @@ impl View for LaggingView {
 
     fn departed(&self) -> &FormerConnections {
         &self.departed
+    }
+
+    fn waiters(&self) -> &Waiters {
+        &self.waiters
     }
 
     fn reachability(&self) -> &Reachability {

@@ -3,6 +3,7 @@
 
 mod outage;
 mod reachability;
+mod waiters;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,6 +19,8 @@ use switchboard_wire::peer::Who;
 pub use crate::recovery::former_connections::{FormerConnections, RESUME_WINDOW_MAX};
 pub use outage::Outage;
 pub use reachability::{Confirmation, Reachability, VIEW_AGE_MAX};
+pub(crate) use waiters::UserChanges;
+pub use waiters::Waiters;
 
 /// Longest wait for a linearizable read. A healthy group answers within milliseconds, and an
 /// election takes less than a second.
@@ -170,6 +173,9 @@ pub trait View: Send + Sync + 'static {
 
     /// Changes that senders may not see yet, and the need for reads ahead of pushes.
     fn reachability(&self) -> &Reachability;
+
+    /// Calls that wait for changes of their users.
+    fn waiters(&self) -> &Waiters;
 
     /// Live sessions with subscribers of a topic, ordered by epoch. Every process holds these in
     /// memory.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{ConnectionId, Revision, Serial};
 
+use super::call::{Call, CallOutcome};
 use super::delivery::CachedEvent;
 use super::detached::{DetachedAnswer, DetachedAsk};
 use super::legacy::forms;
@@ -129,6 +130,10 @@ pub enum GatewayAsk {
         /// New event; `None` reads the stored one.
         store: Option<CachedEvent>,
     },
+    /// Writes a call to a client, and waits for its answer. The call ends with its link.
+    Call(Call),
+    /// Gives up the call of the request with this number. Both requests are answered with `Noted`.
+    CancelCall(u64),
 }
 
 impl GatewayAsk {
@@ -142,6 +147,7 @@ impl GatewayAsk {
             Self::Post(_) => super::versions::STORED_MESSAGES,
             Self::Detached(_) => super::versions::DETACHED_CLIENTS,
             Self::PushOutages => super::versions::STORE_USAGE,
+            Self::Call(_) | Self::CancelCall(_) => super::versions::CALLS,
             _ => 0,
         }
     }
@@ -243,7 +249,7 @@ pub enum GatewayAnswer {
     Resumable(Option<Vec<Arc<str>>>),
     /// Form of `HandOver` before version 10.
     Resumed(forms::Missed),
-    /// To `LateBroadcasts`: the report was handled.
+    /// To `LateBroadcasts` and `CancelCall`: the request was handled.
     Noted,
     /// Form of `LastEvent` before version 14.
     Cached(Option<forms::CachedEvent>),
@@ -267,6 +273,8 @@ pub enum GatewayAnswer {
     HandOver(Missed, ClientState),
     /// To `LastEvent`: the event that was read, if any.
     LastEvent(Option<CachedEvent>),
+    /// To `Call`.
+    Called(CallOutcome),
 }
 
 /// Decisions about the topics of one client, by topic.

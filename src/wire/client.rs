@@ -210,7 +210,7 @@ pub struct ResumeFrom {
 }
 
 mod push;
-pub use push::{DROPPED_EVENT, PushHead, PushTail, push_frame};
+pub use push::{DROPPED_EVENT, PushHead, PushTail, call_frame, push_frame};
 pub(crate) use push::{TailFields, tagged_tails};
 
 #[cfg(test)]

@@ -12,6 +12,7 @@
 //! - `frames`: the one type that both ends of each of its streams use
 //! - `delivery`, `recovery`: pushes to gateways and their results; hand-overs of clients
 //! - `tagged`: encoding of these, and of queries; `legacy`: their forms in earlier releases
+//! - `call`: call to one client, and its outcome
 //! - `stored`: positions of stored messages, and the requests of their store
 //! - `store_link`: frames between a process and the embedded store
 //! - `store_backup`: its requests for backups
@@ -25,6 +26,9 @@
 
 #[cfg(feature = "directory")]
 mod ask;
+#[cfg(feature = "directory")]
+#[doc(hidden)]
+pub mod call;
 #[cfg(feature = "directory")]
 pub mod client;
 pub mod close;

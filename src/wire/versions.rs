@@ -52,3 +52,6 @@ pub const STORE_USAGE: u8 = 14;
 
 /// First version in which the embedded store moves with its messages, and announces its restarts.
 pub const STORE_MOVES: u8 = 14;
+
+/// First version with calls.
+pub const CALLS: u8 = 14;

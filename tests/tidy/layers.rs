@@ -308,7 +308,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 19] = [
+const PUSH_ARROWS: [(&str, &[&str]); 20] = [
     ("recovery", &[]),
     ("view", &[]),
     ("listeners", &["view"]),
@@ -327,6 +327,7 @@ const PUSH_ARROWS: [(&str, &[&str]); 19] = [
     ("named", &["request", "router", "view"]),
     ("detached", &["gateway_search", "named", "request", "router", "view"]),
     ("storing", &["key", "request", "router", "stored", "view"]),
+    ("call", &["deliver_url", "links", "router", "trace", "view"]),
     ("tally", &["hops", "request", "router", "view"]),
 ];
 

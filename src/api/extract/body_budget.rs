@@ -1,12 +1,13 @@
 //! Budget for the large bodies in flight. A request holds its part until it is answered, because
 //! the parsed body lives as long.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use axum::body::HttpBody;
 use axum::extract::Request;
 use axum::http::request::Parts;
 use switchboard_deadline::Deadline;
+use switchboard_runtime::lock::Lock;
 use switchboard_wire::http::{Applied, ErrorCode};
 
 use super::Admitted;
@@ -21,7 +22,7 @@ const FREE_BYTES: usize = 64 << 10;
 #[derive(Debug, Clone)]
 pub(crate) struct BodyShare {
     budget: Arc<Shares>,
-    permit: Arc<OnceLock<SharePermit>>,
+    permit: Arc<Lock<Option<SharePermit>>>,
 }
 
 impl BodyShare {
@@ -43,14 +44,19 @@ impl BodyShare {
     /// Waits for room for the whole body. Bodies that took their room piece by piece would wait for
     /// each other.
     pub(crate) async fn cover(parts: &Parts, whole: usize, deadline: Deadline) -> Result<(), Error> {
-        let share = parts.extensions.get::<Self>().filter(|share| share.permit.get().is_none());
+        let share = parts.extensions.get::<Self>().filter(|share| share.permit.lock().is_none());
         let Some(Self { budget, permit }) = share else { return Ok(()) };
         let tenant = parts.extensions.get::<Admitted>().map(|of| &of.caller.tenant).or(parts.extensions.get());
         let taken = deadline.limit(budget.take(tenant.and_then(Tenant::app), whole)).await.map_err(|_| {
             let why = "too many large bodies are in flight; nothing was done, try again";
             Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond("bodies_bytes_max")
         })?;
-        permit.get_or_init(|| taken);
+        *permit.lock() = Some(taken);
         Ok(())
+    }
+
+    /// Returns the part early, for a long request that has a budget of its own.
+    pub(crate) fn release(self) {
+        self.permit.lock().take();
     }
 }

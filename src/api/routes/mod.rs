@@ -4,6 +4,7 @@ pub(crate) mod apps;
 pub(crate) mod audit;
 pub(crate) mod bans;
 pub(crate) mod batch;
+pub(crate) mod calls;
 pub(crate) mod connections;
 pub(crate) mod control;
 pub(crate) mod drain;

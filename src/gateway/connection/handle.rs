@@ -280,7 +280,7 @@ impl Handle {
     /// Creates a fresh handle for the same client, to register it once more.
     pub(crate) fn for_retry(&self, now_ms: u64) -> Self {
         let fresh = Self::new(self.client.clone(), Arc::clone(&self.context), now_ms);
-        let fresh = fresh.with_heartbeat(Some(self.heartbeat_ms()));
+        let fresh = fresh.with_heartbeat(Some(self.heartbeat_ms())).taking_calls(self.takes_calls());
         fresh.inherit_streams(self);
         Self {
             permissions: self.permissions.clone(),
@@ -588,6 +588,7 @@ impl Handle {
     }
 }
 
+mod calls;
 mod detached;
 mod queue;
 mod streams;

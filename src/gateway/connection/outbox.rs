@@ -41,6 +41,7 @@ use crate::connection::reply::{Notice, Reply};
 use crate::delivery_results::Ticket;
 use crate::recovery::cursors::{Cursors, Need};
 use crate::transport::frames::{Frames, Framing};
+use calls::Calls;
 use phase::{DrainNotice, Phase};
 use registration::Registration;
 use resumption::{Replay, Resumption};
@@ -77,6 +78,8 @@ pub(crate) enum Origin {
     Store,
     /// From the store, and only to move the cursor: the message is for other devices.
     ForOthers,
+    /// From a caller that waits for the answer of the client.
+    Call,
 }
 
 impl Push {
@@ -192,6 +195,8 @@ pub(super) struct Outbox {
     unacked: VecDeque<(u64, Ticket)>,
     /// Boxed, because it is rare.
     probes: Option<Box<Probes>>,
+    /// `None` unless the client takes calls.
+    calls: Option<Box<Calls>>,
     /// Size of the largest frame that was sent.
     largest_bytes: u32,
     /// `seq` of that frame; 0 if it is not a push.
@@ -459,13 +464,27 @@ impl Outbox {
             burst.sent.tickets = SPARE_TICKETS.take();
             burst.sent.tickets.reserve(self.pushes.len());
         }
-        while burst.sent.bytes < bytes_max && self.has_due_push() {
+        let mut call_bytes = 0;
+        while burst.sent.bytes + call_bytes < bytes_max && self.has_due_push() {
             let Some(push) = self.pushes.pop_front() else { break };
+            if push.origin == Origin::Call {
+                call_bytes += push.bytes();
+                self.note_call_sent(&push);
+                self.note_size(0, push.tail.bytes());
+                encode(
+                    &mut burst.frames,
+                    OutgoingPush { seq: 0, granted, tail: &push.tail, publication: None, is_call: true },
+                );
+                continue;
+            }
             let Some(push) = self.in_order(push) else { continue };
             self.last_seq += 1;
             self.note_size(self.last_seq, push.tail.bytes());
             let (tail, publication) = (&*push.tail, push.publication.as_deref());
-            let is_wanted = encode(&mut burst.frames, OutgoingPush { seq: self.last_seq, granted, tail, publication });
+            let is_wanted = encode(
+                &mut burst.frames,
+                OutgoingPush { seq: self.last_seq, granted, tail, publication, is_call: false },
+            );
             burst.sent.messages += 1;
             burst.sent.bytes += push.bytes();
             if !is_wanted {
@@ -575,6 +594,7 @@ impl Outbox {
     /// of broadcasts do not.
     fn drop_unsent(&mut self) {
         self.replies = Vec::new();
+        self.drop_queued_calls();
         self.drop_stored();
         let queued = &mut self.queued;
         self.pushes.retain_mut(|push| {
@@ -597,6 +617,7 @@ pub(crate) fn settle(ticket: Option<(Ticket, Ack)>, status: TargetStatus) {
 }
 
 mod burst;
+mod calls;
 mod phase;
 mod registration;
 mod resumption;
@@ -605,6 +626,7 @@ mod streams;
 mod tests;
 mod undeliverable;
 pub(crate) use burst::{Burst, InFlightPushes, OutgoingPush};
+pub(crate) use calls::AnswerReceipt;
 pub(crate) use registration::{ConnectionGrant, GrantNotice};
 pub(crate) use resumption::ResumePosition;
 pub(crate) use undeliverable::{DroppedMessage, is_rejection};

@@ -2,6 +2,7 @@
 //!
 //! A batch enters the outboxes in order, and then waits for one array of results.
 
+pub(super) mod calls;
 pub(super) mod fanout;
 pub(super) mod idempotency;
 
@@ -15,6 +16,7 @@ use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::random::Hashing;
+use switchboard_wire::call::{Call, CallOutcome};
 use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::{
     Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, DetachedRecipients, Message,
@@ -286,6 +288,10 @@ fn named(delivery: &Delivery) -> &[ConnectionId] {
 impl Local for Deliveries {
     fn epoch(&self) -> Option<Epoch> {
         self.lease.epoch()
+    }
+
+    fn call(&self, call: Call) -> impl Future<Output = CallOutcome> + Send {
+        calls::carry_out(&self.sockets.table, &self.replica, self.sockets.limits.reach, call)
     }
 
     fn detached(&self, ask: &DetachedAsk) -> Option<DetachedAnswer> {

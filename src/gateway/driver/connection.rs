@@ -107,6 +107,13 @@ async fn enter<'a, T: Transport, P: Protocol<T>>(
     }
 }
 
+impl<T> Connection<'_, T> {
+    /// Takes the last frame off the client's rate, because the gateway has asked for it.
+    pub(crate) fn refund_frame(&mut self) {
+        self.rate.refund();
+    }
+}
+
 impl<T: Transport> Connection<'_, T> {
     /// Waits for something to do.
     async fn next<P: Protocol<T>>(&mut self, protocol: &mut P) -> Turn<P::Work> {

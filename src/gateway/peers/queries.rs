@@ -1,24 +1,28 @@
 //! Queries of other processes about the connections and topics of this gateway.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::{BTreeMap, BinaryHeap, HashMap};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::FutureExt;
+use futures_util::future::{AbortHandle, abortable, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Session, scope};
 use switchboard_push::GatewayPeer;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
+use switchboard_runtime::random::Hashing;
+use switchboard_wire::call::{Call, Obstacle};
 use switchboard_wire::frames::{QueryAnswer, QueryRequest};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest};
 use tokio::sync::mpsc;
 
 use super::context::PeerContext;
 use super::{WRITE_QUEUE, WRITE_STALL, service_topics};
+use crate::delivery::calls;
 use crate::presence::subscribers;
 use crate::recovery::resume;
 
@@ -32,32 +36,64 @@ const TOPICS_MAX: usize = 10_000;
 /// again.
 pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
 
-/// Answers the queries of a link, in any order. With `open_max` open ones the link is not read.
+/// Open calls of one link. Further ones are refused, because the link has to be read for their
+/// cancellations.
+const CALLS_MAX: usize = 100_000;
+
+/// Answers the queries of a link, in any order. With `open_max` open ones beside calls, the link is
+/// not read. The end of the link cancels its calls.
 pub(crate) async fn serve(
     (mut reader, writer): (FrameReader<ReadHalf>, WriteHalf),
     version: u8,
     context: &PeerContext,
     open_max: usize,
 ) -> io::Result<()> {
-    let finish = async |GatewayRequest { id, ask }| QueryAnswer::new(version, id, answer(context, ask).await);
+    let finish = async |id: u64, ask| (id, answer(context, ask).await);
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
     let read = async move {
-        let mut open = FuturesUnordered::new();
+        let (mut open, mut open_calls) = (FuturesUnordered::new(), FuturesUnordered::new());
+        let mut cancellations = HashMap::<u64, AbortHandle, Hashing>::default();
         loop {
-            tokio::select! {
+            let (id, answer) = tokio::select! {
                 asked = reader.next::<QueryRequest>(), if open.len() < open_max => {
-                    let Some(asked) = asked? else { return Ok(()) };
-                    open.push(finish(asked.into()));
-                }
-                Some(answer) = open.next() => {
-                    if answers.send(framed::encode(&answer)).await.is_err() {
-                        return Ok(());
+                    let Some(GatewayRequest { id, ask }) = asked?.map(Into::into) else { return Ok(()) };
+                    match ask {
+                        GatewayAsk::Call(_) if open_calls.len() >= CALLS_MAX => {
+                            context.common.metrics.limit_exceeded("open_calls");
+                            (id, GatewayAnswer::Called(Obstacle::Busy.into()))
+                        }
+                        GatewayAsk::Call(call) => {
+                            let (outcome, cancellation) = abortable(carry_out(context, call));
+                            cancellations.insert(id, cancellation);
+                            open_calls.push(outcome.map(move |answer| (id, answer.unwrap_or(GatewayAnswer::Noted))));
+                            continue;
+                        }
+                        GatewayAsk::CancelCall(call) => {
+                            cancellations.get(&call).into_iter().for_each(AbortHandle::abort);
+                            (id, GatewayAnswer::Noted)
+                        }
+                        ask => {
+                            open.push(finish(id, ask));
+                            continue;
+                        }
                     }
                 }
+                Some(answered) = open.next() => answered,
+                Some((id, answer)) = open_calls.next() => {
+                    cancellations.remove(&id);
+                    (id, answer)
+                }
+            };
+            if answers.send(framed::encode(&QueryAnswer::new(version, id, answer))).await.is_err() {
+                return Ok(());
             }
         }
     };
     tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL)).map(|((), ())| ())
+}
+
+fn carry_out(context: &PeerContext, call: Call) -> impl Future<Output = GatewayAnswer> {
+    calls::carry_out(&context.table, &context.replica, context.settings.peers.reach, call).map(GatewayAnswer::Called)
 }
 
 /// Sends a query to a gateway, which may be this one. `None` if the gateway can't be reached or
@@ -117,6 +153,7 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             GatewayAnswer::LastEvent(None)
         }
         GatewayAsk::Cache { .. } => unreachable!("the link has translated this form"),
+        GatewayAsk::Call(_) | GatewayAsk::CancelCall(_) => unreachable!("the link takes these itself"),
         GatewayAsk::Probe(id) => GatewayAnswer::Probed(match context.table.get(id.serial) {
             Some(handle) if handle.belongs_to(id.epoch) => handle.responds(Deadline::after(PROBE_WITHIN)).await,
             _ => false,

@@ -215,7 +215,8 @@ impl WatchFollower {
                 if revision > self.writer().store.revision() {
                     self.replica.departed.note(revision, &events);
                     self.replica.reachability.note(&events);
-                    self.writer().apply(revision, events);
+                    let writer = self.aside.as_mut().map_or(&mut self.shown, |aside| &mut aside.writer);
+                    writer.apply(revision, events, &self.replica.waiters);
                 }
                 self.show_if_newer();
             }
@@ -299,6 +300,7 @@ impl WatchFollower {
             self.shown.presence.changes = None;
             self.show_members(None);
             self.replica.show(&self.shown.store);
+            self.replica.waiters.note_gap();
             self.tell(WatchNews::Gap);
         } else if let Some(changes) = self.shown.presence.changes.take() {
             self.show_members(Some(&changes));

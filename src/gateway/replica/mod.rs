@@ -54,7 +54,7 @@ use switchboard_directory::{
 use switchboard_peer::Directory;
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError, LINEARIZE_MAX,
-    LocatedConnection, Outage, Reachability, View,
+    LocatedConnection, Outage, Reachability, View, Waiters,
 };
 use switchboard_runtime::clock;
 use switchboard_wire::delivery::Batch;
@@ -71,6 +71,7 @@ pub struct Replica {
     drains: watch::Sender<Drains>,
     departed: FormerConnections,
     reachability: Reachability,
+    waiters: Waiters,
     members: ArcSwap<Members>,
     /// Start time on tokio's clock, and on the clock that also counts sleep.
     started: (Instant, Duration),
@@ -82,7 +83,7 @@ pub struct Replica {
     last_echo: AtomicU64,
     /// Notified when a reader needs a new stamp.
     wanted: Notify,
-    requests: PendingRequests,
+    requests: Arc<PendingRequests>,
     /// Number of users that a partial replica may hold.
     users_max: Option<usize>,
     pub(super) health: ReplicaHealth,
@@ -96,6 +97,11 @@ impl Replica {
             ReplicaMode::Full => None,
             ReplicaMode::Lru(users) => Some(users),
         };
+        let requests = Arc::<PendingRequests>::default();
+        let waiters = users_max.map_or_else(Waiters::default, |_| {
+            let requests = Arc::clone(&requests);
+            Waiters::telling(Box::new(move |user, is_awaited| requests.set_awaited(user, is_awaited)))
+        });
         Self {
             store: ArcSwap::default(),
             loaded: AtomicBool::new(false),
@@ -103,13 +109,14 @@ impl Replica {
             drains: watch::Sender::default(),
             departed: FormerConnections::default(),
             reachability: Reachability::default(),
+            waiters,
             members: ArcSwap::default(),
             started: (Instant::now(), clock::boottime()),
             stamped: AtomicU64::new(0),
             echoed: watch::Sender::new(0),
             last_echo: AtomicU64::new(0),
             wanted: Notify::new(),
-            requests: PendingRequests::default(),
+            requests,
             users_max,
             health: ReplicaHealth::default(),
             directory,
@@ -326,6 +333,10 @@ impl View for Replica {
 
     fn departed(&self) -> &FormerConnections {
         &self.departed
+    }
+
+    fn waiters(&self) -> &Waiters {
+        &self.waiters
     }
 
     fn reachability(&self) -> &Reachability {

@@ -26,7 +26,9 @@ struct State {
     lookups: VecDeque<Lookup>,
     /// Users whose changes the gateway needs, whether or not the replica holds them.
     pinned: BTreeSet<Arc<str>>,
-    /// Changes of `pinned` that the node does not know yet. A user is in one set at most.
+    /// The same for the users of open calls.
+    called: BTreeSet<Arc<str>>,
+    /// Changes of these two that the node does not know yet. A user is in one set at most.
     added: BTreeSet<Arc<str>>,
     removed: BTreeSet<Arc<str>>,
     /// Revisions that readers wait for.
@@ -56,9 +58,9 @@ impl PendingRequests {
     }
 
     pub(super) fn pin(&self, users: &[Arc<str>]) {
-        let State { pinned, added, removed, .. } = &mut *self.state.lock();
+        let State { pinned, called, added, removed, .. } = &mut *self.state.lock();
         for user in users {
-            if pinned.insert(Arc::clone(user)) && !removed.remove(user) {
+            if pinned.insert(Arc::clone(user)) && !called.contains(user) && !removed.remove(user) {
                 added.insert(Arc::clone(user));
             }
         }
@@ -66,15 +68,29 @@ impl PendingRequests {
     }
 
     pub(super) fn retain_pins(&self, is_needed: impl Fn(&str) -> bool) {
-        let State { pinned, added, removed, .. } = &mut *self.state.lock();
-        removed.extend(pinned.extract_if(.., |user| !is_needed(user)).filter(|user| !added.remove(user)));
+        let State { pinned, called, added, removed, .. } = &mut *self.state.lock();
+        let unpinned = pinned.extract_if(.., |user| !is_needed(user));
+        removed.extend(unpinned.filter(|user| !called.contains(user) && !added.remove(user)));
         self.added.notify_one();
+    }
+
+    /// Pins a user for calls, or ends that. The node learns of it before the next eviction, so a
+    /// call that ends sooner causes no request.
+    pub(super) fn set_awaited(&self, user: &Arc<str>, is_awaited: bool) {
+        let State { pinned, called, added, removed, .. } = &mut *self.state.lock();
+        let (has_changed, undone, done) = match is_awaited {
+            true => (called.insert(Arc::clone(user)), removed, added),
+            false => (called.remove(user), added, removed),
+        };
+        if has_changed && !pinned.contains(user) && !undone.remove(user) {
+            done.insert(Arc::clone(user));
+        }
     }
 
     /// Prepares for a node that knows no pins.
     pub(super) fn begin_watch(&self) {
-        let State { pinned, added, removed, .. } = &mut *self.state.lock();
-        added.clone_from(pinned);
+        let State { pinned, called, added, removed, .. } = &mut *self.state.lock();
+        *added = &*pinned | &*called;
         removed.clear();
     }
 

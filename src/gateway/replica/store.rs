@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use arc_swap::ArcSwap;
 use switchboard_directory::{Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Revision, Session};
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints, LocatedConnection,
+    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints, LocatedConnection, Waiters,
 };
 use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::delivery::Batch;
@@ -283,8 +283,9 @@ impl Writer {
     }
 
     /// Applies all changes of one revision.
-    pub(super) fn apply(&mut self, revision: Revision, events: Vec<Event>) {
+    pub(super) fn apply(&mut self, revision: Revision, events: Vec<Event>, waiters: &Waiters) {
         self.change(|writer, state| {
+            waiters.note(&events);
             state.connections.prefetch(events.iter().filter_map(Event::user).map(|user| &**user));
             for event in events {
                 writer.apply_one(state, event);

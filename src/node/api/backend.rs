@@ -12,7 +12,9 @@ use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Revision, S
 use switchboard_peer as client;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{GatewayPeer, Local, PushRequest, PushResult, PushTally, QueryLinks, Router, SearchResult};
+use switchboard_push::{
+    CallRequest, CallResult, GatewayPeer, Local, PushRequest, PushResult, PushTally, QueryLinks, Router, SearchResult,
+};
 use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
@@ -145,6 +147,10 @@ impl Backend for NodeBackend {
 
     fn push<'a>(&'a self, requests: &'a [PushRequest]) -> BoxFuture<'a, Batch<PushResult>> {
         Box::pin(self.pushes.push(&self.router, requests))
+    }
+
+    fn call<'a>(&'a self, request: &'a CallRequest) -> BoxFuture<'a, CallResult> {
+        Box::pin(self.router.call(request))
     }
 
     fn search_detached<'a>(&'a self, who: &'a Who) -> BoxFuture<'a, SearchResult> {

@@ -12,7 +12,7 @@ use switchboard_directory::{
     AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, FORM_10, MessageRules, Outcome,
     Revision, add_changes,
 };
-use switchboard_push::view::{FormerConnections, Reachability};
+use switchboard_push::view::{FormerConnections, Reachability, Waiters};
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
 use tokio::sync::{oneshot, watch};
@@ -42,6 +42,7 @@ pub(crate) struct ReplicatedDirectory {
     metrics: OpMetrics,
     departed: FormerConnections,
     pub(crate) reachability: Reachability,
+    pub(crate) waiters: Waiters,
     pace: ApplyRate,
     /// Changes of channels from before format 8, which the state does not hold.
     unstored: Lock<AppOutboxes>,
@@ -81,6 +82,7 @@ impl ReplicatedDirectory {
             metrics,
             departed,
             reachability: Reachability::default(),
+            waiters: Waiters::default(),
             pace,
             unstored,
             session_ended,
@@ -236,6 +238,7 @@ impl StateMachine for ReplicatedDirectory {
             self.show_rules(&directory);
             self.departed.note(index, &applied.events);
             self.reachability.note(&applied.events);
+            self.waiters.note(&applied.events);
             self.awaited.reached(&directory);
             applied
         };
@@ -297,6 +300,7 @@ impl StateMachine for ReplicatedDirectory {
             let mut directory = self.directory.write();
             let former = std::mem::replace(&mut *directory, restored);
             self.departed.note_gap(index);
+            self.waiters.note_gap();
             self.show_rules(&directory);
             self.awaited.reached(&directory);
             former

@@ -11,7 +11,7 @@ use switchboard_directory::{
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoints, FormerConnections, FreshnessError,
-    LINEARIZE_MAX, LocatedConnection, Outage, Reachability, View,
+    LINEARIZE_MAX, LocatedConnection, Outage, Reachability, View, Waiters,
 };
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
@@ -144,6 +144,10 @@ impl View for NodeView {
 
     fn departed(&self) -> &FormerConnections {
         self.state.departed()
+    }
+
+    fn waiters(&self) -> &Waiters {
+        &self.state.waiters
     }
 
     fn reachability(&self) -> &Reachability {

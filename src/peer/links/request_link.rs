@@ -138,6 +138,21 @@ pub struct PendingRequest<A> {
     id: u64,
 }
 
+impl<A> PendingRequest<A> {
+    /// Number of the request on its link.
+    pub fn id(&self) -> u64 {
+        self.id
+    }
+
+    /// Waits for the answer as long as the link works.
+    ///
+    /// # Errors
+    /// If the link breaks.
+    pub async fn answer(self) -> Result<A, BrokenLink> {
+        self.answer.await.map_err(|_| BrokenLink)
+    }
+}
+
 impl<A: TaggedAnswer> RequestLink<A> {
     /// Connects to `address`.
     ///

@@ -120,6 +120,21 @@ impl PushTail {
         Self::encode(&message.id, fields, message.ack == Ack::Client, &[before, &data, after])
     }
 
+    /// Encodes the fields of a call.
+    #[doc(hidden)]
+    pub fn of_call(message: &Message) -> Self {
+        let (Payload::Json(data) | Payload::Base64(data)) = &message.data;
+        let data = str::from_utf8(data).map_or_else(|_| String::from_utf8_lossy(data), Into::into);
+        let (fields, mut digits) =
+            (TailFields { event: message.event.clone(), ..Default::default() }, itoa::Buffer::new());
+        Self::encode(
+            &message.id,
+            fields,
+            false,
+            &["\"timeout_ms\":", digits.format(message.timeout_ms), ",\"data\":", &data],
+        )
+    }
+
     /// Encodes a message. The parts of `data` are its last field.
     pub(crate) fn encode(id: &str, fields: TailFields, ack: bool, data: &[&str]) -> Self {
         let mut head = Head::new();
@@ -266,13 +281,13 @@ fn field(to: &mut Head, name: &str, value: &str) {
 /// and the shared tail.
 #[inline]
 pub fn push_frame(seq: u64, granted: u64, tail: &PushTail) -> (PushHead, &str) {
-    let (mut head, mut digits) = (PushHead { text: [0; 80], length: 0 }, itoa::Buffer::new());
-    head.add("{\"type\":\"push\",\"seq\":");
-    head.add(digits.format(seq));
-    head.add(",\"granted\":");
-    head.add(digits.format(granted));
-    head.add(",");
-    (head, &tail.text)
+    (PushHead::new(&["{\"type\":\"push\",\"seq\":", itoa::Buffer::new().format(seq)], granted), &tail.text)
+}
+
+/// Like [`push_frame`], for a call. A call has no place in the sequence of pushes.
+#[doc(hidden)]
+pub fn call_frame(granted: u64, tail: &PushTail) -> (PushHead, &str) {
+    (PushHead::new(&["{\"type\":\"call\""], granted), &tail.text)
 }
 
 /// Head of a push frame, with the fields of one connection. It lives on the stack.
@@ -283,6 +298,16 @@ pub struct PushHead {
 }
 
 impl PushHead {
+    #[inline]
+    fn new(start: &[&str], granted: u64) -> Self {
+        let mut head = Self { text: [0; 80], length: 0 };
+        start.iter().for_each(|part| head.add(part));
+        head.add(",\"granted\":");
+        head.add(itoa::Buffer::new().format(granted));
+        head.add(",");
+        head
+    }
+
     #[inline]
     fn add(&mut self, text: &str) {
         self.text[self.length..][..text.len()].copy_from_slice(text.as_bytes());

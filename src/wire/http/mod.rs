@@ -3,6 +3,7 @@
 #[cfg(feature = "directory")]
 mod apps;
 mod audit;
+mod call;
 mod cluster;
 mod control;
 mod drain;
@@ -37,6 +38,7 @@ pub use super::receipt::{Ack, ReplyError, TargetStatus};
 #[cfg(feature = "directory")]
 pub use apps::{AppBody, AppDetails, AppId, AppList, AppWebhookBody, RotateBody};
 pub use audit::{AuditEntry, AuditList};
+pub use call::{CallBody, CallResponse, HandlerError};
 pub use cluster::{
     AddMemberBody, Cluster, Gateway, GatewayList, Gateways, Info, LeaderAnswer, Member, MemberAnswer, MemberRemoved,
     MemberRole, ReconnectBackoff, TransferLeaderBody,

@@ -20,6 +20,8 @@ pub(crate) struct OutgoingPush<'a> {
     pub(crate) tail: &'a PushTail,
     /// The message, for a client of another protocol than ours.
     pub(crate) publication: Option<&'a Publication>,
+    /// Whether this is a call, which has no `seq`. Only a client that has asked for calls gets one.
+    pub(crate) is_call: bool,
 }
 
 /// Pushes that are being written, and their tickets.

@@ -144,6 +144,7 @@ impl Outbox {
         self.probes = None;
         self.registration.stop_waiting();
         self.drop_unsent();
+        self.end_calls();
         self.unacked = VecDeque::new();
         let unsent = std::mem::take(&mut self.pushes);
         self.queued = QueueSize::default();

@@ -11,6 +11,7 @@ use switchboard_runtime::random;
 use switchboard_wire::client::ServerFrame;
 use switchboard_wire::close::CloseCode;
 
+use super::answers::AnswerFrame;
 use super::hello::{identify, introduce};
 use super::json_frames::{self, ClientRequest, ConnectRequest, Continuity};
 use super::recovery::{self, Answered, Checks, Past};
@@ -28,7 +29,7 @@ use crate::recovery::cursors::StreamNotice;
 use crate::recovery::resume::{self, ResumableClient};
 use crate::transport::frames::Frames;
 use crate::transport::labels::{FrameLabel, StreamKey};
-use crate::transport::{ClientMessage, ReturnPath, Transport};
+use crate::transport::{ClientMessage, FrameError, ReturnPath, Transport};
 use crate::upstream::{self, RequestAttributes};
 
 /// Facts from the request that has opened a socket.
@@ -104,6 +105,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         };
         handle = handle.speaking(ClientKind::Native, liveness);
         self.is_one_way = handle.is_one_way();
+        handle = handle.taking_calls(connect.options.calls && !self.is_one_way);
         (self.is_returning, self.wants_topic_events) = (connect.resume.is_some(), connect.options.topic_events);
         if let Some(from) = &connect.resume {
             let policy = handle.policy(driver.peers.settings.policy);
@@ -167,7 +169,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
 
     fn add_push(&mut self, _: &Handle, push: OutgoingPush<'_>, frames: &mut Frames) -> bool {
         let is_wanted = json_frames::add_push(frames, push);
-        if T::READS_LABELS {
+        if T::READS_LABELS && !push.is_call {
             frames.label(FrameLabel::Seq(push.seq));
             if let Some((topic, link)) = push.tail.stored() {
                 frames.label(FrameLabel::Position(StreamKey::of(topic), Some(link.position)));
@@ -199,12 +201,14 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         connection: &mut Connection<'_, T>,
         message: ClientMessage,
     ) -> impl Future<Output = Step> + Send {
-        let (native, handle) = (self.native, &connection.handle);
-        match text_of(message, native.driver.limits()).map(|text| json_frames::read(&text)) {
-            Ok(ClientRequest::Pong) => handle.ponged(),
-            Ok(ClientRequest::Ack(ack)) => handle.acked(&ack),
+        let native = self.native;
+        let request = text_of(message, native.driver.limits()).and_then(|text| read(native, connection, &text));
+        match request.transpose() {
+            None => {}
+            Some(Ok(ClientRequest::Pong)) => connection.handle.ponged(),
+            Some(Ok(ClientRequest::Ack(ack))) => connection.handle.acked(&ack),
             // The other frames are rarer.
-            request => {
+            Some(request) => {
                 self.has_streams |= matches!(&request, Ok(ClientRequest::Topics(of)) if of.recovery.names_a_start);
                 return Either::Left(Box::pin(async move { answer(native, connection, request?).await }));
             }
@@ -260,6 +264,20 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         }
         Some(frames)
     }
+}
+
+/// Parses a frame. An answer to a call takes effect here, and is a request only if it is refused.
+fn read<T>(native: &Native, connection: &mut Connection<'_, T>, text: &str) -> Step<Option<ClientRequest>> {
+    let (limits, metrics) = (native.driver.limits(), native.driver.metrics());
+    if let Some(answer) = AnswerFrame::read(text) {
+        let refusal = answer.take(text.len(), connection, (limits, metrics));
+        return Ok(refusal.map(|frame| ClientRequest::Answer(Box::new(frame))));
+    }
+    // The socket of a client that takes calls lets larger frames pass.
+    if text.len() > limits.frame_bytes_max {
+        text_of(ClientMessage::Invalid(FrameError::TooLarge), limits)?;
+    }
+    Ok(Some(json_frames::read(text)))
 }
 
 fn add_stream_notice<T: Transport>(frames: &mut Frames, notice: &StreamNotice) {

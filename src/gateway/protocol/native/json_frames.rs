@@ -8,7 +8,7 @@ use serde_json::json;
 use serde_json::value::RawValue;
 use switchboard_directory::{App, ConnectionId, scope};
 use switchboard_runtime::clock::millis;
-use switchboard_wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame, push_frame};
+use switchboard_wire::client::{ClientFrame, RawValueEq, ResumeFrom, ServerFrame, call_frame, push_frame};
 use switchboard_wire::close;
 use switchboard_wire::peer::ReplyError;
 use switchboard_wire::trace::Trace;
@@ -51,6 +51,9 @@ pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNoti
         #[serde(flatten)]
         frame: ServerFrame,
         missed: bool,
+        /// Limit of an answer. Present if the client gets calls.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        answer_bytes_max: Option<usize>,
     }
     let GrantNotice { grant, revision, .. } = announce;
     let connection = ConnectionId { epoch: grant.epoch, serial: handle.serial() }.to_string();
@@ -69,7 +72,9 @@ pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNoti
         heartbeat_ms: handle.heartbeat_ms(),
         timeout_ms: millis(peers.settings.clients.pong_timeout),
     };
-    serde_json::to_string(&Welcome { frame, missed: continuity.missed }).expect("every frame has a JSON form")
+    let answer_bytes_max = handle.takes_calls().then_some(peers.settings.clients.frame_bytes_max);
+    serde_json::to_string(&Welcome { frame, missed: continuity.missed, answer_bytes_max })
+        .expect("every frame has a JSON form")
 }
 
 /// Encodes the frame about subscriptions that a service has begun or ended.
@@ -78,9 +83,12 @@ pub(super) fn topic_changes(TopicChanges { begins, topics }: &TopicChanges) -> S
     format!(r#"{{"type":"{}","topics":{}}}"#, if *begins { "subscribed" } else { "unsubscribed" }, json!(topics))
 }
 
-/// Adds a push. A client wants every one.
+/// Adds a push or a call. A client wants every one.
 pub(crate) fn add_push(frames: &mut Frames, push: OutgoingPush<'_>) -> bool {
-    let (head, rest) = push_frame(push.seq, push.granted, push.tail);
+    let (head, rest) = match push.is_call {
+        true => call_frame(push.granted, push.tail),
+        false => push_frame(push.seq, push.granted, push.tail),
+    };
     frames.parts(&[head.as_bytes(), rest.as_bytes()]);
     true
 }
@@ -248,15 +256,19 @@ pub(crate) struct ConnectOptions {
     pub(crate) heartbeat_ms: Option<u64>,
     /// Whether the client knows the frames `subscribed` and `unsubscribed`.
     pub(crate) topic_events: bool,
+    /// Whether the client answers calls.
+    pub(crate) calls: bool,
     pub(crate) recovery: RecoveryRequest,
 }
 
 impl ConnectOptions {
     /// Takes a parameter, or the JSON text of a field.
     pub(super) fn take(&mut self, name: &str, value: &str) {
+        let is_true = || value == "1" || value.eq_ignore_ascii_case("true");
         match name {
             "heartbeat_ms" => self.heartbeat_ms = value.parse().ok().filter(|ms| *ms > 0),
-            "topic_events" => self.topic_events = value == "1" || value.eq_ignore_ascii_case("true"),
+            "topic_events" => self.topic_events = is_true(),
+            "calls" => self.calls = is_true(),
             _ => self.recovery.take(name, value),
         }
     }
@@ -268,12 +280,14 @@ impl ConnectOptions {
             heartbeat_ms: Option<&'a RawValue>,
             #[serde(borrow)]
             topic_events: Option<&'a RawValue>,
+            #[serde(borrow)]
+            calls: Option<&'a RawValue>,
         }
-        let (Fields { heartbeat_ms, topic_events }, mut options) = (
+        let (Fields { heartbeat_ms, topic_events, calls }, mut options) = (
             serde_json::from_str(text).unwrap_or_default(),
             Self { recovery: RecoveryRequest::of_frame(text), ..Self::default() },
         );
-        for (name, value) in [("heartbeat_ms", heartbeat_ms), ("topic_events", topic_events)] {
+        for (name, value) in [("heartbeat_ms", heartbeat_ms), ("topic_events", topic_events), ("calls", calls)] {
             options.take(name, value.map_or("", RawValue::get));
         }
         options
@@ -301,6 +315,7 @@ impl ConnectRequest {
             options: ConnectOptions {
                 heartbeat_ms: self.options.heartbeat_ms.or(query.options.heartbeat_ms),
                 topic_events: self.options.topic_events || query.options.topic_events,
+                calls: self.options.calls || query.options.calls,
                 recovery: self.options.recovery.with(query.options.recovery),
             },
             topics,

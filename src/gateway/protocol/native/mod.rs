@@ -6,6 +6,7 @@
 //! - `recovery`: stored messages that a client lacks; `recovery_request`: its wishes about them
 //! - `json_frames`: frames in both directions
 
+mod answers;
 mod client;
 mod credentials;
 mod event_source;

@@ -16,7 +16,7 @@ use switchboard_wire::http::ErrorCode;
 use super::client::{self, OpeningRequest};
 use super::credentials::has_bearer;
 use super::opening::{self, UpgradeQuery};
-use super::{Native, event_source};
+use super::{Native, answers, event_source};
 use crate::admission::handshake::{client_address, handshake_key, protocols, switching};
 use crate::admission::health;
 use crate::admission::refusal::Refusal;
@@ -90,8 +90,12 @@ async fn upgrade(State(state): State<Arc<UpgradeState>>, mut request: Request) -
             driver.tasks.run(async move {
                 // The client may disconnect before the upgrade is complete.
                 let Ok(stream) = upgraded.await else { return };
-                let limits = native.driver.limits();
-                let socket = WebSocket::new(ReadThrottle::new(TokioIo::new(stream), limits), limits);
+                let socket = {
+                    let (limits, connect) = (native.driver.limits(), &arrival.request.connect);
+                    let wider =
+                        (connect.options.calls && connect.is_identified()).then(|| answers::socket_limits(limits));
+                    WebSocket::new(ReadThrottle::new(TokioIo::new(stream), limits), wider.as_ref().unwrap_or(limits))
+                };
                 client::serve(native, socket, arrival).await;
             });
             accept

@@ -205,6 +205,13 @@ impl Client {
         Self { attempts: Some((kind, Arc::default())), ..self }
     }
 
+    /// Takes no part in a limit of attempts. Requests that may last for minutes, or be given up,
+    /// say nothing about their peer, and would hold others back.
+    #[must_use]
+    pub fn without_attempt_limit(self) -> Self {
+        Self { attempts: None, ..self }
+    }
+
     /// Decrypts the credentials in URLs with these secrets.
     #[must_use]
     pub fn decrypting(self, secrets: Option<Arc<ClusterSecrets>>) -> Self {

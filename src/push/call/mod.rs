@@ -1,0 +1,200 @@
+//! Calls: a request for exactly one connection, and the wait for its answer.
+//!
+//! *At most once.* A call is sent again, to the same connection or to another one, only after an
+//! [`Obstacle`]: the gateway has said that it wrote nothing, or was never reached. Every other end
+//! of an attempt is the end of the call.
+//!
+//! A call waits through the changes of its user. Only an obstacle that the directory does not show
+//! is tried again after a pause.
+
+mod deliver_url;
+mod link;
+mod request;
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use switchboard_deadline::Deadline;
+use switchboard_directory::{ConnectionId, Revision};
+use switchboard_runtime::net::http::Client;
+use switchboard_runtime::random;
+use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
+use switchboard_wire::peer::Who;
+use tokio::time::{Instant, sleep};
+
+use crate::links::{GatewayPeer, QueryLinks};
+use crate::router::{Local, Router};
+use crate::trace::{PUSH_LOG, log_hop};
+use crate::view::{AtRevision, Endpoint, LINEARIZE_MAX, UserChanges, View};
+use link::CallLinks;
+pub use request::{CallFailure, CallReport, CallRequest, CallResult};
+
+/// First and longest pause after an obstacle. It doubles.
+const PAUSE_FIRST: Duration = Duration::from_millis(10);
+const PAUSE_LONGEST: Duration = Duration::from_secs(1);
+
+/// Shortest wait for the directory to show the end of a connection that its gateway has closed.
+const UNREGISTERED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Time for an answer that is on its way when the directory shows the end of its connection.
+const LAST_ANSWER_WITHIN: Duration = Duration::from_millis(100);
+
+/// Ways of calls to other gateways.
+#[derive(Debug)]
+pub(crate) struct CallRoutes {
+    links: CallLinks,
+    http: Client,
+}
+
+impl CallRoutes {
+    pub(crate) fn new(links: QueryLinks, http: Client) -> Self {
+        Self { links: CallLinks::new(links), http: http.without_attempt_limit() }
+    }
+}
+
+impl<V: View, L: Local> Router<V, L> {
+    /// Carries out a call. Dropping the future gives the call up, and its client is told.
+    pub async fn call(&self, request: &CallRequest) -> CallResult {
+        let result = self.call_when_connected(request).await;
+        if let Some(trace) = &request.trace {
+            let word = result.as_ref().map_or_else(CallFailure::reason, |report| report.answer.word());
+            log_hop!(PUSH_LOG, trace, message_id = &*request.message.id, result = word, "finished a call");
+        }
+        result
+    }
+
+    async fn call_when_connected(&self, request: &CallRequest) -> CallResult {
+        let began = Instant::now();
+        self.freshen_view(false).await;
+        let user = match &request.to {
+            Who::User(user) => Arc::clone(user),
+            Who::Holder(id) => Box::pin(self.owner_of(*id)).await?,
+        };
+        let (mut changes, mut pause, mut is_confirmed) = (self.view.waiters().follow(user), PAUSE_FIRST, false);
+        loop {
+            let failure = match self.try_call(request, &mut changes).await {
+                Ok(report) => return Ok(report),
+                Err(failure) => failure,
+            };
+            let Some(patience) = patience(request, &failure) else { return Err(failure) };
+            let deadline = Deadline::since(began, patience);
+            if !deadline.has_passed() {
+                let is_shown = matches!(failure, CallFailure::Offline { .. } | CallFailure::Several(_));
+                let next_try = Deadline::after(if is_shown { patience } else { random::jittered(pause, 0.2) });
+                pause = if is_shown { PAUSE_FIRST } else { (pause * 2).min(PAUSE_LONGEST) };
+                let waited = request.stop.run_until_cancelled(next_try.min(deadline).limit(changes.next()));
+                let _ = Box::pin(waited).await.ok_or(CallFailure::Stopping)?;
+                is_confirmed = false;
+            } else if std::mem::replace(&mut is_confirmed, true) {
+                return Err(failure);
+            } else if let Err(stale) = self.view.refresh(LINEARIZE_MAX).await {
+                // Only a linearizable read shows that a user has no connection, or several.
+                return Err(if matches!(failure, CallFailure::NotSent(..)) { failure } else { stale.into() });
+            }
+        }
+    }
+
+    async fn owner_of(&self, id: ConnectionId) -> Result<Arc<str>, CallFailure> {
+        let mut found = self.view.connection(id).await?;
+        if found.value.is_none() {
+            self.view.refresh(LINEARIZE_MAX).await?;
+            found = self.view.connection(id).await?;
+        }
+        let user = found.value.map(|found| Arc::clone(&found.connection.user));
+        user.ok_or(CallFailure::Offline { as_of: found.revision })
+    }
+
+    /// Sends the call to its receiver, if the view shows exactly one.
+    async fn try_call(&self, request: &CallRequest, changes: &mut UserChanges<'_>) -> CallResult {
+        let (receiver, resolved) = self.receiver(request, &changes.user).await?;
+        let call =
+            Call { to: receiver.id, resolved, message: Arc::clone(&request.message), trace: request.trace.clone() };
+        match self.send_call(call, &receiver, changes).await {
+            CallOutcome::Answered(answer) => Ok(CallReport { receiver, answer }),
+            CallOutcome::NotSent(obstacle) => Err(CallFailure::NotSent(obstacle, receiver)),
+            CallOutcome::Unknown(interruption) => Err(CallFailure::Unknown(interruption, receiver)),
+        }
+    }
+
+    async fn receiver(&self, request: &CallRequest, user: &str) -> Result<(Endpoint, Revision), CallFailure> {
+        let AtRevision { value: mut found, revision } = self.view.user(user).await?.endpoints();
+        found.retain(|found| request.is_for(found));
+        if found.len() > 1 {
+            // A client that leaves a drained gateway has both sockets for a moment.
+            let drains = self.view.drains();
+            let is_staying = |found: &Endpoint| !drains.contains_key(&found.session.gateway);
+            let staying: Vec<_> = found.iter().filter(|of| is_staying(of)).map(|of| Arc::clone(&of.device)).collect();
+            found.retain(|found| is_staying(found) || !staying.contains(&found.device));
+        }
+        match found.len() {
+            0 => Err(CallFailure::Offline { as_of: revision }),
+            1 => Ok((found.swap_remove(0), revision)),
+            _ => Err(CallFailure::Several(found.into_vec())),
+        }
+    }
+
+    /// Sends a call by whichever way its gateway has.
+    async fn send_call(&self, call: Call, receiver: &Endpoint, changes: &mut UserChanges<'_>) -> CallOutcome {
+        let session = &receiver.session;
+        if let Some(trace) = &call.trace {
+            log_hop!(PUSH_LOG, trace, message_id = &*call.message.id, gateway = &*session.gateway, "sending a call");
+        }
+        if self.local.epoch() == Some(call.to.epoch) {
+            self.while_connected(call.to, changes, self.local.call(call)).await
+        } else if let Some(to) = GatewayPeer::of(session) {
+            match self.calls.links.open(&to, &call).await {
+                Ok(link) => self.while_connected(call.to, changes, self.calls.links.call(link, call)).await,
+                Err(obstacle) => obstacle.into(),
+            }
+        } else if let Some(url) = &session.addresses.deliver_url {
+            let posted = Box::pin(deliver_url::call(&self.calls.http, url, &call, receiver.granted));
+            self.while_connected(call.to, changes, posted).await
+        } else {
+            Obstacle::UnsupportedGateway.into()
+        }
+    }
+
+    /// Waits for the outcome of a call, until the directory shows the end of its connection.
+    async fn while_connected(
+        &self,
+        id: ConnectionId,
+        changes: &mut UserChanges<'_>,
+        outcome: impl Future<Output = CallOutcome>,
+    ) -> CallOutcome {
+        let mut outcome = pin!(outcome);
+        tokio::select! {
+            biased;
+            outcome = &mut outcome => return outcome,
+            () = changes.next() => {}
+        }
+        let ended = async {
+            while self.view.user(&changes.user).await.map_or(true, |at| at.value.iter().any(|of| of.id == id)) {
+                changes.next().await;
+            }
+            sleep(LAST_ANSWER_WITHIN).await;
+            let has_session = self.view.sessions().value.iter().any(|(epoch, ..)| *epoch == id.epoch);
+            if has_session { Interruption::Disconnected } else { Interruption::GatewayLost }
+        };
+        tokio::select! {
+            biased;
+            outcome = outcome => outcome,
+            interruption = Box::pin(ended) => interruption.into(),
+        }
+    }
+}
+
+/// Time from the start of a call in which it goes on after this failure; `None` if it ends at once.
+/// After that time it gets one more try, in a linearizable view.
+fn patience(request: &CallRequest, failure: &CallFailure) -> Option<Duration> {
+    match failure {
+        // Connections of one device may be those of a client that has reconnected.
+        CallFailure::Several(all) if all.iter().any(|of| of.device != all[0].device) => Some(Duration::ZERO),
+        CallFailure::NotSent(Obstacle::Gone, _) => Some(request.wait.max(UNREGISTERED_WITHIN)),
+        CallFailure::Offline { .. }
+        | CallFailure::Several(_)
+        | CallFailure::Unavailable(_)
+        | CallFailure::NotSent(Obstacle::Fenced | Obstacle::Unreachable, _) => Some(request.wait),
+        CallFailure::NotSent(..) | CallFailure::Unknown(..) | CallFailure::Stopping => None,
+    }
+}

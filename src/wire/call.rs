@@ -1,0 +1,205 @@
+//! Call to one client, and its outcome. These types travel [tagged](crate::tagged).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use switchboard_directory::{ConnectionId, Revision};
+
+use crate::delivery::Message;
+use crate::tagged::is_default;
+use crate::trace::Trace;
+
+/// Code of an error for which the client has named none.
+const FAILED: &str = "failed";
+
+/// Call to a connection of one gateway.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Call {
+    /// Receiver of the call.
+    pub to: ConnectionId,
+    /// Revision at which the receiver was resolved.
+    pub resolved: Revision,
+    /// Id, event, payload and timeout.
+    pub message: Arc<Message>,
+    /// Trace context of the request.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub trace: Option<Arc<Trace>>,
+}
+
+impl Call {
+    /// Time for the answer.
+    pub fn timeout(&self) -> Duration {
+        Duration::from_millis(self.message.timeout_ms.into())
+    }
+}
+
+/// Outcome of a call at one connection.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallOutcome {
+    /// The client has answered.
+    Answered(CallAnswer),
+    /// The client has not got the call, and never will.
+    NotSent(Obstacle),
+    /// The client may have got the call.
+    Unknown(Interruption),
+}
+
+/// Answer of a client, as JSON text.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallAnswer {
+    /// Result of its handler.
+    Reply(Arc<str>),
+    /// Failure of its handler: an object with `code`, `message`, and perhaps `data`.
+    Error(Arc<str>),
+}
+
+/// Reason why a call was not written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Obstacle {
+    /// The gateway has no such connection, or is closing it.
+    Gone,
+    /// The gateway must not serve the connection now.
+    Fenced,
+    /// The gateway can't be reached.
+    Unreachable,
+    /// The client takes no calls.
+    UnsupportedClient,
+    /// The gateway knows no calls.
+    UnsupportedGateway,
+    /// The connection or its gateway has the maximum number of open calls.
+    Busy,
+    /// The socket has not taken the call before its timeout.
+    Stalled,
+}
+
+/// Reason why a call that may have been written has no answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Interruption {
+    /// The time of the call is over.
+    Timeout,
+    /// The connection has ended.
+    Disconnected,
+    /// The gateway has left the directory, or the way to it has broken.
+    GatewayLost,
+}
+
+impl From<Obstacle> for CallOutcome {
+    fn from(obstacle: Obstacle) -> Self {
+        Self::NotSent(obstacle)
+    }
+}
+
+impl From<Interruption> for CallOutcome {
+    fn from(interruption: Interruption) -> Self {
+        Self::Unknown(interruption)
+    }
+}
+
+impl CallOutcome {
+    /// Name in logs.
+    pub fn word(&self) -> &'static str {
+        match self {
+            Self::Answered(answer) => answer.word(),
+            Self::NotSent(obstacle) => obstacle.word(),
+            Self::Unknown(interruption) => interruption.word(),
+        }
+    }
+}
+
+impl Obstacle {
+    /// Name in answers and logs.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Gone => "closing",
+            Self::Fenced => "fenced",
+            Self::Unreachable => "unreachable",
+            Self::UnsupportedClient | Self::UnsupportedGateway => "no_calls",
+            Self::Busy => "too_many_calls",
+            Self::Stalled => "stalled",
+        }
+    }
+}
+
+impl Interruption {
+    /// Name in answers, metrics and logs.
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Timeout => "timeout",
+            Self::Disconnected => "disconnected",
+            Self::GatewayLost => "gateway_lost",
+        }
+    }
+}
+
+/// Fields of an error, each of any type.
+#[derive(Default, Deserialize)]
+struct ErrorFields<'a> {
+    #[serde(borrow)]
+    code: Option<&'a RawValue>,
+    #[serde(borrow)]
+    message: Option<&'a RawValue>,
+    #[serde(borrow)]
+    data: Option<&'a RawValue>,
+}
+
+impl CallAnswer {
+    /// Creates the answer with these fields of a frame. An error goes before a reply.
+    pub fn of(reply: Option<&RawValue>, error: Option<&RawValue>) -> Self {
+        let Some(error) = error else { return Self::Reply(reply.map_or("null", RawValue::get).into()) };
+        let ErrorFields { code, message, data } = match error.get().as_bytes().first() {
+            Some(b'"') => ErrorFields { message: Some(error), ..ErrorFields::default() },
+            Some(b'{') => serde_json::from_str(error.get()).unwrap_or_default(),
+            _ => ErrorFields::default(),
+        };
+        // An error of another form is passed on whole.
+        let data = data.or((code.is_none() && message.is_none()).then_some(error));
+        let text = |value: &RawValue| serde_json::from_str(value.get()).unwrap_or_else(|_| value.get().to_owned());
+        let (code, message): (Option<String>, Option<String>) = (code.map(text), message.map(text));
+        Self::error(code.as_deref().unwrap_or(FAILED), message.as_deref().unwrap_or_default(), data)
+    }
+
+    /// Creates an error.
+    pub fn error(code: &str, message: &str, data: Option<&RawValue>) -> Self {
+        #[derive(Serialize)]
+        struct Fields<'a> {
+            code: &'a str,
+            message: &'a str,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            data: Option<&'a RawValue>,
+        }
+        Self::Error(serde_json::to_string(&Fields { code, message, data }).expect("texts have a JSON form").into())
+    }
+
+    /// Name of its field in the response, and its outcome in metrics.
+    pub fn word(&self) -> &'static str {
+        match self {
+            Self::Reply(_) => "reply",
+            Self::Error(_) => "error",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_of_any_form_gets_a_code_and_a_message() {
+        for (sent, passed) in [
+            (r#""no \"power\"""#, r#"{"code":"failed","message":"no \"power\""}"#),
+            (
+                r#"{"code":"busy","message":"later","data":[1],"x":2}"#,
+                r#"{"code":"busy","message":"later","data":[1]}"#,
+            ),
+            (r#"{"code":-32601}"#, r#"{"code":"-32601","message":""}"#),
+            (r#"{"why":"full"}"#, r#"{"code":"failed","message":"","data":{"why":"full"}}"#),
+            ("true", r#"{"code":"failed","message":"","data":true}"#),
+        ] {
+            let (reply, error) = (serde_json::from_str("1").unwrap(), serde_json::from_str(sent).unwrap());
+            assert_eq!(CallAnswer::of(reply, error), CallAnswer::Error(passed.into()));
+        }
+        assert_eq!(CallAnswer::of(None, None), CallAnswer::Reply("null".into()));
+    }
+}
