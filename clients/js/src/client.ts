@@ -17,7 +17,7 @@ import type { Subscription } from './subscription.js';
 import { after, nothing, soon } from './timers.js';
 import type { Delivery, Topic } from './topic.js';
 import { createTopics, type Topics } from './topics.js';
-import type { ClientEvents, ClosedEvent, ConnectedEvent, Identity, Options, Push } from './types.js';
+import type { ClientEvents, ClosedEvent, ConnectedEvent, Handler, Identity, Options, Push } from './types.js';
 import type { State, SubscribeOptions } from './types.js';
 
 const DISCONNECTED = 'disconnected';
@@ -36,6 +36,8 @@ export class Switchboard extends Emitter<ClientEvents> {
   private readonly _users: Registrations<Registration>;
   /** Handles of the option `topics`. The first `subscribe` of each topic takes its place. */
   private readonly _initial = new Map<string, Subscription>();
+  /** Handlers of calls, the newest first. */
+  private _handlers: { _event: string; _handler: Handler }[] = [];
   /** Last `connected` event. */
   private _connected: ConnectedEvent | undefined;
   /** Whether the last `connect` frame had a resume token. */
@@ -152,6 +154,18 @@ export class Switchboard extends Emitter<ClientEvents> {
     return answer.data;
   }
 
+  /**
+   * Answers the calls of this event, and returns a function that ends this. Of several handlers for
+   * one event, the newest gets the calls.
+   */
+  handle<Data = unknown>(event: string, handler: Handler<Data>): () => void {
+    const entry = { _event: event, _handler: handler as Handler };
+    this._handlers.unshift(entry);
+    return () => {
+      this._handlers = this._handlers.filter((other) => other !== entry);
+    };
+  }
+
   /** Subscribes to a topic. Each call returns a handle of its own. */
   subscribe(topic: string, options: SubscribeOptions = {}): Subscription {
     this._initial.get(topic)?.release();
@@ -194,7 +208,9 @@ export class Switchboard extends Emitter<ClientEvents> {
     const starts = this._streams._greeting(subject, this._session._inherited(), !!resume);
     const topics = [...wanted].filter(([name, topic]) => !topic._authorize && !this._streams._hasStart(name)).map(([name]) => name);
     this._isResuming = !!resume;
-    return { user, device, meta, resume, topics, heartbeat_ms: heartbeat && Math.ceil(heartbeat), topic_events: true, ...starts };
+    // A handler may be added at any time. Until then callers get `no_handler` at once.
+    const features = { topic_events: true, calls: true };
+    return { user, device, meta, resume, topics, heartbeat_ms: heartbeat && Math.ceil(heartbeat), ...features, ...starts };
   }
 
   /** @internal */
@@ -244,6 +260,10 @@ export class Switchboard extends Emitter<ClientEvents> {
       this._push(link, frame);
     } else if (frame.type === 'synced' || frame.type === 'gap' || frame.type === 'position') {
       if (this._accepts(link, frame)) this._topics._push([frame, nothing]);
+    } else if (frame.type === 'call') {
+      link._calls._run(frame, this._handlers.find((entry) => entry._event === frame.event)?._handler);
+    } else if (frame.type === 'cancel') {
+      link._calls._cancel(frame);
     } else if (link !== this._connector._link) {
       // After a move, the old connection has nothing else to say.
     } else if (frame.type === 'presence') {
@@ -253,7 +273,8 @@ export class Switchboard extends Emitter<ClientEvents> {
     } else if (frame.type === 'users') {
       this._emit('users', frame);
     } else if (frame.type === 'error') {
-      this._failed(refusal(frame));
+      // An answer may cross the end of its call.
+      if (frame.code !== 'unknown_call') this._failed(refusal(frame));
     } else if (frame.type === 'rebound' && this._connected) {
       // The gateway had lost its session, and the client missed unstored pushes meanwhile.
       this._connected = { ...this._connected, ...frame, resumed: false, missed: true };

@@ -5,7 +5,7 @@ import type { Credentials } from './credentials.js';
 import { appOf } from './environment.js';
 import { SwitchboardError, toError } from './errors.js';
 import * as limits from './limits.js';
-import { type Link, openLink } from './link.js';
+import { type Link, openLink, PROBE } from './link.js';
 import type { Network } from './liveness.js';
 import * as protocol from './protocol.js';
 import { after, nothing } from './timers.js';
@@ -149,10 +149,30 @@ export function createConnector(
     return urls[turn++ % urls.length] ?? '';
   };
 
+  /** Returns the connection in use, if its gateway drains and it has brought calls. */
+  const leaving = (): Link | undefined => (connector._link?._goodbye && connector._link._calls._isUsed ? connector._link : undefined);
+
+  /**
+   * Greets the next gateway once the draining one has all answers: the greeting has the old
+   * connection closed, and its calls would end without a result.
+   */
+  const greetAfterAnswers = async (link: Link, former: Link): Promise<void> => {
+    let busy = former._calls._busy();
+    do {
+      await busy;
+      // A gateway handles frames in order, so it confirms the probe after the answers.
+      await former._request(PROBE, limits.ANSWER_MS).catch(nothing);
+    } while (attempt?._link === link && (busy = former._calls._busy()));
+    if (attempt?._link === link) greet(link);
+  };
+
   const dial = async (): Promise<void> => {
     const current: typeof attempt = { _since: Date.now() };
     const helloMs = Math.max(limits.HELLO_MS, 2 * network._latencyMs) * 2 ** failures;
     attempt = current;
+    const busy = leaving()?._calls._busy();
+    if (busy) await busy;
+    if (attempt !== current) return;
     limitAttempt(suspect ? Math.min(helloMs, timeoutMs) : timeoutMs);
     try {
       await credentials._prepare();
@@ -216,7 +236,9 @@ export function createConnector(
 
   const received = (link: Link, frame: protocol.Frame): void => {
     if (frame.type === 'hello') {
-      greet(link);
+      const former = leaving();
+      if (former) void greetAfterAnswers(link, former);
+      else greet(link);
     } else if (frame.type === 'welcome') {
       welcomed(link, frame);
     } else if (frame.type === 'goodbye') {

@@ -15,6 +15,20 @@ export class SwitchboardError extends Error {
   }
 }
 
+/** Error that a handler throws to give the caller a code and data. */
+export class HandlerError extends Error {
+  readonly code: string;
+  /** Further facts for the caller: a JSON value. */
+  readonly data: unknown;
+
+  constructor(code: string, message = '', data?: unknown) {
+    super(message);
+    this.name = 'HandlerError';
+    this.code = code;
+    this.data = data;
+  }
+}
+
 /** Converts anything that was thrown. */
 export function toError(thrown: unknown, code: string): SwitchboardError {
   return thrown instanceof SwitchboardError ? thrown : new SwitchboardError(code, String(thrown), true);

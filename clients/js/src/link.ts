@@ -1,6 +1,7 @@
 /** One connection: frames and requests. */
 
 import { createPushStream, type PushStream } from './acks.js';
+import { type Calls, createCalls } from './calls.js';
 import { bytesOf, type Channel, type Dial, type Ending } from './channel.js';
 import { connectionLost, SwitchboardError } from './errors.js';
 import { type Liveness, measure, type Network, watchLiveness } from './liveness.js';
@@ -15,6 +16,7 @@ export interface Link {
   _url: string;
   _channel: Channel;
   _pushes: PushStream;
+  _calls: Calls;
   _goodbye?: GoodbyeFrame;
   /** Sends a frame. Returns whether the connection is open. */
   _write(frame: object): boolean;
@@ -22,7 +24,7 @@ export interface Link {
   _request(frame: object, timeoutMs: number, confirmed?: () => void): Promise<OkFrame>;
   /** Asks the gateway for a sign of life, and ends the connection if there is none. */
   _probe(): void;
-  /** Reads until the gateway closes the connection, and closes it after this time. */
+  /** Reads until the gateway closes the connection, and closes it after this time and its calls. */
   _retire(limitMs: number): void;
   /** Ends the connection, because the gateway does not answer. */
   _giveUp(): void;
@@ -44,7 +46,7 @@ export function refusal({ code, message, temporary }: ErrorFrame): SwitchboardEr
 
 /** Opens a connection. */
 export function openLink(dial: Dial, url: string, network: Network, owner: LinkOwner): Link {
-  const requests = new Map<number, (answer: OkFrame | SwitchboardError) => void>();
+  const requests = new Map<number | string, (answer: OkFrame | SwitchboardError) => void>();
   let isOver = false;
   let lastId = 0;
   let frameBytesMax = 65_536;
@@ -58,6 +60,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
     liveness?._stop();
     stopTimer();
     for (const settle of requests.values()) settle(connectionLost());
+    link._calls._end();
     link._channel._close(code, ending?.code === NO_PONG);
     if (ending) owner._ended(link, ending);
   };
@@ -72,6 +75,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
       frameBytesMax = frame.frame_bytes_max;
       measure(network, Date.now() - openedAt);
     } else if (frame.type === 'welcome') {
+      link._calls._bytesMax = Math.min(frame.answer_bytes_max ?? Infinity, frameBytesMax);
       liveness = watchLiveness(frame, network, {
         _ask: () => link._write({ ...PROBE, id: 0 }),
         _suspect(isSuspect) {
@@ -89,6 +93,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
     _url: url,
     _channel: dial(url, { _received: receive, _ended: end }),
     _pushes: undefined as unknown as PushStream,
+    _calls: createCalls((text) => link._channel._send(text)),
     _write(frame) {
       const text = JSON.stringify(frame);
       if (bytesOf(text) > frameBytesMax) {
@@ -119,7 +124,11 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
     _retire(limitMs) {
       liveness?._stop();
       liveness = undefined;
-      stopTimer = after(limitMs, end);
+      stopTimer = after(limitMs, () => {
+        const busy = link._calls._busy();
+        if (busy) void busy.then(() => { end(); });
+        else end();
+      });
     },
     _giveUp: giveUp,
     _close(code) {

@@ -25,6 +25,23 @@ export interface WelcomeFrame {
   missed?: boolean;
   heartbeat_ms: number;
   timeout_ms: number;
+  /** Absent from gateways that send no calls. */
+  answer_bytes_max?: number;
+}
+
+export interface CallFrame {
+  type: 'call';
+  id: string;
+  event: string;
+  data: unknown;
+  timeout_ms: number;
+}
+
+/** End of a call whose caller waits no more. */
+export interface CancelFrame {
+  type: 'cancel';
+  id: string;
+  reason: 'timeout' | 'cancelled';
 }
 
 export interface PushFrame {
@@ -83,7 +100,8 @@ export interface OkFrame {
 
 export interface ErrorFrame {
   type: 'error';
-  re?: number | null;
+  /** ID of the request, or of the call whose answer is refused. */
+  re?: number | string | null;
   code: string;
   message: string;
   temporary: boolean;
@@ -95,6 +113,8 @@ export type Frame =
   | { type: 'rebound'; connection: string; revision: number }
   | { type: 'users'; online: string[]; offline: string[]; revision: number }
   | WelcomeFrame
+  | CallFrame
+  | CancelFrame
   | StreamFrame
   | PresenceFrame
   | TopicsFrame

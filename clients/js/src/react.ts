@@ -7,7 +7,7 @@ import { useCallback, useContext, useEffect, useInsertionEffect, useRef, useStat
 
 import type { Switchboard } from './client.js';
 import type { SwitchboardError } from './errors.js';
-import type { ClientEvents, Continuity, GapEvent, Member, MembersEvent, Push, State } from './types.js';
+import type { ClientEvents, Continuity, GapEvent, Handler, Member, MembersEvent, Push, State } from './types.js';
 import type { SubscribeOptions, SubscriptionState, SyncedEvent } from './types.js';
 
 const Context = createContext<Switchboard | undefined>(undefined);
@@ -61,6 +61,16 @@ export function useClientEvent<Name extends keyof ClientEvents>(
     const call = (value: ClientEvents[Name]): unknown => latest.current(value);
     client.on(event, call);
     return () => void client.off(event, call);
+  }, [client, event, latest]);
+}
+
+/** Answers the calls of this event while the component is mounted. Without one it does nothing. */
+export function useHandler<Data = unknown>(event: string | null | undefined, handler: Handler<Data>): void {
+  const client = useClient();
+  const latest = useLatest(handler);
+  useEffect(() => {
+    if (!event) return undefined;
+    return client.handle<Data>(event, (data, call) => latest.current(data, call));
   }, [client, event, latest]);
 }
 

@@ -20,6 +20,7 @@ export function openEventStream(request: typeof fetch, url: string, owner: Chann
   const address = `http${path}/sse`;
   const abort = new AbortController();
   let poster: Poster | undefined;
+  let bytesMax = Infinity;
   let isOver = false;
   let stopWait = nothing;
 
@@ -47,7 +48,9 @@ export function openEventStream(request: typeof fetch, url: string, owner: Chann
   const receive = (text: string): void => {
     if (isOver) return;
     const frame = JSON.parse(text) as Frame | Control;
-    if (frame.type === 'opened') poster = createPoster(request, address, frame.secret, frame.frame_bytes_max, refused);
+    // A POST request may have a lower limit than a WebSocket, and a larger frame would block it.
+    if ('frame_bytes_max' in frame) bytesMax = frame.frame_bytes_max = Math.min(bytesMax, frame.frame_bytes_max);
+    if (frame.type === 'opened') poster = createPoster(request, address, frame.secret, bytesMax, refused);
     else if (frame.type === 'probe') poster?._showLife();
     else if (frame.type === 'closed') end({ code: frame.code, reason: frame.reason });
     else owner._received(frame);

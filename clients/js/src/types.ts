@@ -113,6 +113,25 @@ export interface Push {
   reply: (data: unknown) => void;
 }
 
+/** Request of a service that waits for the answer of this client. */
+export interface Call {
+  id: string;
+  event: string;
+  /**
+   * Aborts when no answer can reach the caller any more. Its `reason` is a `SwitchboardError` with
+   * the code `cancelled`, `timeout` or `connection_lost`.
+   */
+  signal: AbortSignal;
+  /** Time for the answer, in milliseconds. */
+  timeoutMs: number;
+}
+
+/**
+ * Function that answers calls with its result, or with that of its promise. `Data` is the claim of
+ * the application: the client does not check the payload.
+ */
+export type Handler<Data = unknown> = (data: Data, call: Call) => unknown;
+
 /** Relation of a connection or subscription to the pushes before it. */
 export interface Continuity {
   /**

@@ -3,7 +3,7 @@
 import { StrictMode, useState } from 'react';
 import { createRoot } from 'react-dom/client';
 import { Switchboard, type Transport } from 'switchboard-client';
-import { SwitchboardProvider, useClientEvent, useConnectionState, usePresence, useSubscription } from 'switchboard-client/react';
+import { SwitchboardProvider, useClientEvent, useConnectionState, useHandler, usePresence, useSubscription } from 'switchboard-client/react';
 
 export interface AppProps {
   urls: string[];
@@ -35,6 +35,7 @@ function Panel({ id, topic }: { id: string; topic: string | null }) {
       if (!resumed) add(missed ? 'missed' : 'load');
     },
   });
+  useHandler(topic, (data) => `${String(data)} ${id}${words}`);
   return <p id={id}>{error?.code ?? state}{words}</p>;
 }
 

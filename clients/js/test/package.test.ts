@@ -13,8 +13,8 @@ import * as esModule from 'switchboard-client';
 import * as esHooks from 'switchboard-client/react';
 
 /** Largest size of the minified client. */
-const BYTES_MAX = 28_672;
-const GZIP_BYTES_MAX = 12_800;
+const BYTES_MAX = 29_696;
+const GZIP_BYTES_MAX = 13_312;
 
 /** Names and texts of all files in a folder. */
 function files(folder: string): [string, string][] {
@@ -43,7 +43,7 @@ test('the package has its licence', () => {
 
 test('the package is an ES module and a CommonJS module', () => {
   const commonJs = createRequire(import.meta.url)('switchboard-client') as object;
-  const names = ['Subscription', 'Switchboard', 'SwitchboardError'];
+  const names = ['HandlerError', 'Subscription', 'Switchboard', 'SwitchboardError'];
   assert.deepEqual([Object.keys(esModule), Object.keys(commonJs)], [names, names]);
 });
 

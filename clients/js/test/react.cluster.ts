@@ -10,7 +10,7 @@ import { chromium, type Page } from 'playwright-core';
 
 import type { AppProps } from './app.js';
 import { ARGS } from './page.js';
-import { call, cluster, mint, until } from './service.js';
+import { call, callUser, cluster, mint, until } from './service.js';
 import { transports } from './transport.js';
 
 const define = { 'process.env.NODE_ENV': '"development"' };
@@ -30,7 +30,7 @@ after(async () => {
   server.close();
 });
 
-const tokens = { gina: mint('gina', 'lobby', 'room:*', 'log'), hugo: mint('hugo', 'lobby') };
+const tokens = { gina: mint('gina', 'lobby', 'room:*', 'log'), iris: mint('iris', 'lobby', 'room:*'), hugo: mint('hugo', 'lobby') };
 
 function render(page: Page, user: keyof typeof tokens, panels: AppProps['panels'] = {}, history?: AppProps['history']): Promise<void> {
   const props = { urls: cluster.urls, token: tokens[user], transports, panels, history };
@@ -100,4 +100,34 @@ test('components share topics, and follow a reload, a second tab and another log
   await render(page, 'gina', {}, { topic: 'log', presence: false });
   await showsHistory('0 here 3 4');
   assert.deepEqual(complaints, []);
+});
+
+test('a component answers calls with its latest state, while it is mounted', async () => {
+  const page = await context.newPage();
+  await page.goto(`http://127.0.0.1:${String((server.address() as AddressInfo).port)}/`);
+  const ask = async (event: string) => {
+    const { reply, error } = await callUser('iris', event, { data: 'from' });
+    return reply ?? error?.code;
+  };
+  const showsPanels = (...lines: string[]) => until(async () => (await page.locator('p').allTextContents()).slice(1), lines);
+  await render(page, 'iris');
+  await until(() => ask('room:8'), 'no_handler');
+
+  await render(page, 'iris', { one: 'room:8' });
+  await showsPanels('subscribed load');
+  assert.equal(await ask('room:8'), 'from one load');
+  await call('topics/room:8/push', { data: 'a' });
+  await showsPanels('subscribed load a');
+  assert.equal(await ask('room:8'), 'from one load a');
+
+  await render(page, 'iris', { one: 'room:8', two: 'room:8' });
+  await showsPanels('subscribed load a', 'subscribed load');
+  assert.equal(await ask('room:8'), 'from two load');
+  await render(page, 'iris', { one: 'room:8', two: 'room:9' });
+  await showsPanels('subscribed load a', 'subscribed load load');
+  assert.deepEqual([await ask('room:8'), await ask('room:9')], ['from one load a', 'from two load load']);
+
+  // A handler that StrictMode has left behind would answer here.
+  await render(page, 'iris', { one: null });
+  await until(async () => [await ask('room:8'), await ask('room:9')], ['no_handler', 'no_handler']);
 });

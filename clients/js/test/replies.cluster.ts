@@ -68,4 +68,28 @@ for (const transport of ['websocket', 'sse'] satisfies Transport[]) {
     assert.deepEqual(told, expected.map(([, reply, error]) => ['acked', reply, error, error && 1]));
     await until(() => caught, [failure, failure]);
   });
+
+  test(`both sides learn of a reply that a quick push has overtaken, over ${transport}`, async (context) => {
+    const user = `overtaken-${transport}`;
+    const client = new Switchboard(cluster.urls, { WebSocket, transports: [transport], token: mint(user), timeout: cluster.patienceMs });
+    context.after(() => { client.disconnect(); });
+    const [errors, finishers]: [string[], (() => void)[]] = [[], []];
+    client.on('error', ({ code }) => errors.push(code)).on('push', async ({ event, reply }) => {
+      if (event === 'slow') await new Promise<void>((resolve) => finishers.push(resolve));
+      reply(event);
+    });
+    client.connect();
+    await client.ready();
+    const push = async (event: string) => {
+      const body = { event, data: 0, ack: 'client', timeout_ms: Math.min(cluster.patienceMs, 60_000) };
+      const { results: [one] } = JSON.parse(await call(`users/${user}/push`, body)) as Answer;
+      return [one?.reply, one?.reply_error];
+    };
+
+    const slow = push('slow');
+    await until(() => finishers.length, 1);
+    assert.deepEqual([await push('quick'), await slow], [['quick', undefined], [undefined, 'missing']]);
+    finishers[0]?.();
+    await until(() => errors, ['too_late']);
+  });
 }

@@ -32,6 +32,22 @@ export async function call(path: string, body?: object, method = 'POST'): Promis
   return text;
 }
 
+/** Response to a call. */
+export interface CallResult {
+  status: number;
+  reply?: unknown;
+  error?: { code: string; message: string; data?: unknown; applied?: string };
+  reason?: string;
+  gateway?: string;
+}
+
+/** Calls the client of a user. The signal gives the call up. */
+export async function callUser(user: string, event: string, fields: object = {}, signal?: AbortSignal): Promise<CallResult> {
+  const body = JSON.stringify({ event, timeout_ms: Math.min(cluster.patienceMs, 300_000), ...fields });
+  const response = await fetch(`${cluster.api}/v1/users/${user}/call`, { method: 'POST', body, signal });
+  return { ...((await response.json()) as object), status: response.status };
+}
+
 /** Drains a gateway until `hasLeft` says that the clients are elsewhere. */
 export async function drain(gateway: string, hasLeft: () => unknown): Promise<void> {
   await call(`gateways/${gateway}/drain`, { jitter_ms: 50, deadline_ms: 60_000 });

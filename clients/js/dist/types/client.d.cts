@@ -1,7 +1,7 @@
 /** Client of a Switchboard cluster. */
 import { Emitter } from './emitter.cjs';
 import type { Subscription } from './subscription.cjs';
-import type { ClientEvents, Identity, Options } from './types.cjs';
+import type { ClientEvents, Handler, Identity, Options } from './types.cjs';
 import type { State, SubscribeOptions } from './types.cjs';
 export declare class Switchboard extends Emitter<ClientEvents> {
     private _state;
@@ -17,6 +17,8 @@ export declare class Switchboard extends Emitter<ClientEvents> {
     private readonly _users;
     /** Handles of the option `topics`. The first `subscribe` of each topic takes its place. */
     private readonly _initial;
+    /** Handlers of calls, the newest first. */
+    private _handlers;
     /** Last `connected` event. */
     private _connected;
     /** Whether the last `connect` frame had a resume token. */
@@ -49,6 +51,11 @@ export declare class Switchboard extends Emitter<ClientEvents> {
      * sent once: after `connection_lost` or `timeout`, the service may have received it.
      */
     send(event: string, data?: unknown): Promise<unknown>;
+    /**
+     * Answers the calls of this event, and returns a function that ends this. Of several handlers for
+     * one event, the newest gets the calls.
+     */
+    handle<Data = unknown>(event: string, handler: Handler<Data>): () => void;
     /** Subscribes to a topic. Each call returns a handle of its own. */
     subscribe(topic: string, options?: SubscribeOptions): Subscription;
     /** Leaves a topic, and ends all its handles. */

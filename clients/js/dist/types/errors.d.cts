@@ -7,6 +7,13 @@ export declare class SwitchboardError extends Error {
     readonly temporary: boolean;
     constructor(code: string, message: string, temporary?: boolean);
 }
+/** Error that a handler throws to give the caller a code and data. */
+export declare class HandlerError extends Error {
+    readonly code: string;
+    /** Further facts for the caller: a JSON value. */
+    readonly data: unknown;
+    constructor(code: string, message?: string, data?: unknown);
+}
 /** Converts anything that was thrown. */
 export declare function toError(thrown: unknown, code: string): SwitchboardError;
 /** Error of a request whose connection ended before the answer. */

@@ -1,5 +1,5 @@
 /** Public names of the package. */
 export { Switchboard } from './client.cjs';
-export { SwitchboardError } from './errors.cjs';
+export { HandlerError, SwitchboardError } from './errors.cjs';
 export { Subscription } from './subscription.cjs';
 export type * from './types.cjs';

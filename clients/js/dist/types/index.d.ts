@@ -1,5 +1,5 @@
 /** Public names of the package. */
 export { Switchboard } from './client.js';
-export { SwitchboardError } from './errors.js';
+export { HandlerError, SwitchboardError } from './errors.js';
 export { Subscription } from './subscription.js';
 export type * from './types.js';

@@ -2,7 +2,7 @@
 import { type ReactElement, type ReactNode } from 'react';
 import type { Switchboard } from './client.js';
 import type { SwitchboardError } from './errors.js';
-import type { ClientEvents, Continuity, GapEvent, Member, MembersEvent, Push, State } from './types.js';
+import type { ClientEvents, Continuity, GapEvent, Handler, Member, MembersEvent, Push, State } from './types.js';
 import type { SubscribeOptions, SubscriptionState, SyncedEvent } from './types.js';
 export interface ProviderProps {
     client: Switchboard;
@@ -14,6 +14,8 @@ export declare function SwitchboardProvider({ client, children }: ProviderProps)
 export declare function useClient(): Switchboard;
 /** Calls `listener` at each such event of the client. */
 export declare function useClientEvent<Name extends keyof ClientEvents>(event: Name, listener: (value: ClientEvents[Name]) => unknown): void;
+/** Answers the calls of this event while the component is mounted. Without one it does nothing. */
+export declare function useHandler<Data = unknown>(event: string | null | undefined, handler: Handler<Data>): void;
 /** Returns the state of the connection. */
 export declare function useConnectionState(): State;
 export interface UseSubscriptionOptions extends SubscribeOptions {
