@@ -16,6 +16,7 @@ pub(crate) mod message_backup;
 pub(crate) mod message_rules;
 pub(crate) mod message_streams;
 pub(crate) mod messages;
+mod owner_urls;
 pub(crate) mod process;
 pub(crate) mod push;
 pub(crate) mod push_stats;

@@ -23,7 +23,7 @@ use switchboard_wire::http::{
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
-use super::{batch, webhooks};
+use super::{batch, owner_urls, webhooks};
 use crate::answer::{self, RevisionHeaders};
 use crate::extract::request::{self, Segment};
 use crate::route::{Content, Route, Success, failure, parameter};
@@ -203,7 +203,7 @@ async fn batch(State(api): State<Api>, session: Segment, request: Request) -> Re
     let ops = SessionOps::parse(ops, api.limits.batch_ops_max)?;
     let epoch = session.session().ok_or_else(|| refused(&BatchRefused::Fenced))?;
     let answer = ops.batch(epoch, seq, api.limits.batch_ops_max)?.apply(&api).await?;
-    Ok(RevisionHeaders::revision(answer.revision).json(StatusCode::OK, &answer))
+    Ok(owner_urls::respond(api.backend.view(), answer.revision, &answer.results, &answer).await)
 }
 
 /// Operations of a request.

@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::handler::Handler;
-use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
@@ -17,8 +16,8 @@ use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
 use switchboard_push::view::View;
 use switchboard_wire::http::{Applied, BatchAnswer, ErrorCode, OpenSessionBody, RenewAnswer, SyncAnswer, SyncBody};
 
+use super::owner_urls;
 use super::sessions::{self, SessionBatch, SessionOps};
-use crate::answer::RevisionHeaders;
 use crate::extract::request;
 use crate::route::{Content, Route, Success, failure};
 use crate::rule::Rule;
@@ -53,7 +52,7 @@ async fn post(State(api): State<Api>, request: Request) -> Result<Response, Erro
     if let Some(epoch) = former {
         let batch = ops.batch(epoch, seq, ops_max)?;
         if let Some(answer) = hold(&api, epoch, batch, &pending).await? {
-            return Ok(json(&answer));
+            return Ok(json(&api, &answer).await);
         }
     }
     let open = OpenSessionBody { gateway, nonce: Some(nonce), url, deliver_url, lease_ms, attempt: 1 };
@@ -61,7 +60,7 @@ async fn post(State(api): State<Api>, request: Request) -> Result<Response, Erro
     // The lease may have begun with an earlier copy of this request, so it is renewed.
     let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
     let renewed = sessions::renew_lease(&api, epoch, 0).await?.ok_or_else(over)?;
-    Ok(json(&answer(epoch, renewed, None, Vec::new())))
+    Ok(json(&api, &answer(epoch, renewed, None, Vec::new())).await)
 }
 
 /// Opens the session after `former`, or finds the one that an earlier copy of the request opened.
@@ -131,6 +130,6 @@ fn answer(
     }
 }
 
-fn json(answer: &SyncAnswer) -> Response {
-    RevisionHeaders::revision(answer.revision).json(StatusCode::OK, answer)
+async fn json(api: &Api, answer: &SyncAnswer) -> Response {
+    owner_urls::respond(api.backend.view(), answer.revision, &answer.results, answer).await
 }
