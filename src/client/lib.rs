@@ -1,6 +1,6 @@
 //! Rust SDK of Switchboard, a connection directory for WebSocket clusters.
 //!
-//! - [`Client`]: looks up users, pushes and reads messages, disconnects, watches changes
+//! - [`Client`]: looks up users, pushes and reads messages, calls clients, watches changes
 //! - [`Worker`]: owns names in the cluster, and gets the messages for them
 //!
 //! ```no_run
@@ -33,8 +33,8 @@ mod random;
 mod worker;
 
 pub use http_api::{
-    Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter, ConnectionPages, Error, MessagePages, Push,
-    ReplyErrors, Stored, StoredForUser, To, Watch, WatchItem,
+    Answer, Call, CallError, Change, ChangeKind, Checked, Client, ClientBuilder, ConnectionFilter, ConnectionPages,
+    Error, MessagePages, Push, ReplyErrors, Stored, StoredForUser, To, Watch, WatchItem,
 };
 #[cfg(feature = "directory")]
 pub use switchboard_peer::{
@@ -42,8 +42,8 @@ pub use switchboard_peer::{
 };
 pub use switchboard_wire as wire;
 pub use wire::http::{
-    ConnectionBody as Connection, DisconnectAnswer, DisconnectBody as Disconnect, ErrorCode, MessagePage, MetaAnswer,
-    OwnerBody as Owner, PushAnswer, PushOutcome, PushTarget as PushResult, ReplyError,
+    ConnectionBody as Connection, DisconnectAnswer, DisconnectBody as Disconnect, ErrorCode, HandlerError, MessagePage,
+    MetaAnswer, OwnerBody as Owner, PushAnswer, PushOutcome, PushTarget as PushResult, ReplyError,
     StoredMessageBody as StoredMessage, TargetStatus, UserBody as User, UserPushed, UsersPushAnswer,
 };
 pub use worker::{Claim, ClaimError, Loss, Message, OwnedName, Worker, WorkerBuilder};

@@ -55,7 +55,7 @@ impl Outside {
         std::fs::create_dir_all(&programs).unwrap();
         let manual = std::fs::read_to_string(root().join("docs/reference/rust-sdk.md")).unwrap();
         let blocks = manual.split("```rust\n").skip(1).map(|rest| rest.split_once("```").unwrap().0);
-        for (name, program) in ["push", "watch", "worker"].into_iter().zip(blocks) {
+        for (name, program) in ["push", "call", "watch", "worker"].into_iter().zip(blocks) {
             std::fs::write(programs.join(format!("{name}.rs")), program).unwrap();
         }
         Self { folder }

@@ -3,7 +3,7 @@
 use hyper::{HeaderMap, Method};
 use serde::Serialize;
 
-use super::{Call, Client, Error, encoded, header, json, query};
+use super::{ApiRequest, Client, Error, encoded, header, json, query};
 use switchboard_wire::http::{DisconnectAnswer, DisconnectBody, ErrorCode, MetaAnswer};
 
 impl Client {
@@ -14,7 +14,8 @@ impl Client {
     /// See [`Error`]. A user without connections is no error.
     pub async fn disconnect(&self, user: &str, how: &DisconnectBody) -> Result<DisconnectAnswer, Error> {
         let path = format!("/v1/users/{}/disconnect", encoded(user));
-        self.ask(&Call { method: Method::POST, path, body: json(how)?, is_repeatable: true, ..self.call() }).await
+        self.ask(&ApiRequest { method: Method::POST, path, body: json(how)?, is_repeatable: true, ..self.blank() })
+            .await
     }
 
     /// Closes one connection with this code, from 4000 to 4999. Returns whether it existed.
@@ -24,7 +25,7 @@ impl Client {
     pub async fn disconnect_connection(&self, id: &str, code: u16, reason: Option<&str>) -> Result<bool, Error> {
         let query = query(&[("code", Some(&code.to_string())), ("reason", reason)]);
         let path = format!("/v1/connections/{}{query}", encoded(id));
-        match self.apis.send(&Call { method: Method::DELETE, path, ..self.call() }).await {
+        match self.apis.send(&ApiRequest { method: Method::DELETE, path, ..self.blank() }).await {
             Ok(_) => Ok(true),
             Err(error) if matches!(error.code(), Some(ErrorCode::NotFound | ErrorCode::Offline)) => Ok(false),
             Err(error) => Err(error),
@@ -47,6 +48,6 @@ impl Client {
             Some(version) => header("if-match", &format!("\"{version}\""))?,
             None => HeaderMap::new(),
         };
-        self.ask(&Call { method: Method::PUT, path, body: json(meta)?, headers, ..self.call() }).await
+        self.ask(&ApiRequest { method: Method::PUT, path, body: json(meta)?, headers, ..self.blank() }).await
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{Call, Client, Error, encoded, json};
+use super::{ApiRequest, Client, Error, encoded, json};
 use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode, UserBody, UsersBody, UsersQuery};
 
 /// Connections in one page.
@@ -25,12 +25,12 @@ impl Client {
         let users = users.iter().map(|user| user.as_ref().to_owned()).collect();
         let fresh: Vec<_> = self.freshness.iter().map(|(name, value)| (*name, Some(value.as_str()))).collect();
         let path = format!("/v1/users:lookup{}", super::query(&fresh));
-        let call = Call {
+        let call = ApiRequest {
             method: hyper::Method::POST,
             path,
             body: json(&UsersQuery { users })?,
             is_repeatable: true,
-            ..self.call()
+            ..self.blank()
         };
         match self.ask::<UsersBody>(&call).await {
             Ok(found) => Ok(found.users),

@@ -2,7 +2,7 @@
 
 use hyper::Method;
 
-use super::{Call, Client, Error, encoded, query};
+use super::{ApiRequest, Client, Error, encoded, query};
 use switchboard_wire::http::{MessagePage, MessagesDeleted};
 
 /// Default maximum of messages in one page.
@@ -48,7 +48,7 @@ impl Client {
     }
 
     async fn delete_messages(&self, path: String) -> Result<u64, Error> {
-        let answer: MessagesDeleted = self.ask(&Call { method: Method::DELETE, path, ..self.call() }).await?;
+        let answer: MessagesDeleted = self.ask(&ApiRequest { method: Method::DELETE, path, ..self.blank() }).await?;
         Ok(answer.deleted)
     }
 }
@@ -105,7 +105,7 @@ impl MessagePages {
         let (last, limit) = (self.last.map(|last| last.to_string()), self.limit.to_string());
         let query = query(&[("since", self.since.as_deref()), ("last", last.as_deref()), ("limit", Some(&limit))]);
         let page: MessagePage =
-            self.client.ask(&Call::get(format!("{}{query}", self.path), self.client.within)).await?;
+            self.client.ask(&ApiRequest::get(format!("{}{query}", self.path), self.client.within)).await?;
         (self.since, self.more) = (Some(page.position.clone()), page.more);
         Ok(Some(page))
     }

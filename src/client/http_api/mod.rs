@@ -1,6 +1,7 @@
 //! Client of the HTTP API, for services.
 
 mod builder;
+mod calls;
 mod change;
 mod control;
 mod endpoint;
@@ -22,6 +23,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 pub use builder::ClientBuilder;
+pub use calls::{Answer, Call, CallError};
 pub use change::{Change, ChangeKind};
 pub use error::Error;
 pub use lookups::{ConnectionFilter, ConnectionPages};
@@ -29,8 +31,8 @@ pub use messages::MessagePages;
 pub use push::{Checked, Push, ReplyErrors, Stored, StoredForUser, To};
 pub use watch::{Watch, WatchItem};
 
+pub(crate) use requests::ApiRequest;
 use requests::Apis;
-pub(crate) use requests::Call;
 
 use crate::gathering::{Gatherer, Response};
 
@@ -107,7 +109,7 @@ impl Client {
         let method = method.map_err(|_| Error::argument("the method is no word of HTTP"))?;
         let body = if method == Method::GET { Bytes::new() } else { json(body)? };
         let is_repeatable = method == Method::GET;
-        let call = Call { method, path: path.to_owned(), body, is_repeatable, ..self.call() };
+        let call = ApiRequest { method, path: path.to_owned(), body, is_repeatable, ..self.blank() };
         let answer = self.apis.send(&call).await?;
         if answer.body.is_empty() { Ok(Value::Null) } else { read(&call, &answer) }
     }
@@ -121,12 +123,12 @@ impl Client {
         self.within
     }
 
-    fn call(&self) -> Call {
-        Call { within: self.within, ..Call::default() }
+    fn blank(&self) -> ApiRequest {
+        ApiRequest { within: self.within, ..ApiRequest::default() }
     }
 
     /// Sends a request, and reads the JSON of its answer.
-    pub(crate) async fn ask<A: DeserializeOwned>(&self, call: &Call) -> Result<A, Error> {
+    pub(crate) async fn ask<A: DeserializeOwned>(&self, call: &ApiRequest) -> Result<A, Error> {
         read(call, &self.apis.send(call).await?)
     }
 
@@ -136,11 +138,11 @@ impl Client {
         let patience = (self.within * 4 / 5).as_millis().clamp(1, 60_000).to_string();
         let fresh = self.freshness.iter().map(|(name, value)| (*name, Some(value.as_str())));
         let pairs: Vec<_> = query.iter().copied().chain(fresh).chain([("timeout_ms", Some(&*patience))]).collect();
-        self.ask(&Call::get(format!("{path}{}", self::query(&pairs)), self.within)).await
+        self.ask(&ApiRequest::get(format!("{path}{}", self::query(&pairs)), self.within)).await
     }
 }
 
-fn read<A: DeserializeOwned>(call: &Call, answer: &Response) -> Result<A, Error> {
+fn read<A: DeserializeOwned>(call: &ApiRequest, answer: &Response) -> Result<A, Error> {
     serde_json::from_slice(&answer.body).map_err(|error| {
         let why =
             format!("the answer to {} can't be read ({error}); does the address belong to Switchboard?", call.path);

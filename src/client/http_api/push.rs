@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 
-use super::{Call, Client, Error, Response, encoded, header, json, query, read};
+use super::{ApiRequest, Client, Error, Response, encoded, header, json, query, read};
 use crate::gathering::{BATCH_PATH, Item, Route, Target, Waits};
 use crate::random;
 use switchboard_wire::http::storing::{PushBody, UsersPushBody};
@@ -380,13 +380,13 @@ impl Client {
         checked(&call, &response)
     }
 
-    async fn post_to_users<U: AsRef<str>>(&self, users: &[U], push: &Push) -> Result<(Call, Response), Error> {
+    async fn post_to_users<U: AsRef<str>>(&self, users: &[U], push: &Push) -> Result<(ApiRequest, Response), Error> {
         let call = self.push_call(TO_USERS, push, &push.for_users(users)?)?;
         let response = self.apis.send(&call).await?;
         Ok((call, response))
     }
 
-    async fn post_to(&self, to: To<'_>, push: &Push) -> Result<(Call, Response), Error> {
+    async fn post_to(&self, to: To<'_>, push: &Push) -> Result<(ApiRequest, Response), Error> {
         let call = self.push_call(&to.path(push)?, push, &push.body)?;
         let response = match push.target_in_batch(to) {
             Some(target) => self.gather(&call, target, Waits { ack: push.body.ack, store: push.body.store }).await?,
@@ -396,15 +396,15 @@ impl Client {
     }
 
     /// Sends the request of a push. Its first attempt may be part of a batch.
-    async fn gather(&self, call: &Call, target: Target<'_>, waits: Waits) -> Result<Response, Error> {
+    async fn gather(&self, call: &ApiRequest, target: Target<'_>, waits: Waits) -> Result<Response, Error> {
         let key = call.headers.get(IDEMPOTENCY_KEY);
         let idempotency_key = key.map(|key| str::from_utf8(key.as_bytes()).expect("the header was made of a text"));
         // All pushes of a batch have the same time limits.
-        let (apis, &Call { within, last_chance, is_repeatable, .. }) = (Arc::clone(&self.apis), call);
+        let (apis, &ApiRequest { within, last_chance, is_repeatable, .. }) = (Arc::clone(&self.apis), call);
         let path = self.with_freshness(BATCH_PATH);
         let send = move |body| async move {
             let (method, headers) = (Method::POST, HeaderMap::new());
-            apis.send_once(&Call { method, path, body, headers, within, last_chance, is_repeatable }).await
+            apis.send_once(&ApiRequest { method, path, body, headers, within, last_chance, is_repeatable }).await
         };
         match self.gatherer.route(Item { target, body: &call.body, idempotency_key, waits }, send).await {
             Route::Alone(place) => place.hold(pin!(self.apis.send(call))).await,
@@ -412,10 +412,10 @@ impl Client {
         }
     }
 
-    fn push_call(&self, path: &str, push: &Push, body: &impl Serialize) -> Result<Call, Error> {
+    fn push_call(&self, path: &str, push: &Push, body: &impl Serialize) -> Result<ApiRequest, Error> {
         let headers = push.headers()?;
         let may_be_stored = push.body.store.unwrap_or_else(|| path.starts_with("/v1/topics/"));
-        Ok(Call {
+        Ok(ApiRequest {
             method: Method::POST,
             path: self.with_freshness(path),
             body: json(body)?,
@@ -433,7 +433,7 @@ impl Client {
     }
 }
 
-fn checked<A: DeserializeOwned>(call: &Call, response: &Response) -> Result<Checked<A>, Error> {
+fn checked<A: DeserializeOwned>(call: &ApiRequest, response: &Response) -> Result<Checked<A>, Error> {
     let marks: Marks = read(call, response)?;
     Ok(Checked { answer: read(call, response)?, is_stale: marks.stale, reply_errors: marks.reply_errors() })
 }

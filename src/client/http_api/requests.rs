@@ -36,7 +36,7 @@ const NDJSON: &str = "application/x-ndjson";
 
 /// Request to any API of the cluster.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Call {
+pub(crate) struct ApiRequest {
     pub(crate) method: Method,
     /// Path with its query.
     pub(crate) path: String,
@@ -51,7 +51,7 @@ pub(crate) struct Call {
     pub(crate) is_repeatable: bool,
 }
 
-impl Call {
+impl ApiRequest {
     /// `GET` of a path.
     pub(crate) fn get(path: String, within: Duration) -> Self {
         Self { path, within, is_repeatable: true, ..Self::default() }
@@ -88,13 +88,29 @@ impl Apis {
     }
 
     /// Sends a request, and reads the whole answer.
-    pub(crate) async fn send(&self, call: &Call) -> Result<Response, Error> {
+    pub(crate) async fn send(&self, call: &ApiRequest) -> Result<Response, Error> {
         self.send_after(call, None).await
     }
 
     /// Makes only the first attempt of a request, and reads its answer of any status.
-    pub(super) async fn send_once(&self, call: &Call) -> Reply {
-        let (api, within) = (self.latest.load(Ordering::Relaxed), self.wait_in_turn(call, 0));
+    pub(super) async fn send_once(&self, call: &ApiRequest) -> Reply {
+        self.attempt(self.latest.load(Ordering::Relaxed), call).await
+    }
+
+    /// Indexes of all APIs, from the one that answered last.
+    pub(super) fn turns(&self) -> impl Iterator<Item = usize> {
+        let (first, count) = (self.latest.load(Ordering::Relaxed), self.endpoints.len());
+        (0..count).map(move |turn| (first + turn) % count)
+    }
+
+    /// Sends a request to one API, and to no other.
+    pub(super) async fn send_to(&self, api: usize, request: &ApiRequest) -> Result<Response, Error> {
+        let result = self.result(request, self.attempt(api, request).await);
+        result.inspect(|_| self.latest.store(api, Ordering::Relaxed))
+    }
+
+    async fn attempt(&self, api: usize, call: &ApiRequest) -> Reply {
+        let within = self.wait_in_turn(call, 0);
         let deadline = Deadline::after(within);
         let answer = match self.ask(&self.endpoints[api], call, within).await {
             Ok(answer) => {
@@ -107,24 +123,31 @@ impl Apis {
     }
 
     /// Like [`Self::send`], for a request whose first attempt has this reply already.
-    pub(super) async fn resume(&self, call: &Call, Reply { api, answer }: Reply) -> Result<Response, Error> {
-        let endpoint = &self.endpoints[api];
-        let error = match answer {
-            Ok(answer) if answer.status.is_success() => return Ok(answer),
-            Ok(answer) => Error::of_answer(&endpoint.to_string(), &answer, call.changes()),
-            Err(missing) => unanswered(endpoint, call, &missing),
-        };
-        self.send_after(call, Some((api, error))).await
+    pub(super) async fn resume(&self, call: &ApiRequest, reply: Reply) -> Result<Response, Error> {
+        let api = reply.api;
+        match self.result(call, reply) {
+            Ok(answer) => Ok(answer),
+            Err(error) => self.send_after(call, Some((api, error))).await,
+        }
     }
 
-    async fn send_after(&self, call: &Call, failed: Option<(usize, Error)>) -> Result<Response, Error> {
+    fn result(&self, request: &ApiRequest, Reply { api, answer }: Reply) -> Result<Response, Error> {
+        let endpoint = &self.endpoints[api];
+        match answer {
+            Ok(answer) if answer.status.is_success() => Ok(answer),
+            Ok(answer) => Err(Error::of_answer(&endpoint.to_string(), &answer, request.changes())),
+            Err(missing) => Err(unanswered(endpoint, request, &missing)),
+        }
+    }
+
+    async fn send_after(&self, call: &ApiRequest, failed: Option<(usize, Error)>) -> Result<Response, Error> {
         let (endpoint, answer, deadline) = self.answered(call, failed).await?;
         let read = read_all(answer, ANSWER_BYTES_MAX, deadline).await;
         read.map_err(|why| Error::without_answer(format!("{endpoint}: {why}"), call.changes()))
     }
 
     /// Opens a stream of lines.
-    pub(super) async fn lines(&self, call: &Call) -> Result<Lines, Error> {
+    pub(super) async fn lines(&self, call: &ApiRequest) -> Result<Lines, Error> {
         let mut call = call.clone();
         call.headers.insert(ACCEPT, NDJSON.parse().expect("a media type is a header"));
         let (_, answer, _) = self.answered(&call, None).await?;
@@ -136,7 +159,7 @@ impl Apis {
     /// attempt that was made already.
     async fn answered(
         &self,
-        call: &Call,
+        call: &ApiRequest,
         mut failed: Option<(usize, Error)>,
     ) -> Result<(&Endpoint, hyper::Response<Incoming>, Deadline), Error> {
         let first = failed.as_ref().map_or_else(|| self.latest.load(Ordering::Relaxed), |(index, _)| *index);
@@ -177,7 +200,7 @@ impl Apis {
     }
 
     /// Maximum wait for the attempt with this number.
-    fn wait_in_turn(&self, call: &Call, turn: usize) -> Duration {
+    fn wait_in_turn(&self, call: &ApiRequest, turn: usize) -> Duration {
         let is_last = !call.is_repeatable || turn + 1 == self.endpoints.len();
         call.within + if is_last { call.last_chance } else { Duration::ZERO }
     }
@@ -185,7 +208,7 @@ impl Apis {
     async fn ask(
         &self,
         endpoint: &Endpoint,
-        call: &Call,
+        call: &ApiRequest,
         within: Duration,
     ) -> Result<hyper::Response<Incoming>, NoAnswer> {
         let mut request = Request::new(Full::new(call.body.clone()));
@@ -206,12 +229,17 @@ impl Apis {
     }
 }
 
-fn unanswered(endpoint: &Endpoint, call: &Call, NoAnswer { why, was_sent }: &NoAnswer) -> Error {
+fn unanswered(endpoint: &Endpoint, call: &ApiRequest, NoAnswer { why, was_sent }: &NoAnswer) -> Error {
     Error::without_answer(format!("{endpoint}: {why}"), *was_sent && call.changes())
 }
 
 /// Error of an answer without success.
-async fn refusal(endpoint: &Endpoint, call: &Call, answer: hyper::Response<Incoming>, deadline: Deadline) -> Error {
+async fn refusal(
+    endpoint: &Endpoint,
+    call: &ApiRequest,
+    answer: hyper::Response<Incoming>,
+    deadline: Deadline,
+) -> Error {
     match read_all(answer, ERROR_BYTES_MAX, deadline).await {
         Ok(answer) => Error::of_answer(&endpoint.to_string(), &answer, call.changes()),
         Err(why) => Error::without_answer(format!("{endpoint}: {why}"), call.changes()),

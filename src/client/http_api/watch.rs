@@ -9,7 +9,7 @@ use tokio::time::sleep;
 
 use super::change::{Change, ChangeKind};
 use super::requests::Lines;
-use super::{Call, Client, Error, query};
+use super::{ApiRequest, Client, Error, query};
 use crate::random;
 use switchboard_wire::http::ErrorCode;
 
@@ -187,7 +187,7 @@ impl Watch {
     /// Opens a stream. Returns an item if changes were missed.
     async fn open(&mut self) -> Result<Option<WatchItem>, Error> {
         let opened = match &self.mark {
-            Some(_) => self.client.apis.lines(&Call::get(self.path(), self.client.within)).await,
+            Some(_) => self.client.apis.lines(&ApiRequest::get(self.path(), self.client.within)).await,
             // With a mark from the beginning, also the first reconnect is without a gap.
             None => match self.revision().await {
                 Ok(revision) => {

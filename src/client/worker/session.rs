@@ -11,7 +11,7 @@ use super::clock;
 use super::names::Names;
 use super::operation::{Batch, Operation};
 use super::owned_name::Loss;
-use crate::http_api::{Call, Client, Error, json};
+use crate::http_api::{ApiRequest, Client, Error, json};
 use crate::random::jittered;
 use switchboard_wire::http::{
     BatchAnswer, EndSessionBody, ErrorBody, ErrorCode, OpAnswer, OpenSessionBody, RenewAnswer, RenewBody, SessionBody,
@@ -47,13 +47,13 @@ impl Opener {
     /// Opens the next session, and begins it with `names`.
     pub(super) async fn open(&mut self, names: &Names) -> Result<Session, Error> {
         let sent = *self.sent.get_or_insert_with(clock::now);
-        let call = Call {
+        let call = ApiRequest {
             method: Method::POST,
             path: "/v1/sessions".to_owned(),
             body: json(&self.body)?,
             within: self.client.within(),
             is_repeatable: true,
-            ..Call::default()
+            ..ApiRequest::default()
         };
         let opened: SessionBody = self.client.ask(&call).await?;
         self.sent = None;
@@ -109,7 +109,8 @@ impl Session {
         let body = json(&EndSessionBody { fenced })?;
         let path = format!("/v1/sessions/{}", self.id);
         let within = self.client.within();
-        let call = Call { method: Method::DELETE, path, body, within, is_repeatable: true, ..Call::default() };
+        let call =
+            ApiRequest { method: Method::DELETE, path, body, within, is_repeatable: true, ..ApiRequest::default() };
         self.client.apis().send(&call).await.map(drop)
     }
 
@@ -119,7 +120,7 @@ impl Session {
         let body = json(&RenewBody::default()).expect("a body of ours has a JSON form");
         // A process that hangs leaves time to ask others.
         let within = self.renew_every * 3 / 2;
-        let call = Call { method: Method::PUT, path, body, within, is_repeatable: true, ..Call::default() };
+        let call = ApiRequest { method: Method::PUT, path, body, within, is_repeatable: true, ..ApiRequest::default() };
         let mut pause = self.renew_every;
         loop {
             sleep(jittered(pause)).await;
@@ -167,7 +168,8 @@ impl Session {
     async fn send(&self, body: bytes::Bytes) -> Result<BatchAnswer, ErrorBody> {
         let path = format!("/v1/sessions/{}/batch", self.id);
         let within = self.client.within();
-        let call = Call { method: Method::POST, path, body, within, is_repeatable: true, ..Call::default() };
+        let call =
+            ApiRequest { method: Method::POST, path, body, within, is_repeatable: true, ..ApiRequest::default() };
         let mut pause = PAUSE.0;
         loop {
             match self.client.ask(&call).await {
