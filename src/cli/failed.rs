@@ -21,7 +21,7 @@ pub enum Exit {
     NotFound = 3,
     /// There is no quorum, so the state is unknown or can't be changed now.
     NoQuorum = 4,
-    /// The time that `--timeout` gives is over.
+    /// The time that `--timeout` gives is over, or the outcome of a call is unknown.
     Timeout = 5,
 }
 

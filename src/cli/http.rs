@@ -119,6 +119,8 @@ pub(super) struct ApiClient {
     app: Option<HeaderValue>,
     /// Time limit of each request at all APIs together, if the user names one.
     timeout: Option<Duration>,
+    /// Exit code after a request that may have taken effect, if the verb has its own.
+    exit_after_loss: Option<Exit>,
 }
 
 impl ApiClient {
@@ -137,12 +139,17 @@ impl ApiClient {
         };
         let apis = apis.map(|api| with_scheme(api, SCHEME)).collect();
         let app = options.app().map(|id| HeaderValue::try_from(id).expect("the id of an app is ASCII"));
-        Ok(Self { client: Client::new(), apis, key, app, timeout: options.timeout })
+        Ok(Self { client: Client::new(), apis, key, app, timeout: options.timeout, exit_after_loss: None })
     }
 
     /// Changes the time limit that replaces those of the verbs.
     pub(super) fn with_timeout(self, timeout: Option<Duration>) -> Self {
         Self { timeout, ..self }
+    }
+
+    /// Sets the exit code after a request whose answer is lost.
+    pub(super) fn with_exit_after_loss(self, exit: Exit) -> Self {
+        Self { exit_after_loss: Some(exit), ..self }
     }
 
     /// Headers with the key. If the URL has credentials for a proxy, `Authorization` is theirs.
@@ -216,7 +223,10 @@ impl ApiClient {
                 Err(error) => {
                     let why = explain(&error).await;
                     let message = format!("{why}. The request may have taken effect: check that before you repeat it");
-                    return Err(CommandError::new(self.exit_of(&error), message));
+                    return Err(CommandError::new(
+                        self.exit_after_loss.unwrap_or_else(|| self.exit_of(&error)),
+                        message,
+                    ));
                 }
             }
         }

@@ -11,6 +11,7 @@ mod backup_file;
 mod bans;
 mod bench;
 mod bridge;
+mod call;
 mod cert;
 mod check;
 mod completion;
@@ -29,6 +30,7 @@ mod kick;
 mod logout;
 mod man;
 mod members;
+mod message_flags;
 mod messages;
 mod options;
 mod output;
@@ -57,6 +59,7 @@ pub use audit::AuditArgs;
 pub use bans::{BansArgs, BansVerb};
 pub use bench::BenchArgs;
 pub use bridge::{BridgeArgs, BrokerArgs, ChangesArgs, CommonArgs, KafkaArgs, RedisArgs};
+pub use call::CallArgs;
 pub use cert::{CertArgs, CertOwner, CertVerb};
 pub use check::CheckArgs;
 pub use completion::{CompletionArgs, SHELL_VARIABLE, answer as answer_shell};
@@ -109,6 +112,8 @@ pub enum ClientVerb {
     Topics(TopicsArgs),
     /// Push a message to a user, a connection, a topic or all clients
     Push(PushArgs),
+    /// Call one connected client, and print its answer
+    Call(CallArgs),
     /// Manage stored messages, their rules and their store
     Messages(Box<MessagesArgs>),
     /// Close the connections of a user, or one connection
@@ -160,6 +165,7 @@ impl ClientVerb {
             Self::Gateways(args) => gateways::run(&args).await,
             Self::Topics(args) => topics::run(&args).await,
             Self::Push(args) => push::run(&args).await,
+            Self::Call(args) => call::run(&args).await,
             Self::Messages(args) => messages::run(&args).await,
             Self::Kick(args) => kick::run(&args).await,
             Self::Logout(args) => logout::run(&args).await,

@@ -1,21 +1,19 @@
 //! `switchboard push`: sends messages to clients.
 
-use std::io::Read;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use axum::http::{HeaderName, HeaderValue};
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Deserialize;
-use serde_json::value::RawValue;
 use switchboard_runtime::clock;
-use switchboard_runtime::net::decode_text;
 use switchboard_wire::http::storing::PushBody;
 use switchboard_wire::http::{PushAnswer, PushOutcome};
 use switchboard_wire::peer::{Ack, ReplyError};
 
 use super::http::{ApiClient, WITHIN, encoded};
+use super::message_flags::{self, named};
 use super::print::{self, or_none};
 use super::times::duration;
 use super::{ApiOptions, CommandError, Exit, OutputOptions};
@@ -218,14 +216,8 @@ impl MessageArgs {
 }
 
 fn body(message: &MessageArgs) -> Result<PushBody, CommandError> {
-    let (from, text) = match (&message.data, &message.file) {
-        (Some(data), _) => (String::from("--data"), data.clone()),
-        (None, Some(file)) => (file.display().to_string(), read(file)?),
-        (None, None) => return Err(CommandError::new(Exit::Usage, "give the message with --data or --file")),
-    };
-    let data = RawValue::from_string(text.trim().to_owned()).map_err(|error| {
-        CommandError::new(Exit::Usage, format!("{from} is not JSON ({error}); a text needs quotes: --data '\"hello\"'"))
-    })?;
+    let data = message_flags::data(message.data.as_deref(), message.file.as_deref())?;
+    let data = data.ok_or_else(|| CommandError::new(Exit::Usage, "give the message with --data or --file"))?;
     Ok(PushBody {
         data: Some(data),
         event: message.event.clone(),
@@ -237,29 +229,6 @@ fn body(message: &MessageArgs) -> Result<PushBody, CommandError> {
         store: message.storing.store,
         ..PushBody::default()
     })
-}
-
-/// Names in a list with commas. A flag without any is an error, because the push would reach more
-/// connections than the caller expects.
-fn named(flag: &str, names: &[String]) -> Result<Vec<String>, CommandError> {
-    let given = names.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
-    let given: Vec<String> = given.map(str::to_owned).collect();
-    if given.is_empty() && !names.is_empty() {
-        return Err(CommandError::new(Exit::Usage, format!("{flag} is empty: give a name, or omit the flag")));
-    }
-    Ok(given)
-}
-
-fn read(file: &Path) -> Result<String, CommandError> {
-    let mut bytes = Vec::new();
-    let read = if file == Path::new("-") {
-        std::io::stdin().read_to_end(&mut bytes)
-    } else {
-        std::fs::File::open(file).and_then(|mut file| file.read_to_end(&mut bytes))
-    };
-    let failed = |why: &str| CommandError::new(Exit::Failed, format!("--file {}: {why}", file.display()));
-    read.map_err(|error| failed(&format!("{error}; give a file that this user may read, or - for stdin")))?;
-    decode_text(&bytes).ok_or_else(|| failed("it is no text in UTF-8 or UTF-16"))
 }
 
 fn show(pushed: &PushAnswer, later: &LaterFields, output: OutputOptions) -> Result<(), CommandError> {

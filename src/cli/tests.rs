@@ -182,6 +182,24 @@ async fn exit_codes_tell_what_became_of_it() {
 }
 
 #[tokio::test]
+async fn the_exit_code_of_a_call_says_whether_it_may_have_run() {
+    let unknown = r#"{"error":{"code":"timeout","message":"m","temporary":true,"applied":"unknown"}}"#;
+    for (status, body, exit) in [
+        (404, NOBODY, Exit::NotFound),
+        (404, MISSING, Exit::Failed),
+        (503, REFUSED, Exit::NoQuorum),
+        (504, unknown, Exit::Timeout),
+        (502, "bad gateway", Exit::Timeout),
+    ] {
+        let server = Server::answering(&[(status, body)]).await;
+        let apis = format!("{0},{0}", server.url);
+        assert_eq!(run(&apis, &["call", "user", "a/b", "--event", "e"]).await, exit, "{body}");
+        assert_eq!(server.seen(), ["POST /v1/users/a%2Fb/call"]);
+        server.stop.cancel();
+    }
+}
+
+#[tokio::test]
 async fn the_next_api_is_asked_when_one_can_not_be_reached() {
     let server = Server::answering(&[(200, OFFLINE)]).await;
     let apis = format!("{},{}/", nowhere().await, server.url);
