@@ -88,6 +88,11 @@ impl Error {
         self
     }
 
+    /// Says of a temporary refusal that no handler has seen the request.
+    pub(super) fn repeatable(self) -> Self {
+        if self.body.error.temporary { self.applied(Applied::No) } else { self }
+    }
+
     /// Adds the API address of the leader.
     pub(super) fn leader(mut self, api: Option<String>) -> Self {
         self.body.error.leader = api;

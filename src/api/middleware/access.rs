@@ -68,6 +68,7 @@ pub(crate) async fn check(
         Ok(caller) => permit(api, rule, caller, segment.as_ref(), &mut parts).await,
         Err(refused) => Err(refused),
     };
+    let permitted = permitted.map_err(|refused| if parts.method.is_safe() { refused } else { refused.repeatable() });
     let answer = permitted.and_then(|caller| {
         check_process(api, &parts)?;
         let unknown = parameters::check(table, route, &parts)?;

@@ -30,9 +30,11 @@ impl Opening {
     }
 }
 
-/// JSON of an error. `message` must need no escaping.
+/// JSON of an error. `message` must need no escaping. No handler has seen the request, so its
+/// sender may repeat it after a temporary error.
 pub(super) fn body(code: &str, message: &str, temporary: bool) -> String {
-    format!(r#"{{"error":{{"code":"{code}","message":"{message}","temporary":{temporary}}}}}"#)
+    let applied = if temporary { r#","applied":"no""# } else { "" };
+    format!(r#"{{"error":{{"code":"{code}","message":"{message}","temporary":{temporary}{applied}}}}}"#)
 }
 
 /// Whole answer that ends its connection.
