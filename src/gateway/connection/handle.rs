@@ -1,5 +1,6 @@
 //! Handle of one client for the whole gateway: identity, outbox and heartbeat.
 
+use std::ops::Range;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
@@ -447,8 +448,8 @@ impl Handle {
 
     /// Asks the client to reconnect elsewhere, and serves it until it does, or until `close_ms`.
     /// Returns `false` if the client was asked before, or can't be served until then.
-    pub(crate) fn drain(&self, reason: CloseReason, close_ms: u64) -> bool {
-        let is_asked = self.outbox().drain(reason, close_ms);
+    pub(crate) fn drain(&self, reason: CloseReason, grace_ms: Range<u64>) -> bool {
+        let is_asked = self.outbox().drain(reason, grace_ms);
         self.wake();
         is_asked
     }

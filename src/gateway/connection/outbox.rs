@@ -24,6 +24,7 @@
 
 use std::cell::Cell;
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::Arc;
 
 use switchboard_directory::{Epoch, Revision};
@@ -279,10 +280,10 @@ impl Outbox {
 
     /// Asks the client to reconnect elsewhere, and serves it until `close_ms` at most. Returns
     /// `false` if it was asked before, is not registered yet, or is closing.
-    pub(super) fn drain(&mut self, reason: CloseReason, close_ms: u64) -> bool {
+    pub(super) fn drain(&mut self, reason: CloseReason, grace_ms: Range<u64>) -> bool {
         let may_stay = self.grant().is_some() && self.drain.is_none() && !self.is_ending();
         if may_stay {
-            self.drain = Some(Box::new(DrainNotice::new(reason, close_ms)));
+            self.drain = Some(Box::new(DrainNotice::new(reason, grace_ms)));
         }
         may_stay
     }

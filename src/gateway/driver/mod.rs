@@ -173,8 +173,7 @@ impl Driver {
         // reconnect. The least delay lets the socket take what is queued.
         let moves_first = handle.kind.can().move_before_close && !handle.is_one_way();
         let grace = if moves_first { self.limits().drain_grace } else { Duration::from_millis(1) };
-        let grace = close_reason.after + grace;
-        let close_ms = self.now_ms().saturating_add(clock::millis(grace));
+        let move_ms = self.now_ms().saturating_add(clock::millis(close_reason.after));
         if handle.grant().is_none() {
             handle.close(close_reason);
             return;
@@ -184,7 +183,7 @@ impl Driver {
         }
         // This comes first, so that the gateway notices a client that reconnects immediately.
         self.table().draining.told(handle, Instant::now() + close_reason.after);
-        if handle.drain(close_reason, close_ms) {
+        if handle.drain(close_reason, move_ms..move_ms.saturating_add(clock::millis(grace))) {
             self.metrics().sent_away();
             // A second entry in the timer wheel, which closes the client when its grace is over.
             self.wheel.add(Arc::clone(handle), self.now_ms());

@@ -9,7 +9,8 @@ use super::{Handle, Outbox};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::heartbeat::{Liveness, Pings};
 
-/// Interval of checks of a client that is not registered yet, or not served, in milliseconds.
+/// Interval of checks of a client that is not registered yet, is not served, or finishes its calls
+/// in a drain, in milliseconds.
 const RECHECK_MS: u64 = 1000;
 
 /// Time in which load balancers notice that a gateway is ready again, in milliseconds. It is the
@@ -50,6 +51,7 @@ impl Handle {
             (None, Some(since_ms)) => since_ms + self.context.pending_wait_ms,
             (None, None) => self.opened_ms.get() + self.context.register_wait_ms,
         };
+        let has_calls_to_finish = outbox.postpone_drain_for_calls(now_ms + RECHECK_MS);
         let drain_ms = outbox.drain_close_ms().unwrap_or(u64::MAX);
         let over = [(silent_ms, CloseCode::NoPong), (register_ms, CloseCode::Overloaded), (drain_ms, CloseCode::Drain)];
         if let Some((_, code)) = over.into_iter().find(|(due_ms, _)| now_ms >= *due_ms) {
@@ -65,7 +67,7 @@ impl Handle {
             outbox.ping(pings);
             self.wake();
         }
-        let recheck_ms = if outbox.grant().is_some() { u64::MAX } else { now_ms + RECHECK_MS };
+        let recheck_ms = if outbox.grant().is_some() && !has_calls_to_finish { u64::MAX } else { now_ms + RECHECK_MS };
         // A ping can start the time for an answer.
         let silent_ms = self.heartbeat.over_ms(timing);
         Some(ping_ms.min(silent_ms).min(register_ms).min(drain_ms).min(recheck_ms).min(expires_ms))

@@ -3,6 +3,9 @@
 //! A call waits in the queue of the pushes, and so keeps its order with them. It gets no `seq`, and
 //! never enters the replay buffer. While it is in the queue, it can be taken back; afterwards only
 //! the client knows whether it has run.
+//!
+//! A drained client gets no new call once it should move, and its grace begins after its last open
+//! one. So a client that moves only between calls leaves none with an unknown outcome.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -58,6 +61,18 @@ impl Outbox {
 
     pub(crate) fn takes_calls(&self) -> bool {
         self.calls.is_some()
+    }
+
+    /// Whether the client is drained, and should move by now.
+    pub(crate) fn is_moving(&self, now_ms: u64) -> bool {
+        self.drain.as_ref().is_some_and(|drain| drain.is_due(now_ms))
+    }
+
+    /// Begins the grace of a drained client again at `from_ms`, if it has an open call. Returns
+    /// whether it has one.
+    pub(crate) fn postpone_drain_for_calls(&mut self, from_ms: u64) -> bool {
+        let is_busy = self.calls.as_ref().is_some_and(|calls| !calls.open.is_empty());
+        self.drain.as_mut().filter(|_| is_busy).map(|drain| drain.postpone(from_ms)).is_some()
     }
 
     /// Queues a call. Calls get half of the `limits`, so that they alone make no client a slow one.

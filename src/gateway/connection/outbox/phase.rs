@@ -1,5 +1,7 @@
 //! Phase of a client's socket, and the notice of a drain.
 
+use std::ops::Range;
+
 use crate::connection::close_reason::CloseReason;
 
 /// Phase of a client's socket.
@@ -70,13 +72,26 @@ impl Phase {
 pub(super) struct DrainNotice {
     reason: CloseReason,
     is_sent: bool,
-    /// Latest time at which the connection is closed, in milliseconds since the gateway started.
+    /// Time from which the client should move, and latest time for that, in milliseconds since the
+    /// gateway started.
+    grace_ms: Range<u64>,
+    /// Time at which the connection is closed. Open calls postpone it.
     pub(super) close_ms: u64,
 }
 
 impl DrainNotice {
-    pub(super) fn new(reason: CloseReason, close_ms: u64) -> Self {
-        Self { reason, is_sent: false, close_ms }
+    pub(super) fn new(reason: CloseReason, grace_ms: Range<u64>) -> Self {
+        Self { reason, is_sent: false, close_ms: grace_ms.end, grace_ms }
+    }
+
+    /// Whether the client may be opening its next connection.
+    pub(super) fn is_due(&self, now_ms: u64) -> bool {
+        now_ms >= self.grace_ms.start
+    }
+
+    /// Gives the client its whole grace from this time on.
+    pub(super) fn postpone(&mut self, from_ms: u64) {
+        self.close_ms = self.close_ms.max(from_ms.saturating_add(self.grace_ms.end - self.grace_ms.start));
     }
 
     pub(super) fn is_sent(&self) -> bool {

@@ -167,7 +167,7 @@ fn a_close_ends_a_stall_and_its_reason_outlives_the_socket() {
 #[test]
 fn a_drained_client_is_served_and_gets_one_goodbye() {
     let mut outbox = granted_in(5);
-    assert!(outbox.drain(CloseCode::Drain.into(), 100) && !outbox.drain(CloseCode::Drain.into(), 200));
+    assert!(outbox.drain(CloseCode::Drain.into(), 0..100) && !outbox.drain(CloseCode::Drain.into(), 0..200));
     assert_eq!(outbox.add(5, &tail("1"), None, LIMITS), EnqueueOutcome::Queued);
     let burst = outbox.take(1 << 20, REPLAY);
     assert_eq!((burst.goodbye.map(|reason| reason.code), burst.sent.messages), (Some(CloseCode::Drain), 1));
@@ -401,7 +401,7 @@ fn a_long_replay_makes_no_slow_consumer() {
 #[test]
 fn a_drained_client_may_acknowledge_what_it_then_asks_for_again() {
     let mut outbox = granted_in(5);
-    assert!(outbox.drain(CloseCode::Drain.into(), 100));
+    assert!(outbox.drain(CloseCode::Drain.into(), 0..100));
     outbox.add(5, &named("a"), None, LIMITS);
     let burst = outbox.take(1 << 20, REPLAY);
     outbox.written(burst.sent, 10);
