@@ -19,6 +19,7 @@
 
 mod broadcast;
 mod call;
+mod call_links;
 mod deliver_url;
 pub mod hops;
 pub mod key;

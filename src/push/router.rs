@@ -20,7 +20,7 @@ use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResul
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::trace::Trace;
 
-use crate::call::CallRoutes;
+use crate::call_links::CallLinks;
 use crate::deliver_url::CustomGateways;
 use crate::hops;
 use crate::links::{GatewayPeer, Links};
@@ -67,7 +67,9 @@ pub struct Router<V, L> {
     pub(super) local: Arc<L>,
     links: Links,
     custom: CustomGateways,
-    pub(super) calls: CallRoutes,
+    pub(super) call_links: CallLinks,
+    /// Client for calls to custom gateways, whose requests stay open for minutes.
+    pub(super) call_http: Client,
     pub(super) store: Arc<dyn MessageStore>,
     pub(super) search: Arc<GatewaySearch>,
     process: Arc<str>,
@@ -118,7 +120,7 @@ impl<V: View, L: Local> Router<V, L> {
         store: Arc<dyn MessageStore>,
         process: Arc<str>,
     ) -> Self {
-        let calls = CallRoutes::new(links.another(), http.clone());
+        let (call_links, call_http) = (CallLinks::new(links.another()), http.clone().without_attempt_limit());
         let custom = CustomGateways::new(http, Arc::<V>::clone(&view), Arc::clone(&process));
         let sockets = Arc::clone(&local);
         let own =
@@ -126,7 +128,7 @@ impl<V: View, L: Local> Router<V, L> {
         let search = Arc::new(GatewaySearch::new(Arc::<V>::clone(&view), own, links.another(), Arc::clone(&process)));
         let tasks = TaskSet::new("search for detached clients");
         tasks.run(Arc::clone(&search).run());
-        Self { view, local, links, custom, calls, store, search, process, _tasks: tasks }
+        Self { view, local, links, custom, call_links, call_http, store, search, process, _tasks: tasks }
     }
 
     /// Store of the cluster.

@@ -30,7 +30,7 @@ pub struct Call {
 
 impl Call {
     /// Time for the answer.
-    pub fn timeout(&self) -> Duration {
+    pub fn answer_within(&self) -> Duration {
         Duration::from_millis(self.message.timeout_ms.into())
     }
 }

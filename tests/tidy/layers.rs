@@ -308,7 +308,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 20] = [
+const PUSH_ARROWS: [(&str, &[&str]); 21] = [
     ("recovery", &[]),
     ("view", &[]),
     ("listeners", &["view"]),
@@ -318,11 +318,12 @@ const PUSH_ARROWS: [(&str, &[&str]); 20] = [
     ("message_backup", &[]),
     ("trace", &[]),
     ("links", &["trace"]),
+    ("call_links", &["links"]),
     ("request", &["view"]),
     ("hops", &["request", "trace"]),
     ("deliver_url", &["trace", "view"]),
     ("gateway_search", &["links", "request", "view"]),
-    ("router", &["deliver_url", "gateway_search", "hops", "links", "request", "store", "view"]),
+    ("router", &["call_links", "deliver_url", "gateway_search", "hops", "links", "request", "store", "view"]),
     ("broadcast", &["request", "router", "view"]),
     ("named", &["request", "router", "view"]),
     ("detached", &["gateway_search", "named", "request", "router", "view"]),

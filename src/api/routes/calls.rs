@@ -76,7 +76,8 @@ async fn call(api: &Api, to: Result<Who, Error>, request: Request) -> Result<Res
     let Some(_permit) = api.calls.try_take(caller.tenant.app(), places) else {
         tally.outcome = "rate_limited";
         let why = format!(
-            "this process has its {} open calls, a quarter of --api-connections-max; use another one, or try again",
+            "this process has its {} open calls, a quarter of the connections that --api-connections-max and its \
+             limit of open files allow; use another one, or try again",
             api.limits.calls_max()
         );
         let refusal = Error::new(ErrorCode::RateLimited, why).applied(Applied::No).beyond("open_calls");

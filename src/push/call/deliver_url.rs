@@ -1,7 +1,7 @@
 //! Calls to custom gateways, by HTTP. A call that is given up closes its connection.
 //!
-//! All fields are inside `call`, so a gateway that knows only pushes finds neither a receiver nor a
-//! payload. Its answer lacks `call`, which shows that it has written nothing.
+//! To a gateway that knows only pushes, the request is a push to no connections. Its answer lacks
+//! `call`, which shows that it has written nothing.
 
 use axum::http::{Method, StatusCode};
 use serde::{Deserialize, Serialize};
@@ -18,10 +18,18 @@ use crate::trace::log_traced;
 /// Maximum size of an answer: the highest limit for a frame of a client, and its envelope.
 const ANSWER_BYTES_MAX: usize = (16 << 20) + 1024;
 
-/// Body of the request and of its answer.
-#[derive(Serialize, Deserialize)]
-struct Envelope<T> {
-    call: T,
+#[derive(Serialize)]
+struct RequestBody<'a> {
+    id: &'a str,
+    connections: [(); 0],
+    data: (),
+    call: CallFields<'a>,
+}
+
+#[derive(Deserialize)]
+struct AnswerBody<'a> {
+    #[serde(borrow)]
+    call: Option<AnswerFields<'a>>,
 }
 
 #[derive(Serialize)]
@@ -67,8 +75,9 @@ pub(super) async fn call(http: &Client, url: &str, call: &Call, granted: Revisio
         data: serde_json::from_slice(data).ok(),
         timeout_ms: message.timeout_ms,
     };
-    let body = serde_json::to_vec(&Envelope { call: fields }).expect("the body has a JSON form");
-    let (http, within) = (http.clone().answer_bytes_max(ANSWER_BYTES_MAX), call.timeout() + ANSWER_GRACE);
+    let body = RequestBody { id: &message.id, connections: [], data: (), call: fields };
+    let body = serde_json::to_vec(&body).expect("the body has a JSON form");
+    let (http, within) = (http.clone().answer_bytes_max(ANSWER_BYTES_MAX), call.answer_within() + ANSWER_GRACE);
     let error = match http.request(Method::POST, url, json_headers(trace), body.into(), within).await {
         Ok(response) => return outcome(&response),
         Err(error) => error,
@@ -92,8 +101,8 @@ fn outcome(Response { status, body, .. }: &Response) -> CallOutcome {
         _ => {}
     }
     let AnswerFields { status, reply, error } = match serde_json::from_slice(body) {
-        Ok(Envelope { call: Some(fields) }) => fields,
-        Ok(Envelope { call: None }) => return Obstacle::UnsupportedGateway.into(),
+        Ok(AnswerBody { call: Some(fields) }) => fields,
+        Ok(AnswerBody { call: None }) => return Obstacle::UnsupportedGateway.into(),
         Err(_) if body.trim_ascii().is_empty() => return Obstacle::UnsupportedGateway.into(),
         Err(_) => return Interruption::GatewayLost.into(),
     };

@@ -8,7 +8,6 @@
 //! is tried again after a pause.
 
 mod deliver_url;
-mod link;
 mod request;
 
 use std::pin::pin;
@@ -17,17 +16,15 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Revision};
-use switchboard_runtime::net::http::Client;
 use switchboard_runtime::random;
 use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
 use switchboard_wire::peer::Who;
 use tokio::time::{Instant, sleep};
 
-use crate::links::{GatewayPeer, QueryLinks};
+use crate::links::GatewayPeer;
 use crate::router::{Local, Router};
 use crate::trace::{PUSH_LOG, log_hop};
 use crate::view::{AtRevision, Endpoint, LINEARIZE_MAX, UserChanges, View};
-use link::CallLinks;
 pub use request::{CallFailure, CallReport, CallRequest, CallResult};
 
 /// First and longest pause after an obstacle. It doubles.
@@ -39,19 +36,6 @@ const UNREGISTERED_WITHIN: Duration = Duration::from_secs(1);
 
 /// Time for an answer that is on its way when the directory shows the end of its connection.
 const LAST_ANSWER_WITHIN: Duration = Duration::from_millis(100);
-
-/// Ways of calls to other gateways.
-#[derive(Debug)]
-pub(crate) struct CallRoutes {
-    links: CallLinks,
-    http: Client,
-}
-
-impl CallRoutes {
-    pub(crate) fn new(links: QueryLinks, http: Client) -> Self {
-        Self { links: CallLinks::new(links), http: http.without_attempt_limit() }
-    }
-}
 
 impl<V: View, L: Local> Router<V, L> {
     /// Carries out a call. Dropping the future gives the call up, and its client is told.
@@ -143,12 +127,12 @@ impl<V: View, L: Local> Router<V, L> {
         if self.local.epoch() == Some(call.to.epoch) {
             self.while_connected(call.to, changes, self.local.call(call)).await
         } else if let Some(to) = GatewayPeer::of(session) {
-            match self.calls.links.open(&to, &call).await {
-                Ok(link) => self.while_connected(call.to, changes, self.calls.links.call(link, call)).await,
+            match self.call_links.open(&to, &call).await {
+                Ok(link) => self.while_connected(call.to, changes, self.call_links.call(link, call)).await,
                 Err(obstacle) => obstacle.into(),
             }
         } else if let Some(url) = &session.addresses.deliver_url {
-            let posted = Box::pin(deliver_url::call(&self.calls.http, url, &call, receiver.granted));
+            let posted = Box::pin(deliver_url::call(&self.call_http, url, &call, receiver.granted));
             self.while_connected(call.to, changes, posted).await
         } else {
             Obstacle::UnsupportedGateway.into()

@@ -43,7 +43,7 @@ impl CallLinks {
     /// Sends a call, and waits for its outcome. The gateway keeps the timeout. A late gateway does
     /// not end the link, on which other calls may have minutes left.
     pub(super) async fn call(&self, link: Link, call: Call) -> CallOutcome {
-        let deadline = Deadline::after(call.timeout() + ANSWER_GRACE);
+        let deadline = Deadline::after(call.answer_within() + ANSWER_GRACE);
         let sending = link.send(|id| QueryRequest::new(link.version(), id, GatewayAsk::Call(call)));
         let Ok(pending) = deadline.limit(sending).await else { return Obstacle::Stalled.into() };
         let mut sent = SentCall { request: Some((link, pending.id())), cancellations: &self.cancellations };
