@@ -36,7 +36,7 @@ pub const RULE_COUNT: &str = "count";
 /// besides [`RULE_COUNT`] are the names of a `Limit` in the program.
 type Row = (&'static str, RangeInclusive<usize>, Tolerance);
 
-const LIMITS: [Row; 30] = [
+const LIMITS: [Row; 31] = [
     ("former_connections", 1..=4, Tolerance::Hidden),
     ("former_in_lookup", 0..=2, Tolerance::Hidden),
     ("followed_moves", 1..=2, Tolerance::Hidden),
@@ -67,6 +67,7 @@ const LIMITS: [Row; 30] = [
     ("--resume-window", 300..=2000, Tolerance::Visible),
     ("replay_frame_bytes", 512..=4096, Tolerance::Visible),
     (RULE_COUNT, 4..=32, Tolerance::Hidden),
+    ("open_calls", 2..=4, Tolerance::Visible),
 ];
 
 fn is_of_program(name: &str) -> bool {

@@ -29,7 +29,7 @@ const MESSAGES: [&str; 18] = [
     "query-answers-14",
 ];
 
-const FRAMES: [&str; 10] = [
+const FRAMES: [&str; 11] = [
     r#"{"type":"pong"}"#,
     r#"{"type":"ack","seq":7}"#,
     r#"{"type":"ack"}"#,
@@ -40,6 +40,7 @@ const FRAMES: [&str; 10] = [
     r#"{"type":"send","to":"bob","data":[1,2.5e-7,"\ud83d\ude00"]}"#,
     r#"{"type":"what","id":[1]}"#,
     r#"{"type":"refresh","id":3,"token":"a.b.c"}"#,
+    r#"{"type":"answer","re":"call-1","data":1,"error":{"code":7,"message":"m","data":[1]}}"#,
 ];
 
 const UPGRADES: [&str; 4] = [

@@ -8,6 +8,7 @@ mod applications;
 mod apps;
 mod backups;
 mod bridges;
+mod calls;
 mod chaos;
 mod churn;
 mod clients;

@@ -52,7 +52,7 @@ async fn start() -> (Cluster, Vec<Tenant>) {
 }
 
 async fn connect(cluster: &Cluster, app: &str) -> Socket {
-    let socket = cluster.connect("gw-1", &format!("alice&app={app}&topics=live://1")).await;
+    let socket = cluster.connect("gw-1", &format!("alice&app={app}&topics=live://1&calls=true")).await;
     assert_eq!(socket.greeting["user"], "alice");
     socket
 }

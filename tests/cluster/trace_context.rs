@@ -131,6 +131,33 @@ async fn every_kind_of_push_is_logged_by_every_process_on_its_way() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_is_logged_by_every_process_on_its_way_and_traced_at_a_deliver_url() {
+    let mut cluster = logging_cluster().await;
+    cluster.start_steady_gateways(1).await;
+    let (node, gateway, body) = (cluster.node(1), cluster.gateway("gw-1"), json!({ "event": "run" }));
+    let (mut agent, headers) = (cluster.connect("gw-1", "alice&calls=true").await, headers("c"));
+    let (response, ()) = tokio::join!(post(&cluster, node, "/v1/users/alice/call", &headers, &body), async {
+        let re = agent.frame("call").await["id"].take();
+        agent.send(json!({ "type": "answer", "re": re })).await;
+    });
+    for (process, message) in [(node, "sending a call"), (gateway, "handled a call"), (node, "finished a call")] {
+        assert_eq!(
+            traced(process, message, "c", "message_id"),
+            std::slice::from_ref(&response.body["id"]),
+            "{message}"
+        );
+    }
+
+    let mut custom = Receiver::start(|_| (StatusCode::OK, json!({ "call": { "status": "answered" } }))).await;
+    let session = json!({ "gateway": "custom", "lease_ms": 60_000, "deliver_url": custom.url });
+    let session = post(&cluster, node, "/v1/sessions", &[], &session).await.body["session"].take();
+    let ops = json!({ "ops": [{ "op": "register", "serial": 1, "user": "carl" }] });
+    post(&cluster, node, &format!("/v1/sessions/{}/batch", session.as_str().unwrap()), &[], &ops).await;
+    assert_eq!(post(&cluster, node, "/v1/users/carl/call", &headers, &body).await.status, 200);
+    assert_eq!(context(&custom.next().await.0), ["c", PARENT, STATE]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_text_log_has_only_pushes_whose_callers_want_them_traced() {
     let mut cluster = logging_cluster().await;
     cluster.environment.retain(|(name, _)| name != "SWITCHBOARD_LOG_FORMAT");

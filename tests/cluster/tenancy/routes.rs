@@ -127,6 +127,23 @@ impl Visit<'_> {
         }
     }
 
+    async fn calls(&mut self) {
+        let (api, body) = (self.api, json!({ "event": "run", "data": self.tenant.app }));
+        for other in self.others {
+            expect(404, other.http.post(api, &format!("/v1/connections/{}/call", self.id), body.clone()).await);
+        }
+        for route in ["/v1/users/{user}/call", "/v1/connections/{id}/call"] {
+            self.tried.insert(format!("POST {route}"));
+            let (Tenant { http, alice, .. }, path) =
+                (&mut *self.tenant, route.replace("{user}", "alice").replace("{id}", &self.id));
+            let (response, ()) = tokio::join!(http.post(api, &path, body.clone()), async {
+                let call = alice.frame("call").await;
+                alice.send(json!({ "type": "answer", "re": call["id"], "data": call["data"] })).await;
+            });
+            assert_eq!(expect(200, response)["reply"], self.tenant.app);
+        }
+    }
+
     async fn pushes_of_goim(&mut self, cluster: &Cluster) {
         let mut push = async |tenant: &Tenant, route: &str, query: &str| {
             self.tried.insert(format!("POST /goim/push/{route}"));
@@ -266,6 +283,7 @@ async fn every_route_serves_one_app_or_refuses_its_keys() {
             let mut visit = Visit { api, id: tenant.alice.id.clone(), tenant, others, tried: BTreeSet::new() };
             visit.reads().await;
             visit.pushes().await;
+            visit.calls().await;
             visit.pushes_of_goim(&cluster).await;
             visit.changes().await;
             visit.rules().await;

@@ -47,6 +47,10 @@ impl<'a> AnswerFrame<'a> {
         may_be_one.then(|| serde_json::from_str::<Self>(text))?.ok().filter(|frame| frame.kind == "answer")
     }
 
+    pub(super) fn answer(&self) -> CallAnswer {
+        CallAnswer::of(self.data, self.error)
+    }
+
     /// Ends the call of a frame with this size. Returns the refusal of the frame, if any.
     pub(super) fn take<T>(
         self,
@@ -62,7 +66,7 @@ impl<'a> AnswerFrame<'a> {
         let excess = (bytes > bytes_max).then(|| format!("the answer has {bytes} bytes; at most {bytes_max}"));
         let answer = match &excess {
             Some(why) => CallAnswer::error("too_large", why, None),
-            None => CallAnswer::of(self.data, self.error),
+            None => self.answer(),
         };
         let receipt = connection.handle.answer_call(&id, answer);
         if receipt.was_due {

@@ -5,7 +5,9 @@ use futures_util::FutureExt;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use switchboard_directory::limits::{TEXT_BYTES_MAX, is_optional_name, is_user};
+use switchboard_wire::call::CallAnswer;
 
+use super::answers::AnswerFrame;
 use super::hello::identify;
 use super::json_frames::{self, ClientRequest};
 use super::opening::UpgradeQuery;
@@ -29,6 +31,10 @@ pub fn frames(data: &[u8]) {
     let Ok(text) = std::str::from_utf8(data) else { return };
     if let ClientRequest::Answer(answer) = json_frames::read(text) {
         check_answer(text, &answer.to_json());
+    }
+    if let Some(frame) = AnswerFrame::read(text) {
+        let (CallAnswer::Reply(json) | CallAnswer::Error(json)) = frame.answer();
+        serde_json::from_str::<&RawValue>(&json).expect("the response to a call contains this text as it is");
     }
     let Some(connect) = json_frames::read_connect(text) else { return };
     let Ok(who) = identify(&connect, None) else { return };
