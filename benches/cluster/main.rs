@@ -50,11 +50,12 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 24] = [
+const PARTS: [(&str, Part); 25] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("fleet", |table| Box::pin(fleet::run(table))),
     ("peers", |table| Box::pin(peers::run(table))),
     ("instructions", |table| Box::pin(peers::instructions::run(table))),
+    ("calls", |table| Box::pin(peers::calls::run(table))),
     ("registrations", |table| Box::pin(registrations::run(table))),
     ("push", |table| Box::pin(push::run(table))),
     ("arrivals", |table| Box::pin(gateways::arrivals(table))),

@@ -21,7 +21,7 @@ use super::table::{Table, Target, shown};
 const SIZES: [u64; 3] = [100_000, 1_000_000, 10_000_000];
 
 /// Variable with a smaller maximum size, for machines with less than 8 GB.
-pub(crate) const MAX_VARIABLE: &str = "SWITCHBOARD_CONNECTIONS";
+const MAX_VARIABLE: &str = "SWITCHBOARD_CONNECTIONS";
 
 const SESSIONS: usize = 10;
 const BATCH: u64 = 500;
@@ -80,8 +80,13 @@ async fn wait_for_users(cluster: &Cluster, gateway: &Process, users: u64) {
     assert!(poll(5 * PATIENCE, has_all).await.is_some(), "a gateway does not catch up");
 }
 
+/// Number of connections, or the maximum of [`MAX_VARIABLE`] if that is smaller.
+pub(crate) fn limited(count: usize) -> usize {
+    std::env::var(MAX_VARIABLE).map_or(count, |max| count.min(max.parse().expect("the maximum is a number")))
+}
+
 pub(crate) async fn run(table: &mut Table) {
-    let max = std::env::var(MAX_VARIABLE).map_or(u64::MAX, |max| max.parse().expect("the maximum is a number"));
+    let max = limited(usize::MAX) as u64;
     let mut cluster = Cluster::start().await;
     let gateways = [cluster.gateway(1, "3s").await, cluster.gateway(2, "3s").await];
     let empty = gateways[0].resident_bytes();

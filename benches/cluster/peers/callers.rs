@@ -1,5 +1,7 @@
-//! Callers that push to the clients: 64 that saturate a system, or one that keeps a pace.
+//! Callers that push to the clients or call them: 64 that saturate a system, or one that keeps a
+//! pace.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::Duration;
@@ -9,9 +11,9 @@ use switchboard_test_kit::installed_as;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
-use super::clients::{Clients, MARK};
+use super::clients::{Clients, MARK, UNANSWERED, reply, string_after};
 use super::{CLIENTS, System};
 use crate::floors::connect;
 use crate::push::{CALLERS, post};
@@ -26,13 +28,50 @@ const PACE: Duration = Duration::from_millis(5);
 /// clients, so a client has read its message before the next one for it leaves.
 const PACED_IN_FLIGHT_MAX: u64 = CLIENTS as u64 / 2;
 
-/// Protocol in which a system takes pushes.
+/// Timeout of a call that is expected to end.
+pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Protocol in which a system takes pushes and calls.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Protocol {
-    /// Switchboard's routes for pushes, which the other HTTP servers serve, too.
+    /// Switchboard's routes, which the other HTTP servers serve, too.
     Http,
-    /// `PUB` for each push, and a `PING` after each batch.
+    /// `PUB` for each push, and a `PING` after each batch. A call is a `PUB` with an inbox.
     Nats,
+}
+
+/// Kind of a request for one client.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Exchange {
+    Push,
+    Call,
+}
+
+/// Call with a payload of 100 bytes.
+pub(super) struct Call {
+    user: String,
+    data: String,
+    /// Maximum wait for a connection of the user; only Switchboard has it.
+    wait: Duration,
+    timeout: Duration,
+}
+
+impl Call {
+    /// Call with a payload of its own. Consecutive numbers go to different clients.
+    pub(super) fn numbered(number: usize) -> Self {
+        let (user, data) = (format!("u{}", number * 7919 % CLIENTS), format!("{}{number:x>99}", char::from(MARK)));
+        Self { user, data, wait: Duration::ZERO, timeout: CALL_TIMEOUT }
+    }
+
+    /// Call that its client receives and never answers.
+    pub(super) fn unanswered(number: usize, timeout: Duration) -> Self {
+        Self { data: format!("{}{UNANSWERED:x>99}", char::from(MARK)), timeout, ..Self::numbered(number) }
+    }
+
+    /// Call that waits for a user without a connection. Each number has a user of its own.
+    pub(super) fn to_absent_user(number: usize, wait: Duration) -> Self {
+        Self { user: format!("absent-{number}"), wait, ..Self::numbered(number) }
+    }
 }
 
 /// Callers of one system. Each sends its next request after the answer to the previous one.
@@ -41,6 +80,9 @@ pub(super) enum Callers {
     Wrk { url: String, script: PathBuf, batch: usize },
     /// 64 publishers of batches to NATS.
     Nats { address: String },
+    /// 64 callers in this process, with one push or call in a request. Unlike `wrk`, they know the
+    /// request of each response.
+    Single { address: String, protocol: Protocol, exchange: Exchange },
     /// One caller with a batch every [`PACE`].
     Paced { address: String, protocol: Protocol },
     /// 64 concurrent calls of `pushToUser`.
@@ -95,6 +137,11 @@ impl Callers {
         Self::Wrk { url: format!("http://{address}"), script, batch }
     }
 
+    /// 64 callers without pauses, which check each reply.
+    pub(super) fn single(system: &System, exchange: Exchange) -> Self {
+        Self::Single { address: system.entrance.clone(), protocol: system.protocol, exchange }
+    }
+
     /// One caller of batches, slow enough that each write to a client has one message.
     pub(super) fn paced(system: &System) -> Self {
         Self::Paced { address: system.entrance.clone(), protocol: system.protocol }
@@ -102,14 +149,19 @@ impl Callers {
 
     /// Addition to the name of a system that has several kinds of callers in one comparison.
     pub(super) fn remark(&self) -> &'static str {
-        if matches!(self, Self::NodeLibrary(_)) { ", Node library" } else { "" }
+        match self {
+            Self::NodeLibrary(_) => ", Node library",
+            Self::Single { exchange: Exchange::Push, .. } => ", push",
+            _ => "",
+        }
     }
 
-    /// Pushes for some time. Returns the number of pushes that were answered.
+    /// Sends requests for some time. Returns the number of pushes or calls that were answered.
     pub(super) async fn run(&mut self, time: Duration, clients: &Clients) -> u64 {
         match self {
             Self::Wrk { url, script, batch } => wrk(url, script, time).await * *batch as u64,
             Self::Nats { address } => join_all((0..CALLERS).map(|n| publish(address, n, time))).await.into_iter().sum(),
+            Self::Single { address, protocol, exchange } => send_singles(address, *protocol, *exchange, time).await,
             Self::Paced { address, protocol } => keep_pace(address, *protocol, time, clients).await,
             Self::NodeLibrary(library) => library.call(time, usize::MAX).await,
         }
@@ -117,19 +169,24 @@ impl Callers {
 }
 
 /// Connection of one caller.
-struct Caller<'a> {
+pub(super) struct Caller<'a> {
     address: &'a str,
     protocol: Protocol,
     stream: BufReader<TcpStream>,
+    /// Prefix of the subjects for replies of NATS, from the first call on.
+    inbox: Option<String>,
+    /// Calls to NATS so far.
+    calls: u64,
 }
 
 impl<'a> Caller<'a> {
-    async fn connect(address: &'a str, protocol: Protocol) -> Self {
+    pub(super) async fn connect(address: &'a str, protocol: Protocol) -> Self {
         let mut stream = BufReader::new(connect(address).await);
         if protocol == Protocol::Nats {
-            stream.write_all(b"CONNECT {\"verbose\":false}\r\n").await.expect("NATS reads");
+            let options = r#"{"verbose":false,"headers":true,"no_responders":true}"#;
+            stream.write_all(format!("CONNECT {options}\r\n").as_bytes()).await.expect("NATS reads");
         }
-        Self { address, protocol, stream }
+        Self { address, protocol, stream, inbox: None, calls: 0 }
     }
 
     /// Sends one of the prepared requests, and waits for its answer.
@@ -145,6 +202,76 @@ impl<'a> Caller<'a> {
             assert_ne!(self.stream.read_line(&mut lines).await.expect("NATS answers"), 0, "{lines}");
         }
     }
+
+    /// Makes a call, and checks that its reply belongs to it. An error describes how the call ended
+    /// without a reply.
+    pub(super) async fn call(&mut self, call: &Call) -> Result<(), String> {
+        let got = match self.protocol {
+            Protocol::Http => self.post_call(call).await?,
+            // A server of NATS keeps no state of a request, so the timeout is that of the caller.
+            Protocol::Nats => {
+                timeout(call.timeout, self.request(call)).await.map_err(|_| "timeout of the caller")??
+            }
+        };
+        assert_eq!(got, reply(&call.user, &call.data), "a reply belongs to its call");
+        Ok(())
+    }
+
+    async fn post_call(&mut self, Call { user, data, wait, timeout }: &Call) -> Result<String, String> {
+        let (wait_ms, timeout_ms) = (wait.as_millis(), timeout.as_millis());
+        let body = format!(r#"{{"event":"ask","data":"{data}","wait_ms":{wait_ms},"timeout_ms":{timeout_ms}}}"#);
+        let response = post(self.stream.get_mut(), self.address, &format!("/v1/users/{user}/call"), &body).await;
+        let (head, body) = response.split_once("\r\n\r\n").expect("a response has a head");
+        let status = head.split(' ').nth(1).unwrap_or_default();
+        let reply = string_after(body, r#""reply":""#).filter(|_| status == "200");
+        reply.map(str::to_owned).ok_or_else(|| format!("{status} {body}"))
+    }
+
+    /// Sends a request as the libraries of NATS do: one subscription for all replies, and a subject
+    /// for each.
+    async fn request(&mut self, Call { user, data, .. }: &Call) -> Result<String, String> {
+        let mut commands = String::new();
+        let inbox = self.inbox.get_or_insert_with(|| {
+            let inbox = format!("_INBOX.{:016x}", fastrand::u64(..));
+            commands = format!("SUB {inbox}.* 1\r\n");
+            inbox
+        });
+        self.calls += 1;
+        commands += &format!("PUB {user} {inbox}.{} {}\r\n{data}\r\n", self.calls, data.len());
+        self.stream.write_all(commands.as_bytes()).await.expect("NATS reads");
+        loop {
+            let line = self.read_line().await;
+            match line.split(' ').next() {
+                Some("MSG") => return Ok(self.read_line().await),
+                Some("HMSG") => return Err(self.read_line().await),
+                Some("PING") => self.stream.write_all(b"PONG\r\n").await.expect("NATS reads"),
+                _ => assert!(line.starts_with("INFO"), "{line}"),
+            }
+        }
+    }
+
+    async fn read_line(&mut self) -> String {
+        let mut line = String::new();
+        assert_ne!(self.stream.read_line(&mut line).await.expect("NATS answers"), 0, "NATS hung up");
+        line.truncate(line.trim_end().len());
+        line
+    }
+}
+
+async fn send_singles(address: &str, protocol: Protocol, exchange: Exchange, time: Duration) -> u64 {
+    let (began, pushes, sent) = (Instant::now(), requests(protocol, 1), Cell::new(0));
+    let send = async |_| {
+        let mut caller = Caller::connect(address, protocol).await;
+        while began.elapsed() < time {
+            let number = sent.replace(sent.get() + 1);
+            match exchange {
+                Exchange::Push => caller.ask(&pushes[number % pushes.len()]).await,
+                Exchange::Call => caller.call(&Call::numbered(number)).await.expect("the client answers"),
+            }
+        }
+    };
+    join_all((0..CALLERS).map(send)).await;
+    sent.get() as u64
 }
 
 async fn wrk(url: &str, script: &Path, time: Duration) -> u64 {

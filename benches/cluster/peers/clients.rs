@@ -1,4 +1,5 @@
-//! WebSocket clients of any of the servers, which count the messages that they receive.
+//! WebSocket clients of any of the servers, which count the messages that they receive, and answer
+//! calls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,8 +17,21 @@ use crate::floors::connect;
 /// First byte of each payload, and of nothing else that servers send.
 pub(super) const MARK: u8 = b'~';
 
+/// End of the payload of a call that its client never answers.
+pub(super) const UNANSWERED: &str = "unanswered";
+
 /// Size of a read, which has room for about 100 messages.
 const READ_BYTES: usize = 16 << 10;
+
+/// Answer of a client to a call: the payload, with the client's name over its first 8 bytes.
+pub(super) fn reply(user: &str, data: &str) -> String {
+    format!("{user:-<8}{}", &data[8..])
+}
+
+/// Text after the first `start`, up to the next quotation mark.
+pub(super) fn string_after<'a>(text: &'a str, start: &str) -> Option<&'a str> {
+    Some(text.split_once(start)?.1.split_once('"')?.0)
+}
 
 /// Way in which a client becomes the receiver for its name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,7 +46,8 @@ pub(super) enum Dialect {
 impl Dialect {
     fn target(self, user: &str) -> String {
         match self {
-            Self::Switchboard | Self::Plain => format!("/ws?user={user}"),
+            Self::Switchboard => format!("/ws?user={user}&calls=true"),
+            Self::Plain => format!("/ws?user={user}"),
             Self::Nats => String::from("/"),
             Self::SocketIo => format!("/socket.io/?EIO=4&transport=websocket&user={user}"),
         }
@@ -43,18 +58,53 @@ impl Dialect {
         let answer = |text: &str| (Some(text.to_owned()), false);
         match self {
             Self::Switchboard if payload.starts_with(br#"{"type":"ping""#) => answer(r#"{"type":"pong"}"#),
+            Self::Switchboard if payload.starts_with(br#"{"type":"call""#) => (answer_call(user, payload), false),
             Self::Switchboard => (None, payload.starts_with(br#"{"type":"welcome""#)),
             Self::Plain => (None, false),
             Self::Nats if payload.starts_with(b"INFO") => {
                 answer(&format!("CONNECT {{\"verbose\":false}}\r\nSUB {user} 1\r\nPING\r\n"))
             }
-            Self::Nats if payload.windows(6).any(|line| line == b"PING\r\n") => answer("PONG\r\n"),
-            Self::Nats => (None, payload.starts_with(b"PONG")),
+            Self::Nats => (answer_nats(user, payload), payload.starts_with(b"PONG")),
             Self::SocketIo if payload.starts_with(b"0{") => answer("40"),
             Self::SocketIo if payload == b"2" => answer("3"),
-            Self::SocketIo => (None, payload.starts_with(b"40")),
+            Self::SocketIo => (acknowledge(user, payload), payload.starts_with(b"40")),
         }
     }
+}
+
+fn reply_if_due(user: &str, data: &str) -> Option<String> {
+    (!data.ends_with(UNANSWERED)).then(|| reply(user, data))
+}
+
+/// Answer to a `call` frame of Switchboard.
+fn answer_call(user: &str, frame: &[u8]) -> Option<String> {
+    let frame = str::from_utf8(frame).ok()?;
+    let (id, data) = (string_after(frame, r#""id":""#)?, string_after(frame, r#""data":""#)?);
+    Some(format!(r#"{{"type":"answer","re":"{id}","data":"{}"}}"#, reply_if_due(user, data)?))
+}
+
+/// Acknowledgement of an event of Socket.IO that has an id: `42ID["ask","DATA"]`.
+fn acknowledge(user: &str, frame: &[u8]) -> Option<String> {
+    let (id, event) = str::from_utf8(frame.strip_prefix(b"42")?).ok()?.split_once('[')?;
+    let data = event.strip_prefix(r#""ask",""#)?.strip_suffix(r#""]"#)?;
+    Some(format!(r#"43{id}["{}"]"#, reply_if_due(user, data)?))
+}
+
+/// Answers to the pings in a frame of NATS, and to its requests: `MSG USER SID INBOX LENGTH`.
+fn answer_nats(user: &str, frame: &[u8]) -> Option<String> {
+    let (mut lines, mut answers) = (str::from_utf8(frame).ok()?.lines(), String::new());
+    while let Some(line) = lines.next() {
+        if line == "PING" {
+            answers += "PONG\r\n";
+        } else if line.starts_with("MSG ")
+            && let Some(data) = lines.next()
+            && let Some(inbox) = line.split(' ').nth(3).filter(|word| word.starts_with("_INBOX."))
+            && let Some(reply) = reply_if_due(user, data)
+        {
+            answers += &format!("PUB {inbox} {}\r\n{reply}\r\n", reply.len());
+        }
+    }
+    (!answers.is_empty()).then_some(answers)
 }
 
 /// Totals of all clients.

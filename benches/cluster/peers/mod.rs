@@ -3,6 +3,7 @@
 
 pub(crate) mod bare;
 mod callers;
+pub(crate) mod calls;
 mod clients;
 pub(crate) mod instructions;
 mod profile;
@@ -23,6 +24,7 @@ use super::table::{Table, Target, median};
 use bare::Answer;
 use callers::{BATCH, Callers, NodeLibrary, Protocol};
 use clients::{Clients, Dialect};
+use servers::RedisAdapter;
 
 const CLIENTS: usize = 1000;
 
@@ -54,6 +56,8 @@ struct System {
     pids: Vec<u32>,
     /// Address for callers.
     entrance: String,
+    /// Id of the process with the clients.
+    exit_pid: u32,
     protocol: Protocol,
     clients: Clients,
     /// Processes that end with the system.
@@ -72,6 +76,7 @@ impl System {
             name,
             pids: gateways.iter().chain(&cluster.nodes).map(|process| process.pid()).collect(),
             entrance: gateways[0].api.clone(),
+            exit_pid: gateways[gateway_count - 1].pid(),
             protocol: Protocol::Http,
             clients: Clients::connect(&gateways[gateway_count - 1].clients, Dialect::Switchboard).await,
             _processes: Box::new(gateways),
@@ -211,7 +216,7 @@ async fn across(plan: Plan, report: &mut Report<'_>) {
         Some(Rc::clone(&floor)),
     ];
     if let Some(secured) = &secured {
-        systems.push(servers::socket_io(&cluster).await.map(Rc::new));
+        systems.push(servers::socket_io(&cluster, RedisAdapter::Sharded).await.map(Rc::new));
         systems.push(Some(Rc::new(System::switchboard("Switchboard, encrypted streams", secured, 2).await)));
     }
     let mut all = contenders(&systems, |system| Callers::saturating(cluster.dir(), system, 1));

@@ -12,7 +12,8 @@ use super::System;
 use super::bare::{Answer, EXIT};
 use super::callers::Protocol;
 use super::clients::{Clients, Dialect};
-use crate::floors::{Program, connect};
+use crate::crowd::PATIENCE;
+use crate::floors::{Program, connect, connect_within};
 use crate::processes::Cluster;
 
 /// Module of Debian's package `libnginx-mod-nchan`.
@@ -26,13 +27,14 @@ pub(super) const NATS: &str = "two NATS servers";
 /// Time for servers to connect to each other, which they don't report.
 pub(crate) const JOINING: Duration = Duration::from_secs(1);
 
-/// System with callers of HTTP at `entrance`, and clients at `exit`.
+/// System with callers of HTTP at `entrance`, and clients at `exit`, in the last program.
 async fn of_http(name: &'static str, programs: Vec<Program>, [entrance, exit]: [&str; 2], dialect: Dialect) -> System {
-    drop((connect(entrance).await, connect(exit).await));
+    drop((connect_within(entrance, PATIENCE).await, connect_within(exit, PATIENCE).await));
     sleep(JOINING).await;
     let clients = Clients::connect(exit, dialect).await;
     let (pids, entrance) = (programs.iter().flat_map(Program::ids).collect(), entrance.to_owned());
-    System { name, pids, entrance, protocol: Protocol::Http, clients, _processes: Box::new(programs) }
+    let exit_pid = programs.last().expect("a system has a server").id();
+    System { name, pids, entrance, exit_pid, protocol: Protocol::Http, clients, _processes: Box::new(programs) }
 }
 
 pub(super) async fn bare(cluster: &Cluster, answer: Answer) -> System {
@@ -124,20 +126,31 @@ pub(super) async fn nchan_with_redis(cluster: &Cluster) -> Option<System> {
     Some(of_http(NCHAN_WITH_REDIS, programs, [&a, &b], Dialect::Plain).await)
 }
 
-pub(super) async fn socket_io(cluster: &Cluster) -> Option<System> {
+/// Adapter of the package `@socket.io/redis-adapter`.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum RedisAdapter {
+    Sharded,
+    Classic,
+}
+
+pub(super) async fn socket_io(cluster: &Cluster, adapter: RedisAdapter) -> Option<System> {
     const FOLDER: &str = "benches/cluster/peers/socket-io";
+    let (name, adapter, [redis_host, hosts @ ..]) = match adapter {
+        RedisAdapter::Sharded => ("two Socket.IO with Redis", "sharded", [95, 96, 97]),
+        RedisAdapter::Classic => ("two Socket.IO with Redis, classic adapter", "classic", [82, 83, 84]),
+    };
     let (node, scratch) = (installed_as(&["node"])?, Path::new(env!("CARGO_TARGET_TMPDIR")));
     let mut install = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/packages"));
     if !install.arg(FOLDER).env("CARGO_TARGET_TMPDIR", scratch).output().is_ok_and(|output| output.status.success()) {
         skip("Socket.IO: its packages can't be installed");
         return None;
     }
-    let ((redis, store), hosts) = (redis(cluster, 95).await?, [96, 97].map(|n| cluster.host(n)));
+    let ((redis, store), hosts) = (redis(cluster, redis_host).await?, hosts.map(|n| cluster.host(n)));
     let script = scratch.join("packages").join(FOLDER).join("server.js");
-    let start = |host: &String| Program::run(Command::new(&node).arg(&script).args([host, "8000", &store]));
+    let start = |host: &String| Program::run(Command::new(&node).arg(&script).args([host, "8000", &store, adapter]));
     let (programs, [a, b]) =
         (vec![redis, start(&hosts[0]), start(&hosts[1])], hosts.map(|host| format!("{host}:8000")));
-    Some(of_http("two Socket.IO with Redis", programs, [&a, &b], Dialect::SocketIo).await)
+    Some(of_http(name, programs, [&a, &b], Dialect::SocketIo).await)
 }
 
 pub(super) async fn nats(cluster: &Cluster) -> Option<System> {
@@ -160,6 +173,7 @@ pub(super) async fn nats(cluster: &Cluster) -> Option<System> {
         pids: programs.iter().flat_map(Program::ids).collect(),
         clients: Clients::connect(&format!("{b}:8000"), Dialect::Nats).await,
         entrance: format!("{a}:4222"),
+        exit_pid: programs[1].id(),
         protocol: Protocol::Nats,
         _processes: Box::new(programs),
     })

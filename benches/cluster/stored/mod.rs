@@ -16,7 +16,7 @@ use super::crowd::PATIENCE;
 use super::floors::Program;
 use super::peers::servers::redis_at;
 use super::processes::{Cluster, Process};
-use super::scale::MAX_VARIABLE;
+use super::scale::limited;
 use super::table::Table;
 
 /// Clients that return at once, and idle clients of each transport.
@@ -88,8 +88,7 @@ async fn ask(cluster: &Cluster, method: Method, process: &Process, path: &str, b
 }
 
 pub(crate) async fn run(table: &mut Table) {
-    let limit = std::env::var(MAX_VARIABLE).ok().map(|text| text.parse().expect("the variable has a number"));
-    let crowd = CROWD.min(limit.unwrap_or(CROWD));
+    let crowd = limited(CROWD);
     let services: Vec<Service> =
         [Some(Service::embedded().await), Service::with_redis().await].into_iter().flatten().collect();
     pushes::run(table, &services, crowd / 10).await;
