@@ -108,6 +108,20 @@ export async function get(path, signal) {
 }
 
 /**
+ * Parses JSON for display. Numbers keep all their digits in browsers that can preserve them.
+ *
+ * @param {string} text
+ * @returns {any}
+ */
+export function parseExactly(text) {
+  const { rawJSON } = /** @type {{ rawJSON?: (text: string) => unknown }} */ (JSON);
+  /** @type {(key: string, value: unknown, context?: { source: string }) => unknown} */
+  const keep = (_, value, context) =>
+    typeof value === 'number' && rawJSON && context ? rawJSON(context.source) : value;
+  return JSON.parse(text, keep);
+}
+
+/**
  * Answer from memory, with its age. It needs no majority and costs the cluster nothing.
  *
  * @template T

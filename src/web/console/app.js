@@ -13,7 +13,7 @@ import { page as gateways } from './pages/gateways.js';
 import { page as keys } from './pages/keys.js';
 import { page as nodes } from './pages/nodes.js';
 import { page as overview } from './pages/overview.js';
-import { page as push } from './pages/push.js';
+import { callPage as call, page as push } from './pages/push.js';
 import { page as rules } from './pages/rules.js';
 import { page as topics } from './pages/topics.js';
 import { page as user } from './pages/user.js';
@@ -61,6 +61,7 @@ const PLACES = [
   { path: 'topics', label: 'Topics', page: topics, detail: topics, role: 'read' },
   { path: 'changes', label: 'Changes', page: changes, role: 'read' },
   { path: 'push', label: 'Push', page: push, role: 'push' },
+  { path: 'call', label: 'Call', page: call, role: 'push' },
   { path: 'bans', label: 'Bans', page: bans, role: 'control', needsAll: true },
   { path: 'webhooks', label: 'Webhooks', page: webhooks, role: 'control', needsAll: true },
   { path: 'rules', label: 'Message rules', page: rules, role: 'admin', needsAll: true },

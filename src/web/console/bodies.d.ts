@@ -218,6 +218,22 @@ export interface Push {
   offline?: boolean;
 }
 
+/** Answer of a client to a call, with either `reply` or `error`. */
+export interface CallAnswer {
+  id: string;
+  reply?: unknown;
+  error?: { code: string; message: string; data?: unknown };
+  connection: string;
+  gateway: string;
+}
+
+/** Body of the error of a call. */
+export interface CallRefusal {
+  error?: { applied?: 'no' | 'unknown' };
+  reason?: string;
+  connections?: { connection: string; device: string }[];
+}
+
 export interface StoredMessage {
   id: string;
   position: string;

@@ -1,4 +1,4 @@
-/** Test client: connects through a gateway and shows the messages that arrive. */
+/** Test client: connects through a gateway, shows the messages that arrive, answers calls. */
 import { can, current, reachesAll } from './access.js';
 import { app, cached } from './api.js';
 import { failure, field, fill, h, name, plain } from './dom.js';
@@ -13,6 +13,9 @@ const STORED = 'switchboard.test-client';
 
 /** Messages that are shown. */
 const MESSAGES = 20;
+
+/** Event of the calls that the test client answers with their data. */
+export const TEST_EVENT = 'test';
 
 /**
  * The policy of the page allows a connection to one gateway only: the one in its address.
@@ -83,12 +86,22 @@ export function testClient(signal, onConnected) {
       fill(state, mark('bad', `disconnected: ${plain(reason)} (${code})`)),
     );
     client.on('error', (error) => fill(state, failure(error)));
-    client.on('push', ({ event = 'without an event', data }) => {
-      const text = h('span', {}, name(event), ' ', h('code', {}, name(JSON.stringify(data) ?? 'bytes')));
-      messages.prepend(h('li', {}, time(new Date().toISOString()), text));
-      messages.children[MESSAGES]?.remove();
+    client.on('push', ({ event = 'without an event', data }) => note(event, data));
+    client.handle(TEST_EVENT, (data) => {
+      note(`call ${TEST_EVENT}`, data);
+      return data;
     });
     Promise.resolve(client.connect()).catch((error) => fill(state, failure(error)));
+  }
+
+  /**
+   * @param {string} event
+   * @param {unknown} data
+   */
+  function note(event, data) {
+    const text = h('span', {}, name(event), ' ', h('code', {}, name(JSON.stringify(data) ?? 'bytes')));
+    messages.prepend(h('li', {}, time(new Date().toISOString()), text));
+    messages.children[MESSAGES]?.remove();
   }
 
   function stop() {
@@ -115,6 +128,8 @@ export function testClient(signal, onConnected) {
   if (stored.user !== undefined) {
     start();
   }
-  const about = 'It connects as a user of its own. If a push to that user arrives here, the whole path works.';
+  const about =
+    'It connects as a user of its own. If a push to that user arrives here, the whole path works. ' +
+    `It answers a call of the event “${TEST_EVENT}” with the data of that call.`;
   return h('section', {}, h('h2', {}, 'Test client'), h('p', { class: 'facts' }, about), form, state, messages);
 }

@@ -1,6 +1,6 @@
 /** Stored messages of a user or a topic, as a section of its page. */
 import { can } from './access.js';
-import { ApiError, change, path, send } from './api.js';
+import { ApiError, change, parseExactly, path, send } from './api.js';
 import { confirm } from './confirm.js';
 import { fill, h, name, plain, short } from './dom.js';
 import { count, listed, time } from './format.js';
@@ -89,18 +89,14 @@ async function newest(route, last, signal) {
 }
 
 /**
- * Reads a page. Numbers keep all their digits in browsers that can preserve them.
+ * Reads a page.
  *
  * @param {string} target
  * @param {AbortSignal} signal
  * @returns {Promise<MessagePage>}
  */
 async function read(target, signal) {
-  const { rawJSON } = /** @type {{ rawJSON?: (text: string) => unknown }} */ (JSON);
-  /** @type {(key: string, value: unknown, context?: { source: string }) => unknown} */
-  const exact = (_, value, context) =>
-    typeof value === 'number' && rawJSON && context ? rawJSON(context.source) : value;
-  return JSON.parse(await (await send('GET', target, { signal })).text(), exact);
+  return parseExactly(await (await send('GET', target, { signal })).text());
 }
 
 /** @param {MessagePage} page */

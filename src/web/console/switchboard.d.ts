@@ -16,6 +16,7 @@ export interface Events {
 export class Switchboard {
   constructor(url: string, options: { user?: string; token?: string; transports: ['websocket'] });
   on<K extends keyof Events>(event: K, listener: (value: Events[K]) => void): unknown;
+  handle(event: string, handler: (data: unknown) => unknown): unknown;
   connect(): Promise<unknown> | void;
   disconnect(): void;
 }

@@ -1,6 +1,7 @@
 //! Web console in a real browser, against real clusters.
 
 mod browser;
+mod calls;
 mod custom;
 mod messages;
 mod settings;
@@ -69,7 +70,7 @@ async fn a_key_shows_what_it_allows_and_its_end_leads_back_to_the_form() {
     let places = async |browser: &mut Browser| browser.run(json!(["texts", "nav a"])).await;
     let for_readers = json!(["Overview", "Directory nodes", "Gateways", "Users", "Topics", "Changes", "API"]);
     for (name, roles, expected) in
-        [("pusher", &["push"][..], json!(["Push", "API"])), ("reader", &["read"][..], for_readers)]
+        [("pusher", &["push"][..], json!(["Push", "Call", "API"])), ("reader", &["read"][..], for_readers)]
     {
         let key = cluster.create_key(name, roles).await;
         browser.open(&api, "light", DESKTOP).await;
@@ -238,6 +239,7 @@ async fn pages_are_accessible_in_both_colour_schemes_and_on_a_phone() {
             ("#/topics", "Nobody subscribes"),
             ("#/changes", "Connected"),
             ("#/push", "Wait until"),
+            ("#/call", "Wait for the answer"),
             ("#/bans", "Nobody is banned"),
             ("#/webhooks", "There is no webhook"),
             ("#/apps", "There is no app"),

@@ -1,16 +1,19 @@
-/** Test push, with the result for each connection. */
+/** Test messages: a push with the result for each connection, and a call with its answer. */
 import { can, reachesAll } from '../access.js';
-import { cached, change, path } from '../api.js';
-import { testClient } from '../client.js';
+import { ApiError, cached, change, parseExactly, path, send } from '../api.js';
+import { TEST_EVENT, testClient } from '../client.js';
 import { confirm } from '../confirm.js';
 import { failure, field, fill, h, link, name, plain } from '../dom.js';
 import { count, number } from '../format.js';
 import { mark } from '../marks.js';
 import { table } from '../table.js';
 
+/** @typedef {import('../bodies.js').CallAnswer} CallAnswer */
+/** @typedef {import('../bodies.js').CallRefusal} CallRefusal */
 /** @typedef {import('../bodies.js').Push} Push */
 /** @typedef {import('../bodies.js').PushResult} Result */
 /** @typedef {'user' | 'topic' | 'everybody'} Kind */
+/** @typedef {(kind: 'user' | 'connection', id: string) => void} Aim */
 
 /** Meaning of each result, in the words of docs/reference/http-api.md. */
 const MEANINGS = {
@@ -24,6 +27,11 @@ const MEANINGS = {
   unreachable: 'the gateway was not reached',
   timeout: 'no result in time; the message may still arrive',
 };
+
+/** Longest wait of a call for a connection, and for its answer, in seconds. */
+const CALL_SECONDS_MAX = 300;
+
+const MAY_HAVE_RUN = 'The client may have carried out the call.';
 
 /** @type {import('../app.js').PageFunction} */
 export function page({ query, signal }) {
@@ -82,7 +90,7 @@ export function page({ query, signal }) {
       const choice = storing.hidden || store.value === '' ? {} : { store: store.value === 'true' };
       const body = { event: event.value, data: parsed(data.value), ack: ack.value, ...choice };
       const began = performance.now();
-      const answer = await send(/** @type {Kind} */ (kind.value), target.value, body);
+      const answer = await push(/** @type {Kind} */ (kind.value), target.value, body);
       if (answer) {
         fill(result, outcome(answer, performance.now() - began));
       }
@@ -104,7 +112,7 @@ export function page({ query, signal }) {
 /** @param {string} text */
 function parsed(text) {
   try {
-    return JSON.parse(text);
+    return parseExactly(text);
   } catch (error) {
     const why = error instanceof Error ? error.message : String(error);
     throw new Error(`The data is not JSON: ${why}. A text needs quotes.`, { cause: error });
@@ -117,7 +125,7 @@ function parsed(text) {
  * @param {object} body
  * @returns {Promise<Push | null>} `null` if the user has not confirmed a broadcast
  */
-async function send(kind, target, body) {
+async function push(kind, target, body) {
   if (kind === 'user') {
     return change('POST', path`v1/users/${target}/push`, body);
   }
@@ -163,11 +171,7 @@ function outcome({ outcome: all, delivered, failed, queued = 0, results = [], po
     empty: 'The answer names no connection.',
     columns: [
       { title: 'Connection', cell: (row) => row.connection },
-      {
-        title: 'Gateway',
-        cell: (row) =>
-          reachesAll() && can('read') ? link(['gateways', row.gateway], name(row.gateway)) : name(row.gateway),
-      },
+      { title: 'Gateway', cell: (row) => gatewayName(row.gateway) },
       {
         title: 'Result',
         kind: 'wide',
@@ -203,4 +207,164 @@ function presence(offline) {
 function meaning(status) {
   const text = MEANINGS[/** @type {keyof typeof MEANINGS} */ (status)];
   return text === undefined ? status : `${status}: ${text}`;
+}
+
+/** @param {string} gateway */
+function gatewayName(gateway) {
+  return reachesAll() && can('read') ? link(['gateways', gateway], name(gateway)) : name(gateway);
+}
+
+/** @type {import('../app.js').PageFunction} */
+export function callPage({ query, signal }) {
+  const { fields, aim, request } = callFields();
+  const result = h('div', { role: 'status' });
+  const go = h('button', { type: 'submit', class: 'main' }, 'Call');
+  const giveUp = h('button', { type: 'button', hidden: true, onclick: () => waiting.abort() }, 'Give up');
+  const form = h('form', { class: 'stack', onsubmit: submit }, fields, h('div', { class: 'buttons' }, go, giveUp));
+  let waiting = new AbortController();
+
+  /** @param {Event} submitted */
+  async function submit(submitted) {
+    submitted.preventDefault();
+    try {
+      const { route, body } = request();
+      waiting = new AbortController();
+      [go.disabled, giveUp.hidden] = [true, false];
+      fill(result, h('p', { class: 'state' }, 'Waiting for the answer …'));
+      fill(result, await call(route, body, AbortSignal.any([signal, waiting.signal]), aim));
+    } catch (error) {
+      fill(result, failure(error));
+    }
+    go.disabled = false;
+    if (document.activeElement === giveUp) {
+      go.focus();
+    }
+    giveUp.hidden = true;
+  }
+
+  const connection = query.get('connection');
+  aim(connection === null ? 'user' : 'connection', connection ?? query.get('user') ?? '');
+  return { title: 'Call', content: [form, result, testClient(signal, (user) => aim('user', user))] };
+}
+
+/** Inputs of a call. `aim` sets the receiver, and `request` reads all inputs. */
+function callFields() {
+  const text = { autocomplete: 'off', spellcheck: 'false' };
+  const seconds = { type: 'number', step: 'any', max: CALL_SECONDS_MAX, required: true };
+  const options = ['user', 'connection'].map((value) => h('option', { value }, value));
+  const kind = h('select', { id: 'kind', onchange: choose }, options);
+  const target = h('input', { id: 'target', required: true, ...text });
+  const event = h('input', { id: 'event', value: TEST_EVENT, maxlength: 128, required: true, ...text });
+  const data = h('textarea', { id: 'data', rows: 3, spellcheck: 'false' }, '{"text":"hello"}');
+  const devices = h('input', { id: 'devices', ...text });
+  const wait = h('input', { id: 'wait', value: 0, min: 0, ...seconds });
+  const timeout = h('input', { id: 'timeout', value: 30, min: 0.001, ...seconds });
+  const ofUser = [
+    field('Devices (optional)', devices, 'Separated by commas. Exactly one connection must match'),
+    field('Wait for a connection (seconds)', wait),
+  ];
+
+  function choose() {
+    wait.disabled = kind.value !== 'user';
+    ofUser.forEach((one) => (one.hidden = wait.disabled));
+  }
+
+  /** @type {Aim} */
+  function aim(to, id) {
+    [kind.value, target.value] = [to, id];
+    choose();
+  }
+
+  function request() {
+    const ms = (/** @type {HTMLInputElement} */ input) => Math.round(input.valueAsNumber * 1000);
+    const body = { event: event.value, data: parsed(data.value.trim() || 'null'), timeout_ms: ms(timeout) };
+    if (kind.value !== 'user') {
+      return { route: path`v1/connections/${target.value.trim()}/call`, body };
+    }
+    const names = devices.value.split(',').flatMap((device) => device.trim() || []);
+    return { route: path`v1/users/${target.value}/call`, body: { ...body, devices: names, wait_ms: ms(wait) } };
+  }
+
+  const fields = [
+    field('To', kind),
+    field('Name', target),
+    field('Event', event),
+    field('Data (JSON)', data),
+    ...ofUser,
+    field('Wait for the answer (seconds)', timeout),
+  ];
+  return { fields, aim, request };
+}
+
+/**
+ * Sends a call once, and returns its result as elements.
+ *
+ * @param {string} route
+ * @param {object} body
+ * @param {AbortSignal} signal gives the call up
+ * @param {Aim} aim
+ */
+async function call(route, body, signal, aim) {
+  const began = performance.now();
+  const elapsed = () => `${number(Math.round(performance.now() - began))} ms`;
+  try {
+    const response = await send('POST', route, { body, signal });
+    return answered(parseExactly(await response.text()), elapsed());
+  } catch (error) {
+    if (!signal.aborted) {
+      return unanswered(error, elapsed(), aim);
+    }
+    return [
+      h('p', { class: 'state' }, mark('warn', 'given up'), ` after ${elapsed()}`),
+      h('p', {}, `${MAY_HAVE_RUN} If it has got the call, it is told to stop.`),
+    ];
+  }
+}
+
+/**
+ * @param {CallAnswer} answer
+ * @param {string} elapsed
+ */
+function answered({ reply, error, connection, gateway }, elapsed) {
+  const word = error ? mark('bad', 'error of the handler') : mark('good', 'reply');
+  const value = error ? error.data : reply;
+  return [
+    h('p', { class: 'state' }, word, ` in ${elapsed} from ${connection} at `, gatewayName(gateway)),
+    error && h('p', {}, h('code', {}, name(error.code)), error.message !== '' && [': ', name(error.message)]),
+    value !== undefined && h('p', { class: 'answer' }, h('code', { class: 'payload' }, plain(JSON.stringify(value)))),
+  ];
+}
+
+/**
+ * @param {unknown} error
+ * @param {string} elapsed
+ * @param {Aim} aim
+ */
+function unanswered(error, elapsed, aim) {
+  const { status, body } = error instanceof ApiError ? error : { status: 0, body: {} };
+  const { error: { applied } = {}, reason, connections = [] } = /** @type {CallRefusal} */ (body);
+  // Without a word of the API, a lost response or the 5xx of a proxy says nothing about the call.
+  const isRefused = applied === undefined ? status >= 400 && status < 500 : applied === 'no';
+  const word = isRefused ? mark('bad', 'not carried out') : mark('warn', 'outcome unknown');
+  const rows = table({
+    caption: 'Connections',
+    key: (/** @type {(typeof connections)[number]} */ row) => row.connection,
+    empty: '',
+    columns: [
+      { title: 'Device', kind: 'wide', cell: ({ device }) => name(device) },
+      {
+        title: 'Connection',
+        kind: 'action',
+        cell: ({ connection }) =>
+          h('button', { type: 'button', onclick: () => aim('connection', connection) }, `Choose ${connection}`),
+      },
+    ],
+  });
+  rows.show(connections);
+  return [
+    h('p', { class: 'state' }, word, ` after ${elapsed}`, reason && `: ${plain(reason.replaceAll('_', ' '))}`),
+    h('p', { class: 'facts' }, plain(error instanceof Error ? error.message : String(error))),
+    !isRefused && applied === undefined && h('p', {}, MAY_HAVE_RUN),
+    connections.length > 0 && rows.element,
+  ];
 }

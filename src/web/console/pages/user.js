@@ -190,11 +190,13 @@ function buttons(user, open, ban, refresh) {
   /** @type {(label: string, ask: () => Promise<boolean>) => HTMLElement} */
   const button = (label, ask) => h('button', { type: 'button', onclick: () => after(ask()) }, label);
   const push = can('push') && h('a', { class: 'button', href: address(['push'], { user }) }, 'Push a test message');
+  const call = can('push') && h('a', { class: 'button', href: address(['call'], { user }) }, 'Call the client');
   if (!can('control')) {
-    return [push];
+    return [push, call];
   }
   return [
     push,
+    call,
     open() > 0 && button('Disconnect …', () => disconnect(user, open())),
     button('Log out …', () => logOut(user, open())),
     ban ? button('Lift the ban …', () => unban(user)) : button('Ban …', () => askBan(user, open())),
