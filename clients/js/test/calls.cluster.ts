@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
+import { setTimeout } from 'node:timers/promises';
 
 import { HandlerError, Switchboard, type SwitchboardError, type Transport } from 'switchboard-client';
 import { WebSocket } from 'ws';
@@ -11,6 +12,8 @@ import { call, type CallResult, callUser, cluster, mint, until } from './service
 /** Limits of a gateway with its default settings. */
 const ANSWER_BYTES_MAX = 65_536;
 const OPEN_CALLS_MAX = 512;
+
+const WAIT_MS = Math.min(cluster.patienceMs, 300_000);
 
 let users = 0;
 
@@ -29,6 +32,14 @@ async function connect(context: TestContext, transport: Transport) {
   const ask = (event: string, data?: unknown, fields: object = {}, signal?: AbortSignal) => callUser(user, event, { data, ...fields }, signal);
   const reasons = () => held.map(({ signal }) => (signal.reason as SwitchboardError | undefined)?.code);
   return { client, ask, held, reasons, gateways, troubles };
+}
+
+/** Drains a gateway while `work` runs, and waits until it accepts clients again. */
+async function drain(gateway: string, work: () => Promise<void>): Promise<void> {
+  await call(`gateways/${gateway}/drain`, { jitter_ms: 50, deadline_ms: 60_000 });
+  await work().finally(() => call(`gateways/${gateway}/drain`, undefined, 'DELETE'));
+  const isReady = async (url: string) => (await fetch(new URL('/readyz', url.replace('ws', 'http')))).ok;
+  await until(() => Promise.all(cluster.urls.map(isReady)), [true, true]);
 }
 
 /** Reply of a call, or the word for its failure. */
@@ -103,30 +114,36 @@ for (const transport of ['websocket', 'sse'] satisfies Transport[]) {
 
   test(`a running handler answers before the client leaves a draining gateway, over ${transport}`, async (context) => {
     const { ask, held, reasons, gateways, troubles } = await connect(context, transport);
-    const [first = ''] = gateways;
     const running = ask('hold', 'kept');
     await until(() => held.length, 1);
+    await drain(gateways[0] ?? '', async () => {
+      // The gateway refuses new calls once the move is due.
+      await until(async () => gist(await ask('echo')), 'closing');
+      const waiting = ask('echo', 'moved', { wait_ms: WAIT_MS });
+      assert.equal(gateways.length, 1);
+      held[0]?.finish();
+      const results = [await running, await waiting].map((result) => [gist(result), result.gateway]);
+      assert.deepEqual([results, reasons(), troubles], [[['kept', gateways[0]], ['moved', gateways[1]]], [undefined], []]);
+    });
+  });
 
-    // A client without calls at the same gateway shows that the move is due.
-    const witness = new Switchboard(cluster.urls, { WebSocket, token: mint('witness'), timeout: cluster.patienceMs });
-    context.after(() => { witness.disconnect(); });
-    let witnessAt = '';
-    witness.on('connected', ({ gateway }) => (witnessAt = gateway));
-    await until(async () => {
-      witness.disconnect();
-      witness.connect();
-      await witness.ready();
-      return witnessAt;
-    }, first);
-    await call(`gateways/${first}/drain`, { jitter_ms: 0, deadline_ms: 60_000 });
-    context.after(() => call(`gateways/${first}/drain`, undefined, 'DELETE'));
-    await until(() => witnessAt === first, false);
-    assert.deepEqual([(await ask('echo')).gateway, gateways], [first, [first]]);
-
-    held[0]?.finish();
-    assert.deepEqual([gist(await running), reasons()], ['kept', [undefined]]);
-    await until(() => gateways.length, 2);
-    const after = await ask('echo', 'moved', { wait_ms: 10_000 });
-    assert.deepEqual([after.reply, after.gateway, troubles], ['moved', witnessAt, []]);
+  test(`a client whose calls overlap all the time moves without a failed one, over ${transport}`, async (context) => {
+    const { client, ask, gateways, troubles } = await connect(context, transport);
+    let [sent, runs] = [0, 0];
+    client.handle('work', (number: number) => {
+      runs += 1;
+      return setTimeout(number % 50, number);
+    });
+    const callUntil = (moves: number) =>
+      Array.from({ length: 8 }, async () => {
+        while (gateways.length <= moves) {
+          const number = sent++;
+          assert.equal(gist(await ask('work', number, { wait_ms: WAIT_MS })), number);
+        }
+      });
+    for (const moves of [1, 2, 3]) {
+      await Promise.all([...callUntil(moves), drain(gateways.at(-1) ?? '', () => until(() => gateways.length > moves, true))]);
+    }
+    assert.deepEqual([runs, troubles], [sent, []]);
   });
 }
