@@ -34,6 +34,9 @@ const PAUSE_LONGEST: Duration = Duration::from_secs(1);
 /// Shortest wait for the directory to show the end of a connection that its gateway has closed.
 const UNREGISTERED_WITHIN: Duration = Duration::from_secs(1);
 
+/// Time after the end of a wait in which a call that was not sent gets its last try.
+const LAST_TRY_WITHIN: Duration = Duration::from_secs(1);
+
 /// Time for an answer that is on its way when the directory shows the end of its connection.
 const LAST_ANSWER_WITHIN: Duration = Duration::from_millis(100);
 
@@ -70,7 +73,7 @@ impl<V: View, L: Local> Router<V, L> {
                 let waited = request.stop.run_until_cancelled(next_try.min(deadline).limit(changes.next()));
                 let _ = Box::pin(waited).await.ok_or(CallFailure::Stopping)?;
                 is_confirmed = false;
-            } else if std::mem::replace(&mut is_confirmed, true) {
+            } else if std::mem::replace(&mut is_confirmed, true) || is_too_late(&failure, deadline) {
                 return Err(failure);
             } else if let Err(stale) = self.view.refresh(LINEARIZE_MAX).await {
                 // Only a linearizable read shows that a user has no connection, or several.
@@ -153,8 +156,13 @@ impl<V: View, L: Local> Router<V, L> {
             () = changes.next() => {}
         }
         let ended = async {
-            while self.view.user(&changes.user).await.map_or(true, |at| at.value.iter().any(|of| of.id == id)) {
-                changes.next().await;
+            loop {
+                match self.view.user(&changes.user).await.map(|at| at.value.iter().any(|of| of.id == id)) {
+                    Ok(true) => changes.next().await,
+                    Ok(false) => break,
+                    // The change that a partial replica could not look up may have been the end.
+                    Err(_) => sleep(random::jittered(PAUSE_LONGEST, 0.2)).await,
+                }
             }
             sleep(LAST_ANSWER_WITHIN).await;
             let has_session = self.view.sessions().value.iter().any(|(epoch, ..)| *epoch == id.epoch);
@@ -166,6 +174,12 @@ impl<V: View, L: Local> Router<V, L> {
             interruption = Box::pin(ended) => interruption.into(),
         }
     }
+}
+
+/// Whether a call has spent a part of its timeout in the queue of a socket that then closed.
+/// Another try would have the whole timeout again, and its caller does not wait that long.
+fn is_too_late(failure: &CallFailure, end_of_wait: Deadline) -> bool {
+    matches!(failure, CallFailure::NotSent(..)) && end_of_wait.extended(LAST_TRY_WITHIN).has_passed()
 }
 
 /// Time from the start of a call in which it goes on after this failure; `None` if it ends at once.
