@@ -12,11 +12,12 @@ use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::time::Instant;
 
 /// Originator of an event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -198,7 +199,7 @@ impl History {
     }
 }
 
-/// Recorder of events. Clones share one history.
+/// Recorder of events, on the clock of its runtime. Clones share one history.
 #[derive(Debug, Clone)]
 pub struct Recorder {
     began: Instant,
@@ -240,6 +241,11 @@ impl Recorder {
     /// Copy of the history so far.
     pub fn history(&self) -> History {
         History { events: self.lock().clone() }
+    }
+
+    /// Copies of the events from this index on.
+    pub fn events_from(&self, index: usize) -> Vec<Event> {
+        self.lock()[index..].to_vec()
     }
 
     fn record(&self, process: Process, kind: Kind, f: &str, key: Option<&str>, value: Value, error: Option<String>) {

@@ -12,6 +12,7 @@
 //! | [`check`] | checkers: pure functions from a history to a [`verdict`] |
 //! | [`report`] | folder with the verdict, charts and a timeline |
 //! | [`simulation`] | the whole cluster in one thread on simulated time |
+//! | `calls`, `sockets` | clients for both kinds of runs |
 //! | [`mutants`] | patches that each break one promise, to test the tests |
 //!
 //! Invariants of the harness:
@@ -23,6 +24,7 @@
 //!   interruption.
 
 pub mod age;
+mod calls;
 pub mod check;
 pub mod command_line;
 pub mod history;
@@ -31,4 +33,5 @@ pub mod mutants;
 pub mod report;
 pub mod run;
 pub mod simulation;
+mod sockets;
 pub mod verdict;

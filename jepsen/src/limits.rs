@@ -67,7 +67,7 @@ const LIMITS: [Row; 31] = [
     ("--resume-window", 300..=2000, Tolerance::Visible),
     ("replay_frame_bytes", 512..=4096, Tolerance::Visible),
     (RULE_COUNT, 4..=32, Tolerance::Hidden),
-    ("open_calls", 2..=4, Tolerance::Visible),
+    ("open_calls", 3..=5, Tolerance::Visible),
 ];
 
 fn is_of_program(name: &str) -> bool {

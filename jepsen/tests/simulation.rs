@@ -28,6 +28,9 @@ fn simulation_of_some_seeds_finds_nothing() {
     assert!(text.contains(&format!("{seeds} seeds valid")), "{text}");
     assert!(text.contains("pushes after confirmations"), "{text}");
     assert!(text.contains("pushes to disconnected clients") && text.contains("resumes"), "{text}");
+    for outcome in ["calls answered", "calls not carried out", "calls ended with their receiver"] {
+        assert!(text.contains(outcome) && !text.contains(&format!("{outcome} 0,")), "{text}");
+    }
     for border in &["seed 1: on both sides of 2^7: ", "seed 2: on both sides of 2^14: "][..seeds] {
         assert!(text.lines().any(|line| line.starts_with(border) && line.contains("serials")), "{text}");
     }

@@ -5,6 +5,7 @@ pub mod age;
 pub mod agreement;
 pub mod availability;
 pub mod cache;
+pub mod calls;
 pub mod coverage;
 #[cfg(test)]
 mod differential;

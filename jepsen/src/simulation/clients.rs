@@ -7,22 +7,15 @@ use futures_util::{SinkExt, StreamExt};
 use serde_json::Value;
 use switchboard::client::{Directory, Settings};
 use switchboard::directory::ConnectionId;
-use switchboard::net;
 use switchboard::wire::peer::{Answer, RequestBody, Who};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::Message;
 
 use super::book::Trace;
+use crate::sockets::{Socket, WELCOME, open};
 
-/// Maximum wait for an upgrade, and for a read.
+/// Maximum wait for a closing handshake, and for a read.
 const PATIENCE: Duration = Duration::from_secs(4);
-
-/// Maximum wait for a welcome. A new connection may have to wait for the end of another lease.
-pub(super) const WELCOME: Duration = Duration::from_secs(12);
-
-pub(super) type Socket = WebSocketStream<net::Stream>;
 
 /// Device of a user.
 pub(super) struct User {
@@ -94,26 +87,6 @@ fn told(book: &Trace, who: &str, frame: &Value) {
         (Some(id), Some(granted), Some(revision)) => book.pages().welcomed(who, id, granted, revision),
         _ => book.violate("frames are complete", format!("{who} got {frame}")),
     }
-}
-
-/// Opens a WebSocket at a gateway; `None` after a timeout or a refusal.
-pub(super) async fn open(gateway: &str, query: &str) -> Option<Socket> {
-    let opening = async {
-        let stream = net::connect(gateway).await.ok()?;
-        let url = format!("ws://{gateway}/ws?{query}");
-        tokio_tungstenite::client_async(url, stream).await.ok().map(|(socket, _)| socket)
-    };
-    timeout(PATIENCE, opening).await.ok().flatten()
-}
-
-/// Posts a request over an open stream, and returns the body of the answer.
-pub(super) async fn post(mut stream: net::Stream, path: &str, body: &Value) -> Option<Value> {
-    let (head, body) = ("host: switchboard\r\nconnection: close\r\ncontent-type: application/json", body.to_string());
-    let request = format!("POST {path} HTTP/1.1\r\n{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-    stream.write_all(request.as_bytes()).await.ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.ok()?;
-    serde_json::from_str(answer.split_once("\r\n\r\n")?.1).ok()
 }
 
 /// Waits for the welcome of a socket, and returns whether it arrived in time.

@@ -7,8 +7,9 @@ use fastrand::Rng;
 
 use super::availability::Availability;
 use super::book::Trace;
+use super::calls::Calls;
 use super::checks::Checks;
-use super::clients::{Reader, User, open, welcome};
+use super::clients::{Reader, User, welcome};
 use super::cluster::{CLUSTER, Cluster, Shape, address};
 use super::faults::Faults;
 use super::machine::Machine;
@@ -19,7 +20,9 @@ use super::resumers::Resumer;
 use super::world::SimulatedSystem;
 use super::{randomness, warnings};
 use crate::age::Age;
+use crate::calls::Targets;
 use crate::limits::Limits;
+use crate::sockets::open;
 
 /// Length of a step in simulated time.
 const STEP: Duration = Duration::from_millis(1);
@@ -27,6 +30,9 @@ const STEP: Duration = Duration::from_millis(1);
 /// Time from the last fault until the cluster must have recovered. Broken streams must be noticed,
 /// and delayed data must arrive.
 const RECOVERY: Duration = Duration::from_secs(24);
+
+/// Part of the recovery in which calls go on. Calls without faults cost time, and show little.
+const LAST_CALLS: Duration = Duration::from_secs(4);
 
 /// Maximum time after the recovery for a client at each gateway and a read at each node.
 const SERVICE: Duration = Duration::from_secs(15);
@@ -64,6 +70,8 @@ struct SimulationRun {
     clients: Machine,
     faults: Faults,
     checks: Checks,
+    /// `None` until the clients have started.
+    calls: Option<Calls>,
     book: Trace,
     now: Duration,
 }
@@ -99,7 +107,7 @@ pub(super) fn run(plan: &Plan) -> Verdict {
     let faults = Faults::new(rng.fork(), plan.strands_leader);
     let mut checks = Checks::default();
     checks.availability = plan.partial.then(Availability::default);
-    let mut course = SimulationRun { cluster, clients, faults, checks, book, now: Duration::ZERO };
+    let mut course = SimulationRun { cluster, clients, faults, checks, calls: None, book, now: Duration::ZERO };
     course.start(&mut rng);
     course.go_wrong(plan.faults);
     course.recover();
@@ -147,6 +155,7 @@ impl SimulationRun {
             for reader in readers {
                 runtime.spawn(reader.run());
             }
+            self.calls = Some(Calls::start(runtime, &Targets { gateways, apis }, book.clone(), rng));
         });
     }
 
@@ -166,6 +175,7 @@ impl SimulationRun {
             self.ended(host, how);
         }
         self.checks.look(&self.cluster, self.now);
+        self.calls.iter_mut().for_each(Calls::follow);
     }
 
     /// Handles a process that ended by itself. A gateway may have to end; a node may end only if
@@ -208,6 +218,9 @@ impl SimulationRun {
             self.step();
             self.faults.undo_due(&mut self.cluster, &mut self.checks, self.now);
             self.checks.calm = self.now + RECOVERY / 3 > until;
+            if self.now + RECOVERY > until + LAST_CALLS {
+                self.calls.iter_mut().for_each(Calls::stop_callers);
+            }
         }
         if self.is_over() {
             return;
@@ -279,6 +292,7 @@ impl SimulationRun {
     }
 
     fn end(mut self) -> Verdict {
+        self.calls.iter().for_each(Calls::end);
         self.clients.crash();
         for at in 0..self.cluster.gateways.len() {
             self.cluster.crash_gateway(at, self.now, false);

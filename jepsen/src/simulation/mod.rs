@@ -11,13 +11,14 @@
 //! | `course` | one run: start, faults, recovery, final checks |
 //! | `book` | trace of all events, and the state that follows from the log |
 //! | `checks`, `availability`, `warnings` | invariants checked after each step, and in the logs |
-//! | `cluster`, `clients`, `prober`, `resumers` | simulated processes, users and services |
+//! | `cluster`, `clients`, `prober`, `resumers`, `calls` | processes, users and services |
 //! | `faults`, `planted` | random faults, and bugs planted on purpose |
 //! | `machine`, `network`, `pipes` | simulated clocks, links and sockets |
 //! | `randomness`, `world` | random numbers, and the interface to the product |
 
 mod availability;
 mod book;
+mod calls;
 mod checks;
 mod clients;
 mod cluster;

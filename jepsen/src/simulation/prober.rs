@@ -10,8 +10,8 @@ use switchboard::net;
 use tokio::time::{sleep, timeout};
 
 use super::book::Trace;
-use super::clients::{Socket, open, post};
 use crate::check::reachable::passes_over;
+use crate::sockets::{Socket, open, post};
 
 /// Maximum time of one probe.
 const PATIENCE: Duration = Duration::from_secs(3);

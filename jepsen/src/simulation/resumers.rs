@@ -11,8 +11,8 @@ use switchboard::net;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::book::Trace;
-use super::clients::{Socket, WELCOME, open, post};
 use crate::check::silent_loss::Ledger;
+use crate::sockets::{Socket, WELCOME, open, post};
 
 /// Maximum time of one push.
 const PATIENCE: Duration = Duration::from_secs(3);

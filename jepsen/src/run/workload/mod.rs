@@ -4,6 +4,7 @@
 mod append;
 pub(crate) mod available;
 mod cache;
+mod calls;
 pub mod definition;
 mod last_look;
 mod leaders;
@@ -40,6 +41,7 @@ pub const WORKLOADS: &[Workload] = &[
     push::PUSH,
     reachable::REACHABLE,
     resume::RESUME,
+    calls::CALLS,
     messages::EMBEDDED,
     messages::REDIS,
     topics::TOPICS,
