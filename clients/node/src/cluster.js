@@ -53,7 +53,7 @@ export class Cluster {
     if (addresses.length === 0) throw new TypeError('apis: at least one URL is needed');
     this.#endpoints = addresses.map((address) => new Endpoint(address, ca));
     for (const endpoint of this.#endpoints)
-      this.#gatherers.set(endpoint, new Gatherer((request, withinMs) => this.#send(endpoint, request, withinMs)));
+      this.#gatherers.set(endpoint, new Gatherer((request, withinMs) => this.send(endpoint, request, withinMs)));
     this.#headers = {
       'Content-Type': 'application/json',
       // This header leaves `Authorization` to the credentials of a proxy in the URL.
@@ -78,15 +78,15 @@ export class Cluster {
     const firstMs = Math.min(deadlineMs, this.#attemptMs) + waitMs;
     const failures = new Failures();
     for (let round = 0; ; round++) {
-      for (const endpoint of this.#inTurn()) {
-        const send = () => this.#send(endpoint, call, Math.max(1, Math.min(left(), this.#attemptMs + waitMs)));
+      for (const endpoint of this.inTurn()) {
+        const send = () => this.send(endpoint, call, Math.max(1, Math.min(left(), this.#attemptMs + waitMs)));
         // A retry goes alone, so that the push that has failed a request can't fail the next one.
         const gatherer = item && failures.isEmpty && this.#gatherers.get(endpoint);
         try {
           const answer = await (gatherer ? gatherer.send(item, firstMs, send) : send());
           return { answer, lost: failures.lost };
         } catch (error) {
-          this.#avoid(endpoint, error);
+          if (isTransient(error)) this.avoid(endpoint);
           failures.add(endpoint.name, error);
         }
         if (left() <= 0) throw failures.summary();
@@ -105,9 +105,9 @@ export class Cluster {
   async attempt(request) {
     const endpoint = /** @type {Endpoint} */ (this.#endpoints[this.#preferred]);
     try {
-      return await this.#send(endpoint, request, this.#attemptMs);
+      return await this.send(endpoint, request, this.#attemptMs);
     } catch (error) {
-      this.#avoid(endpoint, error);
+      if (isTransient(error)) this.avoid(endpoint);
       throw error;
     }
   }
@@ -130,7 +130,18 @@ export class Cluster {
     for (const endpoint of this.#endpoints) endpoint.close();
   }
 
-  #inTurn() {
+  /** Time for one attempt. */
+  get attemptMs() {
+    return this.#attemptMs;
+  }
+
+  /** Time for all attempts of a request that is no push. */
+  get deadlineMs() {
+    return this.#deadlineMs ?? DEADLINE_MS.call;
+  }
+
+  /** All endpoints, from the preferred one on. */
+  inTurn() {
     return [...this.#endpoints.slice(this.#preferred), ...this.#endpoints.slice(0, this.#preferred)];
   }
 
@@ -139,17 +150,16 @@ export class Cluster {
    * @param {import('./endpoint.js').Request} request
    * @param {number} withinMs
    */
-  #send(endpoint, request, withinMs) {
+  send(endpoint, request, withinMs) {
     return endpoint.send({ ...request, headers: { ...this.#headers, ...request.headers } }, withinMs);
   }
 
   /**
-   * Sends the next request to another process, if that can mend the error.
+   * Sends the next request to another process than this one.
    * @param {Endpoint} endpoint
-   * @param {unknown} error
    */
-  #avoid(endpoint, error) {
-    if (isTransient(error) && this.#endpoints[this.#preferred] === endpoint) this.rotate();
+  avoid(endpoint) {
+    if (this.#endpoints[this.#preferred] === endpoint) this.rotate();
   }
 }
 

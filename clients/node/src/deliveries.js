@@ -2,6 +2,8 @@
 import { createHash } from 'node:crypto';
 import { setMaxListeners } from 'node:events';
 
+/** @import { IncomingCall } from './open-calls.js' */
+
 /** Prefix of the ID of a push that its sender may repeat. */
 const KEYED_PREFIX = 'm-k-';
 
@@ -26,6 +28,9 @@ const TIMEOUT_MS = 1900;
  * @property {(message: Message, signal: AbortSignal) => Promise<unknown>} [ask] writes a message
  *   with `ack` `client`, and resolves with the reply when the client has acknowledged it. Without
  *   this method such a message is written, and does not count as delivered
+ * @property {(call: IncomingCall, signal: AbortSignal) => unknown} [answerCall] writes a call, and
+ *   resolves with the reply of the client, or rejects with its `HandlerError`. `signal` aborts with
+ *   the reason `timeout`, `cancelled` or `disconnected`. Without this method calls are refused
  */
 
 /**

@@ -21,6 +21,7 @@ const SILENCE_MS = 20_000;
  * @property {Record<string, string>} [headers]
  * @property {boolean} [changes] whether the request can have an effect
  * @property {boolean} [streams] whether the result is the open response instead of its JSON
+ * @property {number} [connectMs] time for getting a connection, if less than that of the request
  * @property {AbortSignal} [signal]
  */
 
@@ -49,14 +50,19 @@ export class Endpoint {
    * @param {number} withinMs
    * @returns {Promise<any>}
    */
-  async send({ path, method, body, headers, changes = false, streams, signal }, withinMs) {
+  async send({ path, method, body, headers, changes = false, streams, connectMs, signal }, withinMs) {
     signal?.throwIfAborted();
     const options = { method, headers, agent: this.#agent, path: this.#url.pathname.replace(/\/$/, '') + path };
     const request = this.#protocol.request(this.#url, options);
     const wasConnected = trackConnection(request);
-    let isLate = false;
+    let lateness = '';
     const abort = () => request.destroy();
-    const timer = setTimeout(() => ((isLate = true), abort()), withinMs);
+    const giveUp = (/** @type {string} */ what, /** @type {number} */ ms) => {
+      lateness = `no ${what} within ${Math.round(ms)} ms`;
+      abort();
+    };
+    const timer = setTimeout(giveUp, withinMs, 'response', withinMs);
+    const connectTimer = connectMs && setTimeout(() => wasConnected() || giveUp('connection', connectMs), connectMs);
     signal?.addEventListener('abort', abort);
     try {
       /** @type {http.IncomingMessage} */
@@ -69,10 +75,10 @@ export class Endpoint {
     } catch (error) {
       signal?.throwIfAborted();
       if (error instanceof SwitchboardError) throw error;
-      const why = isLate ? `no response within ${Math.round(withinMs)} ms` : describe(error);
-      throw new SwitchboardError(changes && wasConnected() ? 'unknown' : 'unavailable', why);
+      throw new SwitchboardError(changes && wasConnected() ? 'unknown' : 'unavailable', lateness || describe(error));
     } finally {
       clearTimeout(timer);
+      clearTimeout(connectTimer);
       signal?.removeEventListener('abort', abort);
     }
   }

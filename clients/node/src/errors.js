@@ -1,4 +1,4 @@
-/** Error of the library, and its origin in a response. */
+/** Errors of the library, and their origin in a response. */
 
 /** Maximum length of a foreign response in a message, in characters. */
 const EXCERPT_MAX = 200;
@@ -38,6 +38,25 @@ export class SwitchboardError extends Error {
     this.retryAfterMs = retryAfterMs;
     /** Body of a refusal. */
     this.body = body;
+  }
+}
+
+/** Failure that a client has answered to a call. */
+export class HandlerError extends Error {
+  /** @override */
+  name = 'HandlerError';
+
+  /**
+   * @param {string} code
+   * @param {string} [message]
+   * @param {unknown} [data]
+   */
+  constructor(code, message = '', data = undefined) {
+    super(message);
+    /** Code of the handler, or `failed`, `no_handler`, `too_large` or `invalid`. */
+    this.code = code;
+    /** Further facts: any JSON value. */
+    this.data = data;
   }
 }
 

@@ -1,6 +1,6 @@
 /** Public names of the package. */
 
-export { SwitchboardError } from './errors.js';
+export { HandlerError, SwitchboardError } from './errors.js';
 export { Registry } from './registry.js';
 export { Service } from './service.js';
 export { TokenSigner, escapePattern } from './tokens.js';
@@ -8,6 +8,9 @@ export { Watch } from './watch.js';
 export { WebhookVerifier } from './webhooks.js';
 
 /**
+ * @typedef {import('./calls.js').CallResult} CallResult
+ * @typedef {import('./calls.js').ConnectionCallOptions} ConnectionCallOptions
+ * @typedef {import('./calls.js').UserCallOptions} UserCallOptions
  * @typedef {import('./cluster.js').CallOptions} CallOptions
  * @typedef {import('./cluster.js').ClusterSettings} ClusterSettings
  * @typedef {import('./events.js').Change} Change
@@ -24,6 +27,8 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./pushes.js').UserResult} UserResult
  * @typedef {import('./deliveries.js').Client} Client
  * @typedef {import('./deliveries.js').Message} Message
+ * @typedef {import('./open-calls.js').IncomingCall} IncomingCall
+ * @typedef {import('./registry.js').Owner} Owner
  * @typedef {import('./registry.js').RegisterOptions} RegisterOptions
  * @typedef {import('./registry.js').Registration} Registration
  * @typedef {import('./service.js').Connection} Connection

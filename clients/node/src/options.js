@@ -12,6 +12,9 @@ const CONNECTIONS = ['connections', 'connectionId'];
 /** Options of a push that do nothing inside its message. */
 const BESIDE_PUSH = ['idempotencyKey', 'deadlineMs', ...FRESHNESS];
 
+/** Options of a push that a call to a client does not have. */
+const NOT_FOR_CALLS = ['idempotencyKey', 'ttlMs', 'store', 'except', 'minRevision', ...CONNECTIONS];
+
 /** @satisfies {Record<string, Names>} */
 export const NAMES = {
   service: { known: ['apis', 'key', 'app', 'ca', 'deadlineMs', 'attemptMs'] },
@@ -22,6 +25,8 @@ export const NAMES = {
   item: { known: [...PUSH, 'user', 'connection', 'topic'] },
   message: { known: PUSH, unsupported: BESIDE_PUSH },
   pushOptions: { known: [...CALL, ...FRESHNESS, 'idempotencyKey'], unsupported: TERMS },
+  userCall: { known: [...CALL, 'devices', 'waitMs', 'timeoutMs'], unsupported: NOT_FOR_CALLS },
+  connectionCall: { known: [...CALL, 'devices', 'timeoutMs'], unsupported: [...NOT_FOR_CALLS, 'waitMs'] },
   range: { known: [...CALL, ...RANGE] },
   deletion: { known: CALL, unsupported: [...RANGE, 'before', 'until', 'devices'] },
   subscription: { known: CALL, unsupported: ['devices', 'except', 'ttlMs', ...CONNECTIONS] },
@@ -31,6 +36,6 @@ export const NAMES = {
   rights: { known: ['ttlMs', 'topics', 'subscribe', 'follow', 'device', 'meta', 'policy', 'per', 'handover', 'max'] },
   lifetime: { known: ['ttlMs'] },
   verifier: { known: ['toleranceMs'] },
-  registry: { known: ['apis', 'key', 'ca', 'gateway', 'deliverUrl', 'leaseMs', 'onDrain', 'onError'] },
+  registry: { known: ['apis', 'key', 'ca', 'gateway', 'url', 'deliverUrl', 'leaseMs', 'callsMax', 'onDrain', 'onError'] },
   registration: { known: ['device', 'remote', 'meta', 'policy', 'per', 'max'] },
 };

@@ -5,13 +5,16 @@
  * close. A failed request is sent again, so no change is lost, and none takes effect twice.
  */
 import { randomUUID } from 'node:crypto';
+import { callClient } from './calls.js';
 import { Cluster, pause } from './cluster.js';
 import { Deliveries } from './deliveries.js';
 import { json } from './encoding.js';
+import { OpenCalls } from './open-calls.js';
 import { NAMES } from './options.js';
 import { checkNames } from './spelling.js';
 
 /**
+ * @import { CallResult, ConnectionCallOptions, UserCallOptions } from './calls.js'
  * @import { ClusterSettings } from './cluster.js'
  * @import { Client, Receipt } from './deliveries.js'
  */
@@ -25,6 +28,9 @@ const OUTAGE_MS = 3000;
 /** Maximum number of changes in one request. */
 const CHANGES_MAX = 500;
 
+/** Default maximum of open calls to all sockets. */
+const CALLS_MAX = 10_000;
+
 /** Maximum sizes in bytes: of a user, device or address, of metadata, and of a close reason. */
 const BYTES_MAX = { name: 255, meta: 4096, reason: 123 };
 
@@ -32,6 +38,8 @@ const BYTES_MAX = { name: 255, meta: 4096, reason: 123 };
  * @typedef {object} RegistrySettings
  * @property {string} gateway name of this server, unique in the cluster
  * @property {string} deliverUrl URL at which this server passes POST requests to `deliver`
+ * @property {string} [url] URL for clients, which other servers get as that of an `owner`
+ * @property {number} [callsMax] maximum open calls to all sockets; default 10,000
  * @property {number} [leaseMs] time after which a silent server leaves the directory; default 3,000
  * @property {() => void} [onDrain] sends all clients away, when an operator drains this server
  * @property {(error: unknown) => void} [onError] logs a failure; default `console.error`
@@ -48,17 +56,29 @@ const BYTES_MAX = { name: 255, meta: 4096, reason: 123 };
  */
 
 /**
+ * Connection that has the place of a refused socket.
+ * @typedef {object} Owner
+ * @property {string} connection
+ * @property {string} gateway
+ * @property {string} [url] `url` of its server, if that has one
+ * @property {string | null} device
+ * @property {number} granted
+ * @property {boolean} live false if its session has ended, or if it waits for the place itself
+ */
+
+/**
  * Registered socket.
  * @typedef {object} Registration
  * @property {number} serial
  * @property {number} [since] revision of the latest grant; higher for each new owner of a user
+ * @property {Owner} [owner] after a refusal with `conflict`: the connection that has the place
  */
 
 /**
  * @typedef {RegisterOptions & { user: string }} Fields
  * @typedef {Registration & { fields: Fields, client: Client, granted: boolean, served: boolean }}
  *   Entry `served`: the application may have confirmed the connection to its client
- * @typedef {{ code: string, message: string, temporary: boolean }} Failure
+ * @typedef {{ code: string, message: string, temporary: boolean, owner?: Owner }} Failure
  * @typedef {{ op: 'register' | 'unregister', serial: number }} Operation
  */
 
@@ -69,6 +89,7 @@ export class Registry {
   #onDrain;
   #onError;
   #deliveries;
+  #calls;
   /** @type {string | undefined} */
   #session;
   #serial = 0;
@@ -95,10 +116,11 @@ export class Registry {
   /** @param {RegistrySettings & Pick<ClusterSettings, 'apis' | 'key' | 'ca'>} settings */
   constructor(settings) {
     checkNames(settings, NAMES.registry);
-    const { apis, key, ca, gateway, deliverUrl, leaseMs = 3000, onDrain, onError = logError } = settings;
+    const { apis, key, ca, gateway, url, deliverUrl, leaseMs = 3000, onDrain, onError = logError } = settings;
+    this.#calls = new OpenCalls(settings.callsMax ?? CALLS_MAX, onError);
     // Half a lease leaves time for a second request.
     this.#cluster = new Cluster({ apis, key, ca, attemptMs: leaseMs / 2, deadlineMs: leaseMs });
-    this.#identity = { gateway, nonce: randomUUID(), deliver_url: deliverUrl, lease_ms: leaseMs };
+    this.#identity = { gateway, nonce: randomUUID(), url, deliver_url: deliverUrl, lease_ms: leaseMs };
     this.#onDrain = onDrain;
     this.#onError = onError;
     this.#deliveries = new Deliveries(onError);
@@ -134,6 +156,7 @@ export class Registry {
   unregister({ serial }) {
     if (!this.#open.delete(serial)) return;
     this.#pending.delete(serial);
+    this.#calls.disconnect(serial);
     // A socket that comes and goes during an outage leaves nothing in the queue.
     if (!this.#unsent.delete(serial)) this.#unsent.set(serial, { op: 'unregister', serial });
     this.#wake();
@@ -168,19 +191,48 @@ export class Registry {
   /**
    * Handles the JSON of a request to the `deliverUrl`, and returns the JSON of the response.
    * @param {any} body
+   * @param {AbortSignal} [signal] aborts when the connection of the request closes, which is how
+   *   the caller of a call gives up
    * @returns {Promise<object>}
    */
-  async deliver(body) {
+  async deliver(body, signal) {
+    if (body.call) return { call: await this.#takeCall(body.call, signal) };
     if (body.type === 'release') this.#release(body);
     else if (body.missed) this.#tellMissed(body.missed);
     else return body.all || body.topic !== undefined ? this.#broadcast(body) : this.#push(body);
     return { results: [] };
   }
 
+  /**
+   * Calls the one connection of a user, and returns its answer, or the reason why there is none.
+   * The key needs the role `push`.
+   * @param {string} user
+   * @param {string} event
+   * @param {unknown} [data] any JSON value
+   * @param {UserCallOptions} [options]
+   * @returns {Promise<CallResult>}
+   */
+  call(user, event, data, options) {
+    return callClient(this.#cluster, 'user', user, { event, data }, options);
+  }
+
+  /**
+   * Calls one connection, like `call`.
+   * @param {string} connection
+   * @param {string} event
+   * @param {unknown} [data] any JSON value
+   * @param {ConnectionCallOptions} [options]
+   * @returns {Promise<CallResult>}
+   */
+  callConnection(connection, event, data, options) {
+    return callClient(this.#cluster, 'connection', connection, { event, data }, options);
+  }
+
   /** Stops serving everybody, and takes this server out of the directory. */
   async close() {
     this.#closing = true;
     this.#open.clear();
+    this.#calls.disconnectAll();
     this.#wake();
     await this.#running;
   }
@@ -289,6 +341,8 @@ export class Registry {
       entry.granted = false;
       this.#unsent.set(entry.serial, registration(entry));
     }
+    // The connections of these calls have ended with their session.
+    this.#calls.disconnectAll();
   }
 
   /**
@@ -300,6 +354,7 @@ export class Registry {
     const entry = this.#open.get(serial);
     if (!entry) return;
     if (error) {
+      entry.owner = error.owner;
       this.#evict(entry, error.temporary ? 1013 : 4004, error.code);
     } else if (granted) {
       // Between two sessions, and before the first grant, no push was sent here.
@@ -310,6 +365,15 @@ export class Registry {
     } else if (pending) {
       this.#pending.add(serial);
     }
+  }
+
+  /**
+   * @param {any} call
+   * @param {AbortSignal} [signal]
+   */
+  #takeCall(call, signal) {
+    const target = this.#target(this.#find(call.connection));
+    return 'status' in target ? target : this.#calls.pass(call, target, signal);
   }
 
   /** @param {any} push */

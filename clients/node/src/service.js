@@ -1,5 +1,6 @@
-/** Client of the HTTP API: pushes, stored messages, lookups, control of users, and watches. */
+/** Client of the HTTP API: pushes, calls, stored messages, lookups, control, and watches. */
 import { randomUUID } from 'node:crypto';
+import { callClient } from './calls.js';
 import { Cluster } from './cluster.js';
 import { camelCased, json, query, segment } from './encoding.js';
 import { SwitchboardError } from './errors.js';
@@ -11,6 +12,7 @@ import { checkNames } from './spelling.js';
 import { Watch } from './watch.js';
 
 /**
+ * @import { CallResult, ConnectionCallOptions, UserCallOptions } from './calls.js'
  * @import { CallOptions, ClusterSettings } from './cluster.js'
  * @import { Receiver } from './gathering.js'
  * @import { MessageRange } from './messages.js'
@@ -170,6 +172,31 @@ export class Service {
     if ('outcome' in pushed) return items.map(() => pushed);
     const { results, stale } = pushed.answer;
     return results.map((/** @type {object} */ item) => itemResult({ stale, ...item }, pushed));
+  }
+
+  /**
+   * Calls the one connection of a user, and returns its answer, or the reason why there is none.
+   * A call that may have reached a client is never repeated.
+   * @param {string} user
+   * @param {string} event
+   * @param {unknown} [data] any JSON value
+   * @param {UserCallOptions} [options]
+   * @returns {Promise<CallResult>}
+   */
+  call(user, event, data, options) {
+    return callClient(this.#cluster, 'user', user, { event, data }, options);
+  }
+
+  /**
+   * Calls one connection, like `call`.
+   * @param {string} connection
+   * @param {string} event
+   * @param {unknown} [data] any JSON value
+   * @param {ConnectionCallOptions} [options]
+   * @returns {Promise<CallResult>}
+   */
+  callConnection(connection, event, data, options) {
+    return callClient(this.#cluster, 'connection', connection, { event, data }, options);
   }
 
   /**

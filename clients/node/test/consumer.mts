@@ -20,6 +20,16 @@ export async function afterStoring(): Promise<unknown> {
   return offline ? position : (await service.userMessages('alice', { since: position })).messages[0]?.data;
 }
 
+export async function status(): Promise<unknown> {
+  const result = await service.call('charger-7', 'status', null, { waitMs: 1000 });
+  // @ts-expect-error: only an answer has a reply
+  void result.reply;
+  // @ts-expect-error: a connection never returns
+  await service.callConnection('c-1-1', 'status', null, { waitMs: 1000 });
+  if (result.outcome === 'error') return result.error.data;
+  return result.outcome === 'reply' ? result.reply : result.reason;
+}
+
 export async function firstUser(): Promise<string | undefined> {
   for await (const event of await service.watch({ types: ['user.online'] })) {
     if (event.type !== 'compacted') return event.user;

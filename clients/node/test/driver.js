@@ -3,8 +3,10 @@
  * Names in these lines are in snake case.
  */
 import { once } from 'node:events';
+import { createServer } from 'node:http';
 import { createInterface } from 'node:readline';
-import { Registry, Service, TokenSigner, WebhookVerifier } from 'switchboard-service';
+import { json } from 'node:stream/consumers';
+import { HandlerError, Registry, Service, TokenSigner, WebhookVerifier } from 'switchboard-service';
 
 /** @type {Record<string, any>} */
 const classes = { service: Service, signer: TokenSigner, verifier: WebhookVerifier, registry: Registry };
@@ -18,6 +20,12 @@ const objects = {};
 /** Calls that the registry has made to its clients. @type {unknown[]} */
 const calls = [];
 
+/** Latest registration of each user. @type {Record<string, any>} */
+const registrations = {};
+
+/** Calls that run beside later ones. @type {{ result: Promise<unknown>, cancel: () => void }[]} */
+const background = [];
+
 /**
  * Operations that are more than one call of a method.
  * @type {Record<string, (...args: any[]) => unknown>}
@@ -29,13 +37,50 @@ const operations = {
   'registry.calls': () => calls.splice(0),
   'registry.deliver': (body) => objects.registry.deliver(body),
   'registry.connect': (user, kind, options) =>
-    objects.registry.mayServe(objects.registry.register(user, client(user, kind), options)),
+    objects.registry.mayServe((registrations[user] = objects.registry.register(user, client(user, kind), options))),
+  'registry.unregister': (user) => objects.registry.unregister(registrations[user]),
+  'registry.owner': (user) => registrations[user].owner,
+  'registry.serve': serve,
+  'background.start': (call, args, options) => {
+    const caller = new AbortController();
+    const result = run({ call, args, options: { ...options, signal: caller.signal } });
+    result.catch(() => {});
+    return background.push({ result, cancel: () => caller.abort('cancelled') }) - 1;
+  },
+  'background.result': (index) => background[index]?.result,
+  'background.cancel': (index) => (background[index]?.cancel(), background[index]?.result.catch((reason) => reason)),
   'registry.connect_strictly': (user, kind) => objects.registry.registered(objects.registry.register(user, client(user, kind))),
 };
 
+/** Serves a `deliverUrl`, and returns it. */
+async function serve() {
+  const server = createServer(async (request, response) => {
+    const caller = new AbortController();
+    response.on('close', () => caller.abort());
+    response.end(JSON.stringify(await objects.registry.deliver(await json(request), caller.signal)));
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  return `http://127.0.0.1:${/** @type {import('node:net').AddressInfo} */ (server.address()).port}/`;
+}
+
+/**
+ * Handler that does what the event of a call says.
+ * @param {string} user
+ * @param {import('switchboard-service').IncomingCall} call
+ * @param {AbortSignal} signal
+ */
+async function answer(user, { id, event, data, granted }, signal) {
+  calls.push([user, 'call', event]);
+  if (event === 'fail') throw new HandlerError('full', 'no room', data);
+  if (event === 'crash') throw new Error('the socket broke, as the test asked');
+  if (event === 'odd') return 1n;
+  if (event === 'hang') await once(signal, 'abort').then(() => calls.push([user, 'aborted']));
+  return { id, data, granted };
+}
+
 /**
  * @param {string} user
- * @param {'plain' | 'acks' | 'silent'} kind
+ * @param {'plain' | 'acks' | 'silent' | 'answers'} kind
  * @returns {import('switchboard-service').Client}
  */
 function client(user, kind) {
@@ -51,10 +96,14 @@ function client(user, kind) {
     close: (code, reason) => calls.push([user, 'close', code, reason]),
     missed: () => calls.push([user, 'missed']),
     ask: kind === 'plain' ? undefined : ask,
+    answerCall: kind === 'answers' ? (call, signal) => answer(user, call, signal) : undefined,
   };
 }
 
-/** @param {{ call: string, args: any[], options: object }} command */
+/**
+ * @param {{ call: string, args: any[], options: object }} command
+ * @returns {Promise<unknown>}
+ */
 async function run({ call, args, options }) {
   const [object = '', method = ''] = call.split('.').map(camel);
   const named = renamed(options, camel);
@@ -81,6 +130,7 @@ function renamed(value, rename) {
 const write = (_, value) => {
   if (value?.type === 'Buffer') return { $bytes: value.data };
   if (value instanceof Map) return Object.fromEntries(value);
+  if (value instanceof HandlerError) return { code: value.code, message: value.message, data: value.data };
   if (value instanceof TypeError) return { code: 'argument', message: value.message };
   if (value instanceof Error) return { code: 'code' in value ? value.code : value.name, message: value.message };
   const isObject = value?.constructor === Object;

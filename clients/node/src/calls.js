@@ -1,0 +1,256 @@
+/**
+ * Calls to one client: body, attempts and result.
+ *
+ * A call has no idempotency key. It is sent again only if it had no connection to a process, or if
+ * the process has answered `"applied":"no"` for a cause that another process may not have.
+ */
+import { backoff, pause } from './cluster.js';
+import { json, segment } from './encoding.js';
+import { HandlerError, SwitchboardError } from './errors.js';
+import { NAMES } from './options.js';
+import { checkNames } from './spelling.js';
+
+/** @import { CallOptions, Cluster } from './cluster.js' */
+
+/** Default of `timeoutMs`, and maximum of `timeoutMs` and `waitMs`, as in the API. */
+const [TIMEOUT_MS, MS_MAX] = [30_000, 300_000];
+
+/** Time for a process to read the directory and to respond, beyond the wait and the timeout. */
+const GRACE_MS = 5000;
+
+/** Statuses with which a process or a proxy refuses a request before it passes anything on. */
+const REFUSALS = [301, 302, 307, 308, 400, 401, 403, 404, 405, 407, 411, 413, 414, 415, 421, 431];
+
+/** Start of the message with which all releases without calls answer these routes. */
+const NO_ROUTE = 'there is no route';
+
+/**
+ * @typedef {object} CallTerms
+ * @property {readonly string[]} [devices] only a connection of these devices; an empty list means
+ *   any device
+ * @property {number} [timeoutMs] maximum wait for the answer, up to 300,000; default 30,000
+ */
+
+/** @typedef {CallTerms & CallOptions} ConnectionCallOptions */
+
+/**
+ * `waitMs` is the maximum wait for a connection of the user, up to 300,000; default 0.
+ * @typedef {ConnectionCallOptions & { waitMs?: number }} UserCallOptions
+ */
+
+/**
+ * @typedef {object} Answerer
+ * @property {string} id ID of the call, as the client saw it
+ * @property {string} connection
+ * @property {string} gateway
+ * @property {number} granted revision at which the connection was granted
+ */
+
+/** @typedef {Answerer & { outcome: 'reply', reply: unknown }} CallReply */
+
+/**
+ * The handler of the client has failed, or the client has none for the event.
+ * @typedef {Answerer & { outcome: 'error', error: HandlerError }} CallError
+ */
+
+/**
+ * No client has got the call, and none will.
+ * @typedef {object} CallNotSent
+ * @property {'not_sent'} outcome
+ * @property {'offline' | 'several_connections' | 'no_calls' | 'too_many_calls' | 'closing'
+ *   | 'fenced' | 'unreachable' | 'stalled' | 'no_majority' | 'stopping' | 'rate_limited'
+ *   | 'unavailable'} reason
+ * @property {SwitchboardError} error
+ * @property {{ connection: string, device: string }[]} connections with `several_connections`: up
+ *   to 16 of them
+ */
+
+/**
+ * The client may have carried out the call.
+ * @typedef {object} CallUnknown
+ * @property {'unknown'} outcome
+ * @property {'timeout' | 'disconnected' | 'gateway_lost' | 'no_response'} reason
+ * @property {SwitchboardError} error
+ */
+
+/** @typedef {CallReply | CallError | CallNotSent | CallUnknown} CallResult */
+
+/**
+ * Further attempts that can mend a failure. `elsewhere`: one at each other process. `later`: also
+ * further rounds, until the deadline.
+ * @typedef {'none' | 'elsewhere' | 'later'} Remedy
+ */
+
+/**
+ * @param {Cluster} cluster
+ * @param {'user' | 'connection'} kind
+ * @param {string} name
+ * @param {{ event: string, data: unknown }} message
+ * @param {UserCallOptions} [options]
+ * @returns {Promise<CallResult>}
+ */
+export async function callClient(cluster, kind, name, { event, data }, options = {}) {
+  checkNames(options, kind === 'user' ? NAMES.userCall : NAMES.connectionCall);
+  if (data instanceof ArrayBuffer || ArrayBuffer.isView(data)) throw new TypeError('data: a call has JSON, not bytes');
+  const { devices, deadlineMs, signal } = options;
+  const waitMs = kind === 'user' ? milliseconds('waitMs', options.waitMs ?? 0, 0) : 0;
+  const timeoutMs = milliseconds('timeoutMs', options.timeoutMs ?? TIMEOUT_MS, 1);
+  const path = `/v1/${kind}s/${segment(name)}/call`;
+  // The application may change `data` between two attempts.
+  const fields = json({ event, data, devices, timeout_ms: timeoutMs }).subarray(1);
+  const waitEnd = performance.now() + waitMs;
+
+  /** @param {import('./endpoint.js').Endpoint} endpoint */
+  function send(endpoint) {
+    const restMs = Math.min(waitMs, Math.max(0, Math.ceil(waitEnd - performance.now())));
+    const body = Buffer.concat([Buffer.from(`{"wait_ms":${restMs},`), fields]);
+    const request = { method: 'POST', path, body, changes: true, connectMs: cluster.attemptMs, signal };
+    return cluster.send(endpoint, request, cluster.attemptMs + restMs + timeoutMs + GRACE_MS);
+  }
+
+  return sendAtMostOnce(cluster, send, waitEnd + (deadlineMs ?? cluster.deadlineMs), signal);
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {(endpoint: import('./endpoint.js').Endpoint) => Promise<unknown>} send
+ * @param {number} deadline time after which no attempt starts
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<CallResult>}
+ */
+async function sendAtMostOnce(cluster, send, deadline, signal) {
+  const isOver = (pauseMs = 0) => cluster.closed.aborted || !(performance.now() + pauseMs < deadline);
+  const refusals = new Refusals();
+  for (let round = 0; ; round++) {
+    for (const endpoint of cluster.inTurn()) {
+      const [result, remedy] = await send(endpoint).then(ofAnswer, (error) => {
+        // The reason of a signal can be any error, and says nothing about this call.
+        signal?.throwIfAborted();
+        return ofFailure(error);
+      });
+      if (remedy !== 'none' || ('reason' in result && result.reason === 'no_response')) cluster.avoid(endpoint);
+      if (remedy === 'none' || result.outcome !== 'not_sent') return result;
+      refusals.add(endpoint.name, result, remedy);
+      if (isOver()) return refusals.summary();
+    }
+    const pauseMs = refusals.pauseMs(round);
+    if (isOver(pauseMs)) return refusals.summary();
+    await pause(pauseMs, signal);
+    if (isOver()) return refusals.summary();
+  }
+}
+
+/** Latest attempt of a call at each process. None of them has reached a client. */
+class Refusals {
+  /** @type {Map<string, CallNotSent & { remedy: Remedy }>} */
+  #latest = new Map();
+
+  /**
+   * @param {string} name
+   * @param {CallNotSent} result
+   * @param {Remedy} remedy
+   */
+  add(name, result, remedy) {
+    this.#latest.set(name, { ...result, remedy });
+  }
+
+  /**
+   * Pause before the next round; infinite if that round would be of no use.
+   * @param {number} round
+   */
+  pauseMs(round) {
+    const all = [...this.#latest.values()];
+    // The wait for an unreachable gateway is that of `waitMs`, which is over.
+    if (all.some(({ reason }) => reason === 'unreachable')) return Infinity;
+    if (all.every(({ remedy }) => remedy !== 'later')) return Infinity;
+    return Math.max(backoff(round), ...all.map(({ error }) => error.retryAfterMs ?? 0));
+  }
+
+  /** Result with the reason of a process that has responded, and the messages of all. */
+  summary() {
+    const all = [...this.#latest.values()];
+    const { reason, error } = /** @type {CallNotSent} */ (all.findLast((one) => one.error.status) ?? all.at(-1));
+    const message = [...this.#latest].map(([name, one]) => `${name}: ${one.error.message}`).join('; ');
+    return notSent(reason, new SwitchboardError(error.code, message, error));
+  }
+}
+
+/**
+ * @param {any} answer
+ * @returns {[CallResult, Remedy]}
+ */
+function ofAnswer(answer) {
+  const { id, connection, gateway, granted, reply = null, error } = answer ?? {};
+  if (typeof granted !== 'number')
+    return [unknown('no_response', new SwitchboardError('unknown', 'a response that is not from Switchboard')), 'none'];
+  const answerer = { id, connection, gateway, granted };
+  if (!error) return [{ outcome: 'reply', reply, ...answerer }, 'none'];
+  return [{ outcome: 'error', error: new HandlerError(error.code, error.message, error.data), ...answerer }, 'none'];
+}
+
+/**
+ * Meaning of a failed attempt. Throws if the request itself is refused.
+ * @param {unknown} error
+ * @returns {[CallResult, Remedy]}
+ */
+function ofFailure(error) {
+  if (!(error instanceof SwitchboardError)) throw error;
+  const { code, status, message, body } = error;
+  const applied = body.error?.applied;
+  // Without a response, only a request that had no connection is `unavailable`.
+  if (status === undefined)
+    return code === 'unavailable' ? [notSent('unavailable', error), 'later'] : [unknown('no_response', error), 'none'];
+  if (applied === 'unknown') return [unknown(body.reason ?? 'no_response', error), 'none'];
+  if (code === 'offline') return [notSent('offline', error), 'none'];
+  const fallback = status === 429 ? 'rate_limited' : 'unavailable';
+  if (applied === 'no' && (body.reason || code === 'unavailable'))
+    return [notSent(body.reason ?? fallback, error), remedyOf(body)];
+  if (status === 429) return [notSent(fallback, error), 'none'];
+  if (code === 'not_found' && message?.startsWith(NO_ROUTE)) {
+    const why = 'the server knows no calls; upgrade it';
+    return [notSent('no_calls', new SwitchboardError(code, why, error)), 'elsewhere'];
+  }
+  if (REFUSALS.includes(status)) throw error;
+  return [unknown('no_response', error), 'none'];
+}
+
+/**
+ * @param {Record<string, any>} refusal body with `"applied":"no"`
+ * @returns {Remedy}
+ */
+function remedyOf({ reason, connection }) {
+  if (reason === 'unreachable') return 'elsewhere';
+  // The limit of a connection is the same for every process.
+  if (reason === 'too_many_calls') return connection ? 'none' : 'later';
+  return [undefined, 'stopping', 'no_majority'].includes(reason) ? 'later' : 'none';
+}
+
+/**
+ * @param {CallNotSent['reason']} reason
+ * @param {SwitchboardError} error
+ * @returns {CallNotSent}
+ */
+function notSent(reason, error) {
+  return { outcome: 'not_sent', reason, error, connections: error.body.connections ?? [] };
+}
+
+/**
+ * @param {CallUnknown['reason']} reason
+ * @param {SwitchboardError} error
+ * @returns {CallUnknown}
+ */
+function unknown(reason, error) {
+  return { outcome: 'unknown', reason, error: new SwitchboardError('unknown', error.message, error) };
+}
+
+/**
+ * Checks a time here, because a timer with an invalid one would cut the call off at once.
+ * @param {string} name
+ * @param {number} ms
+ * @param {number} min
+ */
+function milliseconds(name, ms, min) {
+  if (typeof ms !== 'number' || !(ms >= min && ms <= MS_MAX))
+    throw new TypeError(`${name}: not within ${min} and ${MS_MAX}`);
+  return Math.ceil(ms);
+}
