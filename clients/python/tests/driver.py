@@ -7,9 +7,23 @@ import asyncio
 import inspect
 import json
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from functools import partial
 from typing import Any
 
-from switchboard_service import AsyncService, Message, Registry, Service, SwitchboardError, TokenSigner, WebhookVerifier
+from switchboard_service import (
+    AsyncService,
+    HandlerError,
+    IncomingCall,
+    Message,
+    Registration,
+    Registry,
+    Service,
+    SwitchboardError,
+    TokenSigner,
+    WebhookVerifier,
+)
 
 IS_ASYNC = sys.argv[1] == "asyncio"
 
@@ -24,6 +38,14 @@ objects: dict[str, Any] = {}
 
 calls: list[object] = []
 """Calls that the registry has made to its clients."""
+
+registrations: dict[str, Registration] = {}
+"""Latest registration of each user."""
+
+background: list[asyncio.Future[Any]] = []
+"""Calls that run beside later ones."""
+
+threads = ThreadPoolExecutor(1000)
 
 
 class PlainClient:
@@ -53,6 +75,45 @@ class SilentClient(AckingClient):
         return await asyncio.Event().wait()
 
 
+class AnsweringClient(PlainClient):
+    async def answer_call(self, call: IncomingCall) -> object:
+        """Does what the event of the call says."""
+        calls.append([self.user, "call", call.event])
+        match call.event:
+            case "fail":
+                raise HandlerError("full", "no room", call.data)
+            case "crash":
+                raise ConnectionError("the socket broke, as the test asked")
+            case "odd":
+                return {1}
+            case "hang":
+                with suppress(asyncio.CancelledError):
+                    await asyncio.Event().wait()
+                calls.append([self.user, "aborted"])
+        return {"id": call.id, "data": call.data, "granted": call.granted}
+
+
+CLIENTS = {"plain": PlainClient, "acks": AckingClient, "silent": SilentClient, "answers": AnsweringClient}
+
+
+async def deliver(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """Serves one request to the `deliver_url`, until its connection closes."""
+    with closing(writer), suppress(asyncio.IncompleteReadError, asyncio.CancelledError):
+        head = (await reader.readuntil(b"\r\n\r\n")).lower()
+        body = await reader.readexactly(int(head.split(b"content-length:")[1].split()[0]))
+        delivery = asyncio.create_task(objects["registry"].deliver(json.loads(body)))
+        asyncio.create_task(reader.read()).add_done_callback(lambda _: delivery.cancel())
+        answer = json.dumps(await delivery).encode()
+        writer.write(b"HTTP/1.0 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(answer), answer))
+
+
+def start(call: str, args: list[Any], options: dict[str, Any]) -> asyncio.Future[Any]:
+    if IS_ASYNC:
+        return asyncio.create_task(run(call, args, options))
+    method = getattr(objects["service"], call.removeprefix("service."))
+    return asyncio.wrap_future(threads.submit(partial(method, *args, **dict(map(option, options.items())))))
+
+
 async def run(call: str, args: list[Any], options: dict[str, Any]) -> object:
     named = dict(map(option, options.items()))
     match call.split("."):
@@ -67,10 +128,26 @@ async def run(call: str, args: list[Any], options: dict[str, Any]) -> object:
             return [calls.pop(0) for _ in range(len(calls))]
         case ["registry", "connect" | "connect_strictly" as how]:
             user, kind = args
-            client = {"plain": PlainClient, "acks": AckingClient, "silent": SilentClient}[kind](user)
             registry = objects["registry"]
             wait = registry.may_serve if how == "connect" else registry.registered
-            return await wait(registry.register(user, client, **named))
+            registrations[user] = registry.register(user, CLIENTS[kind](user), **named)
+            return await wait(registrations[user])
+        case ["registry", "unregister"]:
+            objects["registry"].unregister(registrations[args[0]])
+        case ["registry", "owner"]:
+            return registrations[args[0]].owner
+        case ["registry", "serve"]:
+            objects["server"] = await asyncio.start_server(deliver, "127.0.0.1", 0, backlog=1024)
+            return f"http://127.0.0.1:{objects['server'].sockets[0].getsockname()[1]}/"
+        case ["background", "start"]:
+            background.append(start(args[0], args[1], options))
+            return len(background) - 1
+        case ["background", "result"]:
+            return await background[args[0]]
+        case ["background", "cancel"]:
+            background[args[0]].cancel()
+            await asyncio.wait([background[args[0]]])
+            return "cancelled" if background[args[0]].cancelled() else background[args[0]].result()
         case [name, method]:
             return await settled(getattr(objects[name], method)(*args, **named))
     return None
@@ -88,6 +165,8 @@ def option(item: tuple[str, Any]) -> tuple[str, Any]:
 
 
 def write(value: object) -> object:
+    if isinstance(value, HandlerError):
+        return vars(value)
     if isinstance(value, Exception):
         return {"code": getattr(value, "code", "argument"), "message": str(value)}
     return {"$bytes": list(value)} if isinstance(value, bytes) else vars(value)
@@ -98,7 +177,7 @@ async def main() -> None:
         command = json.loads(line, object_hook=lambda value: bytes(value["$bytes"]) if "$bytes" in value else value)
         try:
             answer = {"value": await run(**command)}
-        except (SwitchboardError, ValueError) as error:
+        except (SwitchboardError, ValueError, TypeError) as error:
             answer = {"error": error}
         print(json.dumps(answer, default=write), flush=True)
 

@@ -1,15 +1,17 @@
-"""Switchboard for services: tokens, pushes, lookups, watches, webhooks, and a registry."""
+"""Switchboard for services: tokens, pushes, calls, lookups, watches, webhooks, and a registry."""
 
 from ._async_service import AsyncService
+from ._calls import CallError, CallNotSent, CallReply, CallResult, CallUnknown, Candidate
 from ._control import Disconnection, Subscription, SubscriptionRefusal
 from ._deliveries import AcknowledgingClient, Client, Message
-from ._errors import SwitchboardError
+from ._errors import HandlerError, SwitchboardError
 from ._events import Change, ChangeType, Compacted
 from ._lookups import Connection, Member, Members, Topic, User
 from ._messages import Messages, StoredMessage
+from ._open_calls import AnsweringClient, IncomingCall
 from ._options import BatchItem
 from ._pushes import Offline, PushResult, Receipt, Refused, Sent, Unsettled
-from ._registry import Registration, Registry
+from ._registry import Owner, Registration, Registry
 from ._service import Service
 from ._tokens import TokenSigner, escape_pattern
 from ._watch import AsyncWatch, Watch
@@ -17,20 +19,30 @@ from ._webhooks import WebhookVerifier
 
 __all__ = [
     "AcknowledgingClient",
+    "AnsweringClient",
     "AsyncService",
     "AsyncWatch",
     "BatchItem",
+    "CallError",
+    "CallNotSent",
+    "CallReply",
+    "CallResult",
+    "CallUnknown",
+    "Candidate",
     "Change",
     "ChangeType",
     "Client",
     "Compacted",
     "Connection",
     "Disconnection",
+    "HandlerError",
+    "IncomingCall",
     "Member",
     "Members",
     "Message",
     "Messages",
     "Offline",
+    "Owner",
     "PushResult",
     "Receipt",
     "Refused",

@@ -3,7 +3,8 @@
 from collections.abc import Iterable
 from typing import Self, Unpack
 
-from . import _control, _lookups, _messages, _pushes, _watch
+from . import _calls, _control, _lookups, _messages, _pushes, _watch
+from ._calls import CallResult
 from ._control import Disconnection, Subscription
 from ._failover import ATTEMPT, Cluster
 from ._lookups import Connection, Members, Topic, User
@@ -12,10 +13,12 @@ from ._options import (
     BatchItem,
     BatchOptions,
     CallOptions,
+    ConnectionCallOptions,
     DisconnectOptions,
     PushOptions,
     RangeOptions,
     ReadOptions,
+    UserCallOptions,
     WatchOptions,
 )
 from ._pushes import PushResult, Refused
@@ -69,6 +72,18 @@ class AsyncService:
     ) -> list[PushResult | Refused]:
         """Sends up to 1,000 messages in order, and returns a result for each."""
         return await self._transport.run(_pushes.batch(items, options))
+
+    async def call(self, user: str, event: str, data: object = None, **options: Unpack[UserCallOptions]) -> CallResult:
+        """Calls the one connection of a user, and returns its answer, or the reason why there is
+        none. A call that may have reached a client is never repeated."""
+        return await self._transport.call_client(_calls.to_user(self._transport.cluster, user, event, data, options))
+
+    async def call_connection(
+        self, connection: str, event: str, data: object = None, **options: Unpack[ConnectionCallOptions]
+    ) -> CallResult:
+        """Calls one connection, like `call`."""
+        call = _calls.to_connection(self._transport.cluster, connection, event, data, options)
+        return await self._transport.call_client(call)
 
     async def user_messages(self, user: str, **options: Unpack[RangeOptions]) -> Messages:
         """Reads the stored messages of a user. Each page has its own deadline."""

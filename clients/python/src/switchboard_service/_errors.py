@@ -1,6 +1,7 @@
-"""Error of the library, and its origin in a response."""
+"""Errors of the library, and their origin in a response."""
 
 import contextlib
+from typing import Any
 
 import httpx
 
@@ -41,6 +42,21 @@ class SwitchboardError(Exception):
 
     def __str__(self) -> str:
         return str(self.args[1])
+
+
+class HandlerError(Exception):
+    """Failure that a client has answered to a call."""
+
+    def __init__(self, code: str, message: str = "", data: Any = None) -> None:
+        super().__init__(code, message)
+        self.code = code
+        """Code of the handler, or `failed`, `no_handler`, `too_large` or `invalid`."""
+        self.message = message
+        self.data = data
+        """Further facts: any JSON value."""
+
+    def __str__(self) -> str:
+        return self.message or self.code
 
 
 def is_transient(error: SwitchboardError) -> bool:

@@ -73,8 +73,9 @@ class Endpoint:
             headers = {**headers, "Authorization": b"Basic " + credentials}
         return Endpoint(str(url.copy_with(username="", password="")).rstrip("/"), headers)
 
-    def request(self, call: Call[Any], within: float) -> httpx.Request:
-        timeout = httpx.Timeout(within, read=SILENCE_MAX if call.streams else within)
+    def request(self, call: Call[Any], within: float, read: float | None = None) -> httpx.Request:
+        """`read` is the time for the response, if that is not the time of the other phases."""
+        timeout = httpx.Timeout(within, read=read or (SILENCE_MAX if call.streams else within))
         headers = [(name.encode(), value) for name, value in {**self.headers, **call.headers}.items()]
         extensions = {"timeout": timeout.as_dict()}
         return httpx.Request(

@@ -56,6 +56,18 @@ class BatchItem(MessageOptions, total=False):
     topic: str
 
 
+class ConnectionCallOptions(CallOptions, total=False):
+    devices: Iterable[str]
+    """Only a connection of these devices. An empty list means any device."""
+    timeout: float
+    """Maximum wait for the answer, up to 300; default 30."""
+
+
+class UserCallOptions(ConnectionCallOptions, total=False):
+    wait: float
+    """Maximum wait for a connection of the user, up to 300; default 0."""
+
+
 class RangeOptions(CallOptions, total=False):
     """Stored messages to read. Without `since` and `last` a read starts at the oldest one."""
 

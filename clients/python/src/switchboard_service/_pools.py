@@ -17,6 +17,7 @@ from typing import Any, Generic, NamedTuple, Self, TypeVar
 import httpx
 
 from ._gathering import Gatherer
+from ._lanes import AsyncLanes, Lanes
 
 IDLE_LOOPS_MAX = 16
 """Event loops that keep their connections while they neither run nor have been closed."""
@@ -87,11 +88,13 @@ class _PerProcess(Generic[T]):
 class Pool(NamedTuple):
     client: httpx.Client
     gatherer: Gatherer[threading.Event]
+    calls: httpx.Client
 
 
 class AsyncPool(NamedTuple):
     client: httpx.AsyncClient
     gatherer: Gatherer[asyncio.Event]
+    calls: httpx.AsyncClient
 
 
 class Pools(_PerProcess[Pool]):
@@ -99,7 +102,8 @@ class Pools(_PerProcess[Pool]):
 
     def _make(self, tls: ssl.SSLContext) -> Pool:
         _import_now(LATE_IMPORTS)
-        return Pool(httpx.Client(**_settings(tls)), Gatherer(threading.Event))
+        calls = httpx.Client(transport=Lanes(lambda: httpx.HTTPTransport(**_settings(tls))), trust_env=False)
+        return Pool(httpx.Client(**_settings(tls)), Gatherer(threading.Event), calls)
 
     def current(self) -> Pool:
         return self._own()
@@ -123,21 +127,24 @@ class AsyncPools(_PerProcess[tuple[ssl.SSLContext, _OfLoops]]):
             return known[0]
         _forget_ended(pools)
         connections = httpx.AsyncHTTPTransport(**_settings(tls))
-        pool = AsyncPool(httpx.AsyncClient(transport=connections, trust_env=False), Gatherer(asyncio.Event))
-        lifetime = _lifetime(connections, this_process())
+        lanes = AsyncLanes(lambda: httpx.AsyncHTTPTransport(**_settings(tls)))
+        client, calls = (httpx.AsyncClient(transport=one, trust_env=False) for one in (connections, lanes))
+        pool = AsyncPool(client, Gatherer(asyncio.Event), calls)
+        lifetime = _lifetime([connections, lanes], this_process())
         pools[loop] = pool, lifetime
         await anext(lifetime)
         return pool
 
 
-async def _lifetime(connections: httpx.AsyncHTTPTransport, owner: Process) -> AsyncGenerator[None, None]:
+async def _lifetime(transports: list[httpx.AsyncBaseTransport], owner: Process) -> AsyncGenerator[None, None]:
     """Open generator, which its loop closes when the loop shuts down or the generator is dropped.
     A loop has no other hook for its end. The client stays usable for the rest of the shutdown."""
     try:
         yield
     finally:
         if owner == this_process():
-            await connections.aclose()
+            for transport in transports:
+                await transport.aclose()
 
 
 def _forget_ended(pools: _OfLoops) -> None:

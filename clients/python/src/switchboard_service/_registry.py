@@ -12,12 +12,16 @@ import time
 import uuid
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Literal
+from typing import Literal, Unpack
 
+from . import _calls
+from ._calls import CallResult
 from ._deliveries import Background, Client, Deliveries, log
-from ._encoding import Json, encode, milliseconds, present
+from ._encoding import Json, decode, encode, milliseconds, present
 from ._errors import SwitchboardError, error_of
 from ._failover import Call, Cluster
+from ._open_calls import OpenCalls
+from ._options import ConnectionCallOptions, UserCallOptions
 from ._pools import this_process
 from ._transport import AsyncTransport
 
@@ -30,8 +34,25 @@ OUTAGE = 3.0
 CHANGES_MAX = 500
 """Maximum number of changes in one request."""
 
+CALLS_MAX = 10_000
+"""Default maximum of open calls to all sockets."""
+
 NAME_BYTES_MAX, META_BYTES_MAX, REASON_BYTES_MAX = 255, 4096, 123
 """Maximum sizes: of a user, device or address, of metadata, and of a close reason."""
+
+
+@dataclass(frozen=True)
+class Owner:
+    """Connection that has the place of a refused socket."""
+
+    connection: str
+    gateway: str
+    granted: int
+    live: bool
+    """False if its session has ended, or if it waits for the place itself."""
+    device: str | None = None
+    url: str | None = None
+    """`url` of its server, if that has one."""
 
 
 @dataclass(eq=False)
@@ -46,6 +67,8 @@ class Registration:
     _granted: bool = False
     _served: bool = False
     """Whether the application may have confirmed the connection to its client."""
+    owner: Owner | None = None
+    """After a refusal with `conflict`: the connection that has the place."""
 
     def _operation(self) -> Json:
         # With `since`, a later session does not take the user from a newer socket.
@@ -65,16 +88,20 @@ class Registry:
         key: str | None = None,
         ca: str | None = None,
         lease: float = 3,
+        url: str | None = None,
+        calls_max: int = CALLS_MAX,
     ) -> None:
         """`gateway` is the name of this server, unique in the cluster. The server passes POST
         requests at `deliver_url` to `deliver`. A silent server leaves the directory after `lease`
-        seconds, 3 to 60."""
+        seconds, 3 to 60. `url` is for clients: other servers get it as that of an `owner`.
+        `calls_max` limits the open calls to all sockets."""
+        self._calls = OpenCalls(calls_max)
         self.draining = asyncio.Event()
         """Set while an operator drains this server, which then should send all clients away."""
         # Half a lease leaves time for a second request.
         self._transport = AsyncTransport(Cluster(apis, key, None, deadline=lease, attempt=lease / 2), ca)
         self._identity: Json = {"gateway": gateway, "nonce": uuid.uuid4().hex, "deliver_url": deliver_url}
-        self._identity["lease_ms"] = milliseconds(lease)
+        self._identity |= {"url": url, "lease_ms": milliseconds(lease)}
         self._background = Background()
         self._deliveries = Deliveries(self._background)
         self._session: str | None = None
@@ -133,6 +160,7 @@ class Registry:
         if self._open.pop(serial, None) is None:
             return
         self._pending.discard(serial)
+        self._disconnect_calls(serial)
         # A socket that comes and goes during an outage leaves nothing in the queue.
         if self._unsent.pop(serial, None) is None:
             self._unsent[serial] = {"op": "unregister", "serial": serial}
@@ -158,8 +186,11 @@ class Registry:
         return await self._until(registration, lambda: registration._granted and time.monotonic() < self._serve_until)
 
     async def deliver(self, body: Json) -> Json:
-        """Handles the JSON of a request to `deliver_url`, and returns the JSON of the response."""
+        """Handles the JSON of a request to `deliver_url`, and returns the JSON of the response.
+        Cancel it when the connection of the request closes, which is how a caller gives up."""
         self._check_owner()
+        if "call" in body:
+            return {"call": await self._take_call(body["call"])}
         if body.get("type") == "release":
             self._release(body)
         elif "missed" in body:
@@ -168,11 +199,24 @@ class Registry:
             return await (self._broadcast(body) if body.get("all") or "topic" in body else self._push(body))
         return {"results": []}
 
+    async def call(self, user: str, event: str, data: object = None, **options: Unpack[UserCallOptions]) -> CallResult:
+        """Calls the one connection of a user, and returns its answer, or the reason why there is
+        none. The key needs the role `push`."""
+        return await self._transport.call_client(_calls.to_user(self._transport.cluster, user, event, data, options))
+
+    async def call_connection(
+        self, connection: str, event: str, data: object = None, **options: Unpack[ConnectionCallOptions]
+    ) -> CallResult:
+        """Calls one connection, like `call`."""
+        call = _calls.to_connection(self._transport.cluster, connection, event, data, options)
+        return await self._transport.call_client(call)
+
     async def close(self) -> None:
         """Stops serving everybody, and takes this server out of the directory. After a fork, the
         session stays with the parent."""
         self._closing = True
         self._open.clear()
+        self._disconnect_calls()
         self._wake()
         if self._process == this_process():
             await self._running
@@ -188,6 +232,10 @@ class Registry:
         """Starts the next request, from any thread."""
         if self._process == this_process() and not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._changed.set)
+
+    def _disconnect_calls(self, serial: int | None = None) -> None:
+        if self._process == this_process():
+            self._calls.disconnect(serial)
 
     async def _until(self, registration: Registration, holds: Callable[[], bool]) -> bool:
         """Waits until a condition holds. Returns False if the socket is closed before that."""
@@ -277,6 +325,8 @@ class Registry:
         self._unsent = {serial: registration._operation() for serial, registration in self._open.items()}
         for registration in self._open.values():
             registration._granted = False
+        # The connections of these calls have ended with their session.
+        self._disconnect_calls()
 
     def _settle(self, serial: int, result: Json) -> None:
         """Notes the result of a registration."""
@@ -284,6 +334,7 @@ class Registry:
         if registration is None:
             return
         if error := result.get("error"):
+            registration.owner = decode(Owner, error["owner"]) if error.get("owner") else None
             self._evict(registration, 1013 if error["temporary"] else 4004, error["code"])
         elif granted := result.get("granted"):
             # Between two sessions, and before the first grant, no push was sent here.
@@ -293,6 +344,10 @@ class Registry:
             self._pending.discard(serial)
         elif result.get("pending"):
             self._pending.add(serial)
+
+    async def _take_call(self, call: Json) -> Json:
+        target = self._target(self._find(call["connection"]))
+        return await self._calls.pass_on(call, *target) if isinstance(target, tuple) else target
 
     async def _push(self, push: Json) -> Json:
         names = push.get("connections", [])

@@ -8,6 +8,7 @@ from typing import Any, TypeVar
 
 import httpx
 
+from ._calls import CallResult, ClientCall
 from ._errors import SwitchboardError, no_answer, refusal
 from ._failover import Attempts, Call, Cluster, Endpoint
 from ._gathering import Batch, Gatherer
@@ -38,9 +39,23 @@ class Transport:
         except SwitchboardError as error:
             return call.recover(error)
 
+    def call_client(self, call: ClientCall) -> CallResult:
+        """Carries out a call to a client, which reaches the client at most once."""
+        while True:
+            request = call.request()
+            try:
+                answer = _call_answer(self.pools.current().calls.send(request))
+            except (httpx.RequestError, OSError, ValueError) as error:
+                answer = no_answer(error, changes=True)
+            if not isinstance(result := call.settle(answer), int | float):
+                return result
+            time.sleep(result)
+
     def close(self) -> None:
         """Closes the connections of this process."""
-        self.pools.current().client.close()
+        pool = self.pools.current()
+        pool.client.close()
+        pool.calls.close()
 
     def _gather(self, call: Call[T], attempts: Attempts) -> object:
         """Makes one attempt, in one request with the pushes of other threads if there are any."""
@@ -101,9 +116,24 @@ class AsyncTransport:
         """Sends a call once, to the preferred process."""
         return call.read(await self._send(call, self.cluster.preferred.request(call, self.cluster.attempt)), False)
 
+    async def call_client(self, call: ClientCall) -> CallResult:
+        """Carries out a call to a client, which reaches the client at most once. A cancellation
+        closes its connection."""
+        while True:
+            request = call.request()
+            try:
+                answer = _call_answer(await (await self.pools.current()).calls.send(request))
+            except (httpx.RequestError, OSError, ValueError) as error:
+                answer = no_answer(error, changes=True)
+            if not isinstance(result := call.settle(answer), int | float):
+                return result
+            await asyncio.sleep(result)
+
     async def close(self) -> None:
         """Closes the connections of the running loop."""
-        await (await self.pools.current()).client.aclose()
+        pool = await self.pools.current()
+        await pool.client.aclose()
+        await pool.calls.aclose()
 
     async def _gather(self, call: Call[T], attempts: Attempts) -> object:
         """Makes one attempt, in one request with the pushes of other tasks if there are any."""
@@ -152,6 +182,11 @@ def _ended(task: asyncio.Task[None], gatherer: Gatherer[asyncio.Event], batch: B
     if not task.cancelled():
         # The retry of each call raises such an error again, as that of a closed service.
         task.exception()
+
+
+def _call_answer(response: httpx.Response) -> object:
+    """Answer of a client, or the error of a response without success."""
+    return response.json() if response.is_success else refusal(response, changes=True)
 
 
 def _answer(call: Call[T], response: httpx.Response) -> object:

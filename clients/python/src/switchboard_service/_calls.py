@@ -1,0 +1,228 @@
+"""Calls to one client: body, attempts and result. The transports do the waiting and the sending.
+
+A call has no idempotency key. It is sent again only if it had no connection to a process, or if
+the process has answered `"applied":"no"` for a cause that another process may not have.
+"""
+
+import math
+import time
+from dataclasses import dataclass, field
+from typing import Any, Literal
+
+import httpx
+
+from ._encoding import Json, encode, listed, present, segment
+from ._errors import HandlerError, SwitchboardError
+from ._failover import DEADLINE, Call, Cluster, backoff
+from ._options import ConnectionCallOptions, UserCallOptions, check
+
+TIMEOUT, SECONDS_MAX = 30.0, 300.0
+"""Default of `timeout`, and maximum of `timeout` and `wait`, as in the API."""
+
+GRACE = 5.0
+"""Time for a process to read the directory and to respond, beyond the wait and the timeout."""
+
+REFUSALS = (301, 302, 307, 308, 400, 401, 403, 404, 405, 407, 411, 413, 414, 415, 421, 431)
+"""Statuses with which a process or a proxy refuses a request before it passes anything on."""
+
+NO_ROUTE = "there is no route"
+"""Start of the message with which all releases without calls answer these routes."""
+
+Remedy = Literal["none", "elsewhere", "later"]
+"""Further attempts that can mend a failure. `elsewhere`: one at each other process. `later`: also
+further rounds, until the deadline."""
+
+
+@dataclass(frozen=True)
+class _Answer:
+    id: str
+    """ID of the call, as the client saw it."""
+    connection: str
+    gateway: str
+    granted: int
+    """Revision at which the connection was granted."""
+
+
+@dataclass(frozen=True)
+class CallReply(_Answer):
+    """Result of the client's handler."""
+
+    reply: Any
+    outcome: Literal["reply"] = "reply"
+
+
+@dataclass(frozen=True)
+class CallError(_Answer):
+    """The handler of the client has failed, or the client has none for the event."""
+
+    error: HandlerError
+    outcome: Literal["error"] = "error"
+
+
+@dataclass(frozen=True)
+class Candidate:
+    """One of several connections that match a call."""
+
+    connection: str
+    device: str
+
+
+@dataclass(frozen=True)
+class CallNotSent:
+    """No client has got the call, and none will."""
+
+    reason: Literal[
+        "offline",
+        "several_connections",
+        "no_calls",
+        "too_many_calls",
+        "closing",
+        "fenced",
+        "unreachable",
+        "stalled",
+        "no_majority",
+        "stopping",
+        "rate_limited",
+        "unavailable",
+    ]
+    error: SwitchboardError
+    connections: list[Candidate] = field(default_factory=list)
+    """With `several_connections`: up to 16 of them."""
+    outcome: Literal["not_sent"] = "not_sent"
+
+
+@dataclass(frozen=True)
+class CallUnknown:
+    """The client may have carried out the call."""
+
+    reason: Literal["timeout", "disconnected", "gateway_lost", "no_response"]
+    error: SwitchboardError
+    outcome: Literal["unknown"] = "unknown"
+
+
+CallResult = CallReply | CallError | CallNotSent | CallUnknown
+
+
+class ClientCall:
+    """Attempts of one call: each process in turn, then a pause, until the deadline."""
+
+    def __init__(self, cluster: Cluster, path: str, event: str, data: object, options: UserCallOptions) -> None:
+        self._cluster, self._path = cluster, path
+        self._wait = _seconds("wait", options.get("wait"), default=0, least=0)
+        self._timeout = _seconds("timeout", options.get("timeout"), default=TIMEOUT, least=0.001)
+        terms = present({"devices": listed(options.get("devices")), "timeout_ms": round(self._timeout * 1000)})
+        # The application may change `data` between two attempts.
+        self._fields = encode({"event": event, "data": data, **terms}).removeprefix(b"{")
+        self._wait_end = time.monotonic() + self._wait
+        deadlines = options.get("deadline"), cluster.deadline, DEADLINE
+        self._end = self._wait_end + next(deadline for deadline in deadlines if deadline is not None)
+        self._turn = cluster.in_turn()
+        self._rounds = 0
+        self._latest: dict[str, tuple[CallNotSent, Remedy]] = {}
+        """Latest attempt at each process. None of them has reached a client."""
+
+    def request(self) -> httpx.Request:
+        """Request of the next attempt, with the rest of the wait."""
+        rest = min(self._wait, max(0, self._wait_end - time.monotonic()))
+        body = b'{"wait_ms":%d,%s' % (math.ceil(rest * 1000), self._fields)
+        call = Call("POST", self._path, lambda answer, _: answer, body=body)
+        return self._turn[0].request(call, self._cluster.attempt, read=rest + self._timeout + GRACE)
+
+    def settle(self, answer: object) -> CallResult | float:
+        """Takes the answer or the `SwitchboardError` of an attempt. Returns the result of the call,
+        or the pause before the next attempt. Raises the error if the request itself is refused."""
+        endpoint = self._turn.pop(0)
+        result, remedy = _of_failure(answer) if isinstance(answer, SwitchboardError) else (_of_answer(answer), "none")
+        if remedy != "none" or (isinstance(result, CallUnknown) and result.reason == "no_response"):
+            self._cluster.avoid(endpoint)
+        if remedy == "none" or not isinstance(result, CallNotSent):
+            return result
+        self._latest[endpoint.url] = result, remedy
+        pause = 0.0 if self._turn else self._pause()
+        if not time.monotonic() + pause < self._end:
+            return self._summary()
+        if not self._turn:
+            self._turn, self._rounds = self._cluster.in_turn(), self._rounds + 1
+        return pause
+
+    def _pause(self) -> float:
+        """Pause before the next round; infinite if that round would be of no use."""
+        results, remedies = zip(*self._latest.values(), strict=True)
+        # The wait for an unreachable gateway is that of `wait`, which is over.
+        if "later" not in remedies or any(result.reason == "unreachable" for result in results):
+            return math.inf
+        return float(max(backoff(self._rounds), *(result.error.retry_after or 0 for result in results)))
+
+    def _summary(self) -> CallNotSent:
+        """Result with the reason of a process that has responded, and the messages of all."""
+        results = [result for result, _ in self._latest.values()]
+        chosen = ([result for result in results if result.error.status] or results)[-1]
+        message = "; ".join(f"{url}: {result.error}" for url, (result, _) in self._latest.items())
+        return CallNotSent(chosen.reason, _restated(chosen.error, chosen.error.code, message))
+
+
+def to_user(cluster: Cluster, user: str, event: str, data: object, options: UserCallOptions) -> ClientCall:
+    check(options, UserCallOptions)
+    return ClientCall(cluster, f"/v1/users/{segment(user)}/call", event, data, options)
+
+
+def to_connection(cluster: Cluster, name: str, event: str, data: object, options: ConnectionCallOptions) -> ClientCall:
+    check(options, ConnectionCallOptions)
+    return ClientCall(cluster, f"/v1/connections/{segment(name)}/call", event, data, {"wait": 0, **options})
+
+
+def _of_answer(answer: Any) -> CallResult:
+    try:
+        origin = {name: answer[name] for name in ("id", "connection", "gateway", "granted")}
+        if error := answer.get("error"):
+            return CallError(**origin, error=HandlerError(error["code"], error["message"], error.get("data")))
+        return CallReply(**origin, reply=answer.get("reply"))
+    except (LookupError, TypeError):
+        return CallUnknown("no_response", SwitchboardError("unknown", "a response that is not from Switchboard"))
+
+
+def _of_failure(error: SwitchboardError) -> tuple[CallResult, Remedy]:
+    code, body, reason = error.code, error.body, error.body.get("reason")
+    applied, unknown = body.get("error", {}).get("applied"), _restated(error, "unknown", str(error))
+    if error.status is None:
+        # Without a response, only a request that had no connection is `unavailable`.
+        if code == "unavailable":
+            return CallNotSent("unavailable", error), "later"
+    elif applied == "unknown":
+        return CallUnknown(reason or "no_response", unknown), "none"
+    elif code == "offline":
+        return CallNotSent("offline", error), "none"
+    elif applied == "no" and (reason or code == "unavailable"):
+        found = [Candidate(one["connection"], one["device"]) for one in body.get("connections", [])]
+        named: Any = reason or ("rate_limited" if error.status == 429 else "unavailable")
+        return CallNotSent(named, error, found), _remedy_of(body)
+    elif error.status == 429:
+        return CallNotSent("rate_limited", error), "none"
+    elif code == "not_found" and str(error).startswith(NO_ROUTE):
+        return CallNotSent("no_calls", _restated(error, code, "the server knows no calls; upgrade it")), "elsewhere"
+    elif error.status in REFUSALS:
+        raise error
+    return CallUnknown("no_response", unknown), "none"
+
+
+def _remedy_of(refusal: Json) -> Remedy:
+    """Remedy for a response with `"applied":"no"`."""
+    match refusal.get("reason"):
+        case "unreachable":
+            return "elsewhere"
+        # The limit of a connection is the same for every process.
+        case "too_many_calls" if "connection" not in refusal:
+            return "later"
+        case None | "stopping" | "no_majority":
+            return "later"
+    return "none"
+
+
+def _restated(error: SwitchboardError, code: str, message: str) -> SwitchboardError:
+    return SwitchboardError(code, message, error.status, error.retry_after, error.body)
+
+
+def _seconds(name: str, seconds: float | None, default: float, least: float) -> float:
+    if seconds is not None and not least <= seconds <= SECONDS_MAX:
+        raise ValueError(f"{name}: not within {least:g} and {SECONDS_MAX:g} seconds")
+    return default if seconds is None else seconds
