@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use serde_json::{Value, json};
+use switchboard_test_kit::skip_unsupported;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::sync::OnceCell;
 
-use crate::harness::packages::{Packages, run};
+use crate::harness::packages::{Packages, project_file, run};
 use crate::harness::{in_time, patience};
 
 /// Builds the package in a copy, because `npm pack` writes declarations beside the sources.
@@ -69,13 +70,27 @@ impl Driver {
     pub async fn all() -> Option<[Self; 3]> {
         let (node, python) = tokio::join!(NODE.folder(), PYTHON.folder());
         let (node, python) = (node?.join("driver.js"), python?);
-        let in_python = |name| Self::start(name, &python.join("bin/python"), &python.join("driver.py"));
-        Some([Self::start("node", Path::new("node"), &node), in_python("asyncio"), in_python("blocking")])
+        let in_python = |name| Self::start(name, Command::new(python.join("bin/python")).arg(python.join("driver.py")));
+        Some([Self::start("node", Command::new("node").arg(node)), in_python("asyncio"), in_python("blocking")])
     }
 
-    fn start(name: &'static str, program: &Path, script: &Path) -> Self {
-        let mut command = Command::new(program);
-        command.arg(script).arg(name).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
+    /// Starts the drivers of a release for Node and asyncio, from its sources in `folder`.
+    pub async fn released(commit: &str, folder: &Path) -> Option<[Self; 2]> {
+        let mut python = Command::new(PYTHON.sources.folder().await?.join(".venv/bin/python"));
+        let mut git = Command::new("git");
+        git.args(["archive", "--output"]).arg(folder.join("clients.tar")).args([commit, "clients"]);
+        if !git.current_dir(project_file("")).output().await.is_ok_and(|output| output.status.success()) {
+            skip_unsupported(&format!("the history lacks the release {commit}"));
+            return None;
+        }
+        run("tar -xf clients.tar", folder).await;
+        python.arg(folder.join("clients/python/tests/driver.py")).env("PYTHONPATH", folder.join("clients/python/src"));
+        let node = folder.join("clients/node/test/driver.js");
+        Some([Self::start("node", Command::new("node").arg(node)), Self::start("asyncio", &mut python)])
+    }
+
+    fn start(name: &'static str, command: &mut Command) -> Self {
+        command.arg(name).stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         let mut process = command.spawn().unwrap();
         let answers = BufReader::new(process.stdout.take().unwrap()).lines();
         Self { name, calls: process.stdin.take().unwrap(), answers, _process: process }
@@ -95,6 +110,21 @@ impl Driver {
     pub async fn call_with(&mut self, call: &str, args: Value, options: Value) -> Value {
         let result = self.try_call(call, args, options).await;
         result.unwrap_or_else(|error| panic!("{}: {call}: {error}", self.name))
+    }
+
+    /// Starts a call that runs beside later ones, and returns its number.
+    pub async fn begin(&mut self, call: &str, args: Value, options: Value) -> Value {
+        self.call_with("background.start", json!([call, args]), options).await
+    }
+
+    /// Waits for the result of a call that has [begun](Self::begin).
+    pub async fn result(&mut self, number: &Value) -> Value {
+        self.call("background.result", json!([number])).await
+    }
+
+    /// Cancels a call that has [begun](Self::begin). Blocking Python has no way to do so.
+    pub async fn cancel(&mut self, number: &Value) {
+        assert_eq!(self.call("background.cancel", json!([number])).await, "cancelled");
     }
 
     /// Makes a call that must fail, and returns the code of its error.

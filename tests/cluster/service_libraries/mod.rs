@@ -1,11 +1,14 @@
 //! Libraries for services in `clients/node` and `clients/python`, as installed packages. Each test
 //! makes the same calls in Node, in Python with asyncio, and in blocking Python.
 
+mod call_failures;
+mod calls;
 mod credentials;
 mod driver;
 mod failover;
 pub mod inbox;
 mod registry;
+mod registry_calls;
 mod scripts;
 mod stored;
 

@@ -123,7 +123,7 @@ impl Server {
 }
 
 /// Lets the registry answer the next request to its `deliver_url`.
-async fn pass_on(inbox: &mut Inbox, driver: &mut Driver) {
+pub(super) async fn pass_on(inbox: &mut Inbox, driver: &mut Driver) {
     let request = inbox.next().await;
     let answer = driver.call("registry.deliver", json!([request.json()])).await;
     request.answer(Json(answer));
