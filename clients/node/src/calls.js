@@ -4,6 +4,7 @@
  * A call has no idempotency key. It is sent again only if it had no connection to a process, or if
  * the process has answered `"applied":"no"` for a cause that another process may not have.
  */
+import { setImmediate } from 'node:timers/promises';
 import { backoff, pause } from './cluster.js';
 import { json, segment } from './encoding.js';
 import { HandlerError, SwitchboardError } from './errors.js';
@@ -101,7 +102,11 @@ export async function callClient(cluster, kind, name, { event, data }, options =
   const waitEnd = performance.now() + waitMs;
 
   /** @param {import('./endpoint.js').Endpoint} endpoint */
-  function send(endpoint) {
+  async function send(endpoint) {
+    // On an idle connection that the peer has closed, the call would end as unknown. From any phase
+    // of the loop, two turns include one in which it reads the ends of such connections.
+    await setImmediate();
+    await setImmediate();
     const restMs = Math.min(waitMs, Math.max(0, Math.ceil(waitEnd - performance.now())));
     const body = Buffer.concat([Buffer.from(`{"wait_ms":${restMs},`), fields]);
     const request = { method: 'POST', path, body, changes: true, connectMs: cluster.attemptMs, signal };

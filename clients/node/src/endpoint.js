@@ -96,7 +96,9 @@ function trackConnection(request) {
   let isConnected = false;
   request.once('socket', (socket) => {
     if (socket.connecting) socket.once('encrypted' in socket ? 'secureConnect' : 'connect', () => (isConnected = true));
-    else isConnected = true;
+    else if (socket.writable && !socket.readableEnded) isConnected = true;
+    // The agent also hands out an idle connection whose end it has just read.
+    else request.destroy(new Error('the idle connection was closed'));
   });
   return () => isConnected;
 }

@@ -14,7 +14,7 @@ use super::calls::{agent, echo, let_pass, until_open};
 use super::driver::Driver;
 use super::inbox::Inbox;
 use super::{assert_has, patient};
-use crate::harness::{Cluster, Socket};
+use crate::harness::{Cluster, Socket, patience};
 
 /// Asserts that a call is answered, and that no other call has reached the client before it.
 async fn assert_next_call_is_new(driver: &mut Driver, socket: &mut Socket) {
@@ -128,9 +128,20 @@ async fn only_a_sure_refusal_for_a_cause_of_one_process_sends_a_call_again() {
             assert_eq!(end, expected, "{} after {status}", driver.name);
         }
         assert_next_call_is_new(driver, &mut socket).await;
+        leave_a_silent_address(driver, &api, &mut socket).await;
         shrink_the_wait(driver).await;
     }))
     .await;
+}
+
+/// A TLS handshake without an answer takes the time of an attempt, not the 5 minutes of the call.
+async fn leave_a_silent_address(driver: &mut Driver, api: &str, socket: &mut Socket) {
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let apis = [&format!("https://{}", silent.local_addr().unwrap()), api];
+    let settings = json!({ "apis": apis, "attempt_ms": 2000, "deadline_ms": patience().as_millis() });
+    driver.call_with("service.new", json!([]), settings).await;
+    let called = driver.call_with("service.call", json!([driver.name, "e", 2]), json!({ "timeout_ms": 300_000 }));
+    assert_eq!(tokio::join!(called, echo(socket)).0["reply"], 2);
 }
 
 async fn shrink_the_wait(driver: &mut Driver) {

@@ -56,6 +56,12 @@ async fn node_refuses_near_misses_of_options() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_call_in_node_avoids_closed_connections_and_keeps_its_context() {
+    let Some(folder) = NODE.folder().await else { return };
+    run_with_cluster(Command::new("node").arg(folder.join("calls.js"))).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_gathers_concurrent_pushes() {
     let Some(folder) = NODE.folder().await else { return };
     run_with_mixed_cluster(Command::new("node").arg(folder.join("gathering.js"))).await;
