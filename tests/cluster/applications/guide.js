@@ -8,7 +8,11 @@ import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { Network } from './network.js';
 
-/** @type {{ project: string, program: string, browser: string, leaseMs: number, patienceMs: number, isLong: boolean }} */
+/**
+ * A script has `browser`, or `host` as a loopback address of its own.
+ * @type {{ project: string, program: string, browser: string, host: string, leaseMs: number,
+ *   patienceMs: number, isLong: boolean }}
+ */
 export const settings = JSON.parse(process.env.SETTINGS ?? '');
 
 /** @typedef {{ id: string, api: string, clients: string }} Gateway */
@@ -20,7 +24,41 @@ const CARGO = `cargo() {
   exec target/quick/switchboard "$@" --ports auto --directories 1 --lease ${settings.leaseMs}ms
 }`;
 
-const checkout = mkdtempSync(join(tmpdir(), 'checkout-'));
+export const checkout = mkdtempSync(join(tmpdir(), 'checkout-'));
+
+/**
+ * Blocks of shell commands in a guide.
+ * @param {string} name
+ */
+export function commandsOf(name) {
+  const page = readFileSync(join(settings.project, `docs/guides/${name}.md`), 'utf8');
+  return [...page.matchAll(/^```sh\n(.*?)^```$/gms)].map((block) => block[1] ?? '');
+}
+
+/**
+ * Checks an example out, and starts its cluster.
+ * @param {string} name of the example
+ * @param {string} commands
+ * @param {Record<string, string>} [variables] further settings of the cluster
+ */
+export async function startCluster(name, commands, variables) {
+  checkOut(`clients/js clients/node examples/${name}`);
+  const dev = terminal(`${CARGO}\n${commands}`, variables);
+  /** @type {{ gateways: Gateway[], directories: { api: string, peer: string }[] }} */
+  const ready = JSON.parse(await lineOf(dev, /"ready":true/));
+  return { dev, ready };
+}
+
+/**
+ * Runs commands that must succeed.
+ * @param {string} commands
+ * @param {Record<string, string>} variables
+ */
+export async function run(commands, variables) {
+  const shell = terminal(commands, variables);
+  shell.stdout.pipe(process.stdout);
+  assert.deepEqual(await once(shell, 'exit'), [0, null], commands);
+}
 
 /**
  * Starts the cluster and the back end. The pages reach the gateways through `network`.
@@ -28,13 +66,9 @@ const checkout = mkdtempSync(join(tmpdir(), 'checkout-'));
  * @param {Record<string, string>} [variables] further settings of the cluster
  */
 export async function followGuide(name, variables) {
-  const page = readFileSync(join(settings.project, `docs/guides/${name}.md`), 'utf8');
-  const [first = '', second = '', ...more] = [...page.matchAll(/^```sh\n(.*?)^```$/gms)].map((block) => block[1] ?? '');
-  checkOut(`clients/js clients/node examples/${name}`);
-
-  const dev = terminal(`${CARGO}\n${first}`, variables);
-  /** @type {{ gateways: Gateway[] }} */
-  const { gateways } = JSON.parse(await lineOf(dev, /"ready":true/));
+  const [first = '', second = '', ...more] = commandsOf(name);
+  const { dev, ready } = await startCluster(name, first, variables);
+  const { gateways } = ready;
   const network = new Network();
   const urls = await Promise.all(gateways.map(async ({ clients }) => `ws://${await network.route(clients)}/ws`));
   const addresses = { SWITCHBOARD_API: gateways.map(({ api }) => `http://${api}`).join() };
@@ -49,11 +83,7 @@ export async function followGuide(name, variables) {
     /** Blocks of commands after the first two. */
     more,
     /** @param {string} commands */
-    async run(commands) {
-      const shell = terminal(commands, addresses);
-      shell.stdout.pipe(process.stdout);
-      assert.deepEqual(await once(shell, 'exit'), [0, null], commands);
-    },
+    run: (commands) => run(commands, addresses),
     /** @param {string} id */
     kill: (id) => process.kill(processOf(dev.pid, gateways.find((gateway) => gateway.id === id)), 'SIGKILL'),
     /** @param {string} path */
@@ -66,14 +96,14 @@ export async function followGuide(name, variables) {
 
 /** @param {string} folders */
 function checkOut(folders) {
-  const copy = `tar -cf - --exclude=node_modules --exclude=target ${folders} | tar -xf - -C "$0"`;
+  const copy = `tar -cf - --exclude=node_modules --exclude=target --exclude=examples/agents/run ${folders} | tar -xf - -C "$0"`;
   execFileSync('sh', ['-c', copy, checkout], { cwd: settings.project });
   mkdirSync(join(checkout, 'target/quick'), { recursive: true });
   symlinkSync(settings.program, join(checkout, 'target/quick/switchboard'));
 }
 
 /** @param {string} commands @param {Record<string, string>} [variables] */
-function terminal(commands, variables) {
+export function terminal(commands, variables) {
   const inherited = Object.entries(process.env).filter(([name]) => !name.startsWith('SWITCHBOARD_'));
   const env = {
     ...Object.fromEntries(inherited),
@@ -92,7 +122,7 @@ function terminal(commands, variables) {
  * @param {RegExp} pattern
  * @returns {Promise<string>}
  */
-function lineOf(shell, pattern) {
+export function lineOf(shell, pattern) {
   return new Promise((resolve, reject) => {
     shell.on('exit', () => reject(new Error(`the commands have ended without ${pattern}`)));
     createInterface(shell.stdout).on('line', (line) => {

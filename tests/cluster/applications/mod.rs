@@ -1,22 +1,23 @@
-//! Chat and streamed answer of `examples/`. A script in this folder runs the commands of a guide,
-//! and then uses the page in Chromium.
+//! Chat, streamed answer and agents of `examples/`. A script in this folder runs the commands of a
+//! guide, and then uses the page in Chromium or checks the output.
 
 use std::fs::File;
 use std::process::Stdio;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, kill_process_group};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::harness::packages::{Packages, chromium, project_file};
-use crate::harness::{LEASE, PROGRAM, effort, patience, scaled};
+use crate::harness::{Cluster, LEASE, PROGRAM, effort, patience, scaled};
 
 /// Time limit of a script, with its installation of packages.
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(240);
 
 static SCRIPTS: Packages = Packages::of("tests/cluster/applications");
+static AGENTS: Packages = Packages::of("examples/agents");
 static CHAT: Packages = Packages::of("examples/chat");
 static STREAMING: Packages = Packages::of("examples/streaming");
 
@@ -30,20 +31,27 @@ async fn the_streamed_answer_starts_as_printed_and_stays_whole_through_failures(
     follow_guide("streaming.js", &STREAMING).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_agents_start_as_printed_and_run_no_job_twice_through_a_crash_and_an_upgrade() {
+    // The gateways restart at fixed ports, so they need an address that no other test has.
+    let addresses = Cluster::found(0);
+    run_script("agents.js", &AGENTS, json!({ "host": addresses.gateway_ip("gw-1") })).await;
+}
+
 async fn follow_guide(script: &str, example: &Packages) {
+    let Some(browser) = chromium() else { return };
+    run_script(script, example, json!({ "browser": browser })).await;
+}
+
+async fn run_script(script: &str, example: &Packages, mut settings: Value) {
     // The installed copy of the example leaves its packages in the cache of npm.
-    let (Some(browser), Some(folder), Some(_)) = (chromium(), SCRIPTS.folder().await, example.folder().await) else {
-        return;
-    };
+    let (Some(folder), Some(_)) = (SCRIPTS.folder().await, example.folder().await) else { return };
     let scratch = tempfile::tempdir().unwrap();
-    let settings = json!({
-        "project": project_file(""),
-        "program": PROGRAM,
-        "browser": browser,
-        "leaseMs": scaled(LEASE).as_millis(),
-        "patienceMs": patience().as_millis(),
-        "isLong": effort(false, true),
-    });
+    settings["project"] = json!(project_file(""));
+    settings["program"] = json!(PROGRAM);
+    settings["leaseMs"] = json!(scaled(LEASE).as_millis());
+    settings["patienceMs"] = json!(patience().as_millis());
+    settings["isLong"] = json!(effort(false, true));
     let log = scratch.path().join("output");
     let output = File::create(&log).unwrap();
     let mut node = Command::new("node");
