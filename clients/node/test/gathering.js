@@ -167,12 +167,15 @@ test('calls of different ticks gather behind a request, and do not wait for its 
   const slow = burst(service, 'nobody', 2);
   await once(arrivals, 'request');
   const later = [];
+  const began = performance.now();
   for (const data of range(500)) {
     later.push(service.pushToUser('nobody', { data }));
     await setImmediate();
   }
+  // A call is held for 5 ms at most, so a slow loop starts a request in each such period.
+  const endedHolds = (performance.now() - began) / 5;
   assert.deepEqual(outcomes(await Promise.all(later)), ['offline']);
-  assert.ok(seen.length < 250, `${seen.length} requests`);
+  assert.ok(seen.length - endedHolds < 250, `${seen.length} requests, ${endedHolds} periods`);
   open();
   assert.deepEqual(outcomes(await slow), ['offline']);
 });
