@@ -32,7 +32,7 @@ pub fn lose_volume(cluster: &mut Cluster, place: u64) -> u64 {
     id
 }
 
-fn id(cluster: &Cluster, place: u64) -> u64 {
+pub fn id(cluster: &Cluster, place: u64) -> u64 {
     cluster.node(place).ready()["id"].as_str().unwrap().parse().unwrap()
 }
 

@@ -108,12 +108,12 @@ async fn a_restored_snapshot_names_the_way_to_the_messages_which_also_works_with
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_autopilot_sets_the_messages_of_a_removed_node_aside_and_they_can_be_rescued() {
     let (mut cluster, since, place) = listed_cluster().await;
-    let id = discovery::kill(&mut cluster, place);
+    let (id, mut removed) = (discovery::id(&cluster, place), cluster.nodes.remove(&place).unwrap());
+    removed.kill();
     cluster.remove(id).await;
     let api = cluster.gateway("gw-1").api();
     store(&cluster, &api, "ann", "c").await;
-    discovery::start(&mut cluster, place, 1..=3).await;
-    assert_eq!(cluster.nodes.get_mut(&place).unwrap().ended().await, 1);
+    assert_eq!(removed.run_again().await, 1);
     discovery::start(&mut cluster, place, 1..=3).await;
     assert!(cluster.node(place).log().contains("messages save --data-dir"), "{}", cluster.node(place).log());
 
