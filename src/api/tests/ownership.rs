@@ -41,7 +41,7 @@ async fn a_refused_newcomer_is_told_who_has_the_place_and_whether_it_may_soon_be
     let granted = api.op(&old, exclusive(1, "alice", &json!({"device": "web"}))).await["granted"].clone();
     let oldest = |serial| exclusive(serial, "alice", &json!({"policy": "oldest_wins"}));
     let refused = api.op(&new, oldest(1)).await["error"].clone();
-    let owner = json!({"connection": format!("c-{epoch}-1"), "gateway": "old", "device": "web", "granted": granted, "live": true});
+    let owner = json!({"connection": format!("c-{epoch}-1"), "gateway": "old", "device": "web", "granted": granted, "live": true, "url": "ws://x/ws"});
     assert_eq!((&refused["code"], &refused["owner"]), (&json!("conflict"), &owner));
     assert_eq!(refused["temporary"], json!(false));
     assert!(refused["message"].as_str().unwrap().contains("on gateway old"), "{refused}");
