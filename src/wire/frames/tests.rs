@@ -7,7 +7,7 @@ use switchboard_runtime::net::framed::{decode, encode};
 use super::random_values::RandomValues;
 use super::*;
 use crate::later::{AnyRequest, NumberedRequest};
-use crate::peer::GatewayAnswer;
+use crate::peer::{GatewayAnswer, GatewayAsk};
 use crate::request::RequestFrame;
 
 const CASES: usize = 3000;
@@ -78,7 +78,11 @@ fn deliveries_and_queries_read_back() {
     round_trips(|values| LinkRequest::Tagged(values.value()));
     round_trips(|values| LinkAnswer::Tagged(values.value()));
     for version in [9, 13, 14] {
-        round_trips(|values| QueryRequest::new(version, values.value::<u64>().max(1), values.value()));
+        round_trips(|values| match values.value() {
+            // No call is sent to a gateway that reads only the positional form.
+            GatewayAsk::Call(_) if version < 14 => QueryRequest::new(version, 1, GatewayAsk::CancelCall(1)),
+            ask => QueryRequest::new(version, values.value::<u64>().max(1), ask),
+        });
         round_trips(|values| match values.value() {
             // The positional form has the fields of a message only in its text.
             GatewayAnswer::HandOver(..) | GatewayAnswer::LastEvent(_) if version < 14 => {
