@@ -1,0 +1,167 @@
+/** Back end that uses the HTTP API of the cluster. */
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { request } from 'node:http';
+import { text } from 'node:stream/consumers';
+import { PATIENCE_MS, becomes, eventually, show } from './time.js';
+
+/**
+ * @import { Client } from './client.js'
+ * @import { Payload, Target } from './pushes.js'
+ * @typedef {{ status: number, body: any }} Response the status is 0 without a response
+ * @typedef {{ headers?: Record<string, string>, signal?: AbortSignal }} RequestOptions
+ */
+
+/** Statuses after which the same request may succeed. */
+const TEMPORARY = [0, 429, 503, 504];
+
+/** Outcomes of a push by its status, as the libraries name them. */
+const OUTCOMES = new Map([
+  [0, 'unknown'],
+  [404, 'offline'],
+  [429, 'unavailable'],
+  [503, 'unavailable'],
+  [504, 'unknown'],
+]);
+
+export class Service {
+  #api;
+  #key;
+  #app;
+
+  /**
+   * @param {string} api
+   * @param {string} key
+   * @param {string} [app]
+   */
+  constructor(api, key, app) {
+    this.#api = api;
+    this.#key = key;
+    this.#app = app;
+    this.name = `the service at ${api}`;
+  }
+
+  /** @param {string} api */
+  at(api) {
+    return new Service(api, this.#key, this.#app);
+  }
+
+  /** @param {string | undefined} app */
+  in(app) {
+    return new Service(this.#api, this.#key, app);
+  }
+
+  /**
+   * Sends a request once.
+   * @param {string} method
+   * @param {string} path
+   * @param {object} [body]
+   * @param {RequestOptions} [options]
+   * @returns {Promise<Response>}
+   */
+  async attempt(method, path, body, { headers, signal } = {}) {
+    const app = this.#app ? { 'Switchboard-App': this.#app } : {};
+    const outgoing = request(this.#api + path, {
+      method,
+      headers: { Authorization: `Bearer ${this.#key}`, ...app, ...headers },
+      signal,
+    });
+    const timer = setTimeout(() => outgoing.destroy(new Error(`no response in ${PATIENCE_MS} ms`)), PATIENCE_MS);
+    try {
+      const [response] = await once(outgoing.on('error', () => {}).end(body && JSON.stringify(body)), 'response');
+      const content = await text(response);
+      return { status: response.statusCode, body: content.startsWith('{') ? JSON.parse(content) : content };
+    } catch (error) {
+      return { status: 0, body: String(error) };
+    } finally {
+      clearTimeout(timer);
+    }
+  }
+
+  /**
+   * Repeats a request through temporary errors, and returns the body of its response.
+   * @param {string} method
+   * @param {string} path
+   * @param {object} [body]
+   * @param {number} [repeatedStatus] error that a repetition gets if the first attempt took effect
+   */
+  async request(method, path, body, repeatedStatus) {
+    /** @type {Response | undefined} */
+    let latest;
+    const response = await eventually(
+      () => `${method} ${path} succeeds; it gets ${show(latest)}`,
+      async () => !TEMPORARY.includes((latest = await this.attempt(method, path, body)).status) && latest,
+    );
+    assert(response.status < 300 || response.status === repeatedStatus, `${method} ${path} gets ${show(response)}`);
+    return response.body;
+  }
+
+  /** @param {string} path */
+  get(path) {
+    return this.request('GET', path);
+  }
+
+  /**
+   * Sends a push once, and returns its outcome.
+   * @param {Target} target
+   * @param {Payload & { event: string }} push
+   */
+  async push(target, { key, ...push }) {
+    const [path, body] = [pushPath(target), { topics: target.topics, ...push }];
+    const response = await this.attempt('POST', path, body, key ? { headers: { 'Idempotency-Key': key } } : {});
+    const isStale = response.body.stale && ['delivered', undefined].includes(response.body.outcome);
+    const outcome = isStale ? 'stale' : (OUTCOMES.get(response.status) ?? response.body.outcome);
+    assert(outcome && response.body.error?.code !== 'not_found', `POST ${path} gets ${show(response)}`);
+    return /** @type {string} */ (outcome);
+  }
+
+  /**
+   * @param {string} user
+   * @returns {Promise<{ id: string, gateway: string, epoch: number, device: string }[]>}
+   */
+  async connections(user) {
+    return (await this.get(`/v1/users/${encodeURIComponent(user)}`)).connections;
+  }
+
+  /**
+   * Waits until the directory has exactly these clients of a user.
+   * @param {string} user
+   * @param {Client[]} clients
+   */
+  lists(user, clients) {
+    const devices = async () => (await this.connections(user)).map(({ device }) => device).sort();
+    return becomes(`the list of devices of ${user}`, devices, clients.map(({ device }) => device).sort());
+  }
+
+  /**
+   * All events of a user that a watch has shown so far.
+   * @param {string} user
+   * @returns {Promise<{ type: string, reason?: string }[]>}
+   */
+  async history(user) {
+    return (await this.get(`/v1/users/${encodeURIComponent(user)}/history`)).events;
+  }
+
+  /**
+   * Name of the gateway that carries the session of a client's worker.
+   * @param {Client} client
+   * @returns {Promise<string>}
+   */
+  async carrier(client) {
+    /** @type {{ epoch: number, carrier?: string }[]} */
+    const sessions = (await this.get('/v1/gateways')).gateways;
+    const session = sessions.find(({ epoch }) => `s-${epoch}` === client.session);
+    assert(session, `the session ${client.session} of ${client.name} has ended`);
+    assert(session.carrier, `the session ${client.session} of ${client.name} has no stream`);
+    return session.carrier;
+  }
+}
+
+/** @param {Target} target */
+function pushPath({ user, connection, topic, topics, session }) {
+  if (user) return `/v1/users/${encodeURIComponent(user)}/push`;
+  if (connection) return `/v1/connections/${connection}/push`;
+  if (topic) return `/v1/topics/${encodeURIComponent(topic)}/push`;
+  if (session) return `/v1/sessions/${session}/push`;
+  return topics ? '/v1/topics:push' : '/v1/broadcast';
+}

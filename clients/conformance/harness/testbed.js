@@ -1,0 +1,133 @@
+/** Cluster and servers that all cases of a run share. A server starts at its first use. */
+import { randomBytes, randomUUID } from 'node:crypto';
+import { rmSync } from 'node:fs';
+import { Cluster } from './cluster.js';
+import { Relay, reserveNetwork } from './network.js';
+import { temporaryFolder } from './process.js';
+import { Server } from './server.js';
+import { eventually } from './time.js';
+
+/**
+ * @import { ServerSettings } from './server.js'
+ * @typedef {'pool' | 'single' | 'tenant' | 'misconfigured'} Role `pool` has two workers, and the
+ *   others have one. `tenant` belongs to an app, and reaches the cluster through the relay.
+ *   `misconfigured` has a wrong key
+ */
+
+/** App of the server `tenant`. */
+export const APP = 'shop';
+
+/** Key of the server `misconfigured`. */
+export const WRONG_KEY = `swk_${randomBytes(32).toString('base64url')}`;
+
+/** Last bytes of the addresses of the relay, and of the server before the first one. */
+const BYTES = { relay: 110, servers: 120 };
+
+/** Lines of each log in the report of a failure. */
+const LOG_LINES = { server: 30, cluster: 8 };
+
+export class Testbed {
+  /** Every server of the run, also the ended ones. @type {Server[]} */
+  #servers = [];
+  /** @type {Map<Role, Server>} */
+  #running = new Map();
+  /** Lengths of the logs at the start of the current case. @type {Map<string, number>} */
+  #marks = new Map();
+  #serverKey = '';
+  #folder = temporaryFolder();
+  #network;
+  #command;
+
+  /**
+   * @param {string} program
+   * @param {string} command
+   */
+  static async create(program, command) {
+    return new Testbed(program, command, await reserveNetwork());
+  }
+
+  /**
+   * @param {string} program
+   * @param {string} command
+   * @param {string} network
+   */
+  constructor(program, command, network) {
+    this.#network = network;
+    this.#command = command;
+    this.cluster = new Cluster(program, network, this.#folder);
+    this.relay = new Relay(`${network}.${BYTES.relay}`, this.cluster.gateway('gw-1').api);
+  }
+
+  /** Waits for the cluster, and creates the app and the key of the servers. */
+  async ready() {
+    const { service } = this.cluster;
+    await this.cluster.ready();
+    await service.request('POST', '/v1/apps', { id: APP }, 409);
+    this.#serverKey = await eventually('the cluster creates a key', async () => {
+      const { body } = await service.attempt('POST', '/v1/keys', { name: randomUUID(), roles: ['gateway', 'push'] });
+      return body.key;
+    });
+    // After a linearizable read, a gateway has the app and the key.
+    for (const { api } of this.cluster.gateways) await service.at(api).get('/v1/users/nobody');
+  }
+
+  /** @param {Role} role */
+  async server(role) {
+    let server = this.#running.get(role);
+    if (!server) {
+      const number = this.#servers.length + 1;
+      const host = `${this.#network}.${BYTES.servers + number}`;
+      server = new Server(`server-${number}-${role}`, this.#command, host, this.#settings(role), this.#folder);
+      this.#servers.push(server);
+      this.#running.set(role, server);
+      await server.listening();
+    }
+    server.process.assertRuns();
+    return server;
+  }
+
+  /**
+   * Kills servers. A later case that needs one starts it anew.
+   * @param {Role[]} roles
+   */
+  async retire(roles = [...this.#running.keys()]) {
+    for (const role of roles) {
+      await this.#running.get(role)?.process.kill();
+      this.#running.delete(role);
+    }
+  }
+
+  /** Ends the faults of the previous case, and marks the logs for the next one. */
+  async reset() {
+    for (const { process } of [...this.#servers, ...this.cluster.members])
+      this.#marks.set(process.name, process.log.length);
+    this.relay.mend();
+    await this.cluster.heal();
+  }
+
+  /** Ends of the logs of the current case, those of the servers first. */
+  logs() {
+    return [...this.#servers, ...this.cluster.members].flatMap((owner) => {
+      const { name, log } = owner.process;
+      const lines = log.slice(this.#marks.get(name)).split('\n').filter(Boolean);
+      const tail = lines.slice(-LOG_LINES[owner instanceof Server ? 'server' : 'cluster']);
+      return tail.length > 0 ? [`--- ${name} ---`, ...tail.map((line) => line.slice(0, 400))] : [];
+    });
+  }
+
+  async close() {
+    await Promise.all([...this.#servers, ...this.cluster.members].map(({ process }) => process.kill()));
+    rmSync(this.#folder, { recursive: true, force: true });
+  }
+
+  /**
+   * @param {Role} role
+   * @returns {ServerSettings}
+   */
+  #settings(role) {
+    // A key for all apps leaves the choice of the app to the library.
+    if (role === 'tenant') return { apis: [this.relay.url], key: this.cluster.key, workers: 1, app: APP };
+    const apis = this.cluster.gateways.map(({ api }) => api);
+    return { apis, key: role === 'misconfigured' ? WRONG_KEY : this.#serverKey, workers: role === 'pool' ? 2 : 1 };
+  }
+}

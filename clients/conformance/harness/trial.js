@@ -1,0 +1,97 @@
+/** One run of one case: its clients, its pushes, and names that no other run has. */
+import { Client } from './client.js';
+import { Pushes } from './pushes.js';
+import { eventually } from './time.js';
+
+/**
+ * @import { Identity } from './client.js'
+ * @import { Server } from './server.js'
+ * @import { Role, Testbed } from './testbed.js'
+ * @typedef {(trial: Trial) => Promise<void>} Case
+ */
+
+/** The cluster has reported a stall that voids the trial, so the case has to run again. */
+export class Stall extends Error {}
+
+/** Sockets that are opened at once to find a worker. A busy worker leaves some to the others. */
+const BURST = 3;
+
+let names = 0;
+
+export class Trial {
+  /** Checks that a stall has weakened, for the line of the case. @type {string[]} */
+  notes = [];
+  pushes = new Pushes(() => this.name('event'));
+  /** @type {Client[]} */
+  #clients = [];
+  #ending = new AbortController();
+
+  /** @param {Testbed} testbed */
+  constructor(testbed) {
+    this.testbed = testbed;
+    this.cluster = testbed.cluster;
+    this.service = testbed.cluster.service;
+    /** Aborts at the end of the trial. */
+    this.signal = this.#ending.signal;
+  }
+
+  /** @param {string} stem */
+  name(stem) {
+    return `${stem}-${++names}`;
+  }
+
+  /**
+   * Opens a socket, by default for a new user.
+   * @param {Server} server
+   * @param {Partial<Identity>} [identity]
+   */
+  open(server, identity) {
+    const defaults = { user: this.name('user'), device: this.name('device') };
+    const client = new Client(server.address, { ...defaults, ...identity }, this.service.in(server.app));
+    this.#clients.push(client);
+    return client;
+  }
+
+  /**
+   * Opens a socket, and waits until it is registered.
+   * @param {Role} role
+   * @param {Partial<Identity>} [identity]
+   */
+  async connect(role, identity) {
+    return this.open(await this.testbed.server(role), identity).registered();
+  }
+
+  /**
+   * Connects one new user to each worker of a server.
+   * @param {Role} role
+   */
+  async connectToEachWorker(role) {
+    const server = await this.testbed.server(role);
+    /** @type {Map<number, Client>} */
+    const byWorker = new Map();
+    await eventually(
+      () => `each of ${server.workers} workers takes a socket; the process IDs so far are ${[...byWorker.keys()]}`,
+      async () => {
+        const clients = Array.from({ length: BURST }, () => this.open(server));
+        for (const client of clients) {
+          const { pid } = await client.welcome();
+          if (byWorker.has(pid)) client.drop();
+          else byWorker.set(pid, client);
+        }
+        return byWorker.size >= server.workers;
+      },
+    );
+    return Promise.all([...byWorker.values()].map((client) => client.registered()));
+  }
+
+  /** Checks all pushes that the clients have got. */
+  async audit() {
+    await Promise.all(this.#clients.map((client) => client.flush()));
+    for (const client of this.#clients) this.pushes.audit(client);
+  }
+
+  end() {
+    this.#ending.abort();
+    for (const client of this.#clients) client.drop();
+  }
+}

@@ -1,0 +1,106 @@
+/** Command line of the suite. README.md has its options and the contract of the server. */
+import { parseArgs } from 'node:util';
+import { CASES } from './cases/index.js';
+import { Testbed } from './harness/testbed.js';
+import { Stall, Trial } from './harness/trial.js';
+
+const USAGE = `Usage: node run.js --program PATH --server COMMAND [CASE...]\nCases: ${[...CASES.keys()].join(' ')}`;
+
+/** Failed cases after which the run ends, because each may wait for a whole deadline. */
+const FAILURES_MAX = 3;
+
+/** Trials of a case that stalls void. */
+const TRIALS_MAX = 3;
+
+const { program, server, names } = readArguments();
+const testbed = await Testbed.create(program, server);
+const hasPassed = await runAll(testbed, names).catch((error) => report('the cluster', error, testbed));
+await testbed.close();
+// Writes to a pipe are synchronous on Linux, so no output is lost.
+process.exit(hasPassed ? 0 : 1);
+
+function readArguments() {
+  try {
+    const { values, positionals } = parseArgs({
+      options: { program: { type: 'string' }, server: { type: 'string' }, help: { type: 'boolean' } },
+      allowPositionals: true,
+    });
+    if (values.help) {
+      console.log(USAGE);
+      process.exit(0);
+    }
+    if (!values.program || !values.server) throw new Error('--program and --server are required');
+    const unknown = positionals.find((name) => !CASES.has(name));
+    if (unknown !== undefined) throw new Error(`there is no case ${unknown}`);
+    const names = positionals.length > 0 ? positionals : [...CASES.keys()];
+    return { program: values.program, server: values.server, names };
+  } catch (error) {
+    console.error(`${cause(error)}\n${USAGE}`);
+    process.exit(1);
+  }
+}
+
+/**
+ * @param {Testbed} testbed
+ * @param {string[]} names
+ */
+async function runAll(testbed, names) {
+  await testbed.ready();
+  let [passed, failed] = [0, 0];
+  for (const name of names) {
+    if (failed === FAILURES_MAX) console.log(`not run ${name}`);
+    else if (await runCase(testbed, name)) passed++;
+    else failed++;
+  }
+  console.log(`${passed} of ${names.length} cases passed in ${Math.round(performance.now() / 1000)} s`);
+  return failed === 0;
+}
+
+/**
+ * @param {Testbed} testbed
+ * @param {string} name
+ */
+async function runCase(testbed, name) {
+  const began = performance.now();
+  const notes = [];
+  for (let trials = 1; ; trials++) {
+    await testbed.reset();
+    const trial = new Trial(testbed);
+    try {
+      await CASES.get(name)?.(trial);
+      await trial.audit();
+      const time = `${((performance.now() - began) / 1000).toFixed(1)} s`;
+      console.log(`ok      ${name} (${[time, ...notes, ...trial.notes].join('; ')})`);
+      return true;
+    } catch (error) {
+      if (error instanceof Stall && trials < TRIALS_MAX) {
+        notes.push(`repeated, because ${error.message}`);
+        continue;
+      }
+      console.log(`FAILED  ${name}`);
+      report(name, error, testbed);
+      await testbed.retire();
+      return false;
+    } finally {
+      trial.end();
+    }
+  }
+}
+
+/**
+ * Prints the cause of a failure, its place in the case, and the logs.
+ * @param {string} name
+ * @param {unknown} error
+ * @param {Testbed} testbed
+ */
+function report(name, error, testbed) {
+  const stack = error instanceof Error ? (error.stack ?? '') : '';
+  const places = stack.split('\n').filter((line) => /^ +at .*\/cases\//.test(line));
+  console.error([`${name}: ${cause(error)}`, ...places, ...testbed.logs(), ''].join('\n'));
+  return false;
+}
+
+/** @param {unknown} error */
+function cause(error) {
+  return error instanceof Error ? error.message : String(error);
+}
