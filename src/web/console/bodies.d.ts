@@ -61,9 +61,13 @@ export interface Gateway {
   lease_remaining_ms: number | null;
   lease_ms: number;
   api?: string;
+  /** Gateway with the session stream, if this is a server of the user's own. */
+  carrier?: string;
   /** Added by the console, from `PushStats`. */
   failure?: FailingGateway | undefined;
   takesNoPushes?: boolean;
+  /** All gateways that share a `deliver_url` with another one, if this is one of them. */
+  sharing?: string[] | undefined;
   /** Added by the console to the row of a gateway that was lost. */
   lostAt?: string;
 }
@@ -90,6 +94,7 @@ export interface PushStats {
   intervals: PushCounts[];
   failing: FailingGateway[];
   without_deliver_url: string[];
+  shared_deliver_url?: string[];
   unknown: string[];
   outages: PushOutage[];
 }

@@ -62,6 +62,18 @@ export function silence({ lease_ms: lease, lease_remaining_ms: left }) {
 }
 
 /**
+ * Gateways proper, and the servers of the user's own that hold their sessions on streams.
+ *
+ * @param {Gateway[]} all
+ */
+export function byKind(all) {
+  return {
+    gateways: all.filter(({ carrier }) => carrier === undefined),
+    servers: all.filter(({ carrier }) => carrier !== undefined),
+  };
+}
+
+/**
  * State of a gateway in one word, with its level.
  *
  * @param {Gateway} gateway
@@ -82,6 +94,9 @@ export function stateOf(gateway) {
   }
   if (gateway.takesNoPushes) {
     return ['warn', 'takes no pushes'];
+  }
+  if (gateway.sharing) {
+    return ['warn', 'shares a URL'];
   }
   return gateway.lease_remaining_ms === null ? ['warn', 'not confirmed'] : ['good', 'serving'];
 }
@@ -211,13 +226,16 @@ function ofGateways({ gateways }) {
  */
 function ofSilentGateway(gateway) {
   const late = duration(silence(gateway) ?? 0);
+  const connections = count(gateway.connections, 'connection');
+  const [kind, cause, end] =
+    gateway.carrier === undefined
+      ? ['Gateway', 'its process is frozen or has no network', 'and their clients connect elsewhere']
+      : ['Server', 'its process is frozen or busy, or reaches no gateway', 'until it registers them again'];
   return {
     level: 'bad',
     effect: 'Some users can’t be reached',
-    title: `Gateway ${plain(gateway.id)} is silent`,
-    text:
-      `It has not renewed its lease for ${late}: its process is frozen or has no network. ` +
-      `Its ${count(gateway.connections, 'connection')} end with the lease, and their clients connect elsewhere.`,
+    title: `${kind} ${plain(gateway.id)} is silent`,
+    text: `It has not renewed its lease for ${late}: ${cause}. Its ${connections} end with the lease, ${end}.`,
     remedy: 'Look at its process and its machine.',
     path: ['gateways', gateway.id],
   };
@@ -263,7 +281,9 @@ function ofLoss(loss) {
     const remedy = `${isBack ? 'Check' : 'Start the gateway again. Check'} ${check}`;
     return [{ ...finding, effect: 'Some users have not come back', remedy }];
   }
-  return isBack ? [] : [{ ...finding, remedy: 'Start the gateway again.' }];
+  // Events don't say whether a session was on a stream, where each process usually has a new name.
+  const remedy = 'Start the gateway again. A server of your own may be back already, under a new name.';
+  return isBack ? [] : [{ ...finding, remedy }];
 }
 
 /**

@@ -24,11 +24,11 @@ const MISSED_USUALLY = 10;
 /** Most gateways that get a finding each. */
 const NAMED = 3;
 
-/** @type {Record<string, string>} */
+/** @type {Record<string, (kind: string) => string>} */
 const CAUSES = {
-  unreachable: 'could not reach the gateway',
-  timeout: 'got no valid answer in time',
-  fenced: 'was refused, because the gateway has not renewed its lease',
+  unreachable: (kind) => `could not reach the ${kind}`,
+  timeout: () => 'got no valid answer in time',
+  fenced: (kind) => `was refused, because the ${kind} has not renewed its lease`,
 };
 
 /**
@@ -66,7 +66,13 @@ export function withDelivery(gateways, stats) {
   }
   const failing = new Map(stats.failing.map((failure) => [failure.gateway, failure]));
   const closed = new Set(stats.without_deliver_url);
-  return gateways.map((one) => ({ ...one, failure: failing.get(one.id), takesNoPushes: closed.has(one.id) }));
+  const shared = new Set(stats.shared_deliver_url);
+  return gateways.map((one) => ({
+    ...one,
+    failure: failing.get(one.id),
+    takesNoPushes: closed.has(one.id) && one.carrier === undefined,
+    sharing: shared.has(one.id) ? stats.shared_deliver_url : undefined,
+  }));
 }
 
 /**
@@ -84,7 +90,7 @@ export function ofDelivery(gateways) {
   const title = `Pushes fail at ${count(failing.length - NAMED, 'more gateway')}`;
   const rest = next && { level: next.level, title, text: 'The list of gateways has all of them.', path: ['gateways'] };
   const closed = occupied.filter(({ takesNoPushes }) => takesNoPushes);
-  return [...failing.slice(0, NAMED), ...(rest ? [rest] : []), ...ofClosed(closed)];
+  return [...failing.slice(0, NAMED), ...(rest ? [rest] : []), ...ofClosed(closed), ...ofShared(gateways)];
 }
 
 /**
@@ -92,17 +98,21 @@ export function ofDelivery(gateways) {
  * @param {FailingGateway} failure
  * @returns {Finding}
  */
-function ofFailure({ id, connections }, { pushes, status, age_ms: age, process }) {
+function ofFailure({ id, connections, carrier }, { pushes, status, age_ms: age, process }) {
   const isNow = age < NOW_MS;
   const from = plain(process);
+  const [kind, way] =
+    carrier === undefined
+      ? ['gateway', 'its peer address or its deliver_url']
+      : ['server', `its carrier ${plain(carrier)}`];
   return {
     level: isNow ? 'bad' : 'warn',
     effect: isNow ? 'Some users can’t be reached' : 'Some users may be out of reach',
-    title: `Pushes to gateway ${plain(id)} ${isNow ? 'fail' : 'failed'}`,
+    title: `Pushes to ${kind} ${plain(id)} ${isNow ? 'fail' : 'failed'}`,
     text:
       `${count(pushes, 'push', 'pushes')} in a row failed. The latest, ${duration(age)} ago from ${from}, ` +
-      `${CAUSES[status] ?? status}. The gateway has ${count(connections, 'connection')}.`,
-    remedy: `Look at the gateway, and check that ${from} reaches its peer address or its deliver_url.`,
+      `${CAUSES[status]?.(kind) ?? status}. The ${kind} has ${count(connections, 'connection')}.`,
+    remedy: `Look at the ${kind}, and check that ${from} reaches ${way}.`,
     path: ['gateways', id],
   };
 }
@@ -132,8 +142,34 @@ function ofClosed(gateways) {
         (failed > 0
           ? `${count(failed, 'push', 'pushes')} failed there.`
           : 'Lookups work, and no push has gone there lately.'),
-      remedy: 'If services push to these users, open the sessions with a deliver_url.',
+      remedy: 'If services push to these users, open the sessions with a deliver_url or on a stream.',
       path: isOne ? ['gateways', first.id] : ['gateways'],
+    },
+  ];
+}
+
+/**
+ * Finding about gateways with the same `deliver_url`, such as workers behind one port.
+ *
+ * @param {Gateway[]} gateways with their state of delivery
+ * @returns {Finding[]}
+ */
+function ofShared(gateways) {
+  const affected = gateways.filter(({ sharing }) => sharing);
+  const names = affected[0]?.sharing;
+  if (!names) {
+    return [];
+  }
+  return [
+    {
+      level: 'warn',
+      ...(affected.some(({ connections }) => connections > 0) && { effect: 'Some users can’t get pushes' }),
+      title: `${count(names.length, 'gateway')} share a deliver_url`,
+      text:
+        `Each of ${listed(names.map(plain))} has the deliver_url of another gateway. ` +
+        'All pushes to such a URL reach one process, and the users of the others get none.',
+      remedy: 'Give each process a URL of its own, or leave the URL out of its Registry, which then uses a stream.',
+      path: ['gateways'],
     },
   ];
 }

@@ -4,7 +4,7 @@ import { cached, change, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { failure, field, fill, h, link, name, plain, short } from '../dom.js';
 import { count, number, time } from '../format.js';
-import { lossInWords, stateOf } from '../health.js';
+import { byKind, lossInWords, stateOf } from '../health.js';
 import { repeat } from '../live.js';
 import { followGateways } from '../losses.js';
 import { findingList, mark } from '../marks.js';
@@ -41,7 +41,7 @@ export function page({ names: [id = ''], signal }) {
     if (live) {
       const gateway = gatewayRows(live, pushes, losses).find((row) => row.id === id);
       const runs = gateway !== undefined && gateway.lostAt === undefined;
-      fill(facts, details(gateway));
+      fill(facts, details(gateway, live));
       fill(findings, findingList(ofDelivery(runs ? [gateway] : []), false));
       fill(actions, can('control') && runs && drainButton(gateway, () => live ?? []));
       served.hidden = !runs;
@@ -75,8 +75,11 @@ export function page({ names: [id = ''], signal }) {
   return { title: id, content: [facts, findings, actions, loss.element, served, latest] };
 }
 
-/** @param {Gateway | undefined} gateway */
-function details(gateway) {
+/**
+ * @param {Gateway | undefined} gateway
+ * @param {Gateway[]} all
+ */
+function details(gateway, all) {
   /** @type {(title: string, value: import('../dom.js').Child) => HTMLElement} */
   const fact = (title, value) => h('div', {}, h('dt', {}, title), h('dd', {}, value));
   if (!gateway) {
@@ -86,12 +89,26 @@ function details(gateway) {
   if (gateway.lostAt !== undefined) {
     return state;
   }
-  return [
-    ...state,
-    fact('Connections', number(gateway.connections)),
-    fact('Address for clients', gateway.url === null ? 'none' : name(gateway.url)),
-    fact('API', gateway.api === undefined ? 'none' : name(gateway.api)),
-  ];
+  const { id, url, api, carrier } = gateway;
+  const connections = fact('Connections', number(gateway.connections));
+  const address = fact('Address for clients', url === null ? 'none' : name(url));
+  if (carrier !== undefined) {
+    const kind = [fact('Kind', 'server of your own'), fact('Carrier', link(['gateways', carrier], name(carrier)))];
+    return [...state, connections, ...kind, url !== null && address];
+  }
+  const servers = carriedBy(id, all);
+  const carried = servers > 0 && fact('Carries', `${count(servers, 'server')} of your own`);
+  return [...state, connections, carried, address, fact('API', api === undefined ? 'none' : name(api))];
+}
+
+/**
+ * Number of the user's own servers whose streams end at a gateway.
+ *
+ * @param {string} id
+ * @param {Gateway[]} all
+ */
+function carriedBy(id, all) {
+  return all.filter(({ carrier }) => carrier === id).length;
 }
 
 /** Section about a loss of the gateway, with the users who have not come back. */
@@ -123,10 +140,42 @@ function lossSection() {
  * @param {Gateway} gateway
  * @param {() => Gateway[]} all current state of all gateways
  */
-function drainButton({ id, draining }, all) {
+function drainButton({ id, draining, carrier }, all) {
+  const isServer = carrier !== undefined;
   return draining
-    ? h('button', { type: 'button', onclick: () => void undrain(id) }, 'End the drain')
-    : h('button', { type: 'button', onclick: () => void drain(id, all()) }, 'Drain …');
+    ? h('button', { type: 'button', onclick: () => void undrain(id, isServer) }, 'End the drain')
+    : h('button', { type: 'button', onclick: () => void (isServer ? drainServer : drain)(id, all()) }, 'Drain …');
+}
+
+/**
+ * @param {string} id
+ * @param {Gateway[]} all
+ */
+function clientsOf(id, all) {
+  return count(all.find((gateway) => gateway.id === id)?.connections ?? 0, 'client');
+}
+
+/**
+ * A server of the user's own only learns that it is drained, so the dialog has no rate or deadline.
+ *
+ * @param {string} id
+ * @param {Gateway[]} all
+ */
+function drainServer(id, all) {
+  const clients = clientsOf(id, all);
+  return confirm({
+    title: `Drain ${short(id)}?`,
+    effect: [
+      `The server is told to accept no new clients, and to send its ${clients} away. Its own code decides how. ` +
+        'The drain lasts until it is ended.',
+    ],
+    verb: `Drain ${clients}`,
+    isHarmful: true,
+    run: async () => {
+      await change('POST', path`v1/gateways/${id}/drain`, {});
+      return `${plain(id)} is draining.`;
+    },
+  });
 }
 
 /**
@@ -134,8 +183,9 @@ function drainButton({ id, draining }, all) {
  * @param {Gateway[]} all
  */
 function drain(id, all) {
-  const clients = count(all.find((gateway) => gateway.id === id)?.connections ?? 0, 'client');
-  const where = destinations(all.filter((other) => other.id !== id && !other.draining));
+  const clients = clientsOf(id, all);
+  const others = byKind(all).gateways.filter((other) => other.id !== id && !other.draining);
+  const where = `${destinations(others)}${newCarriers(carriedBy(id, all), others)}`;
   const rate = h('input', { id: 'rate', name: 'rate', type: 'number', min: 0, value: 500, required: true });
   const deadline = h('input', { id: 'deadline', name: 'deadline', type: 'number', min: 1, value: 60, required: true });
   return confirm({
@@ -170,11 +220,30 @@ function destinations(others) {
   return `They move to ${count(open, 'other gateway')} and miss no message.${closed === 0 ? '' : ` ${rest}`}`;
 }
 
-/** @param {string} id */
-function undrain(id) {
+/**
+ * Sentence about the servers that a drained gateway carries, after a space; empty without any.
+ *
+ * @param {number} carried
+ * @param {Gateway[]} others gateways that are not draining
+ */
+function newCarriers(carried, others) {
+  if (carried === 0) {
+    return '';
+  }
+  const servers = `${count(carried, 'server')} of your own`;
+  return others.some(({ api }) => api !== undefined)
+    ? ` It also tells ${servers} to attach to another gateway, which takes no user offline.`
+    : ` It also carries ${servers}, and no other gateway can take over.`;
+}
+
+/**
+ * @param {string} id
+ * @param {boolean} isServer whether it is a server of the user's own
+ */
+function undrain(id, isServer) {
   return confirm({
     title: `End the drain of ${short(id)}?`,
-    effect: ['The gateway accepts clients again. Clients that were told to leave still do so.'],
+    effect: [`The ${isServer ? 'server' : 'gateway'} accepts clients again. Clients that were told to leave still do so.`],
     verb: 'End the drain',
     run: async () => {
       await change('DELETE', path`v1/gateways/${id}/drain`);

@@ -2,7 +2,7 @@
 import { cached } from '../api.js';
 import { field, fill, h, link, name, plain } from '../dom.js';
 import { ago, count, duration, number, time } from '../format.js';
-import { silence, stateOf } from '../health.js';
+import { byKind, silence, stateOf } from '../health.js';
 import { repeat } from '../live.js';
 import { followGateways } from '../losses.js';
 import { mark } from '../marks.js';
@@ -17,7 +17,17 @@ import { table } from '../table.js';
 
 const REFRESH_MS = 3000;
 
-const STATES = ['all', 'lost', 'silent', 'pushes fail', 'draining', 'takes no pushes', 'not confirmed', 'serving'];
+const STATES = [
+  'all',
+  'lost',
+  'silent',
+  'pushes fail',
+  'draining',
+  'takes no pushes',
+  'shares a URL',
+  'not confirmed',
+  'serving',
+];
 
 /** Order of names in which gw-2 comes before gw-10. */
 const BY_NAME = new Intl.Collator('en', { numeric: true });
@@ -29,12 +39,29 @@ export function gatewayTable() {
     key: (/** @type {Gateway} */ gateway) => gateway.id,
     empty: 'No gateway is registered.',
     columns: [
-      { title: 'Gateway', kind: 'wide', cell: ({ id }) => link(['gateways', id], name(id)) },
+      { title: 'Gateway', kind: 'wide', cell: nameCell },
       { title: 'State', narrow: 'bare', cell: (gateway) => mark(...stateOf(gateway)) },
       { title: 'Connections', kind: 'number', cell: (row) => number(row.lostAt ? null : row.connections) },
       { title: 'Lease', narrow: 'hidden', cell: lease },
     ],
   });
+}
+
+/** @param {Gateway} gateway */
+function nameCell({ id, carrier }) {
+  const kind = carrier !== undefined && h('span', { class: 'facts' }, ' your server, carried by ', name(carrier));
+  return [link(['gateways', id], name(id)), kind];
+}
+
+/**
+ * Number of gateways in words, with that of the user's own servers if there are any.
+ *
+ * @param {Gateway[]} all
+ */
+function countOf(all) {
+  const { gateways, servers } = byKind(all);
+  const own = servers.length === 0 ? '' : ` and ${count(servers.length, 'server')} of your own`;
+  return `${count(gateways.length, 'gateway')}${own}`;
 }
 
 /**
@@ -132,7 +159,7 @@ export function page({ signal }) {
     try {
       const { body } = /** @type {{ body: Stats }} */ (await cached('v1/stats?all_apps=true', signal));
       live = body.gateways;
-      fill(facts, `${count(live.length, 'gateway')} with ${count(body.connections, 'connection')}.`);
+      fill(facts, `${countOf(live)} with ${count(body.connections, 'connection')}.`);
       show();
     } catch (error) {
       if (!signal.aborted) {

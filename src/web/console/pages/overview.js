@@ -130,13 +130,17 @@ function part(title, ...content) {
 
 /** @param {Stats | null} stats */
 function tiles(stats) {
+  const kinds = stats && health.byKind(stats.gateways);
   /** @type {[string, number | null | undefined][]} */
   const values = [
     ['Users online', stats?.users],
     ['Connections', stats?.connections],
-    ['Gateways', stats?.gateways.length],
+    ['Gateways', kinds?.gateways.length],
     ['Topics', stats?.topics],
   ];
+  if (kinds?.servers.length) {
+    values.splice(-1, 0, ['Your servers', kinds.servers.length]);
+  }
   return values.map(([title, value]) => h('div', {}, h('dt', {}, title), h('dd', {}, number(value))));
 }
 

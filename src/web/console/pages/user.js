@@ -125,7 +125,7 @@ function topicSection(user, signal) {
       const { body } = /** @type {{ body: UserTopics }} */ (await cached(path`v1/users/${user}/topics`, signal));
       const isWhole = body.unknown.length === 0;
       topics.show(body.topics, isWhole ? undefined : 'No subscription is known.');
-      const why = 'Custom gateways, silent ones and those of an earlier release don’t name them.';
+      const why = 'Gateways that are silent, of an earlier release, or custom without a stream don’t name them.';
       fill(note, !isWhole && `Topics at ${listed(body.unknown.map(plain))} are missing. ${why}`);
     } catch (error) {
       if (!signal.aborted) {
