@@ -9,7 +9,7 @@ import { Gatherer } from './gathering.js';
 const PAUSE_MS = { first: 50, max: 2000 };
 
 /** Default time for all attempts. That of a push outlasts a planned restart of the message store. */
-const DEADLINE_MS = { call: 10_000, push: 20_000 };
+export const DEADLINE_MS = { call: 10_000, push: 20_000 };
 
 /**
  * @typedef {object} ClusterSettings
@@ -128,6 +128,11 @@ export class Cluster {
   close() {
     this.#closing.abort();
     for (const endpoint of this.#endpoints) endpoint.close();
+  }
+
+  /** Headers of every request. */
+  get headers() {
+    return this.#headers;
   }
 
   /** Time for one attempt. */

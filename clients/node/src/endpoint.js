@@ -28,6 +28,7 @@ const SILENCE_MS = 20_000;
 /** HTTP API of one process, with a pool of connections. */
 export class Endpoint {
   #url;
+  #prefix;
   #protocol;
   #agent;
 
@@ -38,6 +39,7 @@ export class Endpoint {
   constructor(address, ca) {
     if (!/^https?:\/\//i.test(address)) throw new TypeError('apis: each begins with http:// or https://');
     this.#url = new URL(address);
+    this.#prefix = this.#url.pathname.replace(/\/$/, '');
     this.#protocol = this.#url.protocol === 'https:' ? https : http;
     this.#agent = new this.#protocol.Agent({ keepAlive: true, timeout: IDLE_MS, ca });
     /** Address without credentials, for messages. */
@@ -52,7 +54,7 @@ export class Endpoint {
    */
   async send({ path, method, body, headers, changes = false, streams, connectMs, signal }, withinMs) {
     signal?.throwIfAborted();
-    const options = { method, headers, agent: this.#agent, path: this.#url.pathname.replace(/\/$/, '') + path };
+    const options = { method, headers, agent: this.#agent, path: this.#prefix + path };
     const request = this.#protocol.request(this.#url, options);
     const wasConnected = trackConnection(request);
     let lateness = '';
@@ -81,6 +83,14 @@ export class Endpoint {
       clearTimeout(connectTimer);
       signal?.removeEventListener('abort', abort);
     }
+  }
+
+  /**
+   * URL of a route, with the credentials of the address.
+   * @param {string} path
+   */
+  urlOf(path) {
+    return Object.assign(new URL(this.#url), { pathname: this.#prefix + path, search: '', hash: '' });
   }
 
   close() {
@@ -120,7 +130,7 @@ async function read(response, changes) {
  * Text of an error. That of a name with several addresses has only a code.
  * @param {unknown} error
  */
-function describe(error) {
+export function describe(error) {
   const { message, code } = /** @type {NodeJS.ErrnoException} */ (error);
   return message || String(code);
 }

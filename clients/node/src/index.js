@@ -1,7 +1,7 @@
 /** Public names of the package. */
 
 export { HandlerError, SwitchboardError } from './errors.js';
-export { Registry } from './registry.js';
+export { Registry } from './registry/registry.js';
 export { Service } from './service.js';
 export { TokenSigner, escapePattern } from './tokens.js';
 export { Watch } from './watch.js';
@@ -25,12 +25,13 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./pushes.js').PushResult} PushResult
  * @typedef {import('./pushes.js').Refused} Refused
  * @typedef {import('./pushes.js').UserResult} UserResult
- * @typedef {import('./deliveries.js').Client} Client
- * @typedef {import('./deliveries.js').Message} Message
- * @typedef {import('./open-calls.js').IncomingCall} IncomingCall
- * @typedef {import('./registry.js').Owner} Owner
- * @typedef {import('./registry.js').RegisterOptions} RegisterOptions
- * @typedef {import('./registry.js').Registration} Registration
+ * @typedef {import('./registry/deliveries.js').Client} Client
+ * @typedef {import('./registry/deliveries.js').Message} Message
+ * @typedef {import('./registry/open-calls.js').IncomingCall} IncomingCall
+ * @typedef {import('./registry/registration.js').Owner} Owner
+ * @typedef {import('./registry/registration.js').RegisterOptions} RegisterOptions
+ * @typedef {import('./registry/registration.js').Registration} Registration
+ * @typedef {import('./registry/registry.js').RegistrySettings} RegistrySettings
  * @typedef {import('./service.js').Connection} Connection
  * @typedef {import('./service.js').ReadOptions} ReadOptions
  * @typedef {import('./service.js').Topic} Topic

@@ -8,6 +8,8 @@ const TERMS = ['ack', 'timeoutMs', 'ttlMs', 'store', 'devices', 'except', 'rateP
 const PUSH = ['data', 'event', ...TERMS];
 const RANGE = ['since', 'last', 'limit'];
 const CONNECTIONS = ['connections', 'connectionId'];
+const DELIVERY = ['deliverUrl', 'deliverSecret', 'deliverBatches'];
+const CALLBACKS = ['onDrain', 'onMessage', 'onError', 'onRecovery'];
 
 /** Options of a push that do nothing inside its message. */
 const BESIDE_PUSH = ['idempotencyKey', 'deadlineMs', ...FRESHNESS];
@@ -25,6 +27,7 @@ export const NAMES = {
   item: { known: [...PUSH, 'user', 'connection', 'topic'] },
   message: { known: PUSH, unsupported: BESIDE_PUSH },
   pushOptions: { known: [...CALL, ...FRESHNESS, 'idempotencyKey'], unsupported: TERMS },
+  ownPushOptions: { known: [...CALL, 'idempotencyKey'], unsupported: [...TERMS, ...FRESHNESS] },
   userCall: { known: [...CALL, 'devices', 'waitMs', 'timeoutMs'], unsupported: NOT_FOR_CALLS },
   connectionCall: { known: [...CALL, 'devices', 'timeoutMs'], unsupported: [...NOT_FOR_CALLS, 'waitMs'] },
   range: { known: [...CALL, ...RANGE] },
@@ -36,6 +39,6 @@ export const NAMES = {
   rights: { known: ['ttlMs', 'topics', 'subscribe', 'follow', 'device', 'meta', 'policy', 'per', 'handover', 'max'] },
   lifetime: { known: ['ttlMs'] },
   verifier: { known: ['toleranceMs'] },
-  registry: { known: ['apis', 'key', 'ca', 'gateway', 'url', 'deliverUrl', 'leaseMs', 'callsMax', 'onDrain', 'onError'] },
+  registry: { known: ['apis', 'key', 'app', 'ca', 'gateway', 'url', 'leaseMs', 'callsMax', ...DELIVERY, ...CALLBACKS] },
   registration: { known: ['device', 'remote', 'meta', 'policy', 'per', 'max'] },
 };

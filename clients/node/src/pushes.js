@@ -1,6 +1,10 @@
 /** Bodies and results of pushes. */
 import { camelCased } from './encoding.js';
 import { SwitchboardError, errorOf, isTransient } from './errors.js';
+import { NAMES } from './options.js';
+import { checkNames } from './spelling.js';
+
+/** @import { Names } from './spelling.js' */
 
 /**
  * @typedef {object} Push
@@ -13,6 +17,12 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @property {readonly string[]} [devices] only these devices; an empty list means every device
  * @property {readonly string[]} [except] not these connections
  * @property {number} [ratePerS] connections per second, for a topic or everybody with `ack` `none`
+ */
+
+/**
+ * Receiver of a push.
+ * @typedef {{ user: string } | { connection: string } | { topic: string }
+ *   | { topics: readonly string[] } | { session: string } | { all: true }} Target
  */
 
 /** @typedef {Push & ({ user: string } | { connection: string } | { topic: string })} BatchItem */
@@ -91,12 +101,42 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
  * @typedef {{ idempotencyKey: string, lost: boolean }} Attempts
  */
 
+/**
+ * Checks both arguments of a push. A name in the wrong one does no harm if the right one has it.
+ * @param {Push} push
+ * @param {PushOptions | undefined} options
+ * @param {Names} names
+ * @param {Names} [optionNames]
+ */
+export function checkPush(push, options, names, optionNames = NAMES.pushOptions) {
+  checkNames(push, names);
+  checkNames(push, NAMES.message, options);
+  if (options === undefined) return;
+  checkNames(options, { known: optionNames.known, unsupported: names.unsupported });
+  checkNames(options, optionNames, push);
+}
+
 /** @param {Push} push */
-export function pushBody({ data, event, ack, timeoutMs, ttlMs, store, devices, except, ratePerS }) {
+export function pushBody(push) {
+  const bytes = copyOfBytes(push.data);
+  return { ...(bytes ? { data_b64: bytes.toString('base64') } : { data: push.data }), ...pushTerms(push) };
+}
+
+/**
+ * Fields of a push beside its payload.
+ * @param {Push} push
+ */
+export function pushTerms({ event, ack, timeoutMs, ttlMs, store, devices, except, ratePerS }) {
+  return { event, ack, store, devices, except, timeout_ms: timeoutMs, ttl_ms: ttlMs, rate_per_s: ratePerS };
+}
+
+/**
+ * @param {unknown} data
+ * @returns {Buffer | undefined} nothing for a JSON value
+ */
+export function copyOfBytes(data) {
   const bytes = data instanceof ArrayBuffer ? new Uint8Array(data) : data;
-  const payload = bytes instanceof Uint8Array ? { data_b64: Buffer.from(bytes).toString('base64') } : { data };
-  const times = { timeout_ms: timeoutMs, ttl_ms: ttlMs, rate_per_s: ratePerS };
-  return { ...payload, event, ack, store, devices, except, ...times };
+  return bytes instanceof Uint8Array ? Buffer.from(bytes) : undefined;
 }
 
 /**
@@ -108,7 +148,9 @@ export function pushBody({ data, event, ack, timeoutMs, ttlMs, store, devices, e
 export function pushResult(answer, attempts) {
   const result = sent(answer, attempts);
   if ('error' in result) return result;
-  return { ...result, results: answer.results.map(camelCased), unanswered: answer.unanswered ?? [] };
+  // Renaming is slow, and only one field of a receipt needs it.
+  const results = answer.results.map((/** @type {any} */ one) => (one.reply_error ? camelCased(one) : one));
+  return Object.assign(result, { results, unanswered: answer.unanswered ?? [] });
 }
 
 /**

@@ -7,7 +7,7 @@ import { SwitchboardError } from './errors.js';
 import { itemOf } from './gathering.js';
 import { readMessages } from './messages.js';
 import { NAMES } from './options.js';
-import { errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
+import { checkPush, errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
 import { checkNames } from './spelling.js';
 import { Watch } from './watch.js';
 
@@ -127,6 +127,32 @@ export class Service {
    */
   async pushToTopic(topic, push, options) {
     return this.#pushOne({ kind: 'topic', name: topic }, push, options, NAMES.toSome);
+  }
+
+  /**
+   * Pushes to the subscribers of up to 256 topics. Each subscriber gets the message once.
+   * @param {readonly string[]} topics
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   * @returns {Promise<PushResult>}
+   */
+  async pushToTopics(topics, push, options) {
+    checkPush(push, options, NAMES.toSome);
+    const pushed = await this.#push('/v1/topics:push', { topics, ...pushBody(push) }, push.timeoutMs, options);
+    return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
+  }
+
+  /**
+   * Pushes to the `onMessage` of the registry that has this session.
+   * @param {string} session
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   * @returns {Promise<PushResult>}
+   */
+  async pushToSession(session, push, options) {
+    checkPush(push, options, NAMES.toSome);
+    const pushed = await this.#push(`/v1/sessions/${segment(session)}/push`, pushBody(push), push.timeoutMs, options);
+    return 'outcome' in pushed ? pushed : pushResult(pushed.answer, pushed);
   }
 
   /**
@@ -447,19 +473,6 @@ export class Service {
     const request = { method: 'POST', path: `/v1/users/${segment(user)}/${verb}`, body: json(body), changes: true };
     return (await this.#cluster.call({ ...request, waitMs, deadlineMs, signal })).answer;
   }
-}
-
-/**
- * Checks both arguments of a push. A name in the wrong one does no harm if the right one has it.
- * @param {Push} push
- * @param {PushOptions | undefined} options
- * @param {Names} names
- */
-function checkPush(push, options, names) {
-  checkNames(push, names);
-  checkNames(options, { known: NAMES.pushOptions.known, unsupported: names.unsupported });
-  checkNames(push, NAMES.message, options);
-  checkNames(options, NAMES.pushOptions, push);
 }
 
 /** @param {Freshness} options */

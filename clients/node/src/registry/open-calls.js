@@ -1,5 +1,5 @@
 /** Calls that a custom gateway has passed to its sockets, and that wait for their answers. */
-import { HandlerError } from './errors.js';
+import { HandlerError } from '../errors.js';
 
 /** Maximum open calls of one socket, as in the gateways of Switchboard. */
 const PER_SOCKET_MAX = 512;

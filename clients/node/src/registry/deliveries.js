@@ -1,0 +1,147 @@
+/** Writes of pushes to the sockets of a process: once, and within the time of the push. */
+import { setMaxListeners } from 'node:events';
+import { RecentWrites, fingerprintOf } from './recent-writes.js';
+
+/** @import { IncomingCall } from './open-calls.js' */
+
+/** Prefix of the ID of a push that its sender may repeat. */
+const KEYED_PREFIX = 'm-k-';
+
+/** `timeout_ms` of a push from a release that does not send it: 2 s, less the way back. */
+const TIMEOUT_MS = 1900;
+
+/**
+ * Push for a client or a process.
+ * @typedef {object} Message
+ * @property {string} [event]
+ * @property {string} [topic] topic through which the client gets the message
+ * @property {unknown} [data] any JSON value; on the session stream also bytes, in a `Buffer`
+ * @property {string} [data_b64] with a `deliverUrl`: bytes in base64, in place of `data`
+ */
+
+/**
+ * Socket of your server.
+ * @typedef {object} Client
+ * @property {(message: Message) => boolean | Promise<boolean>} push writes a message; false if the
+ *   socket is closed
+ * @property {(code: number, reason: string) => void} close closes the socket
+ * @property {() => void} missed tells the client that it may have missed pushes
+ * @property {(message: Message, signal: AbortSignal) => Promise<unknown>} [ask] writes a message
+ *   with `ack` `client`, and resolves with the reply when the client has acknowledged it. Without
+ *   this method such a message is written, and does not count as delivered
+ * @property {(call: IncomingCall, signal: AbortSignal) => unknown} [answerCall] writes a call, and
+ *   resolves with the reply of the client, or rejects with its `HandlerError`. `signal` aborts with
+ *   the reason `timeout`, `cancelled` or `disconnected`. Without this method calls are refused
+ * @property {(topics: string[], begins: boolean) => void} [subscriptionsChanged] tells the client
+ *   that a service has subscribed it to topics, or that subscriptions have ended
+ */
+
+/**
+ * @typedef {object} Receipt
+ * @property {'acked' | 'written' | 'gone' | 'fenced' | 'refused' | 'timeout'} status
+ * @property {unknown} [reply]
+ */
+
+/**
+ * @typedef {Receipt | Promise<Receipt>} Outcome
+ * @typedef {{ serial: number, client: Pick<Client, 'push' | 'ask'> }} Receiver
+ */
+
+/** @type {Record<'written' | 'gone' | 'timeout', Receipt>} */
+const RECEIPTS = { written: { status: 'written' }, gone: { status: 'gone' }, timeout: { status: 'timeout' } };
+
+export class Deliveries {
+  #recent = new RecentWrites();
+  #report;
+
+  /** @param {(error: unknown) => void} report */
+  constructor(report) {
+    this.#report = report;
+  }
+
+  /**
+   * Writes a message to clients, and returns a receipt for each. If all clients answer at once,
+   * this needs no promise and no timer.
+   * @param {{ id: string, ack?: string, timeout_ms?: number }} push
+   * @param {Message} message
+   * @param {(Receiver | Receipt)[]} targets receivers, or known receipts
+   * @returns {Receipt[] | Promise<Receipt[]>}
+   */
+  write({ id, ack, timeout_ms = TIMEOUT_MS }, message, targets) {
+    const fingerprint = id.startsWith(KEYED_PREFIX) ? fingerprintOf(message) : undefined;
+    const expiry = ack === 'client' ? new AbortController() : undefined;
+    if (expiry) setMaxListeners(0, expiry.signal);
+    const outcomes = targets.map((target) => {
+      if ('status' in target) return target;
+      const write = () => this.#writeTo(target.client, message, expiry?.signal);
+      return fingerprint === undefined ? write() : this.#recent.once(id, fingerprint, target.serial, write);
+    });
+    const isOpen = outcomes.some((outcome) => outcome instanceof Promise);
+    return isOpen ? within(outcomes, timeout_ms, expiry) : /** @type {Receipt[]} */ (outcomes);
+  }
+
+  /**
+   * @param {Receiver['client']} client
+   * @param {Message} message
+   * @param {AbortSignal | undefined} signal of a push that wants an acknowledgement
+   * @returns {Outcome}
+   */
+  #writeTo(client, message, signal) {
+    try {
+      const asked = signal && client.ask;
+      const result = asked ? asked.call(client, message, signal) : client.push(message);
+      if (!asked && typeof result === 'boolean') return receiptOf(result);
+      return Promise.resolve(result).then(asked ? acknowledged : receiptOf, (error) => this.#failure(error, signal));
+    } catch (error) {
+      return this.#failure(error, signal);
+    }
+  }
+
+  /**
+   * @param {unknown} error
+   * @param {AbortSignal | undefined} signal
+   */
+  #failure(error, signal) {
+    if (signal?.aborted) return RECEIPTS.timeout;
+    this.#report(error);
+    return RECEIPTS.gone;
+  }
+}
+
+/** @param {unknown} isWritten */
+function receiptOf(isWritten) {
+  return isWritten ? RECEIPTS.written : RECEIPTS.gone;
+}
+
+/**
+ * @param {unknown} reply
+ * @returns {Receipt}
+ */
+function acknowledged(reply) {
+  return { status: 'acked', reply };
+}
+
+/**
+ * Receipts of all writes, with `timeout` for those that take too long.
+ * @param {Outcome[]} outcomes
+ * @param {number} ms
+ * @param {AbortController | undefined} expiry
+ * @returns {Promise<Receipt[]>}
+ */
+function within(outcomes, ms, expiry) {
+  return new Promise((resolve) => {
+    let open = 0;
+    const receipts = outcomes.map((outcome, index) => {
+      if (!(outcome instanceof Promise)) return outcome;
+      open++;
+      outcome.then((receipt) => {
+        receipts[index] = receipt;
+        if (--open > 0) return;
+        clearTimeout(timer);
+        resolve(receipts);
+      });
+      return RECEIPTS.timeout;
+    });
+    const timer = setTimeout(() => (resolve([...receipts]), expiry?.abort()), ms);
+  });
+}

@@ -1,0 +1,120 @@
+/** Way to the cluster for a process with a `deliverUrl`: one HTTP request after the other. */
+import { pause } from '../cluster.js';
+import { json } from '../encoding.js';
+import { SwitchboardError, isTransient } from '../errors.js';
+import { RETRY_MS } from './session.js';
+
+/**
+ * @import { Cluster } from '../cluster.js'
+ * @import { Push, PushOptions, PushResult, Target } from '../pushes.js'
+ * @import { Service } from '../service.js'
+ * @import { Log } from './log.js'
+ * @import { Session } from './session.js'
+ */
+
+export class HttpLink {
+  #session;
+  #log;
+  #cluster;
+  #service;
+  #identity;
+  /** @type {Promise<void> | undefined} */
+  #running;
+  /** @type {Set<Promise<unknown>>} */
+  #pushes = new Set();
+
+  /**
+   * @param {Session} session
+   * @param {Log} log
+   * @param {{ cluster: Cluster, service: Service, identity: object }} parts `service` sends pushes,
+   *   and `identity` has the fields that open a session
+   */
+  constructor(session, log, { cluster, service, identity }) {
+    this.#session = session;
+    this.#log = log;
+    this.#cluster = cluster;
+    this.#service = service;
+    this.#identity = identity;
+  }
+
+  start() {
+    this.#running = this.#run();
+  }
+
+  /**
+   * @param {Target} target
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   * @returns {Promise<PushResult>}
+   */
+  async push(target, push, options) {
+    const result = pushWith(this.#service, target, push, options);
+    this.#pushes.add(result);
+    try {
+      return await result;
+    } catch (error) {
+      throw error instanceof SwitchboardError ? this.#log.refusal(`push ${error.code}`, error) : error;
+    } finally {
+      this.#pushes.delete(result);
+    }
+  }
+
+  /** Ends the session, which is closed already. */
+  async close() {
+    this.#session.onChange();
+    await Promise.allSettled([this.#running, ...this.#pushes]);
+    this.#service.close();
+    // Without this request, the users would be online until the lease is over.
+    const end = { method: 'DELETE', path: `/v1/sessions/${this.#session.id}`, body: json({ fenced: true }) };
+    if (this.#session.id) await this.#cluster.call(end).catch(this.#log.error);
+  }
+
+  async #run() {
+    while (!this.#session.isClosed) {
+      try {
+        await this.#sync();
+        this.#log.recovery(this.#session.id);
+        await this.#idle();
+      } catch (error) {
+        this.#log.fault(isTransient(error) ? 'unavailable' : `${error}`, error);
+        await pause(RETRY_MS);
+      }
+    }
+  }
+
+  async #sync() {
+    const batch = this.#session.batch();
+    const body = json({ ...this.#identity, session: this.#session.id, ...batch });
+    const sentAt = performance.now();
+    const answer = await this.#cluster.attempt({ method: 'POST', path: '/v1/sessions:sync', body });
+    this.#session.renew(answer, sentAt, batch);
+    if (!answer.error) return;
+    this.#cluster.rotate();
+    throw new Error(answer.error.message);
+  }
+
+  /** Waits for the next change, or until the next renewal is due. */
+  async #idle() {
+    const session = this.#session;
+    if (session.hasUnsent || session.isClosed) return;
+    await new Promise((resolve) => {
+      const timer = setTimeout(resolve, session.pauseMs);
+      session.onChange = () => resolve(clearTimeout(timer));
+    });
+  }
+}
+
+/**
+ * @param {Service} service
+ * @param {Target} target
+ * @param {Push} push
+ * @param {PushOptions} [options]
+ */
+function pushWith(service, target, push, options) {
+  if ('user' in target) return service.pushToUser(target.user, push, options);
+  if ('connection' in target) return service.pushToConnection(target.connection, push, options);
+  if ('topic' in target) return service.pushToTopic(target.topic, push, options);
+  if ('topics' in target) return service.pushToTopics(target.topics, push, options);
+  if ('session' in target) return service.pushToSession(target.session, push, options);
+  return service.broadcast(push, options);
+}

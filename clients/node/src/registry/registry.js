@@ -1,0 +1,337 @@
+/** Registry of the users and topics of a WebSocket server of your own. */
+import { randomBytes, randomUUID } from 'node:crypto';
+import { hostname } from 'node:os';
+import { callClient } from '../calls.js';
+import { Cluster } from '../cluster.js';
+import { SwitchboardError } from '../errors.js';
+import { NAMES } from '../options.js';
+import { checkPush } from '../pushes.js';
+import { Service } from '../service.js';
+import { checkNames } from '../spelling.js';
+import { Dispatcher } from './dispatch.js';
+import { HttpLink } from './http-link.js';
+import { Log } from './log.js';
+import { OpenCalls } from './open-calls.js';
+import { Entry } from './registration.js';
+import { Session } from './session.js';
+import { StreamLink } from './stream-link.js';
+import { topicError } from './topics.js';
+
+/**
+ * @import { CallResult, ConnectionCallOptions, UserCallOptions } from '../calls.js'
+ * @import { CallOptions, ClusterSettings } from '../cluster.js'
+ * @import { Push, PushResult, Target } from '../pushes.js'
+ * @import { Names } from '../spelling.js'
+ * @import { Client, Message } from './deliveries.js'
+ * @import { RegisterOptions, Registration } from './registration.js'
+ */
+
+/** Default maximum of open calls to all sockets. */
+const CALLS_MAX = 10_000;
+
+/** Default leases. A closed stream ends its session early, so there a long lease costs little. */
+const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
+
+/**
+ * @typedef {object} ProcessSettings
+ * @property {string} [gateway] name of this process, unique in the cluster; by default its host,
+ *   its process ID and a random part
+ * @property {string} [url] URL for clients, which other servers get as that of an `owner`
+ * @property {number} [callsMax] maximum open calls to all sockets; default 10,000
+ * @property {number} [leaseMs] time after which a silent process leaves the directory; default
+ *   10,000, and 3,000 with a `deliverUrl`
+ * @property {string} [deliverUrl] URL at which this process passes POST requests to `deliver`, in
+ *   place of the session stream
+ * @property {string} [deliverSecret] secret with which the cluster signs these requests
+ * @property {boolean} [deliverBatches] whether one such request may have several pushes
+ * @property {() => void} [onDrain] sends all clients away, when an operator drains this process
+ * @property {(message: Message) => unknown} [onMessage] handles a push to the session
+ * @property {(error: unknown) => void} [onError] logs a failure; default `console.error`
+ * @property {(message: string) => void} [onRecovery] logs the end of a failure; default
+ *   `console.error`
+ */
+
+/**
+ * @typedef {ProcessSettings & Pick<ClusterSettings, 'apis' | 'key' | 'app' | 'ca'>}
+ *   RegistrySettings
+ * @typedef {CallOptions & { idempotencyKey?: string }} OwnPushOptions
+ */
+
+/** Session of one process in the directory. It starts at its first use, and lasts until `close`. */
+export class Registry {
+  #cluster;
+  #log;
+  #session;
+  #dispatcher;
+  #link;
+  #serial = 0;
+  #isStarted = false;
+  /** @type {Promise<void> | undefined} */
+  #closing;
+
+  /** @param {RegistrySettings} settings */
+  constructor(settings) {
+    checkNames(settings, NAMES.registry);
+    const { apis, key, ca, gateway = defaultName(), url, deliverUrl, deliverSecret, deliverBatches } = settings;
+    if (!deliverUrl && (deliverSecret !== undefined || deliverBatches))
+      throw new TypeError('deliverSecret and deliverBatches need a deliverUrl');
+    const { leaseMs = deliverUrl ? LEASE_MS.deliverUrl : LEASE_MS.stream } = settings;
+    const app = deliverUrl ? undefined : settings.app;
+    const log = (this.#log = new Log(settings.onError, settings.onRecovery));
+    const calls = new OpenCalls(settings.callsMax ?? CALLS_MAX, log.error);
+    const session = (this.#session = new Session(calls, log, settings.onDrain));
+    const dispatcher = (this.#dispatcher = new Dispatcher(session, calls, log, settings.onMessage));
+    // Half a lease leaves time for a second request.
+    const cluster = (this.#cluster = new Cluster({ apis, key, app, ca, attemptMs: leaseMs / 2, deadlineMs: leaseMs }));
+    const identity = { gateway, nonce: randomUUID(), url, lease_ms: leaseMs };
+    if (!deliverUrl) {
+      this.#link = new StreamLink(session, log, { cluster, ca, dispatcher, identity });
+      return;
+    }
+    if (settings.app) log.error(new Error('`app` is ignored: a session with a `deliverUrl` is in the default app'));
+    // Earlier releases refuse the fields that they do not know, even with the value false.
+    const delivery = { deliver_url: deliverUrl, deliver_secret: deliverSecret, deliver_batches: deliverBatches || undefined };
+    const service = new Service({ apis, key, ca });
+    this.#link = new HttpLink(session, log, { cluster, service, identity: { ...identity, ...delivery } });
+    this.start();
+  }
+
+  /** Whether an operator drains this process, which then should accept no clients. */
+  get draining() {
+    return this.#session.draining;
+  }
+
+  /** ID of the latest session, such as `s-812`. It changes after a lost lease. */
+  get session() {
+    return this.#session.id;
+  }
+
+  /** Opens the session, if no registration or push has done so. */
+  start() {
+    if (this.#isStarted || this.#session.isClosed) return;
+    this.#isStarted = true;
+    this.#log.watchLoop();
+    this.#link.start();
+  }
+
+  /**
+   * Starts, and waits for the first session through any outage.
+   * @returns {Promise<boolean>} false if the registry is closed first
+   */
+  ready() {
+    this.start();
+    return this.#session.until(undefined, () => this.session !== undefined);
+  }
+
+  /**
+   * Registers the user of a new socket. Throws a `TypeError` for an invalid user or option.
+   * @param {string} user 1 to 255 bytes
+   * @param {Client} client
+   * @param {RegisterOptions} [options]
+   * @returns {Registration}
+   */
+  register(user, client, options = {}) {
+    if (this.#session.isClosed) throw new Error('the registry is closed');
+    checkNames(options, NAMES.registration);
+    const entry = new Entry(this.#serial + 1, user, client, options);
+    this.#serial++;
+    this.#session.add(entry);
+    this.start();
+    return entry;
+  }
+
+  /**
+   * Unregisters a closed socket, which leaves all its topics. Can be repeated.
+   * @param {Registration} registration
+   */
+  unregister({ serial }) {
+    const entry = this.#session.sockets.get(serial);
+    if (entry) this.#session.remove(entry);
+  }
+
+  /**
+   * Waits until the user is registered, so that every later push finds the socket, and this server
+   * may serve the user. Call this before you greet a client, and before you handle its messages.
+   *
+   * If the cluster decides nothing for 3 s, a user with the policy `multi` is served unregistered,
+   * and the client gets `missed` after its registration.
+   * @param {Registration} registration
+   * @returns {Promise<boolean>} false if the socket is closed or refused, or the user is elsewhere
+   */
+  mayServe({ serial }) {
+    const entry = this.#session.sockets.get(serial);
+    return entry ? this.#session.until(entry, () => this.#session.admit(entry)) : Promise.resolve(false);
+  }
+
+  /**
+   * Waits like `mayServe`, but through any outage: the result is true only for a registered user.
+   * @param {Registration} registration
+   * @returns {Promise<boolean>}
+   */
+  registered({ serial }) {
+    const entry = this.#session.sockets.get(serial);
+    return entry ? this.#session.until(entry, () => this.#session.holds(entry)) : Promise.resolve(false);
+  }
+
+  /**
+   * Subscribes a socket to a topic, and waits until every later push to the topic finds it. In an
+   * outage this follows the rule of `mayServe`. Rejects for an invalid or refused topic.
+   * @param {Registration} registration
+   * @param {string} topic 1 to 128 bytes, in an app up to 200
+   * @returns {Promise<boolean>} false if the socket is closed, or leaves the topic, first
+   */
+  async join({ serial }, topic) {
+    const error = topicError(topic);
+    if (error) throw this.#log.refusal('topic', error);
+    const [session, entry] = [this.#session, this.#session.sockets.get(serial)];
+    if (!entry) return false;
+    const membership = session.join(entry, topic);
+    const isMember = () => entry.topics?.get(topic) === membership;
+    await session.until(entry, () => {
+      if (!isMember()) return true;
+      const isConfirmed = membership.topic.state === 'joined';
+      if (!(isConfirmed || session.isOutage) || !session.admit(entry)) return false;
+      membership.isEarly ||= !isConfirmed;
+      return true;
+    });
+    if (membership.refusal) throw membership.refusal;
+    return isMember();
+  }
+
+  /**
+   * Ends a subscription at once. Can be repeated.
+   * @param {Registration} registration
+   * @param {string} topic
+   */
+  leave({ serial }, topic) {
+    const entry = this.#session.sockets.get(serial);
+    if (entry) this.#session.leave(entry, topic);
+  }
+
+  /**
+   * Pushes to all connections of a user. For all pushes, the key needs the role `push`.
+   * @param {string} user
+   * @param {Push} push
+   * @param {OwnPushOptions} [options]
+   */
+  pushToUser(user, push, options) {
+    return this.#push({ user }, push, options, NAMES.toSome);
+  }
+
+  /**
+   * Pushes to one connection.
+   * @param {string} connection
+   * @param {Push} push
+   * @param {OwnPushOptions} [options]
+   */
+  pushToConnection(connection, push, options) {
+    return this.#push({ connection }, push, options, NAMES.toConnection);
+  }
+
+  /**
+   * Pushes to the subscribers of a topic.
+   * @param {string} topic
+   * @param {Push} push
+   * @param {OwnPushOptions} [options]
+   */
+  pushToTopic(topic, push, options) {
+    return this.#push({ topic }, push, options, NAMES.toSome);
+  }
+
+  /**
+   * Pushes to the subscribers of up to 256 topics. Each subscriber gets the message once.
+   * @param {readonly string[]} topics
+   * @param {Push} push
+   * @param {OwnPushOptions} [options]
+   */
+  pushToTopics(topics, push, options) {
+    return this.#push({ topics }, push, options, NAMES.toSome);
+  }
+
+  /**
+   * Pushes to the `onMessage` of the registry that has this session.
+   * @param {string} session
+   * @param {Push} push
+   * @param {OwnPushOptions} [options]
+   */
+  pushToSession(session, push, options) {
+    return this.#push({ session }, push, options, NAMES.toSome);
+  }
+
+  /**
+   * Pushes to every connection.
+   * @param {Push} push
+   * @param {OwnPushOptions} [options]
+   */
+  broadcast(push, options) {
+    return this.#push({ all: true }, push, options, NAMES.toEverybody);
+  }
+
+  /**
+   * Calls the one connection of a user, and returns its answer, or the reason why there is none.
+   * The key needs the role `push`.
+   * @param {string} user
+   * @param {string} event
+   * @param {unknown} [data] any JSON value
+   * @param {UserCallOptions} [options]
+   * @returns {Promise<CallResult>}
+   */
+  call(user, event, data, options) {
+    return callClient(this.#cluster, 'user', user, { event, data }, options);
+  }
+
+  /**
+   * Calls one connection, like `call`.
+   * @param {string} connection
+   * @param {string} event
+   * @param {unknown} [data] any JSON value
+   * @param {ConnectionCallOptions} [options]
+   * @returns {Promise<CallResult>}
+   */
+  callConnection(connection, event, data, options) {
+    return callClient(this.#cluster, 'connection', connection, { event, data }, options);
+  }
+
+  /**
+   * Handles the JSON of a request to the `deliverUrl`, and returns the JSON of the response.
+   * @param {any} body
+   * @param {AbortSignal} [signal] aborts when the connection of the request closes, which is how
+   *   the caller of a call gives up
+   * @returns {Promise<object>}
+   */
+  async deliver(body, signal) {
+    return this.#dispatcher.deliver(body, signal);
+  }
+
+  /** Stops serving everybody, completes open pushes, and takes this process out of the directory. */
+  async close() {
+    this.#session.close();
+    await (this.#closing ??= this.#link.close());
+    this.#cluster.close();
+    this.#log.close();
+  }
+
+  /**
+   * @param {Target} target
+   * @param {Push} push
+   * @param {OwnPushOptions | undefined} options
+   * @param {Names} names
+   * @returns {Promise<PushResult>}
+   */
+  #push(target, push, options, names) {
+    try {
+      checkPush(push, options, names, NAMES.ownPushOptions);
+      if (!Object.values(target)[0]) throw new TypeError('a name is missing or empty');
+      this.start();
+      if (!this.#session.isClosed) return this.#link.push(target, push, options);
+      const error = new SwitchboardError('unavailable', 'the registry is closed');
+      return Promise.resolve({ outcome: 'unavailable', error, idempotencyKey: options?.idempotencyKey ?? randomUUID() });
+    } catch (error) {
+      return Promise.reject(error);
+    }
+  }
+}
+
+function defaultName() {
+  return `${hostname().slice(0, 64)}-${process.pid}-${randomBytes(4).toString('hex')}`;
+}

@@ -1,0 +1,391 @@
+/**
+ * Session of one process in the directory, without the way to the cluster.
+ *
+ * One request at a time sends all changes, renews the lease, and brings back which sockets to
+ * close. A failed request is sent again, so no change is lost, and none takes effect twice.
+ */
+import { afterPatience } from './patience.js';
+import { Topics } from './topics.js';
+
+/**
+ * @import { Log } from './log.js'
+ * @import { OpenCalls } from './open-calls.js'
+ * @import { Entry, Owner } from './registration.js'
+ * @import { TopicOperation } from './topics.js'
+ */
+
+/** Pause after an error, and while a user waits for another server. */
+export const RETRY_MS = 100;
+
+/** Time without results after which users with the policy `multi` are served unregistered. */
+const OUTAGE_MS = 3000;
+
+/** Maximum sockets, and maximum topics, in one request. The largest ones stay below 4 MB. */
+const CHANGES_MAX = 400;
+
+/** Maximum size of the reason in a close frame. */
+const REASON_BYTES_MAX = 123;
+
+/**
+ * @typedef {{ code: string, message: string, temporary: boolean, owner?: Owner }} Failure
+ * @typedef {{ granted?: number | null, pending?: true, error?: Failure }} Result
+ * @typedef {{ op: 'register' | 'unregister', serial: number }} SocketOperation
+ * @typedef {{ ops: (SocketOperation | TopicOperation)[], seq?: number, pending: number[] }} Batch
+ * @typedef {{ connection: string, code: number, reason?: string }} Release
+ * @typedef {{ session: string, serve_ms: number, renew_every_ms: number, results: Result[],
+ *   error?: Failure, granted: (number | null)[], requests: Release[], draining: boolean,
+ *   revision: number, warning?: string }} Renewal
+ */
+
+export class Session {
+  /** @type {string | undefined} */
+  id;
+  /** Revision of the latest response. */
+  revision = 0;
+  draining = false;
+  /** Whether requests have had no results for `OUTAGE_MS`. */
+  isOutage = false;
+  /** Open sockets by serial. @type {Map<number, Entry>} */
+  sockets = new Map();
+  topics = new Topics();
+  /** Asks for a request soon. */
+  onChange = () => {};
+  #calls;
+  #log;
+  #onDrain;
+  /** Start of the IDs of all connections of this session. */
+  #prefix = 'none';
+  #serveUntil = 0;
+  #renewEveryMs = RETRY_MS;
+  #seq = 0;
+  /** @type {(() => void) | undefined} */
+  #cancelOutage;
+  /** Whether registrations wait for the joins of a new session, so that `missed` follows both. */
+  #isRejoining = false;
+  /** Serials that wait for another server to release their user. @type {Set<number>} */
+  #pending = new Set();
+  /** Operations that no request has carried yet, by serial. @type {Map<number, SocketOperation>} */
+  #unsent = new Map();
+  /** Operations that are repeated until they have results. @type {Batch['ops']} */
+  #inFlight = [];
+  /** Sockets that get `missed` after the next response. @type {Set<Entry>} */
+  #behind = new Set();
+  /** @type {Map<Entry | undefined, ((value?: unknown) => void)[]>} */
+  #waiters = new Map();
+  #isClosed = false;
+
+  /**
+   * @param {OpenCalls} calls
+   * @param {Log} log
+   * @param {(() => void) | undefined} onDrain
+   */
+  constructor(calls, log, onDrain) {
+    this.#calls = calls;
+    this.#log = log;
+    this.#onDrain = onDrain;
+  }
+
+  get isClosed() {
+    return this.#isClosed;
+  }
+
+  get hasUnsent() {
+    return this.#unsent.size > 0 || this.topics.hasUnsent;
+  }
+
+  /** Longest pause before the next request, if nothing is unsent. */
+  get pauseMs() {
+    return this.#pending.size > 0 ? RETRY_MS : this.#renewEveryMs;
+  }
+
+  /** @param {Entry} entry */
+  add(entry) {
+    this.sockets.set(entry.serial, entry);
+    this.#unsent.set(entry.serial, registration(entry));
+    this.onChange();
+  }
+
+  /** @param {Entry} entry */
+  remove(entry) {
+    const { serial } = entry;
+    if (!this.sockets.delete(serial)) return;
+    this.#pending.delete(serial);
+    this.#behind.delete(entry);
+    for (const name of entry.topics?.keys() ?? []) this.topics.remove(entry, name);
+    // A socket that comes and goes during an outage leaves nothing in the queue.
+    if (!this.#unsent.delete(serial)) this.#unsent.set(serial, { op: 'unregister', serial });
+    this.#calls.disconnect(serial);
+    this.resume(entry);
+    this.onChange();
+  }
+
+  /**
+   * @param {Entry} entry
+   * @param {string} name
+   */
+  join(entry, name) {
+    const membership = this.topics.add(entry, name);
+    if (this.hasUnsent) this.onChange();
+    return membership;
+  }
+
+  /**
+   * @param {Entry} entry
+   * @param {string} name
+   * @returns {boolean} whether the socket had the topic
+   */
+  leave(entry, name) {
+    if (!this.topics.remove(entry, name)) return false;
+    this.resume(entry);
+    if (this.hasUnsent) this.onChange();
+    return true;
+  }
+
+  /**
+   * Finds a socket by the ID of its connection: the number of the session, and the serial.
+   * @param {string} id
+   */
+  find(id) {
+    return id.startsWith(this.#prefix) ? this.sockets.get(Number(id.slice(this.#prefix.length))) : undefined;
+  }
+
+  /**
+   * Whether the directory has this socket, and the lease holds.
+   * @param {Entry} entry
+   */
+  holds(entry) {
+    return entry.granted && performance.now() < this.#serveUntil;
+  }
+
+  /**
+   * Whether this process may write to a socket now.
+   * @param {Entry} entry
+   */
+  serves(entry) {
+    return (entry.fields.policy ?? 'multi') === 'multi' || this.holds(entry);
+  }
+
+  /**
+   * Whether the application may confirm the connection to its client, which it then does.
+   * @param {Entry} entry
+   */
+  admit(entry) {
+    const mayServe = this.serves(entry) && (entry.served || this.isOutage);
+    entry.served ||= mayServe;
+    return mayServe;
+  }
+
+  /**
+   * Notes that a push has passed a socket by for lack of a lease.
+   * @param {Entry} entry
+   */
+  skip(entry) {
+    if (entry.granted) this.#behind.add(entry);
+  }
+
+  /**
+   * Waits until a condition holds. Returns false if the socket or the session is closed first.
+   * @param {Entry | undefined} entry
+   * @param {() => boolean} holds is tested after each response, and at `resume`
+   */
+  async until(entry, holds) {
+    while (entry ? this.sockets.has(entry.serial) : !this.#isClosed) {
+      if (holds()) return true;
+      const waiters = this.#waiters.get(entry) ?? [];
+      this.#waiters.set(entry, waiters);
+      await new Promise((resolve) => waiters.push(resolve));
+    }
+    return false;
+  }
+
+  /** @param {Entry | undefined} entry */
+  resume(entry) {
+    for (const resume of this.#waiters.get(entry) ?? []) resume();
+    this.#waiters.delete(entry);
+  }
+
+  /** Starts the time after which a lack of results is an outage. */
+  expectResults() {
+    if (this.#isClosed) return;
+    this.#cancelOutage ??= afterPatience(OUTAGE_MS, () => {
+      this.isOutage = true;
+      this.#resumeAll();
+    });
+  }
+
+  /**
+   * Content of the next request.
+   * @returns {Batch}
+   */
+  batch() {
+    this.expectResults();
+    if (this.#inFlight.length === 0) {
+      this.#inFlight = this.#takeUnsent();
+      if (this.#inFlight.length > 0) this.#seq++;
+    }
+    const ops = this.#inFlight;
+    return { ops, seq: ops.length > 0 ? this.#seq : undefined, pending: [...this.#pending].slice(0, CHANGES_MAX) };
+  }
+
+  /**
+   * Acts on a response.
+   * @param {Renewal} answer
+   * @param {number} sentAt time of the request, from which the lease counts
+   * @param {Batch} [batch] of the request; none for an `attach`
+   */
+  renew(answer, sentAt, batch) {
+    this.#serveUntil = sentAt + answer.serve_ms;
+    this.#renewEveryMs = answer.renew_every_ms;
+    this.revision = answer.revision;
+    if (answer.warning) this.#log.refusal('warning', new Error(answer.warning));
+    if (answer.session !== this.id) this.#restart(answer.session);
+    else if (batch) this.#apply(answer, batch);
+    for (const request of answer.requests) this.release(request);
+    // A socket without a grant gets the notice with that grant.
+    for (const entry of this.#behind) if (entry.granted) this.#log.guard(() => entry.client.missed());
+    this.#behind.clear();
+    const wasDraining = this.draining;
+    this.draining = answer.draining;
+    if (answer.draining && !wasDraining) this.#log.guard(() => this.#onDrain?.());
+    this.#resumeAll();
+  }
+
+  /** Stops serving exclusive connections until the next response. */
+  lapse() {
+    this.#serveUntil = 0;
+  }
+
+  /** @param {Release} request */
+  release({ connection, code, reason = '' }) {
+    const entry = this.find(connection);
+    if (entry) this.#evict(entry, code, reason);
+  }
+
+  /** Stops serving everybody. */
+  close() {
+    this.#isClosed = true;
+    for (const entry of this.sockets.values()) this.remove(entry);
+    // The end of the session removes all sockets at once.
+    this.#unsent.clear();
+    this.#endOutage();
+    this.#resumeAll();
+  }
+
+  #endOutage() {
+    this.#cancelOutage?.();
+    this.#cancelOutage = undefined;
+    this.isOutage = false;
+  }
+
+  #takeUnsent() {
+    /** @type {Batch['ops']} */
+    const operations = this.topics.take(CHANGES_MAX);
+    this.#isRejoining &&= this.topics.hasUnsent;
+    if (this.#isRejoining) return operations;
+    const max = operations.length + CHANGES_MAX;
+    for (const [serial, operation] of this.#unsent) {
+      this.#unsent.delete(serial);
+      if (operations.push(operation) === max) break;
+    }
+    return operations;
+  }
+
+  /**
+   * @param {Renewal} answer
+   * @param {Batch} batch
+   */
+  #apply({ results, error, granted }, { ops, pending }) {
+    if (!error) {
+      this.#endOutage();
+      this.#inFlight = [];
+      ops.forEach((operation, index) => {
+        if ('serial' in operation) this.#settle(operation.serial, results[index] ?? {});
+        else this.#settleTopic(operation, results[index] ?? {});
+      });
+    }
+    pending.forEach((serial, index) => this.#settle(serial, { granted: granted[index] }));
+  }
+
+  /**
+   * Joins all topics and registers all open sockets in a new session.
+   * @param {string} id
+   */
+  #restart(id) {
+    if (this.id && !this.#isClosed) this.#log.lostSession(this.id);
+    this.id = id;
+    this.#prefix = `c${id.slice(1)}-`;
+    this.#seq = 0;
+    if (this.sockets.size === 0) this.#endOutage();
+    this.#pending.clear();
+    this.#inFlight = [];
+    this.#unsent.clear();
+    this.topics.restart();
+    this.#isRejoining = true;
+    for (const entry of this.sockets.values()) {
+      Object.assign(entry, { granted: false, connection: undefined });
+      this.#unsent.set(entry.serial, registration(entry));
+    }
+    // The connections of these calls have ended with their session.
+    this.#calls.disconnectAll();
+  }
+
+  /**
+   * Notes the result of a registration.
+   * @param {number} serial
+   * @param {Result} result
+   */
+  #settle(serial, { granted, pending, error }) {
+    const entry = this.sockets.get(serial);
+    if (!entry) return;
+    if (error) {
+      entry.owner = error.owner;
+      this.#evict(entry, error.temporary ? 1013 : 4004, error.code);
+    } else if (granted) {
+      // Between two sessions, and before the first grant, no push was sent here.
+      if (entry.served && !entry.granted) this.#behind.add(entry);
+      Object.assign(entry, { granted: true, served: true, since: granted, connection: this.#prefix + serial });
+      this.#pending.delete(serial);
+    } else if (pending) {
+      this.#pending.add(serial);
+    }
+  }
+
+  /**
+   * @param {TopicOperation} operation
+   * @param {Result} result
+   */
+  #settleTopic(operation, { error }) {
+    if (!error || operation.op === 'leave') {
+      for (const entry of this.topics.confirm(operation)) this.#behind.add(entry);
+      return;
+    }
+    const { refusal, misled } = this.topics.refuse(operation.topics[0], error);
+    this.#log.refusal(`topic ${error.code}`, refusal);
+    for (const { client } of misled) this.#log.guard(() => client.subscriptionsChanged?.(operation.topics, false));
+  }
+
+  /**
+   * Stops serving a socket, and then closes it.
+   * @param {Entry} entry
+   * @param {number} code
+   * @param {string} reason
+   */
+  #evict(entry, code, reason) {
+    this.remove(entry);
+    const { read } = new TextEncoder().encodeInto(reason, new Uint8Array(REASON_BYTES_MAX));
+    this.#log.guard(() => entry.client.close(code, reason.slice(0, read)));
+  }
+
+  #resumeAll() {
+    for (const entry of this.#waiters.keys()) this.resume(entry);
+  }
+}
+
+/**
+ * With `since`, a later session does not take the user from a newer socket.
+ * @param {Entry} entry
+ * @returns {SocketOperation & { since?: number }}
+ */
+function registration({ serial, since, fields }) {
+  return { op: 'register', serial, since, ...fields };
+}

@@ -1,0 +1,284 @@
+/**
+ * Way to the cluster for a process without a listener: the session stream. The link renews the
+ * session on its current stream, and looks for another carrier while that stream is in doubt.
+ */
+import { backoff, pause } from '../cluster.js';
+import { describe } from '../endpoint.js';
+import { SwitchboardError, errorOf, isTransient } from '../errors.js';
+import { afterPatience } from './patience.js';
+import { answerQuery } from './queries.js';
+import { RETRY_MS } from './session.js';
+import { Stream } from './stream.js';
+import { StreamPushes } from './stream-pushes.js';
+
+/**
+ * @import { Cluster } from '../cluster.js'
+ * @import { Endpoint } from '../endpoint.js'
+ * @import { Push, PushOptions, PushResult, Target } from '../pushes.js'
+ * @import { Dispatcher } from './dispatch.js'
+ * @import { Log } from './log.js'
+ * @import { Session } from './session.js'
+ * @import { StreamHandlers } from './stream.js'
+ */
+
+/** Time for an `attach`, and at the end for the open pushes and for the `end`. */
+const REQUEST_MS = 2000;
+
+/** Close codes of a carrier with which the session is over. */
+const SESSION_OVER = [4401, 4410];
+
+/** Close codes that another carrier does not mend. */
+const WORTH_A_LINE = [1008, 1009, 4401];
+
+/**
+ * @typedef {object} StreamParts
+ * @property {Cluster} cluster
+ * @property {string | Buffer | undefined} ca
+ * @property {Dispatcher} dispatcher
+ * @property {{ lease_ms: number }} identity fields that open a session
+ */
+
+export class StreamLink {
+  #session;
+  #log;
+  #identity;
+  #options;
+  #endpoints;
+  #pushes;
+  /** @type {StreamHandlers} */
+  #handlers;
+  /** Index of the next address. A random start spreads the processes over the gateways. */
+  #next;
+  #attachment = 0;
+  /** Stream of the latest attachment. @type {Stream | undefined} */
+  #current;
+  /** The current stream, former ones that still answer, and one that attaches. */
+  #streams = /** @type {Set<Stream>} */ (new Set());
+  /** Whether the latest `sync` on the current stream has failed or is late. */
+  #isSyncFailing = false;
+  #isSeeking = false;
+  /** Rounds over the addresses since the last successful `sync`. */
+  #rounds = 0;
+  /** @type {'waiting' | 'due' | 'sent' | 'retrying'} */
+  #syncState = 'waiting';
+  #cancelTimer = () => {};
+  #stopping = new AbortController();
+
+  /**
+   * @param {Session} session
+   * @param {Log} log
+   * @param {StreamParts} parts
+   */
+  constructor(session, log, { cluster, ca, dispatcher, identity }) {
+    this.#session = session;
+    this.#log = log;
+    this.#identity = identity;
+    this.#options = { headers: cluster.headers, ca, perMessageDeflate: false, skipUTF8Validation: true };
+    this.#endpoints = cluster.inTurn();
+    this.#next = Math.floor(Math.random() * this.#endpoints.length);
+    this.#pushes = new StreamPushes(log);
+    this.#handlers = {
+      deliver: (body, signal) => dispatcher.deliver(body, signal),
+      query: (body, signal) => answerQuery(session, log, body, signal),
+      doubt: (stream) => (stream === this.#current ? this.#seek() : stream.isSilent && stream.close()),
+      closed: (stream, code, reason) => this.#lose(stream, code, reason),
+      error: log.error,
+    };
+    session.onChange = () => this.#syncState === 'waiting' && this.#schedule('due');
+  }
+
+  start() {
+    this.#seek();
+  }
+
+  /**
+   * @param {Target} target
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   * @returns {Promise<PushResult>}
+   */
+  push(target, push, options) {
+    return this.#pushes.send(target, push, options);
+  }
+
+  /** Ends the session, which is closed already. */
+  async close() {
+    await this.#pushes.close(REQUEST_MS);
+    const stream = this.#current;
+    this.#stopping.abort();
+    this.#current = undefined;
+    this.#cancelTimer();
+    if (stream) await ask(stream, 'end', { fenced: true }).catch(this.#log.error);
+    for (const stream of this.#streams) stream.close();
+  }
+
+  get #needsCarrier() {
+    const stream = this.#current;
+    return !this.#stopping.signal.aborted && (!stream || stream.isLeaving || stream.isSilent || this.#isSyncFailing);
+  }
+
+  /** Tries one address after the other, until the session has a stream that is not in doubt. */
+  async #seek() {
+    if (this.#isSeeking) return;
+    this.#isSeeking = true;
+    if (!this.#current) this.#session.expectResults();
+    while (this.#needsCarrier) {
+      if (this.#rounds++ > 0) await pause(backoff(this.#rounds - 1), this.#stopping.signal).catch(() => {});
+      await this.#tryAll();
+    }
+    this.#isSeeking = false;
+  }
+
+  async #tryAll() {
+    /** @type {[string, unknown][]} */
+    const failures = [];
+    while (this.#needsCarrier && failures.length < this.#endpoints.length) {
+      const endpoint = /** @type {Endpoint} */ (this.#endpoints[this.#next++ % this.#endpoints.length]);
+      try {
+        return await this.#attach(endpoint);
+      } catch (error) {
+        failures.push([endpoint.name, error]);
+      }
+    }
+    if (this.#needsCarrier) this.#log.fault(...summary(failures));
+  }
+
+  /** @param {Endpoint} endpoint */
+  async #attach(endpoint) {
+    // A program that uses no stream does not load the package, and a bundle of it needs no shim.
+    const { default: WebSocket } = await import('ws');
+    if (!this.#needsCarrier) return;
+    const stream = new Stream(new WebSocket(endpoint.urlOf('/v1/sessions:stream'), this.#options), this.#handlers);
+    this.#streams.add(stream);
+    try {
+      await stream.opened;
+      if (!this.#needsCarrier) return stream.close();
+      const body = { ...this.#identity, attachment: ++this.#attachment, session: this.#session.id };
+      const sentAt = performance.now();
+      await ask(stream, 'attach', body, (answer) => this.#adopt(stream, answer, sentAt));
+    } catch (error) {
+      stream.close();
+      throw error;
+    }
+  }
+
+  /**
+   * @param {Stream} stream
+   * @param {any} answer
+   * @param {number} sentAt
+   */
+  #adopt(stream, answer, sentAt) {
+    if (this.#stopping.signal.aborted) return;
+    const former = this.#current;
+    this.#current = stream;
+    this.#isSyncFailing = false;
+    this.#session.renew(answer, sentAt);
+    this.#sync();
+    this.#pushes.use(stream);
+    if (former?.isSilent) former.close();
+  }
+
+  /**
+   * @param {Stream} stream
+   * @param {number} code
+   * @param {string} reason
+   */
+  #lose(stream, code, reason) {
+    this.#streams.delete(stream);
+    this.#pushes.lose(stream);
+    if (stream !== this.#current) return;
+    this.#current = undefined;
+    this.#cancelTimer();
+    if (SESSION_OVER.includes(code)) this.#session.lapse();
+    if (WORTH_A_LINE.includes(code))
+      this.#log.fault(`close ${code}`, new Error(`${stream.hello.gateway} has closed the stream with ${code}: ${reason}`));
+    this.#session.expectResults();
+    this.#seek();
+  }
+
+  /** @param {'waiting' | 'due' | 'retrying'} state */
+  #schedule(state) {
+    this.#cancelTimer();
+    this.#syncState = state;
+    if (!this.#current) return;
+    if (state === 'due') {
+      const immediate = setImmediate(() => this.#sync());
+      this.#cancelTimer = () => clearImmediate(immediate);
+    } else {
+      const timer = setTimeout(() => this.#sync(), state === 'waiting' ? this.#session.pauseMs : RETRY_MS);
+      this.#cancelTimer = () => clearTimeout(timer);
+    }
+  }
+
+  #sync() {
+    const stream = this.#current;
+    if (!stream) return;
+    this.#cancelTimer();
+    this.#syncState = 'sent';
+    this.#cancelTimer = afterPatience(this.#identity.lease_ms / 4, () => this.#doubtSync());
+    const [batch, sentAt] = [this.#session.batch(), performance.now()];
+    stream.request('sync', JSON.stringify(batch), (status, body) => {
+      // The stream of a later attachment repeats the batch.
+      if (stream !== this.#current) return;
+      if (status === 200) this.#session.renew(body, sentAt, batch);
+      if (status !== 200 || body.error) return this.#retrySync(status, errorOf(body, false, { status }));
+      this.#isSyncFailing = false;
+      if (!this.#needsCarrier) {
+        this.#rounds = 0;
+        this.#log.recovery(this.#session.id);
+      }
+      this.#schedule(this.#session.hasUnsent ? 'due' : 'waiting');
+    });
+  }
+
+  /**
+   * @param {number} status
+   * @param {SwitchboardError} error
+   */
+  #retrySync(status, error) {
+    const isOutdated = status === 410 || status === 412;
+    if (status === 410) this.#session.lapse();
+    if (!isOutdated && !isTransient(error)) this.#log.fault(`sync ${error.code}`, error);
+    else if (!isOutdated && this.#session.isOutage) this.#log.fault('unavailable', error);
+    this.#schedule('retrying');
+    if (status !== 400 && status !== 413) this.#doubtSync();
+  }
+
+  #doubtSync() {
+    this.#isSyncFailing = true;
+    this.#seek();
+  }
+}
+
+/**
+ * Sends a request, and waits for its success.
+ * @param {Stream} stream
+ * @param {'attach' | 'end'} type
+ * @param {object} body
+ * @param {(answer: any) => void} [onSuccess] runs before the next frame is read
+ * @returns {Promise<void>}
+ */
+function ask(stream, type, body, onSuccess) {
+  return new Promise((resolve, reject) => {
+    const fail = (/** @type {string} */ why) => reject(new SwitchboardError('unavailable', `${type}: ${why}`));
+    const cancel = afterPatience(REQUEST_MS, () => fail(`no response within ${REQUEST_MS} ms`));
+    stream.request(type, JSON.stringify(body), (status, answer) => {
+      cancel();
+      if (status === 0) fail('the stream was closed');
+      else if (status >= 300) reject(errorOf(answer, false, { status }));
+      else resolve(onSuccess?.(answer));
+    });
+  });
+}
+
+/**
+ * Cause and error of a round in which no address has attached the session.
+ * @param {[string, any][]} failures
+ * @returns {[string, SwitchboardError]}
+ */
+function summary(failures) {
+  const code = failures.find(([, error]) => !isTransient(error))?.[1].code ?? 'unavailable';
+  const reasons = failures.map(([name, error]) => [`${name}:`, error.status, describe(error)].filter(Boolean).join(' '));
+  const message = `no gateway in \`apis\` takes the session stream; retrying: ${reasons.sort().join('; ')}`;
+  return [code, new SwitchboardError(code, message)];
+}

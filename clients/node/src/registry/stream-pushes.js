@@ -1,0 +1,273 @@
+/** Pushes of a process on its session stream: in order, bounded, and again after a lost stream. */
+import { randomBytes } from 'node:crypto';
+import { DEADLINE_MS } from '../cluster.js';
+import { SwitchboardError, errorOf } from '../errors.js';
+import { copyOfBytes, errorResult, pushResult, pushTerms } from '../pushes.js';
+import { ENVELOPE_BYTES } from './stream.js';
+
+/**
+ * @import { Push, PushOptions, PushResult, Target } from '../pushes.js'
+ * @import { Log } from './log.js'
+ * @import { Stream } from './stream.js'
+ */
+
+/** Limits of the pushes that wait for the stream. */
+const QUEUE_MAX = { pushes: 10_000, bytes: 32 * 2 ** 20 };
+
+/** Size of the pushes in flight from which later ones wait. Renewals queue behind them. */
+const OPEN_BYTES_MAX = 8 * 2 ** 20;
+
+/** Interval at which deadlines are checked, so that a push needs no timer. */
+const SWEEP_MS = 100;
+
+/**
+ * @typedef {object} OwnPush
+ * @property {string} body JSON
+ * @property {Buffer | undefined} payload
+ * @property {number} payloadBytes size as the limit of the carrier counts it
+ * @property {number} bytes
+ * @property {string} idempotencyKey
+ * @property {number} deadline
+ * @property {boolean} lost whether a stream has closed without its response
+ * @property {boolean} isSettled
+ * @property {(result: PushResult) => void} resolve
+ * @property {(error: unknown) => void} reject
+ */
+
+export class StreamPushes {
+  #log;
+  /** Stream for further pushes. @type {Stream | undefined} */
+  #stream;
+  /** Stream that has the open pushes. @type {Stream | undefined} */
+  #carrying;
+  /** @type {OwnPush[]} */
+  #queue = [];
+  #queuedBytes = 0;
+  /** Pushes without a response, in order. The carrier also counts those past their deadline. */
+  #open = /** @type {Set<OwnPush>} */ (new Set());
+  #openBytes = 0;
+  #keyPrefix = randomBytes(12).toString('base64url');
+  #keys = 0;
+  #unsettled = 0;
+  /** @type {NodeJS.Timeout | undefined} */
+  #sweeper;
+  #onIdle = () => {};
+
+  /** @param {Log} log */
+  constructor(log) {
+    this.#log = log;
+  }
+
+  /**
+   * @param {Target} target
+   * @param {Push} push
+   * @param {PushOptions} [options]
+   * @returns {Promise<PushResult>}
+   */
+  send(target, push, options) {
+    const signal = options?.signal;
+    signal?.throwIfAborted();
+    const idempotencyKey = options?.idempotencyKey ?? `${this.#keyPrefix}-${++this.#keys}`;
+    const { body, payload, payloadBytes, bytes } = encode(target, push, idempotencyKey);
+    const deadline = performance.now() + (options?.deadlineMs ?? DEADLINE_MS.push) + (Number(push.timeoutMs) || 0);
+    return new Promise((resolve, reject) => {
+      /** @type {OwnPush} */
+      const own = { body, payload, payloadBytes, bytes, idempotencyKey, deadline, lost: false, isSettled: false, resolve, reject };
+      this.#unsettled++;
+      if (signal) this.#obey(own, signal);
+      this.#enqueue(own);
+    });
+  }
+
+  /**
+   * Sends further pushes on a newly attached stream, once the former one has answered its own.
+   * @param {Stream} stream
+   */
+  use(stream) {
+    this.#stream = stream;
+    this.#pump();
+  }
+
+  /**
+   * Puts the open pushes of a closed stream back at the head of the queue.
+   * @param {Stream} stream
+   */
+  lose(stream) {
+    if (this.#stream === stream) this.#stream = undefined;
+    if (this.#carrying !== stream) return;
+    const again = [...this.#open].filter(({ isSettled }) => !isSettled);
+    for (const own of again) {
+      own.lost = true;
+      this.#queuedBytes += own.bytes;
+    }
+    this.#queue = [...again, ...this.#queue];
+    this.#changeStream(undefined);
+    this.#pump();
+  }
+
+  /**
+   * Waits until all pushes have their results, and gives the others up after some time.
+   * @param {number} ms
+   */
+  async close(ms) {
+    if (this.#unsettled > 0) {
+      await new Promise((resolve) => {
+        const timer = setTimeout(resolve, ms);
+        this.#onIdle = () => resolve(clearTimeout(timer));
+      });
+    }
+    this.#expire(Infinity, 'the registry is closed');
+    clearInterval(this.#sweeper);
+  }
+
+  /**
+   * @param {OwnPush} own
+   * @param {AbortSignal} signal
+   */
+  #obey(own, signal) {
+    const { resolve, reject } = own;
+    const abort = () => this.#settle(own) && reject(signal.reason);
+    signal.addEventListener('abort', abort);
+    own.resolve = (result) => (signal.removeEventListener('abort', abort), resolve(result));
+    own.reject = (error) => (signal.removeEventListener('abort', abort), reject(error));
+  }
+
+  /** @param {OwnPush} own */
+  #enqueue(own) {
+    if (own.bytes > QUEUE_MAX.bytes) return this.#refuse(own, tooLarge(own.bytes, QUEUE_MAX.bytes));
+    if (this.#queue.length >= QUEUE_MAX.pushes || this.#queuedBytes + own.bytes > QUEUE_MAX.bytes) {
+      const why = `the queue of pushes is full with ${this.#queue.length} pushes of ${this.#queuedBytes} bytes`;
+      return this.#giveUp(own, this.#log.refusal('queue', new SwitchboardError('unavailable', why)));
+    }
+    this.#queue.push(own);
+    this.#queuedBytes += own.bytes;
+    // A process that wakes reads the responses before it looks at the deadlines.
+    this.#sweeper ??= setInterval(() => setImmediate(() => this.#sweep()), SWEEP_MS);
+    this.#pump();
+  }
+
+  #pump() {
+    const stream = this.#stream;
+    if (!stream) return;
+    if (this.#carrying !== stream) {
+      for (const own of this.#open) if (!own.isSettled) return;
+      this.#changeStream(stream);
+    }
+    while (this.#open.size < stream.hello.pushes_max && this.#openBytes < OPEN_BYTES_MAX) {
+      const own = this.#queue.shift();
+      if (!own) return;
+      this.#queuedBytes -= own.bytes;
+      if (!own.isSettled) this.#transmit(own, stream);
+    }
+  }
+
+  /** @param {Stream | undefined} stream */
+  #changeStream(stream) {
+    this.#carrying = stream;
+    this.#open.clear();
+    this.#openBytes = 0;
+  }
+
+  /**
+   * @param {OwnPush} own
+   * @param {Stream} stream
+   */
+  #transmit(own, stream) {
+    const { push_bytes_max: payloadMax, frame_bytes_max: frameMax } = stream.hello;
+    if (own.payloadBytes > payloadMax) return this.#refuse(own, tooLarge(own.payloadBytes, payloadMax));
+    if (own.bytes > frameMax) return this.#refuse(own, tooLarge(own.bytes, frameMax));
+    this.#open.add(own);
+    this.#openBytes += own.bytes;
+    stream.request('push', own.body, (status, body) => status && this.#respond(own, stream, status, body), own.payload);
+  }
+
+  /**
+   * @param {OwnPush} own
+   * @param {Stream} stream
+   * @param {number} status
+   * @param {any} body
+   */
+  #respond(own, stream, status, body) {
+    if (stream !== this.#carrying) return;
+    const result = status < 300 ? pushResult(body, own) : errorResult(errorOf(body, true, { status }), own);
+    this.#open.delete(own);
+    this.#openBytes -= own.bytes;
+    if (result.outcome === 'refused') this.#refuse(own, result.error);
+    else if (this.#settle(own)) own.resolve(result);
+    this.#pump();
+  }
+
+  #sweep() {
+    this.#expire(performance.now(), 'no result before the deadline of the push');
+    this.#pump();
+    if (this.#unsettled > 0) return;
+    clearInterval(this.#sweeper);
+    this.#sweeper = undefined;
+  }
+
+  /**
+   * @param {number} now
+   * @param {string} why
+   */
+  #expire(now, why) {
+    const isDue = (/** @type {OwnPush} */ own) => !own.isSettled && !(own.deadline > now);
+    for (const own of this.#open) if (isDue(own)) this.#giveUp(own, new SwitchboardError('unknown', why));
+    for (const own of this.#queue) if (isDue(own)) this.#giveUp(own, new SwitchboardError('unavailable', why));
+    this.#queue = this.#queue.filter(({ isSettled }) => !isSettled);
+    this.#queuedBytes = this.#queue.reduce((sum, { bytes }) => sum + bytes, 0);
+  }
+
+  /**
+   * @param {OwnPush} own
+   * @param {SwitchboardError} error `unavailable` or `unknown`
+   */
+  #giveUp(own, error) {
+    if (this.#settle(own)) own.resolve(/** @type {PushResult} */ (errorResult(error, own)));
+  }
+
+  /**
+   * @param {OwnPush} own
+   * @param {SwitchboardError} error
+   */
+  #refuse(own, error) {
+    if (this.#settle(own)) own.reject(this.#log.refusal(`push ${error.code}`, error));
+  }
+
+  /**
+   * @param {OwnPush} own
+   * @returns {boolean} whether the push still needs its result
+   */
+  #settle(own) {
+    if (own.isSettled) return false;
+    own.isSettled = true;
+    if (--this.#unsettled === 0) this.#onIdle();
+    return true;
+  }
+}
+
+/**
+ * Encodes a push at once, because the application may change its data afterwards.
+ * @param {Target} target
+ * @param {Push} push
+ * @param {string} key
+ */
+function encode(target, push, key) {
+  const fields = JSON.stringify(Object.assign(target, pushTerms(push), { idempotency_key: key }));
+  const payload = copyOfBytes(push.data);
+  const data = payload ? undefined : JSON.stringify(push.data);
+  const dataBytes = payload?.length ?? Buffer.byteLength(data ?? '');
+  return {
+    body: data === undefined ? fields : `${fields.slice(0, -1)},"data":${data}}`,
+    payload,
+    payloadBytes: payload ? Math.ceil(dataBytes / 3) * 4 : dataBytes,
+    bytes: ENVELOPE_BYTES + Buffer.byteLength(fields) + dataBytes,
+  };
+}
+
+/**
+ * @param {number} bytes
+ * @param {number} max
+ */
+function tooLarge(bytes, max) {
+  return new SwitchboardError('too_large', `the push is too large: ${bytes} bytes; at most ${max}`, { status: 413 });
+}

@@ -1,0 +1,295 @@
+/** One session stream: the WebSocket to a carrier, its frames, and its signs of life. */
+import { describe } from '../endpoint.js';
+import { SwitchboardError, errorBody, errorOf } from '../errors.js';
+import { afterPatience } from './patience.js';
+
+/**
+ * @import { IncomingMessage } from 'node:http'
+ * @import { Socket } from 'node:net'
+ */
+
+/** Time for the WebSocket and the first frame. */
+const OPEN_MS = 1000;
+
+/** Checks for silence in each heartbeat, and the number of failed ones that make 2.5 heartbeats. */
+const [CHECKS_PER_HEARTBEAT, SILENT_CHECKS] = [4, 10];
+
+/** Maximum size of the body of a refusal that is read. */
+const REFUSAL_BYTES_MAX = 16_384;
+
+/** Room for the fields of a frame around its body. */
+export const ENVELOPE_BYTES = 64;
+
+/**
+ * @typedef {{ gateway: string, heartbeat_ms: number, frame_bytes_max: number, pushes_max: number,
+ *   push_bytes_max: number }} Hello
+ * @typedef {(status: number, body: any) => void} OnResponse
+ */
+
+/**
+ * @typedef {object} StreamHandlers
+ * @property {(body: any, signal?: AbortSignal) => object | Promise<object>} deliver
+ * @property {(body: any, signal: AbortSignal) => Promise<object>} query
+ * @property {(stream: Stream) => void} doubt the carrier has sent `move`, or is silent
+ * @property {(stream: Stream, code: number, reason: string) => void} closed
+ * @property {(error: unknown) => void} error
+ */
+
+export class Stream {
+  /** Whether the carrier has asked the process to attach elsewhere. */
+  isLeaving = false;
+  isClosed = false;
+  /** @type {Hello} */
+  hello = { gateway: '', heartbeat_ms: 0, frame_bytes_max: 0, pushes_max: 0, push_bytes_max: 0 };
+  /** Settles with the first frame, or with the failure before it. @type {Promise<void>} */
+  opened;
+  #socket;
+  #handlers;
+  /** @type {Socket | undefined} */
+  #tcp;
+  /** @type {(error?: unknown) => void} */
+  #settleOpening = () => {};
+  #id = 0;
+  /** @type {Map<number, OnResponse>} */
+  #requests = new Map();
+  /** Calls and queries without a result, by `seq`. @type {Map<number, AbortController>} */
+  #cancellable = new Map();
+  #received = 0;
+  #acknowledged = 0;
+  #isCorked = false;
+  #quietChecks = 0;
+  /** @type {NodeJS.Timeout | undefined} */
+  #watchdog;
+
+  /**
+   * @param {unknown} socket WebSocket of `ws` that is connecting. The declarations name no type of
+   *   that package, so that users need no `@types/ws`
+   * @param {StreamHandlers} handlers
+   */
+  constructor(socket, handlers) {
+    this.#socket = /** @type {import('ws').WebSocket} */ (socket);
+    this.#handlers = handlers;
+    const cancel = afterPatience(OPEN_MS, () => this.#fail(unavailable(`no stream within ${OPEN_MS} ms`)));
+    this.opened = new Promise((resolve, reject) => {
+      this.#settleOpening = (error) => (cancel(), error ? reject(error) : resolve());
+    });
+    this.#socket
+      .on('upgrade', (response) => (this.#tcp = response.socket))
+      .on('unexpected-response', (_, response) => void refusalOf(response).then((error) => this.#fail(error)))
+      .on('message', (data, isBinary) => this.#receive(/** @type {Buffer} */ (data), isBinary))
+      .on('error', (error) => this.#fail(unavailable(describe(error))))
+      .on('close', (code, reason) => this.#end(code, `${reason}`));
+  }
+
+  get isSilent() {
+    return this.#quietChecks >= SILENT_CHECKS;
+  }
+
+  /**
+   * Sends a request. If the stream closes first, `onResponse` gets the status 0.
+   * @param {'attach' | 'sync' | 'end' | 'push'} type
+   * @param {string} body JSON
+   * @param {OnResponse} onResponse runs before the next frame is read
+   * @param {Buffer} [payload]
+   */
+  request(type, body, onResponse, payload) {
+    if (this.isClosed) return queueMicrotask(() => onResponse(0, undefined));
+    this.#requests.set(++this.#id, onResponse);
+    const text = `{"type":"${type}","id":${this.#id},"body":${body}}`;
+    this.#send(payload ? binaryFrame(text, payload) : text);
+  }
+
+  /** Closes the stream without a wait for the carrier. */
+  close() {
+    this.#end(1000, '');
+  }
+
+  /** @param {unknown} error */
+  #fail(error) {
+    this.#settleOpening(error);
+    this.#end(1006, describe(error));
+  }
+
+  /**
+   * @param {number} code
+   * @param {string} reason
+   */
+  #end(code, reason) {
+    if (this.isClosed) return;
+    this.isClosed = true;
+    clearInterval(this.#watchdog);
+    if (this.#isCorked) this.#tcp?.uncork();
+    if (code === 1000 && this.#tcp) this.#socket.close(code);
+    this.#socket.terminate();
+    this.#settleOpening(unavailable(`the stream was closed with ${code} ${reason}`.trim()));
+    this.#handlers.closed(this, code, reason);
+    for (const caller of this.#cancellable.values()) caller.abort();
+    for (const onResponse of this.#requests.values()) onResponse(0, undefined);
+    this.#requests.clear();
+  }
+
+  /**
+   * @param {Buffer} data
+   * @param {boolean} isBinary
+   */
+  #receive(data, isBinary) {
+    if (this.isClosed) return;
+    try {
+      this.#handle(decode(data, isBinary));
+    } catch (error) {
+      // The sender of a delivery that is lost with its stream follows up with a notice.
+      this.#handlers.error(error);
+      this.#fail(error);
+    }
+  }
+
+  /** @param {any} frame */
+  #handle(frame) {
+    if (frame.seq !== undefined) return this.#serve(frame);
+    if (frame.type === 'response') {
+      const onResponse = this.#requests.get(frame.re);
+      this.#requests.delete(frame.re);
+      onResponse?.(frame.status, frame.body);
+    } else if (frame.type === 'cancel') {
+      this.#cancellable.get(frame.re)?.abort();
+    } else if (frame.type === 'move') {
+      this.isLeaving = true;
+      this.#handlers.doubt(this);
+    } else if (frame.type === 'hello' && !this.#watchdog) {
+      this.hello = frame;
+      this.#watchSilence();
+      this.#settleOpening();
+    }
+  }
+
+  /** Counts checks instead of time, so that a blocked event loop does not blame the carrier. */
+  #watchSilence() {
+    let bytesRead = this.#tcp?.bytesRead;
+    this.#watchdog = setInterval(() => {
+      this.#quietChecks = bytesRead === this.#tcp?.bytesRead ? this.#quietChecks + 1 : 0;
+      bytesRead = this.#tcp?.bytesRead;
+      if (this.#quietChecks === SILENT_CHECKS) this.#handlers.doubt(this);
+    }, this.hello.heartbeat_ms / CHECKS_PER_HEARTBEAT);
+  }
+
+  /** @param {{ type: string, seq: number, body: any }} frame */
+  #serve({ type, seq, body }) {
+    this.#received = seq;
+    if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
+    const caller = type === 'query' || body.call ? new AbortController() : undefined;
+    const result =
+      caller && type === 'query'
+        ? this.#handlers.query(body, caller.signal)
+        : this.#handlers.deliver(body, caller?.signal);
+    if (!(result instanceof Promise)) return this.#answer(seq, result);
+    if (caller) this.#cancellable.set(seq, caller);
+    this.#cork();
+    result
+      .catch((error) => (this.#handlers.error(error), {}))
+      .then((body) => {
+        this.#cancellable.delete(seq);
+        if (!caller?.signal.aborted) this.#answer(seq, body);
+      });
+  }
+
+  /**
+   * @param {number} seq
+   * @param {object} body
+   */
+  #answer(seq, body) {
+    if (this.isClosed) return;
+    this.#acknowledged = Math.max(this.#acknowledged, seq);
+    this.#send(`{"type":"result","re":${seq},"body":${fitted(body, this.hello.frame_bytes_max - ENVELOPE_BYTES)}}`);
+  }
+
+  /** @param {string | Buffer} message */
+  #send(message) {
+    this.#cork();
+    this.#socket.send(message);
+  }
+
+  /** Gathers the frames of one turn of the event loop into one write. */
+  #cork() {
+    if (this.#isCorked) return;
+    this.#isCorked = true;
+    this.#tcp?.cork();
+    setImmediate(this.#flush);
+  }
+
+  #flush = () => {
+    if (this.isClosed) return;
+    if (this.#received > this.#acknowledged) this.#socket.send(`{"type":"ack","seq":${this.#received}}`);
+    this.#acknowledged = this.#received;
+    this.#isCorked = false;
+    this.#tcp?.uncork();
+  };
+}
+
+/**
+ * @param {Buffer} data
+ * @param {boolean} isBinary
+ */
+function decode(data, isBinary) {
+  if (isBinary) {
+    const end = 4 + data.readUInt32BE(0);
+    const frame = JSON.parse(data.toString('utf8', 4, end));
+    if (frame.body) frame.body.data = data.subarray(end);
+    return frame;
+  }
+  const frame = JSON.parse(data.toString());
+  const base64 = frame.body?.data_b64;
+  if (typeof base64 === 'string') Object.assign(frame.body, { data: Buffer.from(base64, 'base64'), data_b64: undefined });
+  return frame;
+}
+
+/**
+ * @param {string} text
+ * @param {Buffer} payload
+ */
+function binaryFrame(text, payload) {
+  const length = Buffer.byteLength(text);
+  const frame = Buffer.allocUnsafe(4 + length + payload.length);
+  frame.writeUInt32BE(length);
+  frame.write(text, 4);
+  payload.copy(frame, 4 + length);
+  return frame;
+}
+
+/**
+ * JSON of a result. It leaves out the replies of clients if they would break the stream.
+ * @param {any} body
+ * @param {number} bytesMax
+ */
+function fitted(body, bytesMax) {
+  let code = 'too_large';
+  try {
+    const text = JSON.stringify(body);
+    if (text.length * 3 <= bytesMax || Buffer.byteLength(text) <= bytesMax) return text;
+  } catch {
+    code = 'invalid';
+  }
+  const error = { code, message: `the answer is no JSON of at most ${bytesMax} bytes` };
+  if (body.call) return JSON.stringify({ call: { status: 'answered', error } });
+  const bare = (/** @type {any} */ one) => ('reply' in one ? { ...one, reply: undefined, reply_error: code } : one);
+  return JSON.stringify({ results: body.results?.map(bare) });
+}
+
+/**
+ * Error of a response that opens no WebSocket.
+ * @param {IncomingMessage} response
+ */
+async function refusalOf(response) {
+  let text = '';
+  try {
+    for await (const chunk of response.setEncoding('utf8')) if ((text += chunk).length > REFUSAL_BYTES_MAX) break;
+  } catch {
+    // The status says enough.
+  }
+  const status = response.statusCode ?? 0;
+  return errorOf(errorBody(status, text), false, { status });
+}
+
+/** @param {string} message */
+function unavailable(message) {
+  return new SwitchboardError('unavailable', message);
+}

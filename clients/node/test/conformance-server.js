@@ -1,0 +1,134 @@
+/** Server under test for `clients/conformance`, written with the public API alone. */
+import cluster from 'node:cluster';
+import { EventEmitter, once } from 'node:events';
+import { HandlerError, Registry } from 'switchboard-service';
+import { WebSocketServer } from 'ws';
+
+/**
+ * @import { Client, Message, RegisterOptions, Registration } from 'switchboard-service'
+ * @import { WebSocket } from 'ws'
+ */
+
+const { SWITCHBOARD_APIS = '', SWITCHBOARD_KEY, SWITCHBOARD_APP, LISTEN, LEASE_MS, WORKERS = '1' } = process.env;
+
+// The primary creates a registry too, and never starts it.
+const registry = new Registry({
+  apis: SWITCHBOARD_APIS,
+  key: SWITCHBOARD_KEY,
+  app: SWITCHBOARD_APP || undefined,
+  leaseMs: LEASE_MS ? Number(LEASE_MS) : undefined,
+  onDrain: () => sockets.forEach((socket) => socket.close(1012)),
+  onMessage: (message) => sockets.forEach((socket) => write(socket, 'message', message)),
+});
+
+/** @type {Set<WebSocket>} */
+const sockets = new Set();
+
+/**
+ * @param {WebSocket} socket
+ * @param {object} frame
+ */
+function send(socket, frame) {
+  socket.send(JSON.stringify(frame));
+}
+
+/**
+ * @param {WebSocket} socket
+ * @param {string} type
+ * @param {Message} message
+ */
+function write(socket, type, message) {
+  if (message.data instanceof Buffer) socket.send(message.data);
+  else send(socket, { type, ...message });
+  return socket.readyState === socket.OPEN;
+}
+
+/**
+ * @param {WebSocket} socket
+ * @param {EventEmitter} answers
+ * @returns {Client}
+ */
+function clientOf(socket, answers) {
+  return {
+    push: (message) => write(socket, 'push', message),
+    close: (code, reason) => socket.close(code, reason),
+    missed: () => send(socket, { type: 'missed' }),
+    async answerCall({ id, event, data }, signal) {
+      send(socket, { type: 'call', id, event, data });
+      signal.addEventListener('abort', () => send(socket, { type: 'cancel', id }));
+      const [answer] = await once(answers, `re:${id}`, { signal });
+      if (answer.error) throw new HandlerError(answer.error.code, answer.error.message);
+      return answer.data;
+    },
+  };
+}
+
+/** @param {any} command */
+function push({ user, connection, topic, topics, session, event, data, data_b64 }) {
+  const message = { event, data: data_b64 === undefined ? data : Buffer.from(data_b64, 'base64') };
+  if (user !== undefined) return registry.pushToUser(user, message);
+  if (connection !== undefined) return registry.pushToConnection(connection, message);
+  if (topic !== undefined) return registry.pushToTopic(topic, message);
+  if (topics !== undefined) return registry.pushToTopics(topics, message);
+  return session === undefined ? registry.broadcast(message) : registry.pushToSession(session, message);
+}
+
+/**
+ * @param {Registration} registration
+ * @param {any} command
+ * @returns {Promise<object | void>} fields of `done`
+ */
+async function run(registration, command) {
+  switch (command.do) {
+    case 'join':
+      return (await registry.join(registration, command.topic)) ? {} : { error: 'closed or left' };
+    case 'leave':
+      return registry.leave(registration, command.topic);
+    case 'push':
+      return { outcome: (await push(command)).outcome };
+    case 'serve':
+      return { may: await registry.mayServe(registration) };
+    case 'call': {
+      const options = { waitMs: command.wait_ms, timeoutMs: command.timeout_ms };
+      const result = await registry.call(command.user, command.event, command.data, options);
+      const { outcome, reply, reason } = { reply: undefined, reason: undefined, ...result };
+      return { outcome, reply, reason };
+    }
+    default:
+      throw new Error(`unknown command ${command.do}`);
+  }
+}
+
+/**
+ * @param {WebSocket} socket
+ * @param {URLSearchParams} query
+ */
+async function serve(socket, query) {
+  const { user = '', policy, device, max } = Object.fromEntries(query);
+  const options = /** @type {RegisterOptions} */ ({ policy, device, max: max ? Number(max) : undefined });
+  const answers = new EventEmitter().setMaxListeners(0);
+  const registration = registry.register(user, clientOf(socket, answers), options);
+  sockets.add(socket);
+  socket.on('close', () => (sockets.delete(socket), registry.unregister(registration)));
+  socket.on('message', async (text) => {
+    const command = JSON.parse(`${text}`);
+    if (command.do === 'answer') return void answers.emit(`re:${command.re}`, command);
+    const fields = await run(registration, command).catch((error) => ({ error: `${error}` }));
+    send(socket, { type: 'done', re: command.id, ...fields });
+  });
+  if (!(await registry.mayServe(registration))) return;
+  const connection = registration.connection ?? null;
+  send(socket, { type: 'welcome', pid: process.pid, session: connection && registry.session, connection });
+}
+
+if (cluster.isPrimary && WORKERS !== '1') {
+  const workers = Array.from({ length: Number(WORKERS) }, () => cluster.fork());
+  process.on('SIGTERM', () => workers.forEach((worker) => worker.process.kill()));
+} else {
+  const { hostname: host, port } = new URL(`ws://${LISTEN}`);
+  new WebSocketServer({ host, port: Number(port) }).on('connection', (socket, request) => {
+    socket.on('error', () => socket.terminate());
+    serve(socket, new URL(request.url ?? '', 'ws://server').searchParams).catch(() => socket.close(1008));
+  });
+  process.on('SIGTERM', () => registry.close().then(() => process.exit()));
+}
