@@ -1,5 +1,5 @@
 /** Program that must pass the type checker with the declarations of the installed package. */
-import { type PushResult, Service, TokenSigner } from 'switchboard-service';
+import { type PushResult, Registry, Service, TokenSigner } from 'switchboard-service';
 
 const service = new Service({ apis: [] });
 
@@ -34,4 +34,11 @@ export async function firstUser(): Promise<string | undefined> {
   for await (const event of await service.watch({ types: ['user.online'] })) {
     if (event.type !== 'compacted') return event.user;
   }
+}
+
+export async function inRoom(registry = new Registry({ apis: [] })): Promise<string | undefined> {
+  const registration = registry.register('alice', { push: ({ topic }) => topic !== '', close() {}, missed() {} });
+  // @ts-expect-error: a registry has no options of consistency
+  await registry.pushToTopics(['room:7'], { data: 1 }, { consistency: 'cached' });
+  return (await registry.join(registration, 'room:7')) ? registration.connection : registry.session;
 }

@@ -90,7 +90,8 @@ export class Registry {
     }
     if (settings.app) log.error(new Error('`app` is ignored: a session with a `deliverUrl` is in the default app'));
     // Earlier releases refuse the fields that they do not know, even with the value false.
-    const delivery = { deliver_url: deliverUrl, deliver_secret: deliverSecret, deliver_batches: deliverBatches || undefined };
+    const batches = deliverBatches || undefined;
+    const delivery = { deliver_url: deliverUrl, deliver_secret: deliverSecret, deliver_batches: batches };
     const service = new Service({ apis, key, ca });
     this.#link = new HttpLink(session, log, { cluster, service, identity: { ...identity, ...delivery } });
     this.start();
@@ -303,7 +304,7 @@ export class Registry {
     return this.#dispatcher.deliver(body, signal);
   }
 
-  /** Stops serving everybody, completes open pushes, and takes this process out of the directory. */
+  /** Stops serving everybody, completes open pushes, and ends the session. */
   async close() {
     this.#session.close();
     await (this.#closing ??= this.#link.close());
@@ -325,7 +326,8 @@ export class Registry {
       this.start();
       if (!this.#session.isClosed) return this.#link.push(target, push, options);
       const error = new SwitchboardError('unavailable', 'the registry is closed');
-      return Promise.resolve({ outcome: 'unavailable', error, idempotencyKey: options?.idempotencyKey ?? randomUUID() });
+      const idempotencyKey = options?.idempotencyKey ?? randomUUID();
+      return Promise.resolve({ outcome: 'unavailable', error, idempotencyKey });
     } catch (error) {
       return Promise.reject(error);
     }

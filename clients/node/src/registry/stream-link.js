@@ -190,8 +190,8 @@ export class StreamLink {
     this.#current = undefined;
     this.#cancelTimer();
     if (SESSION_OVER.includes(code)) this.#session.lapse();
-    if (WORTH_A_LINE.includes(code))
-      this.#log.fault(`close ${code}`, new Error(`${stream.hello.gateway} has closed the stream with ${code}: ${reason}`));
+    const line = `${stream.hello.gateway} has closed the session stream with ${code}: ${reason}`;
+    if (WORTH_A_LINE.includes(code)) this.#log.fault(`close ${code}`, new Error(line));
     this.#session.expectResults();
     this.#seek();
   }
@@ -278,7 +278,8 @@ function ask(stream, type, body, onSuccess) {
  */
 function summary(failures) {
   const code = failures.find(([, error]) => !isTransient(error))?.[1].code ?? 'unavailable';
-  const reasons = failures.map(([name, error]) => [`${name}:`, error.status, describe(error)].filter(Boolean).join(' '));
-  const message = `no gateway in \`apis\` takes the session stream; retrying: ${reasons.sort().join('; ')}`;
+  const status = (/** @type {any} */ error) => (error.status ? `${error.status} ` : '');
+  const reasons = failures.map(([name, error]) => `${name}: ${status(error)}${describe(error)}`);
+  const message = `can't attach to any gateway in \`apis\`, and keeps trying: ${reasons.sort().join('; ')}`;
   return [code, new SwitchboardError(code, message)];
 }

@@ -72,7 +72,18 @@ export class StreamPushes {
     const deadline = performance.now() + (options?.deadlineMs ?? DEADLINE_MS.push) + (Number(push.timeoutMs) || 0);
     return new Promise((resolve, reject) => {
       /** @type {OwnPush} */
-      const own = { body, payload, payloadBytes, bytes, idempotencyKey, deadline, lost: false, isSettled: false, resolve, reject };
+      const own = {
+        body,
+        payload,
+        payloadBytes,
+        bytes,
+        idempotencyKey,
+        deadline,
+        lost: false,
+        isSettled: false,
+        resolve,
+        reject,
+      };
       this.#unsettled++;
       if (signal) this.#obey(own, signal);
       this.#enqueue(own);

@@ -237,8 +237,8 @@ function decode(data, isBinary) {
     return frame;
   }
   const frame = JSON.parse(data.toString());
-  const base64 = frame.body?.data_b64;
-  if (typeof base64 === 'string') Object.assign(frame.body, { data: Buffer.from(base64, 'base64'), data_b64: undefined });
+  const text = frame.body?.data_b64;
+  if (typeof text === 'string') Object.assign(frame.body, { data: Buffer.from(text, 'base64'), data_b64: undefined });
   return frame;
 }
 
