@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::Stream;
 use futures_util::future::{BoxFuture, ready};
 use switchboard_directory::{ApiKey, Apps, Directory, Epoch, KeyHash, Members, Revision, Session, Topic, scope};
+use switchboard_push::carrier::Carrier;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{CallRequest, CallResult, PushRequest, PushResult, PushTally, SearchResult};
@@ -87,6 +88,11 @@ pub trait Backend: Send + Sync + 'static {
 
     /// Store of the messages that rules cover.
     fn store(&self) -> &dyn MessageStore;
+
+    /// Session streams of this process. Only gateways carry them.
+    fn carrier(&self) -> Option<&Arc<Carrier>> {
+        None
+    }
 
     /// Results of the recent pushes of this process.
     fn pushes(&self) -> &PushTally;

@@ -15,14 +15,14 @@ use crate::routes::{
     topics, user_topics, users, watch, webhooks,
 };
 use crate::rule::{Access, Rule};
-use crate::{Api, openapi};
+use crate::{Api, openapi, stream};
 
 /// Groups in the order of the OpenAPI description.
 pub(crate) const GROUPS: &[Group] = &[
     Group {
         name: "Pushes",
         description: "Messages to clients",
-        routes: &[push::ROUTES, push::batch::ROUTES, push::users::ROUTES],
+        routes: &[push::ROUTES, push::batch::ROUTES, push::users::ROUTES, push::targets::ROUTES],
     },
     Group { name: "Calls", description: "Requests to one client, with its answer", routes: &[calls::ROUTES] },
     Group {
@@ -51,7 +51,11 @@ pub(crate) const GROUPS: &[Group] = &[
     },
     Group { name: "Gateways", description: "Gateways and totals", routes: &[gateways::ROUTES, drain::ROUTES] },
     Group { name: "Events", description: "Watches and webhooks", routes: &[watch::ROUTES, webhooks::ROUTES] },
-    Group { name: "Sessions", description: "Sessions of custom gateways", routes: &[sync::ROUTES, sessions::ROUTES] },
+    Group {
+        name: "Sessions",
+        description: "Sessions of custom gateways",
+        routes: &[sync::ROUTES, sessions::ROUTES, stream::ROUTES],
+    },
     Group {
         name: "Process",
         description: "State of the answering process",

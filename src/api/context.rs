@@ -59,7 +59,7 @@ impl Deref for Api {
 pub(crate) struct ApiState {
     pub(crate) backend: Arc<dyn Backend>,
     pub(crate) limits: Arc<ApiLimits>,
-    /// Permits for open watches.
+    /// Permits for open watches and session streams.
     pub(crate) watches: Arc<shares::Shares>,
     /// Permits for open calls.
     pub(crate) calls: Arc<shares::Shares>,

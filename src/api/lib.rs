@@ -6,6 +6,8 @@
 //! A route is declared once, as a `route::Route` beside its handler in `routes/` or `compat/`.
 //! `catalog` lists these files; the router, `middleware/` and `openapi/` read the declarations.
 //!
+//! `stream` serves session streams, whose requests share the logic of these handlers.
+//!
 //! Beside the handlers: [`signature`] of requests to webhooks and upstream services, [`telemetry`]
 //! with logs and metrics, [`pattern`] for names, [`token_bucket`] for rates.
 
@@ -39,8 +41,8 @@ mod router;
 mod routes;
 mod rule;
 pub mod shares;
-pub mod signature;
 mod spelling;
+mod stream;
 pub mod telemetry;
 #[cfg(any(test, feature = "testing"))]
 #[cfg_attr(not(test), expect(dead_code, reason = "tests use all of it, fuzzing does not"))]
@@ -51,6 +53,7 @@ mod tests;
 pub mod token_bucket;
 
 pub use switchboard_directory::pattern;
+pub use switchboard_runtime::signature;
 
 pub use backend::{
     Backend, Backup, Feed, FeedError, FeedItem, FeedRequest, ForwardedResponse, History, StateError, StateHashRequest,

@@ -116,7 +116,7 @@ pub(crate) const METRICS: &[Metric] = &[
         .by(&[
             "limit=api_connections_max|handshake_timeout|header_bytes_max|uri_bytes|body_bytes|bodies_bytes_max",
             "limit=batch_ops_max|leader_requests_max|list_entries|lookup_users_max|rate_per_second|watches_max",
-            "limit=push_bytes_max|push_items_max|push_users_max|open_calls",
+            "limit=push_bytes_max|push_items_max|push_users_max|open_calls|open_pushes",
             "limit=connections_max|connections_per_address_max|handshakes_max|connect_timeout|max",
             "limit=frame_bytes_max|messages_per_second|outbox|pong_timeout|subscriptions_max",
         ]),
@@ -267,8 +267,8 @@ pub(crate) const METRICS: &[Metric] = &[
     // Pushes
     counter(SERVERS, "switchboard_push_requests_total", "Pushes by route and outcome.")
         .by(&[
-            "route=user|users|batch|connection|topic|all outcome=delivered|partial|accepted|offline|failed",
-            "route=user|users|batch|connection|topic|all outcome=fenced|unavailable|rate_limited|key_reused|timeout",
+            "route=user|users|batch|connection|topic|topics|all|session|stream outcome=delivered|partial|accepted|offline|failed",
+            "route=user|users|batch|connection|topic|topics|all|session|stream outcome=fenced|unavailable|rate_limited|key_reused|timeout",
         ]),
     counter(GATEWAY, "switchboard_push_targets_total", "Targets of pushes by status.")
         .by(&["status=acked|written|gone|fenced|slow|unreachable|timeout|queued|refused"]),
@@ -280,6 +280,7 @@ pub(crate) const METRICS: &[Metric] = &[
     counter(SERVERS, "switchboard_push_forgotten_total", "Records about disconnected clients that a full memory dropped, by kind.")
         .by(&["kind=former_connection|missed_push"]),
     counter(SERVERS, "switchboard_custom_gateway_misses_total", "Attempts to push that custom gateways did not answer."),
+    gauge("switchboard_session_streams", "Session streams that this gateway carries."),
 
     // Message store
     counter(SERVERS, "switchboard_store_requests_total", "Appended messages, reads and deletes of this process, by result.")

@@ -19,6 +19,7 @@ pub(crate) struct RequestMetrics {
     calls: ArcSwap<ByRoute<&'static str>>,
     /// Calls that wait for a connection or for an answer.
     pub(crate) open_calls: Gauge,
+    pub(crate) session_streams: Gauge,
 }
 
 /// Duration of each route, and its counters by result.
@@ -28,7 +29,8 @@ impl RequestMetrics {
     pub(crate) fn new(process: Arc<str>) -> Self {
         let (requests, pushes, calls) = Default::default();
         let open_calls = gauge!("switchboard_calls_open", PROCESS_LABEL => Arc::clone(&process));
-        Self { process, requests, pushes, calls, open_calls }
+        let session_streams = gauge!("switchboard_session_streams", PROCESS_LABEL => Arc::clone(&process));
+        Self { process, requests, pushes, calls, open_calls, session_streams }
     }
 
     /// Records an answered HTTP request.

@@ -7,7 +7,7 @@ use clap::Args;
 use futures_util::future::join_all;
 use serde::Serialize;
 use switchboard_node::offline::{self, DirectoryFacts};
-use switchboard_wire::http::{Cluster, ErrorBody, ErrorCode, INVARIANTS_HOLD, Member, StateHash, Stats};
+use switchboard_wire::http::{Cluster, ErrorBody, ErrorCode, INVARIANTS_HOLD, Member, PushResults, StateHash, Stats};
 
 use super::http::ApiClient;
 use super::print::{self, or_none};
@@ -106,6 +106,8 @@ struct Findings {
     revision: Option<u64>,
     nodes: Vec<NodeFindings>,
     problems: Vec<String>,
+    /// Findings that leave the cluster itself sound.
+    warnings: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -128,6 +130,7 @@ async fn live_check(options: &ApiOptions) -> Result<(), CommandError> {
     } else {
         options.output.value(&findings)?;
     }
+    findings.warnings.iter().for_each(|warning| print::note(&format!("warning: {warning}")));
     if findings.ok { Ok(()) } else { Err(CommandError::new(Exit::Failed, findings.problems.join("\nswitchboard: "))) }
 }
 
@@ -160,7 +163,22 @@ impl LiveCheck {
             revision: hashes.first().map(|hash| hash.revision),
             nodes: nodes.collect(),
             problems,
+            warnings: self.warnings().await,
         }
+    }
+
+    /// Faults in the setup of custom gateways. An earlier release reports none.
+    async fn warnings(&self) -> Vec<String> {
+        let answers = self.ask_all::<PushResults>("/v1/cluster/pushes?local=true", STATUS_WITHIN).await;
+        let shared = answers.into_iter().flatten().map(|results| results.shared_deliver_url).find(|of| !of.is_empty());
+        let warning = |names: Vec<String>| {
+            format!(
+                "{} share a deliver_url, so pushes may reach the wrong process; give each its own, or use session \
+                 streams",
+                names.join(", ")
+            )
+        };
+        shared.map(warning).into_iter().collect()
     }
 
     /// Checks that all nodes report the same cluster, leader, term and members.

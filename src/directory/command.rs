@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::apps::AppCommand;
+use super::attachments::AttachmentCommand;
 use super::audit::AuditRecord;
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::ApiKey;
@@ -42,6 +43,9 @@ pub const FORM_9: u8 = 9;
 /// old entries that they apply again, so the log says where this rule begins. It also has the move
 /// of the embedded store with its messages.
 pub const FORM_10: u8 = 10;
+
+/// Format with the attachments of session streams. Used like [`FORM_4`].
+pub const FORM_11: u8 = 11;
 
 /// Entry of the replicated log, with commands of many gateways. They are applied in order, and all
 /// have the index of the entry as their revision.
@@ -200,6 +204,9 @@ pub enum Command {
     Rule(RuleCommand),
     /// Marks the state as one of format 10.
     AdoptForm10,
+    /// Attaches a session to a carrier, or ends it with its stream. Marks the state as one of
+    /// format 11.
+    Attachment(AttachmentCommand),
 }
 
 /// Owner of a URL that may have credentials.
@@ -243,6 +250,7 @@ impl Command {
             Self::ForgetGateways { .. } => FORM_7,
             Self::AdoptForm10 | Self::Rule(RuleCommand::MoveStore { .. }) => FORM_10,
             Self::Rule(_) => FORM_9,
+            Self::Attachment(_) => FORM_11,
             _ => FORM_3,
         }
     }
@@ -280,6 +288,7 @@ impl Command {
             | Self::SealWebhook { .. }
             | Self::AdoptForm8
             | Self::AdoptForm10
+            | Self::Attachment(_)
             | Self::SealUrl { .. }
             | Self::Rule(_)
             | Self::App(_) => 1,

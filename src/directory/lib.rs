@@ -12,6 +12,7 @@
 //! - All counts match the contents.
 
 mod apps;
+mod attachments;
 mod audit;
 mod bans;
 mod batch;
@@ -58,10 +59,12 @@ pub use apps::app::{App, AppChange, AppEvent, AppSettings, AppWebhook, Apps};
 pub use apps::members::Members;
 pub use apps::outbox::{AppOutbox, AppOutboxes, ReceiverProgress, ReceiverReport, add_changes};
 pub use apps::{AppCommand, AppRefused, ChannelChange, Movement};
+pub use attachments::{AttachRefused, Attachment, AttachmentCommand, AttachmentId};
 pub use audit::AuditRecord;
 pub use command::{
     Ban, Batch, Command, Disconnect, Drain, DrainPlan, Entry, FORM_3, FORM_4, FORM_5, FORM_6, FORM_7, FORM_8, FORM_9,
-    FORM_10, GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner, Whom,
+    FORM_10, FORM_11, GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Release, UrlOwner,
+    Whom,
 };
 pub use connection_map::ConnectionMap;
 pub use ids::{ConnectionId, Epoch, NotAConnectionId, Revision, Serial};

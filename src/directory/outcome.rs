@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::apps::{AppRefused, ChannelChange};
+use super::attachments::{AttachRefused, Attachment};
 use super::command::{Ban, DrainPlan, GatewayAddresses, Per, Reason, Release};
 use super::ids::{ConnectionId, Epoch, Revision};
 use super::keys::KeyRefused;
@@ -104,6 +105,8 @@ pub enum Outcome {
     Rule(Result<bool, RuleRefused>),
     /// Of an `AdoptForm10`.
     Form10Adopted,
+    /// Of an `Attachment`.
+    Attachment(Result<(), AttachRefused>),
 }
 
 /// Outcomes of a batch that was applied, now or on the arrival of its first copy.
@@ -396,6 +399,13 @@ pub enum Event {
         /// The drain; `None` if it was lifted.
         mark: Option<DrainMark>,
     },
+    /// A session has a new attachment.
+    Attached {
+        /// Epoch of the session.
+        epoch: Epoch,
+        /// New attachment.
+        attachment: Arc<Attachment>,
+    },
 }
 
 /// Drain of a gateway.
@@ -422,6 +432,10 @@ pub struct Session {
     pub lease_ms: u32,
     /// Addresses of the gateway.
     pub addresses: GatewayAddresses,
+    /// Stream on which the process gets its pushes. Released formats of a session have no place for
+    /// it, so snapshots and watches have it in a record of its own.
+    #[serde(skip)]
+    pub attachment: Option<Arc<Attachment>>,
 }
 
 /// Stored data of a connection.

@@ -9,7 +9,7 @@
 //! 2. gateways by name, bans by user, revocations by user, drains by gateway
 //! 3. webhooks by number, then their delays
 //! 4. the latest first keys, keys by name, audit records by position, apps by id
-//! 5. live sessions by epoch, each followed by the outcomes of its latest batches
+//! 5. live sessions by epoch, each followed by its attachment and the outcomes of its latest batches
 //! 6. ended sessions by epoch, connections by id
 //! 7. contests by user, then the connections in them by id
 //! 8. topics, memberships, outboxes by app
@@ -29,9 +29,10 @@ use sha2::{Digest, Sha256};
 use super::apps::ChannelChange;
 use super::apps::app::{App, AppChange};
 use super::apps::outbox::{AppOutbox, ReceiverProgress};
+use super::attachments::Attachment;
 use super::audit::AuditRecord;
 use super::bans::BanEntry;
-use super::command::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_8, FORM_9, FORM_10, Reason};
+use super::command::{FORM_3, FORM_4, FORM_5, FORM_6, FORM_8, FORM_9, FORM_11, Reason};
 use super::ids::{ConnectionId, Epoch, Revision, Serial};
 use super::keys::{ApiKey, KeyHash};
 use super::limits::{NAME_BYTES_MAX, TEXT_BYTES_MAX};
@@ -52,7 +53,7 @@ pub(super) const MAGIC: &[u8; 8] = b"SWBDSNAP";
 
 /// Newest format. A state that does not need this format is written in an older one, which earlier
 /// releases read.
-pub(super) const FORMAT: u32 = FORM_10 as u32;
+pub(super) const FORMAT: u32 = FORM_11 as u32;
 
 /// Oldest readable format.
 const FORMAT_OLDEST: u32 = FORM_3 as u32;
@@ -118,6 +119,8 @@ enum Record<C> {
     Store(StoreChoice),
     Rules(Arc<AppRules>),
     BeforeApps,
+    // Since format 11.
+    Attachment(Arc<Attachment>),
 }
 
 impl<C> Record<C> {
@@ -135,7 +138,7 @@ impl<C> Record<C> {
             Self::Key(_) => 8,
             Self::Audit { .. } => 9,
             Self::App { .. } => 10,
-            Self::Session { .. } | Self::Batch(_) => 11,
+            Self::Session { .. } | Self::Attachment(_) | Self::Batch(_) => 11,
             Self::Ended { .. } => 12,
             Self::Connection { .. } => 13,
             Self::Contest { .. } => 14,
@@ -158,6 +161,7 @@ impl<C> Record<C> {
             Self::App { .. } | Self::Membership { .. } => FORM_6,
             Self::Outbox { .. } | Self::Receiver { .. } | Self::Waiting { .. } => FORM_8,
             Self::Store(_) | Self::Rules(_) | Self::BeforeApps => FORM_9,
+            Self::Attachment(_) => FORM_11,
             _ => FORM_3,
         }
     }
@@ -193,6 +197,9 @@ impl Directory {
         for (epoch, alive) in &self.sessions {
             let (session, last_batch) = (Arc::clone(&alive.session), alive.window.last());
             blocks.put(&Record::Session { epoch: *epoch, session, last_serial: alive.last_serial, last_batch })?;
+            if let Some(attachment) = &alive.session.attachment {
+                blocks.put(&Record::Attachment(Arc::clone(attachment)))?;
+            }
             for done in alive.window.done() {
                 blocks.put(&Record::Batch(done.clone()))?;
             }
@@ -337,6 +344,7 @@ impl SnapshotLoader {
                 };
                 state.sessions.insert(epoch, Arc::new(alive));
             }
+            Record::Attachment(attachment) => state.restore_attachment(attachment)?,
             Record::Batch(done) => self.take_batch(done)?,
             Record::Ban { user, banned } => {
                 ascends(state.bans.last(), &user)?;
@@ -355,10 +363,7 @@ impl SnapshotLoader {
                 ascends(state.drains.get_max().map(|(last, _)| last), &gateway)?;
                 state.drains.insert(gateway, mark);
             }
-            Record::Webhook { id, registered } => {
-                ascends(state.webhooks.get_max().map(|(last, _)| last), &id)?;
-                state.webhooks.insert(id, registered);
-            }
+            Record::Webhook { id, registered } => self.take_webhook(id, registered)?,
             Record::Ended { epoch, session, reason, claims } => {
                 ascends(state.ended.get_max().map(|(last, _)| last), &epoch)?;
                 state.ended.insert(epoch, UnreclaimedSession { session, reason, held: 0, claims });
@@ -390,6 +395,12 @@ impl SnapshotLoader {
         let epoch = sessions.get_max().map(|(epoch, _)| *epoch);
         let alive = epoch.and_then(|epoch| sessions.get_mut(&epoch)).ok_or("a batch has no session")?;
         Arc::make_mut(alive).window.restore(done);
+        Ok(())
+    }
+
+    fn take_webhook(&mut self, id: Revision, registered: Arc<Registered>) -> Result<(), &'static str> {
+        ascends(self.state.webhooks.get_max().map(|(last, _)| last), &id)?;
+        self.state.webhooks.insert(id, registered);
         Ok(())
     }
 

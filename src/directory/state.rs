@@ -143,6 +143,7 @@ impl Directory {
                 Command::AdoptForm10 => Outcome::Form10Adopted,
                 Command::SealUrl { of, url } => Outcome::UrlSealed(self.seal_url(*of, url)),
                 Command::Rule(command) => Outcome::Rule(self.change_rules(command)),
+                Command::Attachment(command) => Outcome::Attachment(self.change_attachment(command, &mut applied)),
             };
             applied.outcomes.push(outcome);
         }
@@ -204,6 +205,7 @@ impl Directory {
             attempt: open.attempt,
             lease_ms: open.lease_ms,
             addresses: open.addresses.clone(),
+            attachment: None,
         });
         let incumbent = Incumbent { nonce: Arc::clone(&open.nonce), attempt: open.attempt, epoch };
         self.gateways.insert(Arc::clone(&open.gateway), incumbent);

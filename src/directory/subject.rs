@@ -15,7 +15,8 @@ impl Event {
             | Self::ReleaseAsked { .. }
             | Self::TopicJoined { .. }
             | Self::TopicLeft { .. }
-            | Self::Drained { .. } => None,
+            | Self::Drained { .. }
+            | Self::Attached { .. } => None,
         }
     }
 }

@@ -8,6 +8,7 @@ use switchboard_api::nodes::NodeClients;
 use switchboard_api::{Backend, Feed, FeedError, FeedRequest, ForwardedResponse, History};
 use switchboard_directory::{ApiKey, Apps, Epoch, KeyHash, Members, Revision, Session};
 use switchboard_peer::Directory;
+use switchboard_push::carrier::Carrier;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::View;
 use switchboard_push::{CallRequest, CallResult, PushRequest, PushResult, PushTally, Router, SearchResult};
@@ -140,6 +141,10 @@ impl Backend for GatewayBackend {
 
     fn store(&self) -> &dyn MessageStore {
         self.router.store()
+    }
+
+    fn carrier(&self) -> Option<&Arc<Carrier>> {
+        Some(&self.peers.carrier)
     }
 
     fn pushes(&self) -> &PushTally {

@@ -123,6 +123,9 @@ pub(super) async fn send_away_for_good(driver: &Driver, plan: &DrainPlan, deadli
         while driver.table().draining.awaits_clients() {
             sleep(TICK).await;
         }
+        while driver.peers.carrier.count() > 0 && driver.entrance.redirects.has_others() {
+            sleep(TICK).await;
+        }
         if driver.table().detached().len() > 0 {
             sleep(LAST_ANSWERS).await;
         }

@@ -11,6 +11,7 @@ use switchboard_deadline::Deadline;
 use switchboard_directory::{GatewayAddresses, OpenSession};
 use switchboard_peer::links::Identity;
 use switchboard_peer::{self as client, Directory};
+use switchboard_push::carrier::Carrier;
 use switchboard_push::{Links, QueryLinks, Router};
 use switchboard_runtime::net::Listener;
 use switchboard_runtime::net::http::{Client, ServeLimits, serve};
@@ -255,6 +256,11 @@ struct StopSignals {
     rest: CancellationToken,
 }
 
+fn deliveries(PeerContext { table, lease, replica, common, settings, carrier, .. }: &PeerContext) -> Arc<Deliveries> {
+    let (table, lease, replica) = (Arc::clone(table), Arc::clone(lease), Arc::clone(replica));
+    Arc::new(Deliveries::new(table, lease, replica, Arc::clone(common), settings.peers.clone(), Arc::clone(carrier)))
+}
+
 /// Builds the backend of the HTTP API.
 fn backend(
     driver: &Driver,
@@ -285,16 +291,18 @@ fn backend(
     })
 }
 
-/// Passes the news of the directory on to the gateway's own connections, and to the clients that
-/// follow users or see members.
+/// Passes the news of the directory on to the gateway's own connections, to its session streams,
+/// and to the clients that follow users or see members.
 fn pass_on(
     ours: Arc<DirectoryEventHandler>,
     following: Arc<UserFollowers>,
     pusher: Arc<Pusher>,
+    carrier: Arc<Carrier>,
 ) -> impl Fn(WatchNews<'_>) + Send + Sync {
     move |news| match news {
         WatchNews::Changes(revision, events) => {
             ours.watched(events);
+            carrier.watched(events);
             following.watched(revision, events);
         }
         WatchNews::Members(members, changes) => pusher.presence.update(members, changes),
@@ -329,8 +337,9 @@ impl Parts {
         let settings = Arc::new(settings);
         let (commands, commands_out) = mpsc::channel(COMMANDS_MAX);
         let queries = QueryLinks::for_questions(&settings.cluster, &name, directory.routes().clone());
+        let peer = addresses.peer.clone().unwrap_or_default();
         let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
-        let peers = Arc::new(PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries));
+        let peers = Arc::new(PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries, peer));
         let driver = Arc::new(Driver::new(Arc::clone(&peers)));
         let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), metrics.clone()));
         let native = Arc::new(Native { driver: Arc::clone(&driver), authenticator, following: Arc::default() });
@@ -361,12 +370,11 @@ impl Parts {
             settings.policy,
             channels,
         );
-        let common = Arc::clone(&driver.peers.common);
-        let deliveries = Arc::new(Deliveries::new(table, lease, Arc::clone(&replica), common, settings.peers.clone()));
+        let deliveries = deliveries(&peers);
         let links = Links::new(&settings.cluster, &name, directory.routes().clone());
         let serving = backend(&driver, &directory, &deliveries, links, &nonce);
         let pusher = Pusher::new(&driver, &native.following, serving.clone());
-        let news = pass_on(ours, Arc::clone(&native.following), Arc::clone(&pusher));
+        let news = pass_on(ours, Arc::clone(&native.following), Arc::clone(&pusher), Arc::clone(&peers.carrier));
         let ends = StopSignals::default();
         let rest = || ends.rest.clone();
         let mut tasks = JoinSet::new();
@@ -392,7 +400,7 @@ impl Parts {
     /// Serves until `stop`, `kill` or a failure. After `stop` the gateway is drained.
     async fn live(self, stop: CancellationToken, kill: CancellationToken) -> Result<(), ExitReason> {
         let Self { driver, directory, keeper, mut tasks, ends, threads } = self;
-        let _sockets = AbortOnDrop(Arc::clone(&driver.tasks));
+        let _sockets = [&driver.tasks, &driver.peers.carrier.tasks].map(|tasks| AbortOnDrop(Arc::clone(tasks)));
         tasks.spawn(follow_mark(Arc::clone(&driver), stop.clone(), ends.rest.clone()));
         let mut session = JoinSet::new();
         session.spawn_on(keeper.run(ends.session.clone()), &threads.handle());

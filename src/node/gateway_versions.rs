@@ -1,4 +1,5 @@
-//! Guard against gateways of earlier releases, which would ignore logouts, keys, apps or rules.
+//! Guard against gateways of earlier releases, which would ignore logouts, keys, apps, rules or
+//! session streams.
 //!
 //! The leader refuses the first use of such a feature while a gateway without it has a session, and
 //! refuses such a gateway a session while the feature is in use. It learns the protocol version of
@@ -11,11 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Command, Directory, Epoch, OpenSession, RuleCommand};
+use switchboard_directory::{Command, Directory, Epoch, FORM_11, OpenSession, RuleCommand};
 use switchboard_raft::Raft;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::peer::Failure;
-use switchboard_wire::versions::{APPS, KEYS, REVOKES, STORED_MESSAGES};
+use switchboard_wire::versions::{APPS, KEYS, REVOKES, SESSION_STREAMS, STORED_MESSAGES};
 use tokio::sync::{Mutex, MutexGuard};
 
 use crate::log::proposals::{ProposalResult, Proposals};
@@ -40,7 +41,14 @@ struct Feature {
 }
 
 /// All features, the newest first.
-const FEATURES: [Feature; 4] = [
+const FEATURES: [Feature; 5] = [
+    Feature {
+        name: "session streams",
+        since: SESSION_STREAMS,
+        is_used_by: |command| matches!(command, Command::Attachment(_)),
+        // The retained changes outlast the last stream, and an earlier gateway can't read them.
+        is_in_use: |directory| directory.form() >= FORM_11,
+    },
     Feature {
         name: "message rules",
         since: STORED_MESSAGES,

@@ -379,7 +379,7 @@ fn failures() -> [Failure; 8] {
 
 fn session() -> Session {
     let OpenSession { gateway, nonce, attempt, lease_ms, addresses } = open("gw-1");
-    Session { gateway, nonce, attempt, lease_ms, addresses }
+    Session { gateway, nonce, attempt, lease_ms, addresses, attachment: None }
 }
 
 fn connection() -> Connection {

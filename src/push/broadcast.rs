@@ -6,15 +6,19 @@
 //! A gateway that got the same broadcast twice would write it twice, so the retry leaves out
 //! gateways that may have written it.
 //!
+//! *Lists of topics.* A session stream gets one message with all of its topics. Any other gateway
+//! gets one for each topic, which leaves out the subscribers of the earlier ones.
+//!
 //! *Order.* Messages of one request reach each gateway in order. Retries are in order too, after
 //! all first attempts.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use switchboard_directory::{Epoch, Revision, Session};
+use switchboard_directory::{Epoch, Revision, Session, scope};
 use switchboard_wire::delivery::{
-    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, RESULTS_MAX, Recipients,
+    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Message, RESULTS_MAX,
+    Recipients,
 };
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
@@ -29,6 +33,8 @@ struct Gateway {
     rate_per_s: u32,
     /// Revision at which the gateway was resolved.
     resolved: Revision,
+    /// For a list of topics: positions of those that the gateway has subscribers of.
+    topics: Vec<usize>,
 }
 
 /// Results of one broadcast so far, by gateway.
@@ -62,9 +68,10 @@ impl<V: View, L: Local> Router<V, L> {
     /// Whether a broadcast to everybody would leave out a custom gateway without connections. The
     /// first connection of a user is confirmed at once, so only a linearizable read allows that.
     pub(super) fn skips_a_gateway(&self, requests: &[PushRequest]) -> bool {
-        let is_empty = |(_, session, count): &(_, Arc<Session>, u64)| *count == 0 && session.addresses.peer.is_none();
-        requests.iter().any(|request| request.target == Target::All && request.message.topic.is_none())
-            && self.view.sessions().value.iter().any(is_empty)
+        requests.iter().filter(|request| request.target == Target::All).any(|request| {
+            let is_skipped = |session: &Session| session.addresses.peer.is_none() && session.serves(app_of(request));
+            self.view.sessions().value.iter().any(|(_, session, count)| *count == 0 && is_skipped(session))
+        })
     }
 
     /// Gateways that may have recipients.
@@ -78,17 +85,23 @@ impl<V: View, L: Local> Router<V, L> {
             Target::Topic(topic) => {
                 let AtRevision { value, revision } = self.view.subscribed(topic);
                 let rate_per_s = part(1, value.len() as u64);
-                let gateway = |(epoch, session)| Gateway { epoch, session, rate_per_s, resolved: revision };
+                let gateway = |(epoch, session)| Gateway::new(epoch, session, rate_per_s, revision);
                 AtRevision { value: value.into_iter().map(gateway).collect(), revision }
+            }
+            Target::Topics(topics) => self.gateways_of_list(topics),
+            Target::Session(epoch) => {
+                let AtRevision { value, revision } = self.view.session(*epoch);
+                let value = value.filter(|session| session.attachment.is_some() && session.serves(app_of(request)));
+                AtRevision {
+                    value: value.map(|of| Gateway::new(*epoch, of, 0, revision)).into_iter().collect(),
+                    revision,
+                }
             }
             _ => {
                 let held_all = self.view.holds_all();
                 let AtRevision { mut value, revision } = self.view.sessions();
                 let holds_all = held_all && self.view.holds_all();
-                if request.message.topic.is_some() {
-                    // Custom gateways have only clients of the default app.
-                    value.retain(|(_, session, _)| session.addresses.peer.is_some());
-                }
+                value.retain(|(_, session, _)| session.serves(app_of(request)));
                 if holds_all {
                     // A gateway that can't be reached does not matter if it has no connections.
                     value.retain(|(_, session, count)| *count > 0 || session.addresses.peer.is_some());
@@ -98,11 +111,26 @@ impl<V: View, L: Local> Router<V, L> {
                 let everybody = value.len() as u64;
                 let gateway = |(epoch, session, count)| {
                     let rate_per_s = counts.map_or_else(|| part(1, everybody), |all| part(count, all));
-                    Gateway { epoch, session, rate_per_s, resolved: revision }
+                    Gateway::new(epoch, session, rate_per_s, revision)
                 };
                 AtRevision { value: value.into_iter().map(gateway).collect(), revision }
             }
         }
+    }
+
+    /// Gateways with subscribers of any of these topics, at the oldest revision of the reads.
+    fn gateways_of_list(&self, topics: &[Arc<str>]) -> AtRevision<Vec<Gateway>> {
+        let (revision, mut gateways) = (self.view.revision(), BTreeMap::new());
+        for (position, topic) in topics.iter().enumerate() {
+            for (epoch, session) in self.view.subscribed(topic).value {
+                gateways
+                    .entry(epoch)
+                    .or_insert_with(|| Gateway::new(epoch, session, 0, revision))
+                    .topics
+                    .push(position);
+            }
+        }
+        AtRevision { value: gateways.into_values().collect(), revision }
     }
 
     /// Sends each message to its gateways, and waits for all answers. Each gateway gets its
@@ -114,42 +142,98 @@ impl<V: View, L: Local> Router<V, L> {
         known: &mut [Progress],
         terms: Terms<'_>,
     ) {
-        let mut batches = Batch::new();
-        for (position, (PushRequest { message, devices, except, .. }, gateways)) in requests.iter().zip(to).enumerate()
-        {
-            for Gateway { epoch, session, rate_per_s, resolved } in gateways {
-                let filter = BroadcastFilter { devices: devices.clone(), except: except.clone(), rate_per_s };
-                let (message, to) = (Arc::clone(message), Recipients::Broadcast(Arc::new(filter)));
-                let batch = GatewayBatch::of(&mut batches, epoch, &session);
-                batch.deliveries.push(Delivery { message, to, resolved, granted: 0 });
-                batch.positions.push(position);
+        let (mut batches, mut sent) = (Batch::new(), Vec::new());
+        for (position, (request, gateways)) in requests.iter().zip(to).enumerate() {
+            for gateway in gateways {
+                let batch = GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session);
+                let first = batch.deliveries.len();
+                gateway.add_deliveries(request, &mut batch.deliveries);
+                sent.push((position, first..batch.deliveries.len(), gateway));
             }
         }
         self.send_all(&mut batches, terms).await;
-        for GatewayBatch { epoch, session, deliveries, positions, results } in batches {
-            for ((Delivery { to, resolved, .. }, position), result) in
-                deliveries.into_iter().zip(positions).zip(results)
-            {
-                let rate_per_s = if let Recipients::Broadcast(filter) = to { filter.rate_per_s } else { 0 };
-                known[position]
-                    .0
-                    .push((Gateway { epoch, session: Arc::clone(&session), rate_per_s, resolved }, result));
-            }
+        for (position, places, gateway) in sent {
+            let results = &mut GatewayBatch::of(&mut batches, gateway.epoch, &gateway.session).results[places];
+            known[position]
+                .0
+                .extend(results.iter_mut().map(std::mem::take).reduce(merge).map(|result| (gateway, result)));
         }
     }
+}
+
+/// App of a push to all clients or to a session.
+fn app_of(request: &PushRequest) -> Option<&str> {
+    request.message.topic.as_deref().and_then(scope::app_of)
+}
+
+impl Gateway {
+    fn new(epoch: Epoch, session: Arc<Session>, rate_per_s: u32, resolved: Revision) -> Self {
+        Self { epoch, session, rate_per_s, resolved, topics: Vec::new() }
+    }
+
+    /// Adds the deliveries of a broadcast for this gateway.
+    fn add_deliveries(
+        &self,
+        PushRequest { target, message, devices, except, .. }: &PushRequest,
+        to: &mut Batch<Delivery>,
+    ) {
+        let mut add = |message, filter| {
+            let (devices, except, rate_per_s) = (devices.clone(), except.clone(), self.rate_per_s);
+            let recipients = Recipients::Broadcast(Arc::new(BroadcastFilter { devices, except, rate_per_s, ..filter }));
+            to.push(Delivery { message, to: recipients, resolved: self.resolved, granted: 0 });
+        };
+        let Target::Topics(list) = target else {
+            let is_for_process = matches!(target, Target::Session(_));
+            return add(Arc::clone(message), BroadcastFilter { is_for_process, ..BroadcastFilter::default() });
+        };
+        let topics: Vec<_> = self.topics.iter().map(|position| Arc::clone(&list[*position])).collect();
+        let copy = |topic: &Arc<str>| Message { topic: Some(Arc::clone(topic)), ..Message::clone(message) };
+        if let (Some(_), [first, more @ ..]) = (&self.session.attachment, &topics[..]) {
+            return add(
+                Arc::new(copy(first)),
+                BroadcastFilter { more_topics: more.to_vec(), ..BroadcastFilter::default() },
+            );
+        }
+        for (count, (topic, position)) in topics.iter().zip(&self.topics).enumerate() {
+            // A gateway takes a broadcast with a known id for a repetition, unless it has a key.
+            let id = if message.is_keyed { message.id.clone() } else { format!("{}t{position}", &*message.id).into() };
+            let except_topics = topics[..count].to_vec();
+            add(
+                Arc::new(Message { id, ..copy(topic) }),
+                BroadcastFilter { except_topics, ..BroadcastFilter::default() },
+            );
+        }
+    }
+}
+
+/// Result of two copies of a message at one gateway. Only if neither was sent may both be sent again.
+fn merge(mut one: DeliveryResult, other: DeliveryResult) -> DeliveryResult {
+    if one.failure != other.failure {
+        one.failure = Some(DeliveryFailure::NoAnswer);
+    }
+    if let Some(totals) = other.totals {
+        add_totals(one.totals.get_or_insert_default(), &totals);
+    }
+    one.receipts.extend(other.receipts);
+    one
+}
+
+fn add_totals(sum: &mut BroadcastTotals, totals: &BroadcastTotals) {
+    sum.delivered += totals.delivered;
+    sum.failed += totals.failed;
+    sum.excepted += totals.excepted;
+    sum.queued += totals.queued;
+    sum.reply_errors += totals.reply_errors;
 }
 
 impl Progress {
     /// Sum of the totals of all gateways.
     fn totals(&self) -> BroadcastTotals {
         let mut sum = BroadcastTotals::default();
-        for totals in self.0.iter().filter_map(|(_, result)| result.totals.as_deref()) {
-            sum.delivered += totals.delivered;
-            sum.failed += totals.failed;
-            sum.excepted += totals.excepted;
-            sum.queued += totals.queued;
-            sum.reply_errors += totals.reply_errors;
-        }
+        self.0
+            .iter()
+            .filter_map(|(_, result)| result.totals.as_deref())
+            .for_each(|totals| add_totals(&mut sum, totals));
         sum
     }
 

@@ -1,32 +1,32 @@
 //! Delivery by HTTP to custom gateways.
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use futures_util::future::join_all;
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
+use smallvec::smallvec;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Epoch};
-use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
-use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::delivery::{
-    Batch, BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryFailure, DeliveryResult, Message, Payload,
-    Receipt, Recipients,
-};
-use switchboard_wire::http::{DeliverAnswer, DeliverBody, DeliverResult};
-use switchboard_wire::peer::{Ack, ReplyError, TargetStatus};
+use switchboard_directory::Epoch;
+use switchboard_runtime::net::http::{Client, ClientError, has_header, without_secrets};
+use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
 
-use crate::recovery::backlog::Backlogs;
+use crate::custom_bodies::{PushBody, result_of};
+use crate::recovery::backlog::{MissedNotices, Way};
 use crate::trace::{self, Trace, log_traced};
-use crate::view::View;
+
+/// Header among the credentials of a `deliver_url` whose gateway takes batches.
+pub const TAKES_BATCHES: &str = "switchboard-batches";
+
+/// Most pushes in one request, and bytes of payloads after which it takes no further one. Web
+/// frameworks limit the size of a body.
+const BATCH_MAX: (usize, usize) = (1000, 1 << 20);
 
 /// Session and `deliver_url` of a custom gateway.
-pub(super) type Destination<'a> = (Epoch, &'a str);
+type Destination<'a> = (Epoch, &'a str);
 
 /// Reason why a request may not have reached its gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,70 +50,40 @@ impl Failure {
     }
 }
 
-/// Body of a request, with the terms of its answer.
-#[derive(Serialize)]
-struct DeliveryRequest<'a> {
-    #[serde(flatten)]
-    body: &'a DeliverBody,
-    /// Present if the sender waits for the acknowledgements of clients.
-    #[serde(flatten)]
-    terms: Option<AckTerms>,
+/// Several pushes in one request, or their answers.
+#[derive(Serialize, Deserialize)]
+struct BatchBody<T> {
+    batch: Vec<T>,
 }
 
-#[derive(Serialize)]
-struct AckTerms {
-    ack: Ack,
-    /// Time for the answer, without its way back.
-    timeout_ms: u32,
+/// Requests of one batch to one custom gateway.
+pub(super) struct Posts<'a> {
+    pub(super) http: &'a Client,
+    pub(super) notices: &'a MissedNotices,
+    pub(super) to: Destination<'a>,
+    pub(super) trace: Option<&'a Trace>,
 }
 
-/// Answer to a broadcast. A gateway may send any numbers, so each is cut before it is added.
-#[derive(Deserialize)]
-struct BroadcastAnswer {
-    delivered: u64,
-    #[serde(default)]
-    acked: u64,
-    #[serde(default)]
-    failed: u64,
-    #[serde(default)]
-    excepted: u64,
-    #[serde(default)]
-    reply_errors: u64,
-}
-
-/// Client of all custom gateways.
-#[derive(Debug)]
-pub(super) struct CustomGateways {
-    backlogs: Arc<Backlogs>,
-    tasks: TaskSet,
-}
-
-impl CustomGateways {
-    pub(super) fn new(http: Client, view: Arc<dyn View>, process: Arc<str>) -> Self {
-        let tasks = TaskSet::new("notices of missed pushes");
-        Self { backlogs: Arc::new(Backlogs::new(http, view, process)), tasks }
+impl Posts<'_> {
+    /// Posts messages, and returns one result for each.
+    pub(super) async fn deliver(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
+        match deliveries.len() > 1 && has_header(self.to.1, TAKES_BATCHES) {
+            true => self.deliver_together(deliveries).await,
+            false => self.deliver_each(deliveries).await,
+        }
     }
 
-    /// Posts messages to one gateway, and returns one result for each. Requests may overtake each
-    /// other, so a message waits for the answers to earlier ones with the same recipients. After a
-    /// broadcast without an answer no further one is sent.
-    pub(super) async fn deliver(
-        &self,
-        to: Destination<'_>,
-        deliveries: &[Delivery],
-        trace: Option<&Arc<Trace>>,
-    ) -> Batch<DeliveryResult> {
-        let (trace, mut is_lost) = (trace.map(Arc::as_ref), false);
-        let mut results = Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len());
+    /// Requests may overtake each other, so a message waits for the answers to earlier ones with
+    /// the same recipients. After a broadcast without an answer no further one is sent.
+    async fn deliver_each(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
+        let (mut results, mut is_lost) = (Batch::from_elem(DeliveryFailure::NotSent.into(), deliveries.len()), false);
         for wave in waves(deliveries) {
-            let posts = wave.iter().map(|position| &deliveries[*position]).map(async |delivery| match &delivery.to {
-                Recipients::Broadcast(_) if is_lost => {
-                    let body = broadcast(&delivery.message, DeliverBody::default());
-                    self.backlogs.add(to, &body, trace, Failure::Unreachable, &self.tasks);
-                    Err(DeliveryFailure::NotSent)
+            let posts = wave.iter().map(|position| &deliveries[*position..=*position]).map(async |one| {
+                if is_lost && one[0].is_broadcast() {
+                    return Err(self.fail(one, Failure::Unreachable));
                 }
-                Recipients::Broadcast(filter) => self.broadcast(to, &delivery.message, filter, trace).await,
-                _ => self.deliver_to_named(to, delivery, trace).await,
+                let answer = self.post(one, &PushBody::new(self.to.0, &one[0])).await?;
+                self.read(result_of(&one[0], &answer))
             });
             for (position, result) in wave.iter().zip(join_all(posts).await) {
                 is_lost |= result.is_err();
@@ -123,73 +93,65 @@ impl CustomGateways {
         results
     }
 
-    /// Posts a message for connections. A connection without a result counts as gone.
-    async fn deliver_to_named(
-        &self,
-        to: Destination<'_>,
-        delivery: &Delivery,
-        trace: Option<&Trace>,
-    ) -> Result<DeliveryResult, DeliveryFailure> {
-        let connections = delivery.connections().iter().map(ToString::to_string).collect();
-        let body = DeliverBody { connections, granted: Some(delivery.granted), ..body(&delivery.message) };
-        let answer: DeliverAnswer = self.post(to, &delivery.message, &body, trace).await?;
-        let results: HashMap<_, _> = answer.results.iter().map(|result| (&result.connection, result)).collect();
-        let receipt = |(id, text): (&ConnectionId, &String)| match results.get(text) {
-            Some(result) => Receipt { reply: reply_of(result), ..Receipt::new(*id, result.status) },
-            None => Receipt::new(*id, TargetStatus::Gone),
-        };
-        Ok(delivery.connections().iter().zip(&body.connections).map(receipt).collect())
-    }
-
-    /// Posts a broadcast. The gateway knows the recipients.
-    async fn broadcast(
-        &self,
-        to: Destination<'_>,
-        message: &Message,
-        BroadcastFilter { devices, except, rate_per_s }: &BroadcastFilter,
-        trace: Option<&Trace>,
-    ) -> Result<DeliveryResult, DeliveryFailure> {
-        let body = DeliverBody {
-            devices: devices.iter().map(ToString::to_string).collect(),
-            except: except.iter().map(ToString::to_string).collect(),
-            rate_per_s: Some(*rate_per_s).filter(|rate| *rate > 0),
-            ..broadcast(message, body(message))
-        };
-        let BroadcastAnswer { delivered, acked, failed, excepted, reply_errors } =
-            self.post(to, message, &body, trace).await?;
-        let [written, failed, excepted] = [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
-        let delivered = if message.ack == Ack::Client { acked.min(written) } else { written };
-        let (failed, reply_errors) = (failed + written - delivered, reply_errors.min(acked).min(delivered));
-        Ok(BroadcastTotals { delivered, failed, excepted, reply_errors, ..BroadcastTotals::default() }.into())
-    }
-
-    async fn post<A: DeserializeOwned>(
-        &self,
-        to @ (epoch, url): Destination<'_>,
-        &Message { ack, timeout_ms: within, .. }: &Message,
-        body: &DeliverBody,
-        trace: Option<&Trace>,
-    ) -> Result<A, DeliveryFailure> {
-        let terms = (ack == Ack::Client).then_some(AckTerms { ack, timeout_ms: within - (within / 10).min(100) });
-        let request = DeliveryRequest { body, terms };
-        let answer = match self.backlogs.is_stalled(epoch).await {
-            true => Err(Failure::Unreachable),
-            false => post(&self.backlogs.http, url, &request, trace, Duration::from_millis(within.into())).await,
-        };
-        match answer {
-            Ok(Some(answer)) => serde_json::from_slice(&answer).map_err(|error| {
-                let url = without_secrets(url);
-                log_traced!(DEBUG, trace, url, %error, "a deliver_url gave an answer that can't be read");
-                DeliveryFailure::NoAnswer
-            }),
-            Ok(None) => Err(DeliveryFailure::NoAnswer),
-            Err(failure) => {
-                self.backlogs.add(to, body, trace, failure, &self.tasks);
-                let is_unsent = matches!(failure, Failure::Unusable | Failure::Unreachable | Failure::Unaccepted);
-                Err(if is_unsent { DeliveryFailure::NotSent } else { DeliveryFailure::NoAnswer })
-            }
+    /// Posts one request, or several in turn if the messages are too large for one.
+    async fn deliver_together(&self, mut deliveries: &[Delivery]) -> Batch<DeliveryResult> {
+        let (mut results, mut is_lost) = (Batch::new(), false);
+        while let Some(part) = deliveries.split_off(..fitting(deliveries)).filter(|part| !part.is_empty()) {
+            let answered =
+                if is_lost { Err(self.fail(part, Failure::Unreachable)) } else { self.post_batch(part).await };
+            is_lost |= answered.is_err();
+            results.extend(answered.unwrap_or_else(|failure| smallvec![failure.into(); part.len()]));
         }
+        results
     }
+
+    async fn post_batch(&self, deliveries: &[Delivery]) -> Result<Batch<DeliveryResult>, DeliveryFailure> {
+        let batch = deliveries.iter().map(|delivery| PushBody::new(self.to.0, delivery)).collect();
+        let answer = self.post(deliveries, &BatchBody { batch }).await?;
+        let BatchBody::<&RawValue> { batch } = self.read(serde_json::from_slice(&answer))?;
+        let result = |(position, delivery)| {
+            let answer = batch.get(position).map_or("", |answer: &&RawValue| answer.get());
+            self.read(result_of(delivery, answer.as_bytes())).unwrap_or_else(DeliveryResult::from)
+        };
+        Ok(deliveries.iter().enumerate().map(result).collect())
+    }
+
+    async fn post(&self, deliveries: &[Delivery], body: &(impl Serialize + Sync)) -> Result<Vec<u8>, DeliveryFailure> {
+        let timeout_ms = deliveries.iter().map(|delivery| delivery.message.timeout_ms).max().unwrap_or_default();
+        let answer = match self.notices.is_stalled(self.to.0).await {
+            true => Err(Failure::Unreachable),
+            false => post(self.http, self.to.1, body, self.trace, Duration::from_millis(timeout_ms.into())).await,
+        };
+        answer.map_err(|failure| self.fail(deliveries, failure))?.ok_or(DeliveryFailure::NoAnswer)
+    }
+
+    fn read<T>(&self, answer: serde_json::Result<T>) -> Result<T, DeliveryFailure> {
+        answer.map_err(|error| {
+            let url = without_secrets(self.to.1);
+            log_traced!(DEBUG, self.trace, url, %error, "a deliver_url gave an answer that can't be read");
+            DeliveryFailure::NoAnswer
+        })
+    }
+
+    /// Has the gateway told of messages that it may have missed.
+    fn fail(&self, deliveries: &[Delivery], failure: Failure) -> DeliveryFailure {
+        for delivery in deliveries {
+            self.notices.add((self.to.0, Way::Url(self.to.1.into())), delivery, self.trace, failure);
+        }
+        let is_unsent = matches!(failure, Failure::Unusable | Failure::Unreachable | Failure::Unaccepted);
+        if is_unsent { DeliveryFailure::NotSent } else { DeliveryFailure::NoAnswer }
+    }
+}
+
+/// Number of deliveries that the next request takes.
+fn fitting(deliveries: &[Delivery]) -> usize {
+    let mut bytes = 0;
+    let has_room = |next: &&Delivery| {
+        let before = bytes;
+        bytes += next.message.data.bytes();
+        before < BATCH_MAX.1
+    };
+    deliveries.iter().take(BATCH_MAX.0).take_while(has_room).count()
 }
 
 /// Positions of deliveries in groups whose members share no recipient. Each recipient has its
@@ -204,18 +166,6 @@ fn waves(deliveries: &[Delivery]) -> Vec<Vec<usize>> {
         waves[wave].push(position);
     }
     waves
-}
-
-/// Reply in the result for one connection, or the reason why an acknowledgement lacks it.
-fn reply_of(result: &DeliverResult) -> Option<ClientReply> {
-    let reply = result.more.get("reply");
-    let error = result.more.get("reply_error").filter(|error| !error.is_null() && result.status == TargetStatus::Acked);
-    match error {
-        Some(error) if reply.is_none_or(serde_json::Value::is_null) => {
-            Some(Err(ReplyError::deserialize(error).unwrap_or(ReplyError::Missing)))
-        }
-        _ => reply.map(|reply| Ok(reply.to_string().into())),
-    }
 }
 
 /// Posts JSON. Returns the body of the answer, or `None` if the gateway has refused the request.
@@ -258,21 +208,4 @@ pub(crate) fn json_headers(trace: Option<&Trace>) -> HeaderMap {
         trace::add_headers(trace, &mut headers);
     }
     headers
-}
-
-/// Adds the audience of a broadcast to a body.
-fn broadcast(message: &Message, body: DeliverBody) -> DeliverBody {
-    DeliverBody { topic: message.topic.as_deref().map(str::to_owned), all: message.topic.is_none(), ..body }
-}
-
-fn body(message: &Message) -> DeliverBody {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let (data, data_b64) = match &message.data {
-        // The data was read from JSON, so this can't fail. If it did, no data is better than wrong
-        // data.
-        Payload::Json(json) => (RawValue::from_string(text(json)).ok(), None),
-        Payload::Base64(base64) => (None, Some(text(base64))),
-    };
-    let event = message.event.as_deref().map(str::to_owned);
-    DeliverBody { id: message.id.to_string(), event, data, data_b64, ..DeliverBody::default() }
 }

@@ -9,7 +9,8 @@
 //! - `call` asks one connection, at most once, and waits for its answer
 //! - `recovery` sees to clients and custom gateways that have missed a message
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
-//! - `deliver_url` reaches custom gateways by HTTP
+//! - `deliver_url` reaches custom gateways by HTTP, and `session_streams` through their [`carrier`];
+//!   both send `custom_bodies`
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
 //! - [`store`] numbers and keeps messages, in the form of [`stored`]; `storing` appends pushes
 //! - [`message_backup`] is the file with all stored messages
@@ -20,6 +21,8 @@
 mod broadcast;
 mod call;
 mod call_links;
+pub mod carrier;
+mod custom_bodies;
 mod deliver_url;
 pub mod hops;
 pub mod key;
@@ -27,9 +30,11 @@ mod links;
 pub mod listeners;
 pub mod message_backup;
 mod named;
+mod reattachments;
 mod recovery;
 mod request;
 mod router;
+mod session_streams;
 pub mod store;
 pub mod stored;
 mod storing;
@@ -40,6 +45,7 @@ pub mod trace;
 pub mod view;
 
 pub use call::{CallFailure, CallReport, CallRequest, CallResult};
+pub use deliver_url::TAKES_BATCHES;
 pub use links::{GatewayPeer, Links, QueryLinks};
 pub use recovery::gateway_search::SearchResult;
 pub use request::{NotStored, PushRefused, PushReport, PushRequest, PushResult, Storage, StoredPush, Target};

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use switchboard_deadline::Deadline;
-use switchboard_directory::{GatewayAddresses, Session};
+use switchboard_directory::{AttachmentId, Epoch, GatewayAddresses, Session};
 use switchboard_peer::links::{PersistentLink, RequestLink, Routes, TaggedAnswer};
 use switchboard_runtime::net::has_host_name;
 use switchboard_runtime::net::tls::PeerName;
@@ -17,6 +17,7 @@ use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResul
 use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Hello, Purpose};
 use switchboard_wire::tagged;
+use switchboard_wire::versions::SESSION_STREAMS;
 use tokio::time::Instant;
 
 use crate::trace::{Trace, log_traced};
@@ -82,6 +83,12 @@ impl GatewayPeer {
         Self::at(&session.gateway, &session.addresses)
     }
 
+    /// Gateway that carries the stream of a session, if it has one.
+    pub fn carrier_of(session: &Session) -> Option<Self> {
+        let attachment = session.attachment.as_ref()?;
+        Some(Self { id: Arc::clone(&attachment.carrier), address: Arc::clone(&attachment.peer) })
+    }
+
     /// Like [`Self::of`], from the id and the addresses of the gateway.
     pub fn at(id: &Arc<str>, addresses: &GatewayAddresses) -> Option<Self> {
         Some(Self { id: Arc::clone(id), address: addresses.peer.clone()? })
@@ -128,10 +135,10 @@ impl Links {
         Self::with(Hello::new(cluster, name, Purpose::Link), routes)
     }
 
-    /// Sends messages to a gateway, and returns one result for each.
+    /// Sends messages to a gateway, or to one of its streams, and returns one result for each.
     pub async fn deliver(
         &self,
-        to: &GatewayPeer,
+        to: (&GatewayPeer, Option<AttachmentId>),
         mut deliveries: &[Delivery],
         trace: Option<&Arc<Trace>>,
     ) -> Batch<DeliveryResult> {
@@ -155,7 +162,7 @@ impl Links {
     /// link, and a frame that gets no room there before its timeout is not sent.
     async fn deliver_part(
         &self,
-        to: &GatewayPeer,
+        (to, stream): (&GatewayPeer, Option<AttachmentId>),
         deliveries: &[Delivery],
         trace: Option<&Arc<Trace>>,
         results: &mut Batch<DeliveryResult>,
@@ -165,10 +172,12 @@ impl Links {
         let room_by = Deadline::after(timeout);
         let Ok(Some(link)) = room_by.limit(self.open(to, trace.map(Arc::as_ref))).await else { return };
         let (version, mut frames) = (link.version(), Batch::new());
+        if stream.is_some() && version < SESSION_STREAMS {
+            return;
+        }
         for part in LinkRequest::split(version, deliveries) {
-            let Ok(sent) = room_by.limit(link.send(|id| LinkRequest::new(version, id, part, trace))).await else {
-                break;
-            };
+            let frame = |id| LinkRequest::new(version, id, part, trace).for_stream(stream);
+            let Ok(sent) = room_by.limit(link.send(frame)).await else { break };
             frames.push((part, sent));
         }
         let answer_by = Deadline::after(timeout + ANSWER_GRACE);
@@ -203,6 +212,22 @@ impl QueryLinks {
     /// time. It may have carried out the query all the same.
     pub async fn ask(&self, to: &GatewayPeer, ask: GatewayAsk, within: Duration) -> Option<GatewayAnswer> {
         self.try_ask(to, ask, within).await.ok()
+    }
+
+    /// Like [`Self::ask`], for the gateway of a session, or for the process behind its stream.
+    pub async fn ask_session(
+        &self,
+        epoch: Epoch,
+        session: &Session,
+        ask: GatewayAsk,
+        within: Duration,
+    ) -> Option<GatewayAnswer> {
+        let Some(attachment) = &session.attachment else {
+            return self.ask(&GatewayPeer::of(session)?, ask, within).await;
+        };
+        let ask = GatewayAsk::Carried(AttachmentId { epoch, number: attachment.number }, Box::new(ask));
+        let answer = self.ask(&GatewayPeer::carrier_of(session)?, ask, within).await;
+        answer.filter(|answer| *answer != GatewayAnswer::Unanswered)
     }
 
     /// Like [`Self::ask`], with the reason for a missing answer.

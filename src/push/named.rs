@@ -260,11 +260,11 @@ fn add(deliveries: &mut Batch<Delivery>, request: &PushRequest, found: &Endpoint
             if Arc::ptr_eq(message, &request.message) && connections.len() < CONNECTIONS_MAX =>
         {
             connections.push(found.id);
-            (*resolved, *granted) = (revision.max(*resolved), found.granted.max(*granted));
+            (*resolved, *granted) = (revision.max(*resolved), found.granted_for_gateway().max(*granted));
         }
         _ => {
             let (message, to) = (Arc::clone(&request.message), Recipients::Connections(smallvec![found.id]));
-            deliveries.push(Delivery { message, to, resolved: revision, granted: found.granted });
+            deliveries.push(Delivery { message, to, resolved: revision, granted: found.granted_for_gateway() });
         }
     }
 }

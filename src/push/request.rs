@@ -96,12 +96,16 @@ pub enum Target {
     Topic(Arc<str>),
     /// Every connection of the default app, or of the app whose scope is the topic of the message.
     All,
+    /// Every connection that is subscribed to one of these different topics, once.
+    Topics(Arc<[Arc<str>]>),
+    /// The process behind a session stream, if its app is that of a push to [`Self::All`].
+    Session(Epoch),
 }
 
 impl Target {
     /// Whether this is a broadcast: only the gateways know its recipients.
     pub fn is_many(&self) -> bool {
-        matches!(self, Self::Topic(_) | Self::All)
+        !matches!(self, Self::User(_) | Self::Connection(_))
     }
 
     /// User or connection of a push that is no broadcast.
@@ -109,7 +113,7 @@ impl Target {
         match self {
             Self::User(user) => Some(Who::User(Arc::clone(user))),
             Self::Connection(id) => Some(Who::Holder(*id)),
-            Self::Topic(_) | Self::All => None,
+            Self::Topic(_) | Self::All | Self::Topics(_) | Self::Session(_) => None,
         }
     }
 }

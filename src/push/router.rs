@@ -21,9 +21,12 @@ use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::trace::Trace;
 
 use crate::call_links::CallLinks;
-use crate::deliver_url::CustomGateways;
+use crate::carrier::Carrier;
+use crate::deliver_url::Posts;
 use crate::hops;
 use crate::links::{GatewayPeer, Links};
+use crate::reattachments::Reattachments;
+use crate::recovery::backlog::MissedNotices;
 use crate::recovery::gateway_search::GatewaySearch;
 use crate::request::{PushRefused, PushRequest, PushResult};
 use crate::store::{MessageStore, PAUSE_MAX};
@@ -51,6 +54,11 @@ pub trait Local: Send + Sync + 'static {
         std::future::ready(Obstacle::Gone.into())
     }
 
+    /// Session streams of this process. `None` if it carries none.
+    fn carrier(&self) -> Option<&Carrier> {
+        None
+    }
+
     /// Answers a query about the detached clients of this process. `None` without sockets.
     fn detached(&self, _ask: &DetachedAsk) -> Option<DetachedAnswer> {
         None
@@ -65,8 +73,11 @@ pub trait Local: Send + Sync + 'static {
 pub struct Router<V, L> {
     pub(super) view: Arc<V>,
     pub(super) local: Arc<L>,
-    links: Links,
-    custom: CustomGateways,
+    pub(super) links: Links,
+    /// Client for pushes to custom gateways.
+    http: Client,
+    pub(super) notices: MissedNotices,
+    pub(super) reattachments: Reattachments,
     pub(super) call_links: CallLinks,
     /// Client for calls to custom gateways, whose requests stay open for minutes.
     pub(super) call_http: Client,
@@ -83,7 +94,7 @@ pub(super) struct GatewayBatch {
     pub(super) epoch: Epoch,
     pub(super) session: Arc<Session>,
     pub(super) deliveries: Batch<Delivery>,
-    /// Position of the push in the batch: for each named connection, or for each broadcast.
+    /// Position of the push in the batch, for each named connection.
     pub(super) positions: Batch<usize>,
     /// One result for each delivery, once they are sent.
     pub(super) results: Batch<DeliveryResult>,
@@ -121,14 +132,28 @@ impl<V: View, L: Local> Router<V, L> {
         process: Arc<str>,
     ) -> Self {
         let (call_links, call_http) = (CallLinks::new(links.another()), http.clone().without_attempt_limit());
-        let custom = CustomGateways::new(http, Arc::<V>::clone(&view), Arc::clone(&process));
+        let notices = MissedNotices::new(http.clone(), links.another(), Arc::<V>::clone(&view), Arc::clone(&process));
+        let reattachments = Reattachments::default();
         let sockets = Arc::clone(&local);
         let own =
             Box::new(move |epoch, ask: &_| (sockets.epoch() == Some(epoch)).then(|| sockets.detached(ask)).flatten());
         let search = Arc::new(GatewaySearch::new(Arc::<V>::clone(&view), own, links.another(), Arc::clone(&process)));
         let tasks = TaskSet::new("search for detached clients");
         tasks.run(Arc::clone(&search).run());
-        Self { view, local, links, custom, call_links, call_http, store, search, process, _tasks: tasks }
+        Self {
+            view,
+            local,
+            links,
+            http,
+            notices,
+            reattachments,
+            call_links,
+            call_http,
+            store,
+            search,
+            process,
+            _tasks: tasks,
+        }
     }
 
     /// Store of the cluster.
@@ -224,11 +249,16 @@ impl<V: View, L: Local> Router<V, L> {
             hops::handled(trace, None, deliveries, results);
         } else if let Some(to) = GatewayPeer::of(session) {
             hops::sending(trace, deliveries, &session.gateway, "link");
-            *results = deadline.limit(self.links.deliver(&to, deliveries, trace)).await.unwrap_or_else(unanswered);
+            *results =
+                deadline.limit(self.links.deliver((&to, None), deliveries, trace)).await.unwrap_or_else(unanswered);
+        } else if session.attachment.is_some() {
+            hops::sending(trace, deliveries, &session.gateway, "stream");
+            *results = Box::pin(self.send_to_stream((*epoch, session), deliveries, Terms { trace, deadline })).await;
         } else if let Some(url) = &session.addresses.deliver_url {
             hops::sending(trace, deliveries, &session.gateway, "deliver_url");
-            let posted = deadline.limit(Box::pin(self.custom.deliver((*epoch, url), deliveries, trace)));
-            *results = posted.await.unwrap_or_else(unanswered);
+            let (http, notices, trace) = (&self.http, &self.notices, trace.map(Arc::as_ref));
+            let posts = Posts { http, notices, to: (*epoch, url), trace };
+            *results = deadline.limit(Box::pin(posts.deliver(deliveries))).await.unwrap_or_else(unanswered);
         } else {
             *results = all(DeliveryFailure::NotSent);
         }

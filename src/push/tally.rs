@@ -7,6 +7,7 @@ mod failures;
 mod outages;
 mod series;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::FutureExt;
@@ -154,9 +155,11 @@ fn gateways_of(view: &dyn View, target: &Target) -> Vec<Arc<str>> {
             let found = view.user(user).now_or_never().and_then(Result::ok);
             found.into_iter().flat_map(|at| at.value).map(|found| found.session).collect()
         }
-        Target::Connection(id) => {
-            let sessions = view.sessions().value.into_iter();
-            sessions.filter(|(epoch, ..)| *epoch == id.epoch).map(|(_, session, _)| session).collect()
+        Target::Connection(id) => view.session(id.epoch).value.into_iter().collect(),
+        Target::Session(epoch) => view.session(*epoch).value.into_iter().collect(),
+        Target::Topics(topics) => {
+            let sessions: BTreeMap<_, _> = topics.iter().flat_map(|topic| view.subscribed(topic).value).collect();
+            sessions.into_values().collect()
         }
         Target::Topic(topic) => view.subscribed(topic).value.into_iter().map(|(_, session)| session).collect(),
         Target::All => {

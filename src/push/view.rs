@@ -66,6 +66,13 @@ pub struct Endpoint {
     pub session: Arc<Session>,
 }
 
+impl Endpoint {
+    /// Grant that a message to the connection names. Only custom gateways need it; otherwise 0.
+    pub(crate) fn granted_for_gateway(&self) -> Revision {
+        if self.session.addresses.peer.is_some() { 0 } else { self.granted }
+    }
+}
+
 impl From<LocatedConnection> for Endpoint {
     fn from(LocatedConnection { id, connection, session }: LocatedConnection) -> Self {
         Self { id, granted: connection.granted, device: Arc::clone(&connection.device), session }
@@ -164,6 +171,12 @@ pub trait View: Send + Sync + 'static {
 
     /// Live sessions ordered by epoch, each with the number of its live connections.
     fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>>;
+
+    /// Live session with this epoch.
+    fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
+        let AtRevision { value, revision } = self.sessions();
+        AtRevision { value: value.into_iter().find(|(of, ..)| *of == epoch).map(|(_, session, _)| session), revision }
+    }
 
     /// Drained gateways, with or without a session.
     fn drains(&self) -> Drains;

@@ -5,6 +5,7 @@
 //! - [`clock`], [`random`], [`threads`]: time, random numbers, threads
 //! - [`limit`]: sizes that tests can shrink
 //! - [`secrets`]: the shared secrets of a cluster
+//! - [`signature`] of requests to webhooks, upstream services and custom gateways
 //! - [`expiring_map`], [`keyed_queue`], [`lock`], [`task_set`]: a map whose entries expire, queues
 //!   that take turns, a mutex without poison, tasks that end with their owner
 //!
@@ -19,6 +20,7 @@ pub mod net;
 pub mod random;
 pub mod secret_file;
 pub mod secrets;
+pub mod signature;
 #[cfg(feature = "simulation")]
 pub mod simulation;
 pub mod task_set;

@@ -1,10 +1,10 @@
 //! Requests to a gateway about its own connections and their topics, which no other process knows.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use switchboard_directory::{ConnectionId, Revision, Serial};
+use switchboard_directory::{AttachmentId, ConnectionId, Revision, Serial};
 
 use super::call::{Call, CallOutcome};
 use super::delivery::CachedEvent;
@@ -134,6 +134,10 @@ pub enum GatewayAsk {
     Call(Call),
     /// Gives up the call of the request with this number. Both requests are answered with `Noted`.
     CancelCall(u64),
+    /// Passes a query on to the process behind a session stream of the gateway.
+    Carried(AttachmentId, Box<GatewayAsk>),
+    /// Only in `Carried`: tells the process of missed pushes. Answered with `Noted`.
+    Missed(MissedPushes),
 }
 
 impl GatewayAsk {
@@ -148,9 +152,21 @@ impl GatewayAsk {
             Self::Detached(_) => super::versions::DETACHED_CLIENTS,
             Self::PushOutages => super::versions::STORE_USAGE,
             Self::Call(_) | Self::CancelCall(_) => super::versions::CALLS,
+            Self::Carried(..) | Self::Missed(_) => super::versions::SESSION_STREAMS,
             _ => 0,
         }
     }
+}
+
+/// Clients of a custom gateway that may have missed pushes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissedPushes {
+    /// Ids of their connections.
+    pub connections: BTreeSet<String>,
+    /// Topics that they subscribe to, without their app.
+    pub topics: BTreeSet<String>,
+    /// Whether all clients are meant.
+    pub all: bool,
 }
 
 /// Frames that a client has posted for its event stream.
@@ -275,6 +291,8 @@ pub enum GatewayAnswer {
     LastEvent(Option<CachedEvent>),
     /// To `Call`.
     Called(CallOutcome),
+    /// To `Carried`: the gateway has no such stream, or the process has not answered.
+    Unanswered,
 }
 
 /// Decisions about the topics of one client, by topic.

@@ -26,6 +26,12 @@ pub struct Call {
     /// Trace context of the request.
     #[serde(default, skip_serializing_if = "is_default")]
     pub trace: Option<Arc<Trace>>,
+    /// Number of the attachment, if the receiver is behind a session stream of the gateway.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub attachment: Option<u64>,
+    /// Grant of the receiver. Only custom gateways get it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub granted: Revision,
 }
 
 impl Call {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use smallvec::SmallVec;
-use switchboard_directory::{ConnectionId, Revision};
+use switchboard_directory::{AttachmentId, ConnectionId, Revision};
 
 pub use crate::message_id::MessageId;
 use crate::receipt::{Ack, ReplyError, TargetStatus};
@@ -100,6 +100,9 @@ pub struct DeliveryBatch {
     /// Trace context of the request.
     #[serde(skip_serializing_if = "is_default")]
     pub trace: Option<Arc<Trace>>,
+    /// Session stream that has the recipients. Without one they are the gateway's own clients.
+    #[serde(skip_serializing_if = "is_default")]
+    pub stream: Option<AttachmentId>,
 }
 
 /// Message with its recipients at one gateway.
@@ -115,7 +118,7 @@ pub struct Delivery {
     /// serves a client that has moved in the meantime.
     pub resolved: Revision,
     /// Latest grant of the named connections. Only custom gateways get it.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "is_default")]
     pub granted: Revision,
 }
 
@@ -156,6 +159,15 @@ pub struct BroadcastFilter {
     pub except: Vec<ConnectionId>,
     /// Connections per second, with an answer before the end; 0: as fast as possible.
     pub rate_per_s: u32,
+    /// Earlier topics of a list, whose subscribers have got their copy.
+    #[serde(skip_serializing_if = "is_default")]
+    pub except_topics: Vec<Arc<str>>,
+    /// Only on a session stream: further topics after that of the message.
+    #[serde(skip_serializing_if = "is_default")]
+    pub more_topics: Vec<Arc<str>>,
+    /// Only on a session stream: whether the message is for the process, and not for its clients.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_for_process: bool,
 }
 
 /// Detached clients that a message is for.
@@ -201,7 +213,8 @@ pub struct DeliveryResult {
 pub enum DeliveryFailure {
     /// The idempotency key was used with another body. Nothing was written.
     KeyReused,
-    /// The gateway has the maximum number of broadcasts with a rate. Nothing was written.
+    /// The gateway has the maximum number of broadcasts with a rate, or a session stream has no
+    /// credit. Nothing was written.
     Busy,
     /// The gateway can't be reached. Nothing was written.
     NotSent,

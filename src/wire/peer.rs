@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[doc(hidden)]
 pub use super::ask::ResumeTarget as Onward;
 pub use super::ask::{
-    ClientPost, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, PRESENCE_MEMBERS_MAX,
+    ClientPost, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, MissedPushes, PRESENCE_MEMBERS_MAX,
     PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed, TopicDecision, TopicDecisions,
 };
 pub use super::delivery::{Payload, RESULTS_MAX};
@@ -26,8 +26,8 @@ pub use super::legacy::forms::{
 pub use super::legacy::requests::{Request, RequestBody};
 pub use super::receipt::{Ack, ReplyError, TargetStatus};
 use switchboard_directory::{
-    BatchDone, BatchRefused, Connection, ConnectionId, DrainMark, DrainRefused, Epoch, Event, Release, Revision,
-    Session, WebhookRefused,
+    Attachment, BatchDone, BatchRefused, Connection, ConnectionId, DrainMark, DrainRefused, Epoch, Event, Release,
+    Revision, Session, WebhookRefused,
 };
 
 /// Maximum length of a frame, in bytes. Snapshot chunks and batches are far smaller.
@@ -346,4 +346,6 @@ pub enum WatchFrame {
     /// Part of the state, like `SnapshotChunk`: topics with the sessions that have subscribers. It
     /// comes after the sessions, also in a watch without connections.
     SnapshotTopics(Vec<(Arc<str>, Vec<Epoch>)>),
+    /// Attachments of the sessions in a snapshot, if there are any. Since version 14.
+    SnapshotAttachments(Vec<(Epoch, Arc<Attachment>)>),
 }

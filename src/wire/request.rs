@@ -5,13 +5,13 @@ use std::sync::Arc;
 use postcard::{Error, Result, take_from_bytes, to_extend};
 use serde::{Deserialize, Serialize};
 use switchboard_directory::{
-    ApiKey, App, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, MessageRule, OpenSession, Reason, Revision,
-    Revocation, Webhook,
+    ApiKey, App, AttachmentCommand, AuditRecord, Ban, Batch, Disconnect, Drain, Epoch, MessageRule, OpenSession,
+    Reason, Revision, Revocation, Webhook,
 };
 use switchboard_runtime::net::framed::Frame;
 
 use super::peer::{GroupChange, Who};
-use super::versions::{APPS, KEYS, REVOKES, STORE_MOVES, STORED_MESSAGES};
+use super::versions::{APPS, KEYS, REVOKES, SESSION_STREAMS, STORE_MOVES, STORED_MESSAGES};
 
 /// Variants whose numbers stand on the wire as they are. The others follow [`LATER_REQUEST`], and
 /// count from 0 again.
@@ -128,6 +128,9 @@ pub enum DirectoryRequest {
     Rule(RuleRequest),
     /// Asks whether the node with the embedded store has announced a stop. Since version 14.
     StoreRestart,
+    /// Attaches a session, or ends it with its stream. Answered with `Changed`, or with `Gone` if
+    /// the process has no such session.
+    Attachment(AttachmentCommand),
 }
 
 /// Requested change of a message rule or of the store.
@@ -150,6 +153,7 @@ impl DirectoryRequest {
             Self::PutApp(_) | Self::RemoveApp(_) => APPS,
             Self::Rule(_) => STORED_MESSAGES,
             Self::StoreRestart => STORE_MOVES,
+            Self::Attachment(_) => SESSION_STREAMS,
             _ => 0,
         }
     }

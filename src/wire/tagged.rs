@@ -39,7 +39,7 @@ pub(crate) fn read<T: DeserializeOwned>(frame: &[u8]) -> Result<T> {
 }
 
 /// Whether a field can be left out.
-pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+pub fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 

@@ -55,3 +55,6 @@ pub const STORE_MOVES: u8 = 14;
 
 /// First version with calls.
 pub const CALLS: u8 = 14;
+
+/// First version with session streams.
+pub const SESSION_STREAMS: u8 = 14;

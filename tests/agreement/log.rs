@@ -91,7 +91,7 @@ impl RandomLog {
                 (if mark.is_some() { "gateway.draining" } else { "gateway.undrained" }, None, None)
             }
             // A request, not a change.
-            Event::ReleaseAsked { .. } => return,
+            Event::ReleaseAsked { .. } | Event::Attached { .. } => return,
         };
         let connection = id.map(ConnectionId::to_string);
         for (kind, connection) in [Some((kind, connection)), also.map(|kind| (kind, None))].into_iter().flatten() {

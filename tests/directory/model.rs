@@ -117,6 +117,7 @@ impl Model {
                 Command::ForgetGateways { names } => Outcome::GatewaysForgotten(self.forget_gateways(names)),
                 Command::Rule(command) => Outcome::Rule(self.rules.apply(command)),
                 Command::AdoptForm8 => Outcome::Form8Adopted,
+                Command::Attachment(_) => unreachable!("the model has no session streams"),
                 Command::AdoptForm10 => Outcome::Form10Adopted,
                 Command::AdoptForm5 => Outcome::Form5Adopted,
                 Command::PutKey(key) => Outcome::KeyPut(self.put_key(key)),
@@ -336,7 +337,8 @@ impl Model {
             }
         }
         let OpenSession { gateway, nonce, attempt, lease_ms, .. } = open.clone();
-        let session = Session { gateway: gateway.clone(), nonce: nonce.clone(), attempt, lease_ms, addresses };
+        let session =
+            Session { gateway: gateway.clone(), nonce: nonce.clone(), attempt, lease_ms, addresses, attachment: None };
         self.gateways.insert(gateway, (nonce, attempt, self.revision));
         let alive = ModelSession { session: session.clone(), last_serial: None, done: Vec::new() };
         self.sessions.insert(self.revision, alive);

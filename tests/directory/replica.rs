@@ -67,6 +67,7 @@ impl Replica {
                 connection.meta_version = version;
             }
             Event::ReleaseAsked { id, gateway, .. } => assert_eq!(self.sessions[&id.epoch].gateway, gateway),
+            Event::Attached { epoch, .. } => assert!(self.sessions.contains_key(&epoch)),
             Event::Drained { gateway, epoch, mark } => {
                 assert!(epoch.is_none_or(|epoch| self.sessions[&epoch].gateway == gateway));
                 match mark {

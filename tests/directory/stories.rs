@@ -394,6 +394,7 @@ fn applied_text(revision: u64, applied: &Applied) -> String {
             Outcome::App(changed) => writeln!(text, "app: {changed:?}"),
             Outcome::Rule(changed) => writeln!(text, "rule: {changed:?}"),
             Outcome::Form8Adopted => writeln!(text, "form 8"),
+            Outcome::Attachment(result) => writeln!(text, "attachment: {result:?}"),
             Outcome::Form10Adopted => writeln!(text, "form 10"),
             Outcome::WebhookSealed(sealed) | Outcome::UrlSealed(sealed) => writeln!(text, "sealed: {sealed}"),
             Outcome::Reclaimed { left } => writeln!(text, "{left} left"),
@@ -457,6 +458,7 @@ fn event_text(event: &Event) -> String {
             Some(mark) => format!("{gateway} (session {epoch:?}) is drained to {:?}", mark.plan.redirect_to),
             None => format!("{gateway} (session {epoch:?}) is drained no longer"),
         },
+        Event::Attached { epoch, attachment } => format!("s-{epoch} is attached to {}", attachment.carrier),
         Event::TopicJoined { topic, gateway, .. } => format!("{gateway} joined {topic}"),
         Event::TopicLeft { topic, gateway, .. } => format!("{gateway} left {topic}"),
         Event::MetaChanged { id, user, gateway, meta, version, .. } => {

@@ -22,7 +22,7 @@ const ARROWS: [(&str, &[&str]); 10] = [
 ];
 
 /// Parts of `src/runtime/` that each part may import.
-const RUNTIME_ARROWS: [(&str, &[&str]); 13] = [
+const RUNTIME_ARROWS: [(&str, &[&str]); 14] = [
     ("simulation", &[]),
     ("clock", &["simulation"]),
     ("threads", &["clock", "simulation"]),
@@ -30,12 +30,13 @@ const RUNTIME_ARROWS: [(&str, &[&str]); 13] = [
     ("limit", &["simulation"]),
     ("lock", &[]),
     ("task_set", &["lock"]),
+    ("signature", &[]),
     ("expiring_map", &["random"]),
     ("keyed_queue", &["random"]),
     ("text_file", &["threads"]),
     ("secret_file", &["text_file"]),
     ("secrets", &["random", "lock", "secret_file", "text_file"]),
-    ("net", &["random", "clock", "lock", "secrets", "simulation", "text_file", "threads"]),
+    ("net", &["random", "clock", "lock", "secrets", "signature", "simulation", "text_file", "threads"]),
 ];
 
 /// Parts of `src/gateway/` that each part may import.
@@ -153,7 +154,6 @@ const API_ARROWS: [(&str, &[&str]); 33] = [
     ("process_metrics", &[]),
     ("rule", &[]),
     ("shares", &[]),
-    ("signature", &[]),
     ("spelling", &[]),
     ("token_bucket", &[]),
     ("backend", &["nodes"]),
@@ -206,7 +206,6 @@ const API_ARROWS: [(&str, &[&str]); 33] = [
             "route",
             "rule",
             "shares",
-            "signature",
             "spelling",
             "telemetry",
         ],
@@ -230,7 +229,8 @@ const API_ARROWS: [(&str, &[&str]); 33] = [
         ],
     ),
     ("openapi", &["compat", "limits", "policy", "route", "routes", "rule"]),
-    ("catalog", &["answer", "compat", "context", "openapi", "route", "routes", "rule"]),
+    ("stream", &["answer", "context", "error", "extract", "middleware", "route", "routes", "rule", "telemetry"]),
+    ("catalog", &["answer", "compat", "context", "openapi", "route", "routes", "rule", "stream"]),
     (
         "router",
         &["backend", "catalog", "compat", "console", "context", "limits", "middleware", "route", "routes", "rule"],
@@ -308,7 +308,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 21] = [
+const PUSH_ARROWS: [(&str, &[&str]); 25] = [
     ("recovery", &[]),
     ("view", &[]),
     ("listeners", &["view"]),
@@ -321,14 +321,32 @@ const PUSH_ARROWS: [(&str, &[&str]); 21] = [
     ("call_links", &["links"]),
     ("request", &["view"]),
     ("hops", &["request", "trace"]),
-    ("deliver_url", &["trace", "view"]),
+    ("custom_bodies", &[]),
+    ("reattachments", &[]),
+    ("carrier", &["custom_bodies", "trace"]),
+    ("deliver_url", &["custom_bodies", "trace"]),
     ("gateway_search", &["links", "request", "view"]),
-    ("router", &["call_links", "deliver_url", "gateway_search", "hops", "links", "request", "store", "view"]),
+    (
+        "router",
+        &[
+            "call_links",
+            "carrier",
+            "deliver_url",
+            "gateway_search",
+            "hops",
+            "links",
+            "reattachments",
+            "request",
+            "store",
+            "view",
+        ],
+    ),
+    ("session_streams", &["deliver_url", "links", "reattachments", "router", "view"]),
     ("broadcast", &["request", "router", "view"]),
     ("named", &["request", "router", "view"]),
     ("detached", &["gateway_search", "named", "request", "router", "view"]),
     ("storing", &["key", "request", "router", "stored", "view"]),
-    ("call", &["deliver_url", "links", "router", "trace", "view"]),
+    ("call", &["custom_bodies", "deliver_url", "links", "router", "trace", "view"]),
     ("tally", &["hops", "request", "router", "view"]),
 ];
 

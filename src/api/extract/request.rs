@@ -22,7 +22,7 @@ use crate::spelling::start_of;
 use crate::{ApiLimits, Error};
 
 pub(crate) use super::body::{JsonText, json, json_in_app, json_or_default, json_text, raw};
-pub(crate) use super::strict::check;
+pub(crate) use super::strict::{check, parse};
 
 /// Parameter of a path, percent-decoded.
 #[derive(Debug)]

@@ -134,7 +134,7 @@ pub(crate) async fn select(api: &Api, rule: &Rule, caller: &Caller, parts: &mut 
         (Tenancy::Cluster, None)
             if rule.access == Access::Role(Role::Gateway) && requested(api, parts).await?.app().is_some() =>
         {
-            return Err(Error::bad_request("app: custom gateways and workers exist only in the default app"));
+            return Err(Error::bad_request("app: these routes serve only the default app; open a session stream"));
         }
         (Tenancy::Cluster | Tenancy::Process, _) => return Ok(own.clone()),
         (Tenancy::App | Tenancy::AllApps, _) => {}

@@ -8,6 +8,8 @@ use axum::extract::State;
 use axum::handler::Handler;
 use axum::http::{StatusCode, Uri};
 use axum::response::Response;
+use serde::Serialize;
+use serde_json::Value;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_directory::{Directory, Epoch, Session};
@@ -75,7 +77,7 @@ async fn list(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) ->
     let absent = drains.keys().filter(|name| gateways.iter().all(|gateway| gateway.id != ***name));
     let drained_absent = absent.map(ToString::to_string).collect();
     let list = Gateways { gateways, backoff: BACKOFF, revision };
-    Ok(shows.json(StatusCode::OK, &GatewayList { list, drained_absent }))
+    Ok(shows.json(StatusCode::OK, &with_carriers(&GatewayList { list, drained_absent }, &sessions)))
 }
 
 /// `GET /v1/stats`
@@ -93,12 +95,36 @@ async fn stats(State(api): State<Api>, caller: Caller, query: Query, uri: Uri) -
     if is_of_app && (caller.tenant.app().is_some() || !api.backend.apps().is_empty()) {
         let Some(state) = api.backend.state() else { return api.pass_on(&uri, &fresh).await };
         let stats = stats_of(&*api.backend, &state, caller.tenant.app()).await;
-        return Ok(RevisionHeaders { revision: Some(stats.revision), ..shows }.json(StatusCode::OK, &stats));
+        let body = with_carriers(&stats, &sessions_of(&state, caller.tenant.app()).value);
+        return Ok(RevisionHeaders { revision: Some(stats.revision), ..shows }.json(StatusCode::OK, &body));
     }
     let gateways = bodies(&sessions, &api.backend.view().drains(), &leases(&*api.backend).await);
     let ConnectionCounts { connections, users } = counts;
     let topics = topics(&api).await;
-    Ok(shows.json(StatusCode::OK, &Stats { connections, users, topics, gateways, revision }))
+    Ok(shows.json(StatusCode::OK, &with_carriers(&Stats { connections, users, topics, gateways, revision }, &sessions)))
+}
+
+/// Body whose list `gateways` may name carriers. The released struct has no place for them.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum WithCarriers<'a, T> {
+    Without(&'a T),
+    With(Value),
+}
+
+fn with_carriers<'a, T: Serialize>(body: &'a T, sessions: &[SessionLoad]) -> WithCarriers<'a, T> {
+    let carrier = |(epoch, session, _): &SessionLoad| Some((*epoch, session.attachment.as_ref()?.carrier.to_string()));
+    let mut carriers: HashMap<_, _> = sessions.iter().filter_map(carrier).collect();
+    if carriers.is_empty() {
+        return WithCarriers::Without(body);
+    }
+    let mut body = serde_json::to_value(body).expect("bodies of ours have a JSON form");
+    for gateway in body["gateways"].as_array_mut().into_iter().flatten() {
+        if let Some(carrier) = gateway["epoch"].as_u64().and_then(|epoch| carriers.remove(&epoch)) {
+            gateway["carrier"] = carrier.into();
+        }
+    }
+    WithCarriers::With(body)
 }
 
 /// Whether an operator asks for the numbers of all apps together.
@@ -118,10 +144,11 @@ async fn stats_of(backend: &dyn Backend, state: &Directory, app: Option<&str>) -
     Stats { connections: counts.connections, users: counts.users, topics, gateways, revision }
 }
 
-/// Live sessions, each with the number of its connections in one app.
+/// Live sessions without the streams of other apps, each with the number of its connections in one
+/// app.
 fn sessions_of(state: &Directory, app: Option<&str>) -> AtRevision<Vec<SessionLoad>> {
-    let loads =
-        state.sessions().map(|live| (live.epoch, Arc::clone(live.session), state.connections_in(app, live.epoch)));
+    let shown = state.sessions().filter(|live| live.session.attachment.is_none() || live.session.serves(app));
+    let loads = shown.map(|live| (live.epoch, Arc::clone(live.session), state.connections_in(app, live.epoch)));
     AtRevision { value: loads.collect(), revision: state.revision() }
 }
 

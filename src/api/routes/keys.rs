@@ -73,9 +73,7 @@ async fn create(
     target.set_app(&tenant);
     let text = format!("{PREFIX}{}", URL_SAFE_NO_PAD.encode(random::secret()));
     let key = key(&body, KeyHash::of(&text), clock::wall_ms())?;
-    if tenant.find(&api).await?.is_some() && key.roles.contains(&Role::Gateway) {
-        return Err(Error::bad_request("roles: custom gateways exist only in the default app"));
-    }
+    tenant.find(&api).await?;
     let key = ApiKey { name: tenant.stored(&key.name), ..key };
     let details = details(&key).value;
     match api.ask(DirectoryRequest::PutKey(key)).await? {

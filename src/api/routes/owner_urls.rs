@@ -1,6 +1,5 @@
 //! Field `url` of the owner in a conflict, so that a gateway can send its client to that owner.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use axum::http::StatusCode;
@@ -13,7 +12,7 @@ use switchboard_wire::http::OpAnswer;
 use crate::answer::RevisionHeaders;
 
 /// Longest wait until the view shows the session of an owner. Without it, the answer lacks the URL.
-const REACH_WITHIN: Duration = Duration::from_millis(500);
+pub(super) const REACH_WITHIN: Duration = Duration::from_millis(500);
 
 /// Response with `answer`, whose field `results` has these results.
 pub(super) async fn respond(
@@ -26,14 +25,17 @@ pub(super) async fn respond(
     let owner = |result: &OpAnswer| result.error.as_ref()?.owner.as_ref()?.connection.parse::<ConnectionId>().ok();
     let owners: Vec<_> =
         results.iter().enumerate().filter_map(|(index, result)| Some((index, owner(result)?))).collect();
-    let Some(newest) = owners.iter().map(|(_, id)| id.epoch).max() else { return headers.json(StatusCode::OK, answer) };
-    // The epoch of a session is the revision at which it began.
+    // An owner is granted after its session was opened and attached.
+    let granted = |result: &OpAnswer| Some(result.error.as_ref()?.owner.as_ref()?.granted);
+    let epochs = owners.iter().map(|(_, id)| id.epoch);
+    let Some(newest) = results.iter().filter_map(granted).chain(epochs).max() else {
+        return headers.json(StatusCode::OK, answer);
+    };
     let _ = view.reach(newest, REACH_WITHIN).await;
-    let sessions: HashMap<_, _> =
-        view.sessions().value.into_iter().map(|(epoch, session, _)| (epoch, session)).collect();
     let mut answer = serde_json::to_value(answer).expect("an answer has a JSON form");
     for (index, id) in owners {
-        if let Some(url) = sessions.get(&id.epoch).and_then(|session| session.addresses.url.as_deref()) {
+        let Some(session) = view.session(id.epoch).value else { continue };
+        if let Some(url) = session.attachment.as_ref().map_or(&session.addresses.url, |of| &of.url).as_deref() {
             answer["results"][index]["error"]["owner"]["url"] = url.into();
         }
     }

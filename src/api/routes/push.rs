@@ -3,6 +3,7 @@
 pub(crate) mod answers;
 pub(crate) mod batch;
 pub(crate) mod body;
+pub(crate) mod targets;
 pub(crate) mod users;
 
 use axum::extract::{Request, State};
@@ -137,6 +138,8 @@ fn push(
             Target::Connection(_) => "connection",
             Target::Topic(_) => "topic",
             Target::All => "all",
+            Target::Topics(_) => "topics",
+            Target::Session(_) => "session",
         };
         let results = send(api, route, &requests).await;
         let report = results[0].as_ref().map_err(Clone::clone)?;
@@ -157,7 +160,7 @@ pub(crate) async fn send(api: &Api, route: &'static str, requests: &[PushRequest
 }
 
 /// A text that is not a valid id never named a connection at any revision.
-fn no_such_connection(text: &str, view: &dyn View) -> Error {
+pub(crate) fn no_such_connection(text: &str, view: &dyn View) -> Error {
     Error::offline(format!("there is no connection {text}"), view.revision())
 }
 

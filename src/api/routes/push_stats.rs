@@ -13,7 +13,7 @@ use switchboard_directory::Role;
 use switchboard_wire::http::{FailingGateway, Member, PushResults, PushStats};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
-use super::process;
+use super::{process, shared_urls};
 use crate::extract::request::Query;
 use crate::nodes::NodeApi;
 use crate::route::{Route, Success, parameter};
@@ -49,7 +49,8 @@ async fn get(State(api): State<Api>, query: Query) -> Result<Response, Error> {
     }
     stats.without_deliver_url = without_deliver_url(&api);
     outages.sort_by_key(|outage| outage.age_ms);
-    Ok(answer::json(StatusCode::OK, &PushResults { stats, outages }))
+    let shared_deliver_url = shared_urls::names(api.backend.view());
+    Ok(answer::json(StatusCode::OK, &PushResults { stats, outages, shared_deliver_url }))
 }
 
 /// Asks the other directory nodes.
@@ -78,7 +79,7 @@ async fn of_gateways(api: &Api) -> Vec<Report> {
     let asked = named.filter(|(name, ..)| **name != *api.audit.name).map(|(name, epoch, session)| async move {
         let ask = |ask| api.backend.ask_gateway(epoch, session, ask, api.limits.gateway_timeout);
         let Some(GatewayAnswer::PushStats(stats)) = ask(GatewayAsk::PushStats).await else { return (name, None) };
-        let mut results = PushResults { stats, outages: Vec::new() };
+        let mut results = PushResults { stats, outages: Vec::new(), shared_deliver_url: Vec::new() };
         if results.stats.intervals.iter().any(|counts| counts.unavailable > 0)
             && let Some(GatewayAnswer::PushOutages(outages)) = ask(GatewayAsk::PushOutages).await
         {
@@ -123,6 +124,7 @@ fn by_gateway(mut failing: Vec<FailingGateway>) -> Vec<FailingGateway> {
 
 fn without_deliver_url(api: &Api) -> Vec<String> {
     let sessions = api.backend.view().sessions().value.into_iter().map(|(_, session, _)| session);
+    let sessions = sessions.filter(|session| session.attachment.is_none());
     let closed = sessions.filter(|session| session.addresses.peer.is_none() && session.addresses.deliver_url.is_none());
     let mut names: Vec<_> = closed.map(|session| session.gateway.to_string()).collect();
     names.sort();

@@ -14,7 +14,6 @@ use switchboard_peer::lease;
 use switchboard_push::view::View;
 use switchboard_runtime::clock;
 use switchboard_runtime::net::check_reachable_url;
-use switchboard_runtime::net::http::check_url;
 use switchboard_runtime::random;
 use switchboard_wire::http::{
     Applied, BatchAnswer, BatchBody, EndSessionBody, ErrorCode, OpBody, OpenSessionBody, ReleaseRequest, RenewAnswer,
@@ -23,9 +22,10 @@ use switchboard_wire::http::{
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
 
-use super::{batch, owner_urls, webhooks};
+use super::{batch, owner_urls, session_bodies, shared_urls, webhooks};
 use crate::answer::{self, RevisionHeaders};
 use crate::extract::request::{self, Segment};
+use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::Rule;
 use crate::{Api, Error};
@@ -33,7 +33,7 @@ use crate::{Api, Error};
 pub(crate) const ROUTES: &[Route] = &[
     Route {
         rule: Rule::of_cluster(Role::Gateway),
-        body: Some(Content::of::<OpenSessionBody>(
+        body: Some(Content::of::<session_bodies::OpenSessionBody>(
             r#"{"gateway":"gw-9","nonce":"4f1c","url":"ws://10.0.0.9:8000/ws"}"#,
         )),
         answers: &[Success::json::<SessionBody>(201, "The new session.")],
@@ -72,9 +72,11 @@ pub(crate) const ROUTES: &[Route] = &[
 
 /// `POST /v1/sessions`
 async fn open(State(api): State<Api>, request: Request) -> Result<Response, Error> {
-    let body: OpenSessionBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
-    let (epoch, lease_ms) = open_new(&api, body).await?.map_err(not_opened)?;
-    Ok(opened(epoch, lease_ms))
+    let body: session_bodies::OpenSessionBody = request::json(request, api.limits.body_bytes_max, &api.limits).await?;
+    let (epoch, lease_ms) =
+        open_new(&api, body.opening(body.nonce.clone(), body.attempt)?).await?.map_err(not_opened)?;
+    let answer = shared_urls::warn(api.backend.view(), epoch, opened(epoch, lease_ms)).await;
+    Ok(RevisionHeaders::revision(epoch).json(StatusCode::CREATED, &answer))
 }
 
 /// Error for a session that can't be opened with this request.
@@ -101,15 +103,14 @@ pub(crate) async fn open_new(api: &Api, body: OpenSessionBody) -> Result<Result<
     }
 }
 
-fn opened(epoch: u64, lease_ms: u64) -> Response {
-    let body = SessionBody {
+fn opened(epoch: u64, lease_ms: u64) -> SessionBody {
+    SessionBody {
         session: format!("s-{epoch}"),
         epoch,
         lease_ms,
         serve_ms: serve_ms(lease_ms),
         renew_every_ms: renew_every_ms(lease_ms),
-    };
-    RevisionHeaders::revision(epoch).json(StatusCode::CREATED, &body)
+    }
 }
 
 /// Time that the gateway may serve, which ends well before the lease at the leader.
@@ -133,10 +134,10 @@ fn open_session(body: OpenSessionBody) -> Result<OpenSession, Error> {
         return Err(Error::bad_request("attempt: 0; the first one is 1"));
     }
     let addresses = GatewayAddresses {
-        url: body.url.filter(|url| !url.trim().is_empty()).map(|url| client_url(&url)).transpose()?,
+        url: client_url(body.url.as_deref())?,
         api: None,
         peer: None,
-        deliver_url: body.deliver_url.map(deliver_url).transpose()?,
+        deliver_url: body.deliver_url.map(|url| text("deliver_url", url)).transpose()?,
     };
     Ok(OpenSession {
         gateway,
@@ -155,15 +156,10 @@ fn text(name: &str, text: String) -> Result<Arc<str>, Error> {
 }
 
 /// URL to which clients of this gateway connect.
-fn client_url(url: &str) -> Result<Arc<str>, Error> {
-    let url = url.trim();
+pub(crate) fn client_url(url: Option<&str>) -> Result<Option<Arc<str>>, Error> {
+    let Some(url) = url.map(str::trim).filter(|url| !url.is_empty()) else { return Ok(None) };
     check_reachable_url(url).map_err(|why| Error::bad_request(format!("url: {why}")))?;
-    text("url", url.to_owned())
-}
-
-fn deliver_url(url: String) -> Result<Arc<str>, Error> {
-    check_url(&url).map_err(|error| Error::bad_request(format!("deliver_url: {error}")))?;
-    text("deliver_url", url)
+    text("url", url.to_owned()).map(Some)
 }
 
 /// `PUT /v1/sessions/{s}/renew`
@@ -193,8 +189,7 @@ pub(crate) async fn renew_lease(api: &Api, epoch: Epoch, handled: Revision) -> R
 /// Whether the gateway of a session is draining, according to this process's view.
 fn is_drained(view: &dyn View, epoch: Epoch) -> bool {
     let drains = view.drains();
-    let is_meant = |of: &Epoch, gateway: &Arc<str>| *of == epoch && drains.contains_key(gateway);
-    !drains.is_empty() && view.sessions().value.iter().any(|(of, session, _)| is_meant(of, &session.gateway))
+    view.session(epoch).value.is_some_and(|session| drains.contains_key(&session.gateway))
 }
 
 /// `POST /v1/sessions/{s}/batch`
@@ -228,6 +223,17 @@ impl SessionOps {
         let serials = ops.iter().map(|op| op.serial).collect();
         let ops = ops.into_iter().enumerate().map(|(index, op)| batch::op(index, op)).collect::<Result<_, _>>()?;
         Ok(Self { serials, ops })
+    }
+
+    /// Gives the names the scope of an app. An invalid name is empty, and stays so.
+    pub(crate) fn in_app(mut self, tenant: &Tenant) -> Self {
+        let names = self.ops.iter_mut().flat_map(|op| match op {
+            Op::Register(register) => std::slice::from_mut(&mut register.user),
+            Op::Join { topics } | Op::Leave { topics } => topics.as_mut_slice(),
+            Op::Unregister { .. } | Op::Meta { .. } => &mut [],
+        });
+        names.filter(|name| tenant.app().is_some() && !name.is_empty()).for_each(|name| *name = tenant.stored(name));
+        self
     }
 
     /// Makes them a batch of a session.
@@ -275,6 +281,11 @@ fn refused(why: &BatchRefused) -> Error {
 async fn end(State(api): State<Api>, session: Segment, request: Request) -> Result<Response, Error> {
     let EndSessionBody { fenced } = request::json_or_default(request, &api.limits).await?;
     let Some(epoch) = session.session() else { return Ok(StatusCode::NO_CONTENT.into_response()) };
+    end_session(&api, epoch, fenced).await
+}
+
+/// Ends a session at the request of its process.
+pub(crate) async fn end_session(api: &Api, epoch: Epoch, fenced: bool) -> Result<Response, Error> {
     match api.ask(DirectoryRequest::EndSession { epoch, reason: Reason::Closed, fenced }).await? {
         Answer::Ended { existed: _ } => Ok(StatusCode::NO_CONTENT.into_response()),
         other => Err(crate::unexpected(&other).applied(Applied::Unknown)),

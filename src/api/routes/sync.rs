@@ -8,16 +8,19 @@ use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::handler::Handler;
+use axum::http::StatusCode;
 use axum::response::Response;
 use futures_util::future::join_all;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial};
 use switchboard_push::view::View;
-use switchboard_wire::http::{Applied, BatchAnswer, ErrorCode, OpenSessionBody, RenewAnswer, SyncAnswer, SyncBody};
+use switchboard_wire::http::{Applied, BatchAnswer, ErrorCode, OpBody, OpenSessionBody, RenewAnswer, SyncAnswer};
 
-use super::owner_urls;
+use super::session_bodies::SyncBody;
 use super::sessions::{self, SessionBatch, SessionOps};
+use super::{owner_urls, shared_urls};
+use crate::answer::RevisionHeaders;
 use crate::extract::request;
 use crate::route::{Content, Route, Success, failure};
 use crate::rule::Rule;
@@ -41,26 +44,35 @@ pub(crate) const ROUTES: &[Route] = &[Route {
 
 /// `POST /v1/sessions:sync`
 async fn post(State(api): State<Api>, request: Request) -> Result<Response, Error> {
-    let body: SyncBody = request::json(request, api.limits.batch_bytes_max, &api.limits).await?;
-    let SyncBody { gateway, nonce, session, ops, seq, pending, url, deliver_url, lease_ms } = body;
+    let mut body: SyncBody = request::json(request, api.limits.batch_bytes_max, &api.limits).await?;
+    let ops = parse(&api, std::mem::take(&mut body.ops), &body.pending)?;
+    let former = body.session.as_deref().map(|id| request::session("session", id)).transpose()?;
+    if let Some(epoch) = former
+        && let Some(response) = hold(&api, epoch, (ops, body.seq), &body.pending).await?
+    {
+        return Ok(response);
+    }
+    let epoch = replace(&api, former, body.opening(Some(body.nonce.clone()), 1)?).await?;
+    let answer = first_answer(&api, epoch).await?;
+    let headers = RevisionHeaders::revision(answer.revision);
+    Ok(headers.json(StatusCode::OK, &shared_urls::warn(api.backend.view(), epoch, answer).await))
+}
+
+/// Checks the lists of a request.
+pub(crate) fn parse(api: &Api, ops: Vec<OpBody>, pending: &[Serial]) -> Result<SessionOps, Error> {
     let ops_max = api.limits.batch_ops_max;
     if pending.len() > ops_max {
         return Err(Error::too_large(format!("pending: {}; at most {ops_max}", pending.len())).beyond("batch_ops_max"));
     }
-    let ops = SessionOps::parse(ops, ops_max)?;
-    let former = session.map(|id| request::session("session", &id)).transpose()?;
-    if let Some(epoch) = former {
-        let batch = ops.batch(epoch, seq, ops_max)?;
-        if let Some(answer) = hold(&api, epoch, batch, &pending).await? {
-            return Ok(json(&api, &answer).await);
-        }
-    }
-    let open = OpenSessionBody { gateway, nonce: Some(nonce), url, deliver_url, lease_ms, attempt: 1 };
-    let epoch = replace(&api, former, open).await?;
-    // The lease may have begun with an earlier copy of this request, so it is renewed.
+    SessionOps::parse(ops, ops_max)
+}
+
+/// Answer to the request that has opened or attached a session. The lease may have begun with an
+/// earlier request, so it is renewed.
+pub(crate) async fn first_answer(api: &Api, epoch: Epoch) -> Result<SyncAnswer, Error> {
     let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
-    let renewed = sessions::renew_lease(&api, epoch, 0).await?.ok_or_else(over)?;
-    Ok(json(&api, &answer(epoch, renewed, None, Vec::new())).await)
+    let renewed = sessions::renew_lease(api, epoch, 0).await?.ok_or_else(over)?;
+    Ok(answer(epoch, renewed, None, Vec::new()))
 }
 
 /// Opens the session after `former`, or finds the one that an earlier copy of the request opened.
@@ -79,12 +91,19 @@ async fn replace(api: &Api, former: Option<Epoch>, open: OpenSessionBody) -> Res
 }
 
 /// Renews the lease of a session, and applies a batch to it; `None` if the session is over.
-async fn hold(api: &Api, epoch: Epoch, batch: SessionBatch, pending: &[Serial]) -> Result<Option<SyncAnswer>, Error> {
+pub(crate) async fn hold(
+    api: &Api,
+    epoch: Epoch,
+    (ops, seq): (SessionOps, Option<u64>),
+    pending: &[Serial],
+) -> Result<Option<Response>, Error> {
+    let batch = ops.batch(epoch, seq, api.limits.batch_ops_max)?;
     // Both at once: a lease is also renewed while a full disk or a slow one holds up changes.
     let (applied, renewed) = tokio::join!(apply(api, batch), sessions::renew_lease(api, epoch, 0));
     let Some(renewed) = renewed? else { return Ok(None) };
     let granted = grants(api.backend.view(), epoch, pending).await;
-    Ok(Some(answer(epoch, renewed, applied, granted)))
+    let answer = answer(epoch, renewed, applied, granted);
+    Ok(Some(owner_urls::respond(api.backend.view(), answer.revision, &answer.results, &answer).await))
 }
 
 /// Applies a batch, unless it is empty.
@@ -128,8 +147,4 @@ fn answer(
         draining: renewed.draining,
         revision: renewed.revision,
     }
-}
-
-async fn json(api: &Api, answer: &SyncAnswer) -> Response {
-    owner_urls::respond(api.backend.view(), answer.revision, &answer.results, answer).await
 }

@@ -22,6 +22,7 @@ use switchboard_directory::{
 use switchboard_push::view::{AtRevision, View};
 use switchboard_runtime::net::http::{with_headers, without_password, without_secrets};
 use switchboard_runtime::secrets::is_sealed;
+use switchboard_runtime::signature::Signer;
 use switchboard_runtime::{clock, random};
 use switchboard_wire::http::{
     Applied, DeadLetterBody, DeadLetters, ErrorCode, WebhookAnswer, WebhookBehind, WebhookBody, WebhookFailing,
@@ -39,7 +40,6 @@ use crate::extract::request::{self, Query, Segment};
 use crate::extract::tenant::Tenant;
 use crate::route::{Content, Route, Success, failure, parameter};
 use crate::rule::{Reach, Rule};
-use crate::signature::Signer;
 use crate::{Api, Error, marks};
 
 /// Body of `POST /v1/webhooks`.

@@ -48,6 +48,7 @@ fn texts_beyond_their_limits_are_damage() {
     let read = |user: usize, device: usize, remote: usize, meta: usize| {
         let text = |bytes: usize| Arc::<str>::from("t".repeat(bytes));
         let session = Session {
+            attachment: None,
             gateway: "gw-1".into(),
             nonce: "n".into(),
             attempt: 1,

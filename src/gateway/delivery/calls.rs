@@ -23,7 +23,7 @@ struct AwaitedCall<'a> {
 /// Writes a call to its client, and waits for the answer. A connection without a grant here may
 /// take up to `reach` to appear.
 pub(crate) async fn carry_out(table: &ConnectionTable, replica: &Replica, reach: Duration, call: Call) -> CallOutcome {
-    let (deadline, Call { to, resolved, message, trace }) = (Deadline::after(call.answer_within()), call);
+    let (deadline, Call { to, resolved, message, trace, .. }) = (Deadline::after(call.answer_within()), call);
     let is_granted = |handle: Arc<Handle>| handle.grant().is_some_and(|grant| grant.epoch == to.epoch);
     if replica.revision() < resolved && !table.get(to.serial).is_some_and(is_granted) {
         let _ = replica.reach(resolved, reach.min(deadline.left())).await;

@@ -71,6 +71,29 @@ pub(crate) struct Audience {
     filter: Arc<BroadcastFilter>,
     /// Revision that the sender knew.
     resolved: Revision,
+    /// Clients that have got their copy under an earlier topic of a list.
+    served: Vec<Subscribers>,
+}
+
+/// Audiences of the latest topics in a batch. A later topic of a list leaves out exactly these
+/// clients, whoever has subscribed in between.
+#[derive(Debug, Default)]
+pub(crate) struct ListedTopics(Vec<(Arc<str>, (Subscribers, Subscribers))>);
+
+impl ListedTopics {
+    /// Takes the clients of earlier topics out of the audience of this one.
+    pub(crate) fn apply(&mut self, sockets: &Sockets, topic: Option<&Arc<str>>, audience: &mut Audience) {
+        if audience.filter.except_topics.is_empty() {
+            self.0.clear();
+        }
+        for earlier in &audience.filter.except_topics {
+            // A long list may have come in several frames.
+            let known = self.0.iter().find(|(listed, _)| listed == earlier).map(|(_, clients)| clients.clone());
+            let (connected, detached) = known.unwrap_or_else(|| sockets.table.subscriptions().of_and_detached(earlier));
+            audience.served.extend([connected, detached].into_iter().filter(|clients| clients.len() > 0));
+        }
+        self.0.extend(topic.map(|topic| (Arc::clone(topic), (audience.serials.clone(), audience.detached.clone()))));
+    }
 }
 
 /// Counter of handled connections, which yields to other tasks at intervals.
@@ -113,7 +136,7 @@ impl Audience {
         // Also in this order: a client that moves meanwhile is in one of the lists.
         let mut elsewhere = sockets.table.late_broadcasts().passed_by(message.topic.as_ref(), resolved);
         elsewhere.retain(|serial| !serials.contains(*serial) && !detached.contains(*serial));
-        Self { serials, detached, elsewhere: elsewhere.into(), filter, resolved }
+        Self { serials, detached, elsewhere: elsewhere.into(), filter, resolved, served: Vec::new() }
     }
 
     /// Encodes a message for this number of targets.
@@ -249,6 +272,7 @@ impl Audience {
 
     fn excepts(&self, sockets: &Sockets, serial: Serial) -> bool {
         self.filter.except.iter().any(|id| sockets.table.names(*id, serial))
+            || self.served.iter().any(|clients| clients.contains(serial))
     }
 }
 

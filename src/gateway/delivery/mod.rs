@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, scope};
+use switchboard_push::carrier::Carrier;
 use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
 use switchboard_runtime::lock::Lock;
@@ -36,7 +37,7 @@ use crate::recovery::detached::ClientLocation;
 use crate::replica::Replica;
 use crate::settings::PeerLimits;
 use crate::table::ConnectionTable;
-use fanout::{Audience, PendingBroadcast, RateLimitedBroadcasts, YieldCounter};
+use fanout::{Audience, ListedTopics, PendingBroadcast, RateLimitedBroadcasts, YieldCounter};
 use idempotency::KeyedMessagesOfApps;
 
 /// Bytes that enter outboxes before the sockets may write. A batch can be larger than an outbox,
@@ -53,6 +54,7 @@ pub(super) struct Deliveries {
     lease: Arc<Lease>,
     replica: Arc<Replica>,
     paced: RateLimitedBroadcasts,
+    pub(super) carrier: Arc<Carrier>,
 }
 
 /// Access to the outboxes of this gateway, and the memory of messages with a key.
@@ -142,10 +144,11 @@ impl Deliveries {
         replica: Arc<Replica>,
         common: Arc<ConnectionContext>,
         limits: PeerLimits,
+        carrier: Arc<Carrier>,
     ) -> Self {
         let paced = RateLimitedBroadcasts::new(limits.paced_max);
         let sockets = Arc::new(Sockets { table, limits, common, remembered: Lock::default() });
-        Self { sockets, lease, replica, paced }
+        Self { sockets, lease, replica, paced, carrier }
     }
 
     /// Puts messages into the outboxes, in this order.
@@ -154,6 +157,7 @@ impl Deliveries {
         let (mut pending, mut position, revision) =
             (Batch::with_capacity(deliveries.len()), 0, self.replica.revision());
         let (mut bytes, mut turn, mut early) = (EnteredBytes::default(), YieldCounter::default(), None);
+        let mut listed = ListedTopics::default();
         while let [delivery, later @ ..] = &deliveries[pending.len()..] {
             bytes.yield_if_due().await;
             bytes.add(delivery);
@@ -184,7 +188,7 @@ impl Deliveries {
                     };
                     let run = [delivery].into_iter().chain(later.iter().take_while(is_for_the_same));
                     let messages = run.map(|delivery| Arc::clone(&delivery.message)).collect();
-                    pending.extend(Box::pin(self.enter_many(messages, filter, *resolved)).await);
+                    pending.extend(Box::pin(self.enter_many(messages, (filter, &mut listed), *resolved)).await);
                 }
             }
         }
@@ -212,13 +216,14 @@ impl Deliveries {
     async fn enter_many(
         &self,
         messages: Vec<Arc<Message>>,
-        filter: &Arc<BroadcastFilter>,
+        (filter, listed): (&Arc<BroadcastFilter>, &mut ListedTopics),
         resolved: Revision,
     ) -> Vec<PendingDelivery> {
         let known = |result: DeliveryResult| PendingDelivery::Known(Box::new(result));
         let late_broadcasts = self.sockets.table.late_broadcasts();
         let is_new: Vec<bool> = messages.iter().map(|message| late_broadcasts.note(message, resolved)).collect();
-        let audience = Audience::new(&self.sockets, &messages[0], Arc::clone(filter), resolved);
+        let mut audience = Audience::new(&self.sockets, &messages[0], Arc::clone(filter), resolved);
+        listed.apply(&self.sockets, messages[0].topic.as_ref(), &mut audience);
         let new = messages.into_iter().zip(&is_new).filter_map(|(message, is_new)| is_new.then_some(message));
         let mut entered = Vec::with_capacity(is_new.len());
         if filter.rate_per_s > 0 {
@@ -292,6 +297,10 @@ impl Local for Deliveries {
 
     fn call(&self, call: Call) -> impl Future<Output = CallOutcome> + Send {
         calls::carry_out(&self.sockets.table, &self.replica, self.sockets.limits.reach, call)
+    }
+
+    fn carrier(&self) -> Option<&Carrier> {
+        Some(&self.carrier)
     }
 
     fn detached(&self, ask: &DetachedAsk) -> Option<DetachedAnswer> {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use switchboard_api::telemetry;
+use switchboard_push::carrier::Carrier;
 use switchboard_push::store::MessageStore;
 use switchboard_push::{PushTally, QueryLinks};
 use switchboard_runtime::lock::Lock;
@@ -47,6 +48,8 @@ pub(crate) struct PeerContext {
     pub(crate) store: Arc<dyn MessageStore>,
     /// Stored messages for clients.
     pub(crate) streams: Arc<Streams>,
+    /// Session streams of processes with their own clients.
+    pub(crate) carrier: Arc<Carrier>,
 }
 
 impl PeerContext {
@@ -56,7 +59,9 @@ impl PeerContext {
         (table, lease, replica): (Arc<ConnectionTable>, Arc<Lease>, Arc<Replica>),
         commands: mpsc::Sender<RegistrarCommand>,
         links: QueryLinks,
+        peer_address: Arc<str>,
     ) -> Self {
+        let carrier = Arc::new(Carrier::new(settings.id.as_str().into(), peer_address, table.draining.follow()));
         let common = Arc::new(ConnectionContext::new(&settings, &lease, metrics));
         let presence =
             Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), links.clone()));
@@ -88,6 +93,7 @@ impl PeerContext {
             commands,
             store,
             streams,
+            carrier,
         }
     }
 }

@@ -1,7 +1,8 @@
 //! Link on which another process sends deliveries.
 //!
 //! Each frame is carried out beside the others, so no push waits for a long fan-out, or for the
-//! replica of another push. Only frames of one [`Lane`] wait for each other.
+//! replica of another push. Only frames of one [`Lane`] wait for each other. Frames for a session
+//! stream enter it at once, and its credit bounds them, so a stalled process never fills the link.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -9,8 +10,9 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use switchboard_push::hops;
-use switchboard_runtime::net::framed::{self, FrameReader};
+use switchboard_push::carrier::EnteredDeliveries;
+use switchboard_push::{Local, hops};
+use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_runtime::random::Hashing;
 use switchboard_wire::delivery::{Delivery, DeliveryBatch};
@@ -34,9 +36,25 @@ impl Lane {
         if LinkRequest::are_ordered(version) {
             return Some(Self::Whole);
         }
-        let topic = &batch.deliveries.first()?.message.topic;
+        let topic = &batch.deliveries.first().filter(|_| batch.stream.is_none())?.message.topic;
         let is_for_it = |delivery: &Delivery| delivery.is_broadcast() && delivery.message.topic == *topic;
         batch.deliveries.iter().all(is_for_it).then(|| Self::Topic(topic.clone()))
+    }
+}
+
+/// Progress of a frame.
+#[derive(Debug)]
+enum Progress {
+    Read,
+    InOutboxes(PendingBatch),
+    InStream(EnteredDeliveries),
+}
+
+impl Progress {
+    fn begin(deliveries: &Deliveries, batch: &DeliveryBatch) -> Self {
+        let Some(id) = batch.stream else { return Self::Read };
+        let entered = deliveries.carrier.stream(id).map(|to| to.enter(&batch.deliveries, batch.trace.as_deref()));
+        Self::InStream(entered.unwrap_or_default())
     }
 }
 
@@ -51,15 +69,7 @@ pub(crate) async fn serve(
     deliveries: &Deliveries,
     open_max: usize,
 ) -> io::Result<()> {
-    let finish = async |batch: DeliveryBatch, pending: Option<PendingBatch>| {
-        let pending = match pending {
-            Some(pending) => pending,
-            None => deliveries.enter(&batch.deliveries).await,
-        };
-        let results = deliveries.results(&batch.deliveries, pending).await;
-        hops::handled(batch.trace.as_ref(), Some(from), &batch.deliveries, &results);
-        (places(&batch), framed::encode(&LinkAnswer::new(version, &batch, results)))
-    };
+    let finish = |batch, progress| finish(deliveries, (from, version), batch, progress);
     let (answers, mut queue) = mpsc::channel(WRITE_QUEUE);
     let read = async move {
         // Frames that wait, for each lane that has frames on their way into the outboxes.
@@ -79,7 +89,7 @@ pub(crate) async fn serve(
                     }
                 }
                 Some((lane, entered)) = entering.next() => {
-                    finishing.extend(Vec::into_iter(entered).map(|(batch, pending)| finish(batch, Some(pending))));
+                    finishing.extend(Vec::into_iter(entered).map(|(batch, pending)| finish(batch, Progress::InOutboxes(pending))));
                     due.push(lane);
                 }
                 first = async { bytes.yield_if_due().await; reader.next::<LinkRequest>().await }, if has_room => {
@@ -92,7 +102,10 @@ pub(crate) async fn serve(
                         batch.deliveries.iter().for_each(|delivery| bytes.add(delivery));
                         open += places(&batch);
                         match Lane::of(version, &batch).map(|lane| lanes.entry(lane)) {
-                            None => finishing.push(finish(batch, None)),
+                            None => {
+                                let progress = Progress::begin(deliveries, &batch);
+                                finishing.push(finish(batch, progress));
+                            }
                             Some(Entry::Occupied(mut lane)) => lane.get_mut().push(batch),
                             Some(Entry::Vacant(lane)) => due.push(lane.insert_entry(vec![batch]).key().clone()),
                         }
@@ -113,8 +126,27 @@ pub(crate) async fn serve(
     read.and(written)
 }
 
+/// Waits for the results of a frame. Returns its places, and the answer.
+async fn finish(
+    deliveries: &Deliveries,
+    (from, version): (&str, u8),
+    batch: DeliveryBatch,
+    progress: Progress,
+) -> (usize, Encoded<LinkAnswer>) {
+    let results = match progress {
+        Progress::Read => deliveries.deliver(&batch.deliveries).await,
+        Progress::InOutboxes(pending) => deliveries.results(&batch.deliveries, pending).await,
+        Progress::InStream(entered) => entered.results(&batch.deliveries).await,
+    };
+    hops::handled(batch.trace.as_ref(), Some(from), &batch.deliveries, &results);
+    (places(&batch), framed::encode(&LinkAnswer::new(version, &batch, results)))
+}
+
 /// Places that a frame takes among the open ones.
 fn places(batch: &DeliveryBatch) -> usize {
+    if batch.stream.is_some() {
+        return 0;
+    }
     1 + batch.deliveries.iter().map(EnteredBytes::of).sum::<usize>() / BYTES_PER_PLACE
 }
 

@@ -11,7 +11,6 @@ use futures_util::future::{AbortHandle, abortable, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Session, scope};
-use switchboard_push::GatewayPeer;
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_runtime::random::Hashing;
@@ -92,8 +91,11 @@ pub(crate) async fn serve(
     tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL)).map(|((), ())| ())
 }
 
-fn carry_out(context: &PeerContext, call: Call) -> impl Future<Output = GatewayAnswer> {
-    calls::carry_out(&context.table, &context.replica, context.settings.peers.reach, call).map(GatewayAnswer::Called)
+async fn carry_out(context: &PeerContext, call: Call) -> GatewayAnswer {
+    GatewayAnswer::Called(match call.attachment {
+        Some(_) => Box::pin(context.carrier.call(call)).await,
+        None => calls::carry_out(&context.table, &context.replica, context.settings.peers.reach, call).await,
+    })
 }
 
 /// Sends a query to a gateway, which may be this one. `None` if the gateway can't be reached or
@@ -108,7 +110,7 @@ pub(crate) async fn ask(
     if context.lease.epoch() == Some(epoch) {
         return Deadline::after(within).limit(answer(context, ask)).await.ok();
     }
-    context.links.ask(&GatewayPeer::of(session)?, ask, within).await
+    context.links.ask_session(epoch, session, ask, within).await
 }
 
 /// Answers a query.
@@ -152,6 +154,8 @@ pub(crate) async fn answer(context: &PeerContext, ask: GatewayAsk) -> GatewayAns
             context.event_cache.lock().store(topic, event, context.common.now_ms());
             GatewayAnswer::LastEvent(None)
         }
+        GatewayAsk::Carried(id, ask) => Box::pin(context.carrier.ask(id, *ask)).await,
+        GatewayAsk::Missed(_) => GatewayAnswer::Unanswered,
         GatewayAsk::Cache { .. } => unreachable!("the link has translated this form"),
         GatewayAsk::Call(_) | GatewayAsk::CancelCall(_) => unreachable!("the link takes these itself"),
         GatewayAsk::Probe(id) => GatewayAnswer::Probed(match context.table.get(id.serial) {

@@ -15,8 +15,8 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, Session, scope};
+use switchboard_push::QueryLinks;
 use switchboard_push::view::{AtRevision, View};
-use switchboard_push::{GatewayPeer, QueryLinks};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::random::Hashing;
 use switchboard_runtime::task_set::TaskSet;
@@ -204,11 +204,9 @@ impl TopicWatcher {
         }
         let timeout_ms = u32::try_from(LONG_POLL.as_millis()).unwrap_or(u32::MAX);
         let ask = GatewayAsk::Presence { topic, known, timeout_ms };
-        let (links, peer) = (presence.links.clone(), GatewayPeer::of(session));
-        self.pending_queries.push(Box::pin(async move {
-            let Some(peer) = peer else { return (epoch, None) };
-            (epoch, links.ask(&peer, ask, LONG_POLL * 2).await)
-        }));
+        let (links, session) = (presence.links.clone(), session.clone());
+        self.pending_queries
+            .push(Box::pin(async move { (epoch, links.ask_session(epoch, &session, ask, LONG_POLL * 2).await) }));
     }
 
     fn take(&mut self, epoch: Epoch, answer: Option<GatewayAnswer>) {

@@ -196,6 +196,7 @@ impl WatchFollower {
                 self.aside().writer.load_sessions(sessions, drains);
                 self.aside().writer.load_connections(&connections);
             }
+            WatchFrame::SnapshotAttachments(attachments) => self.aside().writer.load_attachments(attachments),
             WatchFrame::SnapshotTopics(topics) => self.aside().writer.load_topics(topics),
             WatchFrame::SnapshotEnd { revision } => {
                 if self.snapshot.take() == Some(WatchFrom::Snapshot) {

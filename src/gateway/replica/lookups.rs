@@ -65,7 +65,7 @@ impl Replica {
         let (asker, answer) = oneshot::channel();
         self.requests.look_up(Lookup { whom: whom.to_vec(), asker });
         let deadline = Deadline::after(PATIENCE.saturating_sub(self.staleness().unwrap_or_default()).max(WAIT_MIN));
-        let found = match deadline.limit(answer).await.map_err(|_| self.obstacle())? {
+        let mut found = match deadline.limit(answer).await.map_err(|_| self.obstacle())? {
             Ok(found) => found.ok_or(FreshnessError::TooMany)?,
             Err(_) => match self.directory.ask(DirectoryRequest::Find(whom.to_vec()), deadline.left()).await {
                 Ok(Answer::Found(found)) => found,
@@ -73,6 +73,10 @@ impl Replica {
                 Ok(_) | Err(_) => return Err(FreshnessError::NoQuorum),
             },
         };
+        // The answer has no attachments.
+        for (epoch, session) in found.sessions.iter_mut().filter(|(_, session)| session.addresses.peer.is_none()) {
+            *session = self.session(*epoch).value.unwrap_or_else(|| Arc::clone(session));
+        }
         if found.users.len() == whom.len() { Ok(locate(found)) } else { Err(FreshnessError::NoQuorum) }
     }
 }

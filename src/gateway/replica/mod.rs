@@ -231,7 +231,7 @@ impl Replica {
     pub(super) fn load_gateway(&self, epoch: Epoch, gateway: &str, url: &str) {
         let addresses = switchboard_directory::GatewayAddresses { url: Some(url.into()), ..Default::default() };
         let (gateway, nonce) = (gateway.into(), "n".into());
-        let session = Session { gateway, nonce, attempt: 1, lease_ms: 3000, addresses };
+        let session = Session { gateway, nonce, attempt: 1, lease_ms: 3000, addresses, attachment: None };
         let mut writer = self.empty();
         writer.load_sessions(vec![(epoch, Arc::new(session))], Vec::new());
         writer.end_load();
@@ -325,6 +325,10 @@ impl View for Replica {
 
     fn sessions(&self) -> AtRevision<Vec<(Epoch, Arc<Session>, u64)>> {
         self.store.load().sessions()
+    }
+
+    fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
+        self.store.load().session(epoch)
     }
 
     fn drains(&self) -> Drains {

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
-use switchboard_directory::{Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Revision, Session};
+use switchboard_directory::{
+    Attachment, Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Revision, Session,
+};
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints, LocatedConnection, Waiters,
 };
@@ -123,6 +125,11 @@ impl Store {
         self.now(state.sessions.iter().map(|(epoch, (session, count))| (*epoch, Arc::clone(session), *count)).collect())
     }
 
+    pub(super) fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
+        let state = self.state.read();
+        self.now(state.sessions.get(&epoch).map(|(session, _)| Arc::clone(session)))
+    }
+
     /// Gateways that are drained.
     pub(super) fn drains(&self) -> Drains {
         self.drains.load_full()
@@ -157,6 +164,12 @@ impl State {
     fn locate(&self, id: ConnectionId, connection: Connection) -> Option<LocatedConnection> {
         let session = Arc::clone(&self.sessions.get(&id.epoch)?.0);
         Some(LocatedConnection { id, connection: Arc::new(connection), session })
+    }
+
+    fn attach(&mut self, epoch: Epoch, attachment: Arc<Attachment>) {
+        if let Some((session, _)) = self.sessions.get_mut(&epoch) {
+            *session = session.attached(attachment);
+        }
     }
 
     /// Adds a connection of a live session, or replaces its data.
@@ -244,6 +257,11 @@ impl Writer {
         for (gateway, mark) in drains {
             self.set_drain(gateway, Some(mark));
         }
+    }
+
+    /// Adds the attachments of a snapshot, after its sessions.
+    pub(super) fn load_attachments(&mut self, attachments: Vec<(Epoch, Arc<Attachment>)>) {
+        self.change(|_, state| attachments.into_iter().for_each(|(epoch, attachment)| state.attach(epoch, attachment)));
     }
 
     /// Adds the next connections, as they are at the present revision. Changes may have brought
@@ -341,6 +359,7 @@ impl Writer {
             Event::Drained { gateway, mark, .. } => self.set_drain(gateway, mark),
             Event::TopicJoined { topic, epoch, .. } => self.join(&topic, epoch),
             Event::TopicLeft { topic, epoch, .. } => self.leave(&topic, epoch),
+            Event::Attached { epoch, attachment } => state.attach(epoch, attachment),
             Event::ReleaseAsked { .. } => {}
         }
     }

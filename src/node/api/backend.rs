@@ -13,7 +13,7 @@ use switchboard_peer as client;
 use switchboard_push::store::MessageStore;
 use switchboard_push::view::{AtRevision, View};
 use switchboard_push::{
-    CallRequest, CallResult, GatewayPeer, Local, PushRequest, PushResult, PushTally, QueryLinks, Router, SearchResult,
+    CallRequest, CallResult, Local, PushRequest, PushResult, PushTally, QueryLinks, Router, SearchResult,
 };
 use switchboard_raft::Space;
 use switchboard_runtime::clock::millis;
@@ -196,12 +196,12 @@ impl Backend for NodeBackend {
 
     fn ask_gateway<'a>(
         &'a self,
-        _epoch: Epoch,
+        epoch: Epoch,
         session: &'a Session,
         ask: GatewayAsk,
         within: Duration,
     ) -> BoxFuture<'a, Option<GatewayAnswer>> {
-        Box::pin(async move { self.asks.ask(&GatewayPeer::of(session)?, ask, within).await })
+        Box::pin(self.asks.ask_session(epoch, session, ask, within))
     }
 
     fn topics(&self, ask: TopicsRequest) -> BoxFuture<'_, Result<AtRevision<Vec<Topic>>, StateError>> {

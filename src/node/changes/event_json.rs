@@ -35,7 +35,7 @@ pub(super) fn is_close(event: &Event) -> bool {
 pub(crate) fn count(event: &Event) -> u32 {
     match event {
         Event::Opened { first: both, .. } | Event::Closed { last: both, .. } => 1 + u32::from(*both),
-        Event::ReleaseAsked { .. } => 0,
+        Event::ReleaseAsked { .. } | Event::Attached { .. } => 0,
         Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } => Membership::of(topic).is_none().into(),
         _ => 1,
     }
@@ -79,6 +79,8 @@ pub(crate) fn lines<'a>(event: &'a Event, revision: Revision, at: &'a str) -> Ve
         }
         // Nothing has changed yet. The gateway's reaction is an event of its own.
         Event::ReleaseAsked { .. } => Vec::new(),
+        // No connection changes with its carrier.
+        Event::Attached { .. } => Vec::new(),
         Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } if Membership::of(topic).is_some() => {
             Vec::new()
         }

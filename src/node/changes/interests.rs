@@ -84,14 +84,15 @@ fn subject(event: &Event) -> Option<(&str, &str)> {
         // A confirmation waits while an older view may lead to a connection that was taken over.
         Event::Closed { reason: Reason::Superseded, .. } => None,
         Event::Opened { connection, gateway, .. } => Some((&connection.user, gateway)),
-        Event::Closed { user, gateway, .. }
-        | Event::MetaChanged { user, gateway, .. }
-        | Event::ReleaseAsked { user, gateway, .. } => Some((user, gateway)),
+        Event::Closed { user, gateway, .. } | Event::MetaChanged { user, gateway, .. } => Some((user, gateway)),
+        // Any gateway may carry the stream of the connection's session.
+        Event::ReleaseAsked { .. } => None,
         Event::SessionOpened { .. }
         | Event::SessionEnded { .. }
         | Event::TopicJoined { .. }
         | Event::TopicLeft { .. }
-        | Event::Drained { .. } => None,
+        | Event::Drained { .. }
+        | Event::Attached { .. } => None,
     }
 }
 

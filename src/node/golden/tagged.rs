@@ -43,7 +43,12 @@ fn deliveries_and_their_results_keep_their_form() {
     let devices = || vec!["ios".into()];
     let recipients = [
         Recipients::Connections([ID].into()),
-        Recipients::Broadcast(Arc::new(BroadcastFilter { devices: devices(), except: vec![ID], rate_per_s: 5 })),
+        Recipients::Broadcast(Arc::new(BroadcastFilter {
+            devices: devices(),
+            except: vec![ID],
+            rate_per_s: 5,
+            ..Default::default()
+        })),
         Recipients::Detached(Box::new(DetachedRecipients {
             connections: vec![ID],
             devices: devices(),
@@ -52,7 +57,7 @@ fn deliveries_and_their_results_keep_their_form() {
     ];
     let deliveries = recipients.into_iter().map(|to| Delivery { message: message(), to, resolved: 9, granted: 0 });
     let trace = Trace::read(Some("r-1"), [], []).map(Arc::new);
-    let batch = DeliveryBatch { id: 1, deliveries: deliveries.collect(), trace };
+    let batch = DeliveryBatch { id: 1, deliveries: deliveries.collect(), trace, stream: None };
     check_frame("deliveries-14.hex", &LinkRequest::Tagged(batch));
 
     let replies = [Ok("7".into()), Err(ReplyError::TooLarge)].map(Some);

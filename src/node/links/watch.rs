@@ -176,6 +176,9 @@ impl Watcher<'_> {
         let frozen = self.of.state.frozen();
         self.send_access().await?;
         self.writer.send(snapshot::sessions(&frozen, self.of.state.urls())).await?;
+        if let Some(attachments) = snapshot::attachments(&frozen) {
+            self.writer.send(attachments).await?;
+        }
         let mut of_topics = frozen.topics("");
         while let Some(chunk) = snapshot::topics(&mut of_topics) {
             self.writer.send(chunk).await?;

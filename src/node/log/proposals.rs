@@ -17,7 +17,8 @@ use futures_util::stream::FuturesUnordered;
 use metrics::Histogram;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::{
-    AppCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision, RuleCommand, WebhookReport,
+    AppCommand, AttachmentCommand, AuditRecord, Command, DeadLetter, Entry, Op, Outcome, Revision, RuleCommand,
+    WebhookReport,
 };
 use switchboard_raft::{ProposalReply, ProposeError, Raft, Space};
 use switchboard_runtime::clock;
@@ -177,6 +178,7 @@ fn take_entry(waiting: &mut VecDeque<QueuedProposal>) -> (Entry, EntryCallers) {
         let (alone, more_bytes) = match &next.command {
             Command::OpenSession(_)
             | Command::EndSession { .. }
+            | Command::Attachment(AttachmentCommand::Lose(_))
             | Command::PutWebhook(_)
 | Command::PutPatientWebhook { .. }
 // The events of these alone can fill a quarter of a frame.
@@ -190,6 +192,9 @@ Command::App(AppCommand::Put(app)) => (false, app.bytes()),
             Command::RecordAudit(records) => (false, records.iter().map(AuditRecord::bytes).sum()),
             Command::Rule(RuleCommand::Put { rule, .. }) => (false, rule.bytes()),
             Command::SealUrl { url, .. } => (false, url.len()),
+            Command::Attachment(AttachmentCommand::Attach { attachment, .. }) => {
+                (false, attachment.url.as_deref().map_or(0, str::len))
+            }
             Command::ForgetGateways { names } => (false, names.iter().map(|name| name.len()).sum()),
             Command::Reclaim { .. }
             | Command::ReleaseClaims { .. }
@@ -237,6 +242,8 @@ fn is_essential(command: &Command) -> bool {
         | Command::Unban { .. }
         | Command::Drain(_)
         | Command::Undrain { .. }
+        // A session that can't leave a lost carrier gets no pushes.
+        | Command::Attachment(_)
         | Command::RemoveWebhook { .. }
         | Command::ForgetRevocation { .. }
         | Command::RemoveKey { .. }

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use arc_swap::{ArcSwap, Guard};
 use parking_lot::{RwLock, RwLockReadGuard};
 use switchboard_directory::{
-    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, FORM_10, MessageRules, Outcome,
+    AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, FORM_11, MessageRules, Outcome,
     Revision, add_changes,
 };
 use switchboard_push::view::{FormerConnections, Reachability, Waiters};
@@ -27,7 +27,7 @@ use crate::metrics::OpMetrics;
 /// format is written only after all members have reported that they read it, so that nodes can be
 /// replaced one by one. Only entries that need it use it, so that an earlier release can take over
 /// a state without them.
-pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_10, writes: FORM_3 };
+pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_11, writes: FORM_3 };
 
 /// The directory behind the log. Readers share a lock with the only writer, which holds the lock
 /// for one entry at a time. The lock is fair, so readers get their turn between consecutive

@@ -138,6 +138,12 @@ impl View for NodeView {
         AtRevision { value, revision: directory.revision() }
     }
 
+    fn session(&self, epoch: Epoch) -> AtRevision<Option<Arc<Session>>> {
+        let directory = self.state.read();
+        let value = directory.session(epoch).map(|live| Arc::clone(live.session));
+        AtRevision { value, revision: directory.revision() }
+    }
+
     fn drains(&self) -> Drains {
         Arc::new(self.state.read().drains().map(|(gateway, mark)| (Arc::clone(gateway), mark.clone())).collect())
     }

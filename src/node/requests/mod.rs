@@ -1,5 +1,6 @@
 //! Requests to a directory node, from gateways, from other nodes, and from its own HTTP API.
 
+mod attachments;
 pub(super) mod find;
 pub(super) mod members;
 mod new_names;
@@ -228,6 +229,7 @@ impl Requests {
             DirectoryRequest::Rule(RuleRequest::MoveStore(node)) => self.move_store(node, version).await,
             DirectoryRequest::Rule(request) => self.change_rules(request).await,
             DirectoryRequest::StoreRestart => Ok(Answer::Store(StoreAnswer::Restart(self.mover.store.planned_stop()))),
+            DirectoryRequest::Attachment(command) => self.change_attachment(command).await,
             DirectoryRequest::Batch(_) => unreachable!("a batch is begun as one"),
             other => self.in_newer_format(other).await,
         }

@@ -95,8 +95,14 @@ impl<V: View, L: Local> Router<V, L> {
     /// Sends the call to its receiver, if the view shows exactly one.
     async fn try_call(&self, request: &CallRequest, changes: &mut UserChanges<'_>) -> CallResult {
         let (receiver, resolved) = self.receiver(request, &changes.user).await?;
-        let call =
-            Call { to: receiver.id, resolved, message: Arc::clone(&request.message), trace: request.trace.clone() };
+        let call = Call {
+            to: receiver.id,
+            resolved,
+            message: Arc::clone(&request.message),
+            trace: request.trace.clone(),
+            attachment: receiver.session.attachment.as_ref().map(|attachment| attachment.number),
+            granted: receiver.granted_for_gateway(),
+        };
         match self.send_call(call, &receiver, changes).await {
             CallOutcome::Answered(answer) => Ok(CallReport { receiver, answer }),
             CallOutcome::NotSent(obstacle) => Err(CallFailure::NotSent(obstacle, receiver)),
@@ -129,13 +135,13 @@ impl<V: View, L: Local> Router<V, L> {
         }
         if self.local.epoch() == Some(call.to.epoch) {
             self.while_connected(call.to, changes, self.local.call(call)).await
-        } else if let Some(to) = GatewayPeer::of(session) {
+        } else if let Some(to) = GatewayPeer::of(session).or_else(|| GatewayPeer::carrier_of(session)) {
             match self.call_links.open(&to, &call).await {
                 Ok(link) => self.while_connected(call.to, changes, self.call_links.call(link, call)).await,
                 Err(obstacle) => obstacle.into(),
             }
         } else if let Some(url) = &session.addresses.deliver_url {
-            let posted = Box::pin(deliver_url::call(&self.call_http, url, &call, receiver.granted));
+            let posted = Box::pin(deliver_url::call(&self.call_http, url, &call));
             self.while_connected(call.to, changes, posted).await
         } else {
             Obstacle::UnsupportedGateway.into()

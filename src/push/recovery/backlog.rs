@@ -3,15 +3,14 @@
 //! One task for each such gateway posts a notice until the gateway answers. The notice is a push to
 //! no connections, which every custom gateway accepts. It is also the probe of a gateway that let a
 //! request time out: if the notice gets no prompt answer either, pushes fail without a wait until
-//! an answer comes. So senders wait once for each stall.
+//! an answer comes. So senders wait once for each stall. On a session stream the notice goes to
+//! the present carrier, which also detects the stalls.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Serialize;
-use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Epoch;
 use switchboard_runtime::limit::Limit;
@@ -20,11 +19,14 @@ use switchboard_runtime::net::LogThrottle;
 use switchboard_runtime::net::http::{Client, without_secrets};
 use switchboard_runtime::random;
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::http::DeliverBody;
+use switchboard_wire::delivery::Delivery;
+use switchboard_wire::peer::{GatewayAsk, MissedPushes};
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::deliver_url::{Destination, Failure, post};
+use crate::custom_bodies::{notice, receivers};
+use crate::deliver_url::{Failure, post};
+use crate::links::QueryLinks;
 use crate::trace::{Trace, log_traced};
 use crate::view::View;
 
@@ -38,15 +40,34 @@ const NOTICE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Pause between two notices, unless the first has timed out.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// Longest wait for the answer to a notice on a session stream, and the pause between two. The
+/// process may have another carrier by then.
+const ON_STREAM: (Duration, Duration) = (Duration::from_secs(1), Duration::from_millis(200));
+
 /// Interval between warnings.
 const WARN_EVERY: Duration = Duration::from_secs(30);
 
 /// Maximum names in a notice. Beyond them it says that all clients may have missed pushes.
 const NAMES_MAX: Limit = Limit::new("names_in_notice", 1000);
 
+/// Way to a custom gateway.
+#[derive(Debug, Clone)]
+pub(crate) enum Way {
+    Url(Arc<str>),
+    Stream,
+}
+
+/// Notices for all custom gateways, and the tasks that send them.
+#[derive(Debug)]
+pub(crate) struct MissedNotices {
+    backlogs: Arc<Backlogs>,
+    tasks: TaskSet,
+}
+
 /// Backlogs of all custom gateways, by session.
-pub(crate) struct Backlogs {
-    pub(crate) http: Client,
+struct Backlogs {
+    http: Client,
+    links: QueryLinks,
     view: Arc<dyn View>,
     process: Arc<str>,
     warnings: LogThrottle,
@@ -62,103 +83,94 @@ impl fmt::Debug for Backlogs {
 #[derive(Default)]
 struct Backlog {
     /// Receivers that no notice on its way names.
-    missed: Receivers,
+    missed: MissedPushes,
     /// End of the wait for a prompt answer. Dropping the sender ends the stall.
     stall: Option<(Deadline, watch::Sender<()>)>,
 }
 
-/// Clients that may have missed pushes.
-#[derive(Debug, Default, PartialEq, Eq, Serialize)]
-struct Receivers {
-    connections: BTreeSet<String>,
-    topics: BTreeSet<String>,
-    all: bool,
-}
-
-impl Receivers {
-    fn add(&mut self, other: Self) {
-        self.connections.extend(other.connections);
-        self.topics.extend(other.topics);
-        if self.all || other.all || self.connections.len() + self.topics.len() > NAMES_MAX.get() {
-            *self = Self { all: true, ..Self::default() };
-        }
-    }
-}
-
 impl Backlog {
-    fn add(&mut self, missed: Receivers, failure: Failure) {
-        self.missed.add(missed);
+    fn add(&mut self, more: MissedPushes, failure: Failure) {
+        let MissedPushes { connections, topics, all } = &mut self.missed;
+        connections.extend(more.connections);
+        topics.extend(more.topics);
+        if *all || more.all || connections.len() + topics.len() > NAMES_MAX.get() {
+            self.missed = MissedPushes { all: true, ..MissedPushes::default() };
+        }
         if failure.is_stall() {
             self.stall.get_or_insert_with(|| (Deadline::after(PROMPT), watch::Sender::new(())));
         }
     }
 }
 
-impl Backlogs {
-    pub(crate) fn new(http: Client, view: Arc<dyn View>, process: Arc<str>) -> Self {
-        Self { http, view, process, warnings: LogThrottle::every(WARN_EVERY), by_session: Lock::default() }
+impl MissedNotices {
+    pub(crate) fn new(http: Client, links: QueryLinks, view: Arc<dyn View>, process: Arc<str>) -> Self {
+        let (warnings, by_session) = (LogThrottle::every(WARN_EVERY), Lock::default());
+        let backlogs = Arc::new(Backlogs { http, links, view, process, warnings, by_session });
+        Self { backlogs, tasks: TaskSet::new("notices of missed pushes") }
     }
 
     /// Whether a gateway answers nothing. Waits a moment if a request has just timed out.
     pub(crate) async fn is_stalled(&self, epoch: Epoch) -> bool {
         let stall = |backlog: &Backlog| backlog.stall.as_ref().map(|(deadline, end)| (*deadline, end.subscribe()));
-        let Some((deadline, mut end)) = self.by_session.lock().get(&epoch).and_then(stall) else { return false };
+        let stall = self.backlogs.by_session.lock().get(&epoch).and_then(stall);
+        let Some((deadline, mut end)) = stall else { return false };
         deadline.has_passed() || deadline.limit(end.changed()).await.is_err()
     }
 
-    /// Records a push that failed, and has the gateway told by one of `tasks`.
-    pub(crate) fn add(
-        self: &Arc<Self>,
-        to: Destination<'_>,
-        push: &DeliverBody,
-        trace: Option<&Trace>,
-        failure: Failure,
-        tasks: &TaskSet,
-    ) {
-        let ((epoch, url), labels) = (to, [("process", Arc::clone(&self.process))]);
-        metrics::counter!("switchboard_custom_gateway_misses_total", &labels).increment(1);
+    /// Records a push that failed, and has the gateway told.
+    pub(crate) fn add(&self, (epoch, way): (Epoch, Way), push: &Delivery, trace: Option<&Trace>, failure: Failure) {
+        let Backlogs { process, warnings, by_session, .. } = &*self.backlogs;
+        metrics::counter!("switchboard_custom_gateway_misses_total", &[("process", Arc::clone(process))]).increment(1);
         if failure == Failure::Unusable {
             return;
         }
-        if self.warnings.is_due() {
-            log_traced!(WARN, trace, epoch, url = without_secrets(url), ?failure, "a custom gateway may miss pushes");
+        if warnings.is_due() {
+            let url = if let Way::Url(url) = &way { Some(without_secrets(url)) } else { None };
+            log_traced!(WARN, trace, epoch, url, ?failure, "a custom gateway may miss pushes");
         }
-        let by_session = &mut *self.by_session.lock();
         let start = || {
-            tasks.run(Arc::clone(self).tell(epoch, url.to_owned()));
+            self.tasks.run(Arc::clone(&self.backlogs).tell(epoch, way));
             Backlog::default()
         };
-        let (connections, topics) = (push.connections.iter().cloned().collect(), push.topic.iter().cloned().collect());
-        by_session.entry(epoch).or_insert_with(start).add(Receivers { connections, topics, all: push.all }, failure);
+        by_session.lock().entry(epoch).or_insert_with(start).add(receivers(push), failure);
     }
+}
 
-    /// Posts notices until the gateway has them all, or its session is over.
-    async fn tell(self: Arc<Self>, epoch: Epoch, url: String) {
+impl Backlogs {
+    /// Sends notices until the gateway has them all, or its session is over.
+    async fn tell(self: Arc<Self>, epoch: Epoch, way: Way) {
         while let Some(missed) = self.take(epoch) {
-            let id = format!("m-{}", random::nonce());
-            let notice = json!({ "id": id, "connections": [], "data": null, "missed": missed });
-            let failure = post(&self.http, &url, &notice, None, NOTICE_TIMEOUT).await.err();
+            let (failure, pause) = match &way {
+                Way::Url(url) => (post(&self.http, url, &notice(&missed), None, NOTICE_TIMEOUT).await.err(), PAUSE),
+                Way::Stream => (self.tell_on_stream(epoch, &missed).await.err(), ON_STREAM.1),
+            };
             let failure = failure.filter(|failure| *failure != Failure::Unusable);
             self.conclude(epoch, missed, failure);
             if failure.is_some_and(|failure| !failure.is_stall()) {
-                sleep(random::jittered(PAUSE, 0.2)).await;
+                sleep(random::jittered(pause, 0.2)).await;
             }
         }
     }
 
+    async fn tell_on_stream(&self, epoch: Epoch, missed: &MissedPushes) -> Result<(), Failure> {
+        let session = self.view.session(epoch).value.ok_or(Failure::Unusable)?;
+        let answer = self.links.ask_session(epoch, &session, GatewayAsk::Missed(missed.clone()), ON_STREAM.0).await;
+        answer.map(drop).ok_or(Failure::Broken)
+    }
+
     /// Takes the receivers for the next notice. Without any, the backlog ends.
-    fn take(&self, epoch: Epoch) -> Option<Receivers> {
-        let is_live = self.view.sessions().value.iter().any(|(live, ..)| *live == epoch);
+    fn take(&self, epoch: Epoch) -> Option<MissedPushes> {
+        let is_live = self.view.session(epoch).value.is_some();
         let by_session = &mut *self.by_session.lock();
         let missed = std::mem::take(&mut by_session.get_mut(&epoch)?.missed);
-        if is_live && missed != Receivers::default() {
+        if is_live && missed != MissedPushes::default() {
             return Some(missed);
         }
         by_session.remove(&epoch);
         None
     }
 
-    fn conclude(&self, epoch: Epoch, missed: Receivers, failure: Option<Failure>) {
+    fn conclude(&self, epoch: Epoch, missed: MissedPushes, failure: Option<Failure>) {
         let by_session = &mut *self.by_session.lock();
         let backlog = by_session.get_mut(&epoch).expect("only this task removes its backlog");
         if !failure.is_some_and(Failure::is_stall) {

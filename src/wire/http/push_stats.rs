@@ -16,6 +16,9 @@ pub struct PushResults {
     /// first. Processes of 0.3.0 report none.
     #[serde(default)]
     pub outages: Vec<PushOutage>,
+    /// Names of the custom gateways that have the same `deliver_url` as another one.
+    #[serde(default)]
+    pub shared_deliver_url: Vec<String>,
 }
 
 /// Latest push that a process could not serve for lack of the directory or the message store.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use postcard::Result;
 use smallvec::smallvec;
-use switchboard_directory::ConnectionId;
+use switchboard_directory::{AttachmentId, ConnectionId};
 use switchboard_runtime::net::framed::Frame;
 
 use super::forms::{self, Deliver, DeliverFrame, Delivered, Pick, Reached, Targets, Whereabouts};
@@ -64,8 +64,22 @@ impl LinkRequest {
         let trace = trace.filter(|_| version >= TRACES).cloned();
         match deliveries {
             [one] if version < TAGGED_FRAMES => Self::Positional(DeliverFrame { deliver: deliver(id, one), trace }),
-            _ => Self::Tagged(DeliveryBatch { id, deliveries: deliveries.iter().cloned().collect(), trace }),
+            _ => Self::Tagged(DeliveryBatch {
+                id,
+                deliveries: deliveries.iter().cloned().collect(),
+                trace,
+                stream: None,
+            }),
         }
+    }
+
+    /// Addresses the frame to a session stream. Only the tagged form can name one.
+    #[must_use]
+    pub fn for_stream(mut self, stream: Option<AttachmentId>) -> Self {
+        if let Self::Tagged(batch) = &mut self {
+            batch.stream = stream;
+        }
+        self
     }
 }
 
@@ -74,7 +88,7 @@ fn deliver(id: u64, Delivery { message, to, resolved, .. }: &Delivery) -> Delive
     let targets = match to.clone() {
         Recipients::Connections(connections) => Targets::Each(connections.into_vec()),
         Recipients::Broadcast(filter) => {
-            let BroadcastFilter { devices, except, rate_per_s } = Arc::unwrap_or_clone(filter);
+            let BroadcastFilter { devices, except, rate_per_s, .. } = Arc::unwrap_or_clone(filter);
             Targets::Many(Pick { devices, except, rate_per_s })
         }
         Recipients::Detached(detached) => {
@@ -97,7 +111,7 @@ impl From<LinkRequest> for DeliveryBatch {
         let to = match targets {
             Targets::Each(connections) => Recipients::Connections(connections.into()),
             Targets::Many(Pick { devices, except, rate_per_s }) => {
-                Recipients::Broadcast(Arc::new(BroadcastFilter { devices, except, rate_per_s }))
+                Recipients::Broadcast(Arc::new(BroadcastFilter { devices, except, rate_per_s, ..Default::default() }))
             }
             Targets::Away(devices, connections) => Recipients::Detached(Box::new(DetachedRecipients {
                 connections,
@@ -106,7 +120,7 @@ impl From<LinkRequest> for DeliveryBatch {
             })),
         };
         let message = Arc::new(Message::from(&*message));
-        Self { id, deliveries: smallvec![Delivery { message, to, resolved, granted: 0 }], trace }
+        Self { id, deliveries: smallvec![Delivery { message, to, resolved, granted: 0 }], trace, stream: None }
     }
 }
 

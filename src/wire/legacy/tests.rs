@@ -24,7 +24,7 @@ fn across<T: Frame>(frame: &T) -> T {
 
 fn batch(message: Message, to: Recipients) -> DeliveryBatch {
     let deliveries = smallvec![Delivery { message: Arc::new(message), to, resolved: 5, granted: 0 }];
-    DeliveryBatch { id: 1, deliveries, trace: None }
+    DeliveryBatch { id: 1, deliveries, trace: None, stream: None }
 }
 
 fn sent(version: u8, batch: &DeliveryBatch) -> DeliveryBatch {

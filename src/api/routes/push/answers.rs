@@ -17,10 +17,10 @@ use crate::answer::{self, RevisionHeaders};
 const ANSWER_BYTES_USUAL: usize = 224;
 
 /// Result of a push, with its request.
-pub(super) type Pushed<'a> = (&'a PushRequest, &'a PushReport);
+pub(crate) type Pushed<'a> = (&'a PushRequest, &'a PushReport);
 
 /// Answer to a single push.
-pub(super) fn single(pushed: Pushed<'_>) -> Response {
+pub(crate) fn single(pushed: Pushed<'_>) -> Response {
     let mut json = Json(Vec::with_capacity(ANSWER_BYTES_USUAL));
     let status = json.push(pushed);
     json.flag(",\"stale\":", &pushed.1.is_stale).raw("}");

@@ -10,6 +10,7 @@ use switchboard_wire::http::PushBatchAnswer;
 
 use super::answers::{self, is_stale};
 use super::body::{PushBatch, PushBody, PushId, PushItem, key_of};
+use super::targets::check_session;
 use super::{IDEMPOTENCY, no_such_connection, send};
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
@@ -107,7 +108,7 @@ fn request_of(
     let named = match &target {
         Target::User(user) => ["user", user],
         Target::Topic(topic) => ["topic", topic],
-        Target::Connection(_) | Target::All => ["connection", item.connection.as_deref().unwrap_or_default()],
+        _ => ["connection", item.connection.as_deref().unwrap_or_default()],
     };
     let id = id.map_or_else(|| PushId::new(item.idempotency_key.as_deref().map(str::as_bytes), &named), Ok)?;
     let body = PushBody { rate_per_s: item.rate_per_s, ..item.into_body() };
@@ -116,11 +117,16 @@ fn request_of(
 }
 
 /// Checks that the caller reaches the target of an item.
-async fn check_target(api: &Api, caller: &Caller, target: &Target) -> Result<(), Error> {
+pub(crate) async fn check_target(api: &Api, caller: &Caller, target: &Target) -> Result<(), Error> {
     match target {
         Target::User(user) => caller.check_user(user),
         Target::Topic(topic) => caller.check_subscribers(topic),
+        Target::Topics(topics) => topics.iter().try_for_each(|topic| caller.check_subscribers(topic)),
         Target::All => caller.check_all(),
+        Target::Session(epoch) => {
+            caller.check_all()?;
+            check_session(api.backend.view(), *epoch).await
+        }
         Target::Connection(id) if access::check_connection(api, caller, *id).await? => Ok(()),
         Target::Connection(id) => Err(no_such_connection(&id.to_string(), api.backend.view())),
     }

@@ -80,7 +80,7 @@ macro_rules! body {
         impl<'a> $name<'a> {
             /// Fields of the message, without a rate.
             #[allow(dead_code, reason = "a `PushBody` needs no conversion")]
-            pub(super) fn into_body(self) -> PushBody<'a> {
+            pub(crate) fn into_body(self) -> PushBody<'a> {
                 let Self { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store, .. } = self;
                 PushBody { data, data_b64, event, ack, timeout_ms, devices, except, ttl_ms, store, rate_per_s: 0 }
             }
@@ -127,6 +127,44 @@ body! {
     }
 }
 
+body! {
+    /// Body of `POST /v1/topics:push`: one message for the subscribers of several topics.
+    TopicsPushBody {
+        /// Topics to push to. A subscriber of several gets the message once, under the first.
+        pub(super) topics: Vec<String>,
+    }
+}
+
+body! {
+    /// Push on a session stream, with exactly one receiver.
+    StreamPush {
+        /// User to push to.
+        #[serde(borrow)]
+        pub(crate) user: Option<Text<'a>>,
+        /// Connection to push to.
+        #[serde(borrow)]
+        pub(crate) connection: Option<Text<'a>>,
+        /// Topic to push to.
+        #[serde(borrow)]
+        pub(crate) topic: Option<Text<'a>>,
+        /// Topics to push to.
+        pub(crate) topics: Option<Vec<String>>,
+        /// Session to push to.
+        #[serde(borrow)]
+        pub(crate) session: Option<Text<'a>>,
+        /// Whether the push goes to every connection.
+        #[serde(default)]
+        pub(crate) all: bool,
+    } then {
+        /// Connections per second of a broadcast with `ack` `none`; 0: as fast as possible.
+        #[serde(default)]
+        pub(crate) rate_per_s: u64,
+        /// The `Idempotency-Key` of this push.
+        #[serde(borrow)]
+        pub(crate) idempotency_key: Option<Text<'a>>,
+    }
+}
+
 /// Body of `POST /v1/push:batch`, with exactly one of the two lists.
 #[derive(Debug, Deserialize, JsonSchema)]
 pub(super) struct PushBatch<'a> {
@@ -146,7 +184,7 @@ fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, 
 
 impl PushBody<'_> {
     /// Checks the size of a payload that is part of a larger body.
-    pub(super) fn check_size(&self, limits: &ApiLimits) -> Result<(), Error> {
+    pub(crate) fn check_size(&self, limits: &ApiLimits) -> Result<(), Error> {
         let bytes = self.data.map_or(0, |data| data.get().len()) + self.data_b64.as_deref().map_or(0, str::len);
         if bytes <= limits.push_bytes_max {
             return Ok(());
@@ -165,7 +203,7 @@ impl PushBody<'_> {
         limits: &ApiLimits,
     ) -> Result<PushRequest, Error> {
         let Self { ack, rate_per_s, store, .. } = self;
-        if rate_per_s != 0 && !(target.is_many() && ack == Ack::None) {
+        if rate_per_s != 0 && !(matches!(target, Target::Topic(_) | Target::All) && ack == Ack::None) {
             let why = "rate_per_s: only with ack `none`, and only of a push to a topic or to all";
             return Err(Error::bad_request(why));
         }
@@ -182,10 +220,12 @@ impl PushBody<'_> {
         // reach the user in another way.
         let ttl_ms = self.ttl_ms.or_else(|| limits.push_ttl.of(tenant.app()).map(clock::millis));
         let keep_ms = ttl_ms.unwrap_or(if target.is_many() { u64::MAX } else { 0 });
-        let topic = if let Target::Topic(topic) = &target { Some(Arc::clone(topic)) } else { None };
-        let target = if topic.as_deref().map(scope::bare) == Some("") { Target::All } else { target };
-        if store == Some(true) && matches!(target, Target::Connection(_) | Target::All) {
+        let (target, topic) = with_topic(target, tenant);
+        if store == Some(true) && !matches!(target, Target::User(_) | Target::Topic(_)) {
             return Err(Error::bad_request("store: only a push to a user or to a topic can be stored"));
+        }
+        if ack == Ack::Client && matches!(target, Target::Session(_)) {
+            return Err(Error::bad_request("ack: a push to a session reaches no client; use `written` or `none`"));
         }
         let data = payload(source, self.data, self.data_b64)?;
         let message = Message {
@@ -210,6 +250,16 @@ impl PushBody<'_> {
             storage: Storage { wish: store, key_memory_s, sender: 0 },
             ..PushRequest::new(target, message)
         })
+    }
+}
+
+/// Target for the router, and the topic of its message. The topic without a name stands for an app.
+fn with_topic(target: Target, tenant: &Tenant) -> (Target, Option<Arc<str>>) {
+    match &target {
+        Target::Topic(topic) if scope::bare(topic).is_empty() => (Target::All, Some(Arc::clone(topic))),
+        Target::Topic(topic) => (target.clone(), Some(Arc::clone(topic))),
+        Target::Session(_) => (target, tenant.app().map(|app| scope::scoped(app, ""))),
+        _ => (target, None),
     }
 }
 
@@ -238,7 +288,7 @@ impl PushId {
     }
 
     /// Creates an id. A part of the target must be a stored name, so that apps share no ids.
-    pub(super) fn new(key: Option<&[u8]>, target: &[&str]) -> Result<Self, Error> {
+    pub(crate) fn new(key: Option<&[u8]>, target: &[&str]) -> Result<Self, Error> {
         let Some(key) = key else { return Ok(Self { text: random::nonce_after("m-"), is_keyed: false }) };
         if key.is_empty() || key.len() > KEY_BYTES_MAX {
             let why = format!("Idempotency-Key: {} bytes; 1 to {KEY_BYTES_MAX} are allowed", key.len());

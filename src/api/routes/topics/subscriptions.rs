@@ -105,7 +105,7 @@ async fn ask(
     // Longer than `timeout_ms`, so that the gateway can report its own timeout.
     match api.backend.ask_gateway(epoch, session, ask, within + api.limits.gateway_timeout).await {
         Some(GatewayAnswer::Subscribed(results)) if results.len() == ids.len() => Some(results),
-        None if session.addresses.peer.is_none() => {
+        None if session.addresses.peer.is_none() && session.attachment.is_none() => {
             let why = format!("{} is a custom gateway, which keeps the topics of its clients itself", session.gateway);
             Some(vec![Subscribed::Refused { code: String::from("unsupported"), why, temporary: false }; ids.len()])
         }

@@ -94,7 +94,7 @@ impl Bench {
         world.watched_by(Some(Arc::clone(&ours)));
         let queries = QueryLinks::for_questions("test", "a test", Routes::new("test", "a test"));
         let parts = (Arc::clone(&table), Arc::clone(&lease), Arc::clone(&replica));
-        let peers = PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries);
+        let peers = PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries, "".into());
         let driver = Arc::new(Driver::new(Arc::new(peers)));
         let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), metrics.clone()));
         let native = Arc::new(Native { driver: Arc::clone(&driver), authenticator, following: Arc::default() });
@@ -110,8 +110,14 @@ impl Bench {
         tasks.spawn(Arc::clone(&native.authenticator).keep_keys(never()));
         let limits = ServeLimits { proxies: settings.proxies.clone(), ..ServeLimits::default() };
         tasks.spawn(serve(listener, router(Arc::clone(&native)), limits, never()));
-        let deliveries =
-            Deliveries::new(table, lease, replica, Arc::clone(&driver.peers.common), settings.peers.clone());
+        let deliveries = Deliveries::new(
+            table,
+            lease,
+            replica,
+            Arc::clone(&driver.peers.common),
+            settings.peers.clone(),
+            Arc::clone(&driver.peers.carrier),
+        );
         Self { driver, native, ours, world, deliveries, address, session, epoch: 0, _tasks: tasks }
     }
 

@@ -21,6 +21,12 @@ pub(crate) fn sessions(frozen: &Directory, urls: &UrlCipher) -> WatchFrame {
     WatchFrame::SnapshotChunk { sessions, drains, connections: Vec::new() }
 }
 
+/// Attachments of the sessions, if there are any.
+pub(crate) fn attachments(frozen: &Directory) -> Option<WatchFrame> {
+    let all: Vec<_> = frozen.attachments().map(|(epoch, attachment)| (epoch, Arc::clone(attachment))).collect();
+    (!all.is_empty()).then_some(WatchFrame::SnapshotAttachments(all))
+}
+
 /// Next chunk of topics, if any are left.
 pub(crate) fn topics(from: &mut impl Iterator<Item = Topic>) -> Option<WatchFrame> {
     let topics: Vec<_> = from.take(CHUNK).map(|Topic { topic, sessions }| (topic, sessions)).collect();

@@ -287,7 +287,8 @@ impl Client {
             url: credentials::without_secrets(url),
             why: "its password is encrypted with a cluster secret that --cluster-secret-file of the directory nodes lacks",
         })?;
-        let (uri, credentials) = credentials::take(parse(&plain)?);
+        let (uri, mut credentials) = credentials::take(parse(&plain)?);
+        credentials::sign(&mut credentials, &body);
         let address = address_of(&uri);
         let mut request = Request::new(Full::new(body));
         *request.method_mut() = method;

@@ -11,6 +11,8 @@ use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use percent_encoding::percent_decode_str;
 
 use crate::secrets::{ClusterSecrets, is_sealed};
+use crate::signature::{Signer, SigningKeys};
+use crate::{clock, random};
 
 /// Replacement for a secret.
 const MASK: &str = "***";
@@ -23,6 +25,27 @@ const HEADER_BYTES_MAX: usize = 1500;
 
 /// Headers that describe the connection or the length of the body.
 const RESERVED: [&str; 6] = ["connection", "content-length", "expect", "host", "transfer-encoding", "upgrade"];
+
+/// Header among the credentials of a URL that is never sent: the text of the [`SigningKeys`] with
+/// which each request is signed.
+pub const SIGNING_KEYS: &str = "switchboard-signing-keys";
+
+/// Replaces the [`SIGNING_KEYS`] among the headers of a URL by the signature of this body.
+pub(super) fn sign(headers: &mut HeaderMap, body: &[u8]) {
+    let keys = headers.remove(SIGNING_KEYS).and_then(|text| SigningKeys::from_text(text.to_str().ok()?));
+    let id = || format!("msg_{}", random::nonce());
+    headers.extend(keys.map(|keys| Signer::with(&keys).sign(&id(), clock::wall_ms() / 1000, body)).unwrap_or_default());
+}
+
+/// Whether the plain credentials of a URL list this header.
+pub fn has_header(url: &str, name: &str) -> bool {
+    split(url).and_then(|(_, credentials, _)| listed(credentials)).is_some_and(|headers| headers.contains_key(name))
+}
+
+/// Host, path and query of a URL.
+pub fn location_of(url: &str) -> &str {
+    split(url).map(|(.., rest)| rest).or_else(|| Some(url.split_once("://")?.1)).unwrap_or(url)
+}
 
 /// Splits a URL into the URL without credentials and the equivalent headers.
 pub(super) fn take(uri: Uri) -> (Uri, HeaderMap) {

@@ -24,7 +24,10 @@ mod tunnel;
 
 pub use client::{Client, ClientError, PeerKind, Response, ResponseStream, check_url};
 pub use cluster_listeners::ListAddresses;
-pub use credentials::{has_plain_credentials, open_url, seal_url, with_headers, without_password, without_secrets};
+pub use credentials::{
+    SIGNING_KEYS, has_header, has_plain_credentials, location_of, open_url, seal_url, with_headers, without_password,
+    without_secrets,
+};
 pub use destinations::{AllowedDestination, Destinations, ForbiddenDestination};
 pub use proxies::{Network, Proxies, begins_header as begins_proxy_header};
 pub use refusals::warn_of_proxy_header;

@@ -1,0 +1,109 @@
+//! Routes for pushes to a list of topics, and to the process behind a session stream.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::handler::Handler;
+use axum::response::Response;
+use switchboard_directory::limits::OP_TOPICS_MAX;
+use switchboard_directory::{Epoch, Role};
+use switchboard_push::view::{LINEARIZE_MAX, View};
+use switchboard_push::{PushRequest, Target};
+use switchboard_wire::http::{Applied, ErrorCode};
+
+use super::body::{PushId, TopicsPushBody, key_of};
+use super::{ANSWERS, FAILURES, IDEMPOTENCY, MESSAGE, answers, push, send};
+use crate::extract::caller::Caller;
+use crate::extract::read::Freshness;
+use crate::extract::request::{self, Query, Segment};
+use crate::extract::tenant::Tenant;
+use crate::route::{Content, Route, parameter};
+use crate::rule::{Reach, Rule};
+use crate::{Api, Error};
+
+pub(crate) const ROUTES: &[Route] = &[
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::Request),
+        parameters: &[parameter::OF_PUSH, IDEMPOTENCY],
+        body: Some(Content::borrowing::<TopicsPushBody<'_>>(
+            r#"{"topics":["room:7","room:8"],"event":"news","data":{"title":"Doors open at 8"}}"#,
+            |example| request::check::<TopicsPushBody<'_>>(example),
+        )),
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/v1/topics:push", |request, api| to_topics.call(request, api))
+            .named("pushToTopics", "Push once to each subscriber of several topics")
+    },
+    Route {
+        rule: Rule::of_app(Role::Push, Reach::All),
+        parameters: &[parameter::SESSION, parameter::OF_PUSH, IDEMPOTENCY],
+        body: Some(MESSAGE),
+        answers: ANSWERS,
+        failures: FAILURES,
+        ..Route::new("POST", "/v1/sessions/{session}/push", |request, api| to_session.call(request, api))
+            .named("pushToSession", "Push to the process behind a session stream")
+    },
+];
+
+/// `POST /v1/topics:push`
+async fn to_topics(State(api): State<Api>, caller: Caller, query: Query, request: Request) -> Result<Response, Error> {
+    let fresh = Freshness::of_push(&query, &api.limits)?;
+    let (key, trace) = (key_of(request.headers()).map(<[u8]>::to_vec), request::trace(&request));
+    let text = request::json_text(request, api.limits.push_bytes_max + api.limits.body_bytes_max, &api.limits).await?;
+    let body: TopicsPushBody<'_> = text.parse()?;
+    let topics = topics(&caller.tenant, &body.topics)?;
+    topics.iter().try_for_each(|topic| caller.check_subscribers(topic))?;
+    let (id, body) = (id_of_list(key.as_deref(), &topics)?, body.into_body());
+    body.check_size(&api.limits)?;
+    let request = body.request(&text.bytes, (Target::Topics(topics), id), &caller.tenant, &api.limits)?;
+    let mut requests = [PushRequest { trace, ..request }];
+    fresh.prepare(api.backend.view(), &mut requests).await?;
+    let results = send(&api, "topics", &requests).await;
+    Ok(answers::single((&requests[0], results[0].as_ref().map_err(Clone::clone)?)))
+}
+
+/// Checks a list of topics, and returns their stored names in order, each once.
+pub(crate) fn topics(tenant: &Tenant, names: &[String]) -> Result<Arc<[Arc<str>]>, Error> {
+    if !(1..=OP_TOPICS_MAX).contains(&names.len()) {
+        return Err(Error::bad_request(format!("topics: {} names; 1 to {OP_TOPICS_MAX} are allowed", names.len())));
+    }
+    let mut met = BTreeSet::new();
+    Ok(tenant.topics(names)?.into_iter().filter(|topic| met.insert(Arc::clone(topic))).collect())
+}
+
+/// Id of a push to these topics.
+pub(crate) fn id_of_list(key: Option<&[u8]>, topics: &[Arc<str>]) -> Result<PushId, Error> {
+    PushId::new(key, &["topics"].into_iter().chain(topics.iter().map(|topic| &**topic)).collect::<Vec<_>>())
+}
+
+/// `POST /v1/sessions/{session}/push`
+async fn to_session(
+    State(api): State<Api>,
+    session: Segment,
+    query: Query,
+    request: Request,
+) -> Result<Response, Error> {
+    let (view, tenant) = (api.backend.view(), Caller::of(request.extensions())?.tenant.clone());
+    let missing = || Error::offline(format!("there is no session {}", session.text()), view.revision());
+    let target = match session.session() {
+        Some(epoch) => check_session(view, epoch).await.map(|()| Target::Session(epoch)),
+        None => Err(missing()),
+    };
+    let id = PushId::of(request.headers(), &[&tenant.stored("session"), session.text()])?;
+    push(&api, (target, id, None), &query, request).await
+}
+
+/// Refuses a live session without a stream, whose process takes no messages.
+pub(super) async fn check_session(view: &dyn View, epoch: Epoch) -> Result<(), Error> {
+    let lacks_stream = || view.session(epoch).value.is_some_and(|session| session.attachment.is_none());
+    // The attachment follows the session by a moment.
+    if lacks_stream() {
+        view.refresh(LINEARIZE_MAX).await?;
+    }
+    if !lacks_stream() {
+        return Ok(());
+    }
+    let why = format!("the session s-{epoch} has no stream, so its process takes no messages");
+    Err(Error::new(ErrorCode::Conflict, why).applied(Applied::No))
+}

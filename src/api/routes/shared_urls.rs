@@ -1,0 +1,58 @@
+//! Sessions with the same `deliver_url`. Workers behind one port register it each for itself, and
+//! then get each other's pushes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::Serialize;
+use switchboard_directory::Epoch;
+use switchboard_push::view::View;
+use switchboard_runtime::net::http::location_of;
+
+use super::owner_urls::REACH_WITHIN;
+
+/// Names that a warning lists.
+const NAMED_MAX: usize = 5;
+
+/// Answer that may have a warning.
+#[derive(Serialize)]
+pub(super) struct Warned<T> {
+    #[serde(flatten)]
+    answer: T,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<String>,
+}
+
+/// Live sessions by the URL that they share with another one.
+fn groups(view: &dyn View) -> impl Iterator<Item = Vec<(Epoch, Arc<str>)>> {
+    let mut by_url = BTreeMap::<_, Vec<_>>::new();
+    for (epoch, session, _) in view.sessions().value {
+        if let Some(url) = &session.addresses.deliver_url {
+            by_url.entry(location_of(url).to_owned()).or_default().push((epoch, Arc::clone(&session.gateway)));
+        }
+    }
+    by_url.into_values().filter(|group| group.len() > 1)
+}
+
+/// Sorted names of all gateways that share a URL.
+pub(super) fn names(view: &dyn View) -> Vec<String> {
+    let mut names: Vec<_> = groups(view).flatten().map(|(_, name)| name.to_string()).collect();
+    names.sort();
+    names
+}
+
+/// Adds a warning to the answer that opens a session, if that session shares its URL.
+pub(super) async fn warn<T>(view: &dyn View, epoch: Epoch, answer: T) -> Warned<T> {
+    let _ = view.reach(epoch, REACH_WITHIN).await;
+    let warning = groups(view).find(|group| group.iter().any(|(of, _)| *of == epoch)).map(|group| {
+        let others: Vec<_> =
+            group.iter().filter(|(of, _)| *of != epoch).map(|(_, name)| &**name).take(NAMED_MAX).collect();
+        let others = others.join(", ");
+        tracing::warn!(epoch, others, "a new session has the deliver_url of another live one");
+        format!(
+            "deliver_url: {others} has the same one, so pushes may reach the wrong process; give each process its \
+             own, or use a session stream"
+        )
+    });
+    Warned { answer, warning }
+}

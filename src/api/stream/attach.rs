@@ -1,0 +1,123 @@
+//! Start of a session stream: the greeting, and the request that attaches a session to it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use serde::Deserialize;
+use serde_json::json;
+use switchboard_deadline::Deadline;
+use switchboard_directory::{Attachment, AttachmentCommand, AttachmentId, Epoch, Revision};
+use switchboard_push::carrier::{Frame, StreamPlace};
+use switchboard_runtime::clock::millis;
+use switchboard_wire::http::{Applied, ErrorCode, OpenSessionBody, SyncAnswer};
+use switchboard_wire::peer::{Answer, FRAME_BYTES_MAX};
+use switchboard_wire::request::DirectoryRequest;
+
+use super::Peer;
+use super::attached::{AttachedStream, HEARTBEAT};
+use super::frames::{self, End, Socket};
+use super::pushes::PUSHES_MAX;
+use crate::extract::request;
+use crate::routes::session_bodies::default_lease_ms;
+use crate::routes::{sessions, sync};
+use crate::{Error, answer};
+
+/// Longest wait for the first frame.
+const ATTACH_WITHIN: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Deserialize)]
+struct AttachBody {
+    gateway: String,
+    nonce: String,
+    attachment: u64,
+    session: Option<String>,
+    url: Option<String>,
+    #[serde(default = "default_lease_ms")]
+    lease_ms: u32,
+}
+
+/// Greets the process, and answers its `attach`.
+pub(super) async fn attach<'a>(socket: &mut Socket, peer: &'a Peer) -> Result<AttachedStream<'a>, End> {
+    let hello = json!({
+        "type": "hello",
+        "gateway": *peer.carrier.name,
+        "heartbeat_ms": millis(HEARTBEAT),
+        "frame_bytes_max": FRAME_BYTES_MAX,
+        "pushes_max": PUSHES_MAX,
+        "push_bytes_max": peer.api.limits.push_bytes_max,
+    });
+    frames::write(socket, [Frame::Text(hello.to_string().into())]).await?;
+    let first = Deadline::after(ATTACH_WITHIN).limit(frames::next(socket)).await;
+    let first = first.map_err(|_| End::Violation("no `attach` within 10 s".into()))??;
+    let head = first.head()?;
+    if head.kind != "attach" {
+        return Err(End::Violation("the first frame must be `attach`".into()));
+    }
+    let (id, body) = (head.id()?, head.body());
+    let result = tokio::select! {
+        result = async { carry_out(peer, body?).await } => result,
+        early = frames::next(socket) => return early.and(Err(End::Violation("wait for the response to `attach`".into()))),
+        () = peer.stop.cancelled() => return Err(End::Stopping),
+    };
+    let response = result.as_ref().map(|(_, answer)| answer::json(StatusCode::OK, answer)).map_err(Clone::clone);
+    frames::write(socket, [Frame::Text(frames::response(&peer.api, id, response))]).await?;
+    result.map(|(attached, _)| attached).map_err(|_| End::Detached)
+}
+
+/// Attaches the session of the process, or a new one if that is over.
+async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>, SyncAnswer), Error> {
+    let AttachBody { gateway, nonce, attachment: number, session, url, lease_ms } = body;
+    if number == 0 {
+        return Err(Error::bad_request("attachment: 0; the first one is 1"));
+    }
+    request::name("gateway", &gateway)?;
+    // No app can take the name of another one's gateway.
+    let app = peer.caller.tenant.app();
+    let gateway = app.map_or_else(|| gateway.clone(), |app| format!("{app}:{gateway}"));
+    let attachment = Arc::new(Attachment {
+        number,
+        carrier: Arc::clone(&peer.carrier.name),
+        peer: Arc::clone(&peer.carrier.peer),
+        app: app.map(Into::into),
+        url: sessions::client_url(url.as_deref())?,
+    });
+    let process = (request::name("gateway", &gateway)?, request::name("nonce", &nonce)?);
+    let mut attached = match session.map(|id| request::session("session", &id)).transpose()? {
+        Some(epoch) => propose(peer, epoch, &process, &attachment).await?,
+        None => None,
+    };
+    if attached.is_none() {
+        // A late copy has a lower number, and so replaces no session.
+        let open =
+            OpenSessionBody { gateway, nonce: Some(nonce), url: None, deliver_url: None, lease_ms, attempt: number };
+        let (epoch, _) = sessions::open_new(&peer.api, open).await?.map_err(sessions::not_opened)?;
+        attached = propose(peer, epoch, &process, &attachment).await?;
+    }
+    let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
+    let (place, revision) = attached.ok_or_else(over)?;
+    let answer = sync::first_answer(&peer.api, place.stream.id.epoch).await?;
+    Ok((AttachedStream::new(peer, place, process.0, revision), answer))
+}
+
+/// Records an attachment in the directory. `None` if the process has no such session.
+async fn propose(
+    peer: &Peer,
+    epoch: Epoch,
+    (gateway, nonce): &(Arc<str>, Arc<str>),
+    attachment: &Arc<Attachment>,
+) -> Result<Option<(StreamPlace, Revision)>, Error> {
+    let fenced = |why: &str| Error::new(ErrorCode::Fenced, why).applied(Applied::No);
+    // The stream has its place before any sender knows of it.
+    let id = AttachmentId { epoch, number: attachment.number };
+    let place =
+        peer.carrier.add(id, attachment.app.clone()).ok_or_else(|| fenced("attachment: the number is in use"))?;
+    let (gateway, nonce, attachment) = (Arc::clone(gateway), Arc::clone(nonce), Arc::clone(attachment));
+    let command = AttachmentCommand::Attach { epoch, gateway, nonce, attachment };
+    match peer.api.ask(DirectoryRequest::Attachment(command)).await? {
+        Answer::Changed(Ok(revision)) => Ok(Some((place, revision))),
+        Answer::Changed(Err(refused)) => Err(fenced(&refused.why)),
+        Answer::Gone => Ok(None),
+        other => Err(crate::unexpected(&other).applied(Applied::Unknown)),
+    }
+}

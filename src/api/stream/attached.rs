@@ -1,0 +1,264 @@
+//! Session stream with an attached session: the requests and results of its process, its
+//! heartbeats, and its end.
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use axum::response::Response;
+use futures_util::future::BoxFuture;
+use futures_util::stream::{FuturesUnordered, SplitSink, SplitStream};
+use futures_util::{FutureExt, StreamExt};
+use serde::Deserialize;
+use switchboard_deadline::Deadline;
+use switchboard_directory::{AttachmentCommand, AttachmentId, Revision, Serial};
+use switchboard_push::carrier::{CarriedStream, StreamPlace, TICK};
+use switchboard_wire::http::{Applied, EndSessionBody, ErrorCode, OpBody};
+use switchboard_wire::peer::Answer;
+use switchboard_wire::request::DirectoryRequest;
+use tokio::sync::Semaphore;
+use tokio::time::sleep;
+use tokio_tungstenite::tungstenite::Message;
+
+use super::Peer;
+use super::frames::{self, CLOSE_WITHIN, End, Incoming, Socket};
+use super::pushes::Pushes;
+use crate::Error;
+use crate::middleware::access;
+use crate::routes::{sessions, sync};
+
+/// Interval between heartbeats.
+pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
+
+/// Time from the loss of a stream to the end of its session, in which its process may attach again.
+const REATTACH_WITHIN: Duration = Duration::from_millis(250);
+
+/// Longest attempt to end such a session. It covers an election. A later end could meet a process
+/// that waits for the same majority to attach again.
+const END_WITHIN: Duration = Duration::from_millis(1500);
+
+/// Most open requests beside pushes. A process sends one after the other, but may give one up.
+const REQUESTS_MAX: usize = 16;
+
+#[derive(Debug, Deserialize)]
+struct SyncBody {
+    #[serde(default)]
+    ops: Vec<OpBody>,
+    seq: Option<u64>,
+    #[serde(default)]
+    pending: Vec<Serial>,
+}
+
+/// State of an attachment, as the view of this gateway shows it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    Current,
+    Replaced,
+    Ended,
+}
+
+/// Stream whose session is attached.
+pub(super) struct AttachedStream<'a> {
+    peer: &'a Peer,
+    place: StreamPlace,
+    /// Name of the process.
+    name: Arc<str>,
+    /// Revision of the attachment.
+    revision: Revision,
+    requests: Semaphore,
+    /// Whether the process has used the stream. A process that gives an `attach` up closes its
+    /// stream, which then says nothing about its life.
+    is_confirmed: AtomicBool,
+}
+
+impl<'a> AttachedStream<'a> {
+    pub(super) fn new(peer: &'a Peer, place: StreamPlace, name: Arc<str>, revision: Revision) -> Self {
+        Self { peer, place, name, revision, requests: Semaphore::new(REQUESTS_MAX), is_confirmed: false.into() }
+    }
+
+    fn stream(&self) -> &CarriedStream {
+        &self.place.stream
+    }
+
+    /// Serves the stream, and ends the session if its process is gone.
+    pub(super) async fn serve(self, socket: Socket) {
+        let (peer, id @ AttachmentId { epoch, number }) = (self.peer, self.stream().id);
+        tracing::info!(gateway = %self.name, epoch, attachment = number, "a session is attached to this gateway");
+        let (mut sink, mut source) = socket.split();
+        peer.api.metrics.session_streams.increment(1);
+        let end = self.run(&mut sink, &mut source).await;
+        peer.api.metrics.session_streams.decrement(1);
+        tracing::info!(gateway = %self.name, epoch, attachment = number, ?end, "a session stream has ended");
+        let (last, revision) = (self.stream().take_unwritten(), self.revision);
+        let patience = match end {
+            End::Lost if self.is_confirmed.load(Ordering::Relaxed) => Some(REATTACH_WITHIN),
+            End::Unauthorized => Some(Duration::ZERO),
+            _ => None,
+        };
+        drop(self);
+        let mut socket = sink.reunite(source).expect("both halves are of one socket");
+        let closing = async {
+            if end != End::Lost {
+                let _ = Deadline::after(CLOSE_WITHIN).limit(frames::write(&mut socket, last)).await;
+            }
+            frames::close(&mut socket, &end).await;
+            drop(socket);
+        };
+        tokio::join!(closing, end_session(peer, (id, revision), patience));
+    }
+
+    async fn run(&self, sink: &mut SplitSink<Socket, Message>, source: &mut SplitStream<Socket>) -> End {
+        let Peer { api, caller, stop, .. } = self.peer;
+        let pushes = Pushes::new(self.peer, self.stream());
+        tokio::select! {
+            end = self.read(source, &pushes) => end,
+            end = self.write(sink) => end,
+            end = self.beat(&pushes) => end,
+            never = self.tick() => match never {},
+            never = pushes.run() => match never {},
+            () = access::end_of_key(Arc::clone(&api.backend), caller.clone()) => End::Unauthorized,
+            () = stop.cancelled() => End::Stopping,
+        }
+    }
+
+    async fn read(&self, source: &mut SplitStream<Socket>, pushes: &Pushes<'_>) -> End {
+        let mut requests = FuturesUnordered::new();
+        loop {
+            tokio::select! {
+                Some(()) = requests.next() => {}
+                frame = frames::next(source) => match frame.and_then(|frame| self.take(&frame, pushes)) {
+                    Ok(request) => requests.extend(request),
+                    Err(end) => return end,
+                },
+            }
+        }
+    }
+
+    /// Handles a frame, and returns the rest of the work for a request.
+    fn take(&self, frame: &Incoming, pushes: &Pushes<'_>) -> Result<Option<BoxFuture<'_, ()>>, End> {
+        self.is_confirmed.store(true, Ordering::Relaxed);
+        let head = frame.head()?;
+        match &*head.kind {
+            "result" => {
+                let body = head.body_text().map(|text| frame.json.slice_ref(text.as_bytes()));
+                self.stream().settle(head.re()?, Some(body.unwrap_or_default()));
+            }
+            "ack" => self.stream().acknowledge(head.seq()?),
+            _ if self.stream().is_overrun() => return Err(End::Violation("the process reads no responses".into())),
+            "push" => pushes.add(head.id()?, &head, frame),
+            "sync" => return Ok(Some(self.respond(head.id()?, self.sync(head.body())))),
+            "end" => return Ok(Some(self.respond(head.id()?, self.end(head.body())))),
+            kind => {
+                let unknown = Error::bad_request(format!("type: an attached stream takes no request {kind:?}"));
+                head.id().into_iter().for_each(|id| self.tell(id, Err(unknown.clone())));
+            }
+        }
+        Ok(None)
+    }
+
+    fn respond<'s>(
+        &'s self,
+        id: u64,
+        response: impl Future<Output = Result<Response, Error>> + Send + 's,
+    ) -> BoxFuture<'s, ()> {
+        let Ok(place) = self.requests.try_acquire() else {
+            let why = "too many requests are open on this stream; send one `sync` after the other";
+            self.tell(id, Err(Error::new(ErrorCode::RateLimited, why).applied(Applied::No)));
+            return Box::pin(std::future::ready(()));
+        };
+        Box::pin(response.map(move |response| {
+            self.tell(id, response);
+            drop(place);
+        }))
+    }
+
+    fn tell(&self, id: u64, response: Result<Response, Error>) {
+        self.stream().tell(frames::response(&self.peer.api, id, response));
+    }
+
+    async fn sync(&self, body: Result<SyncBody, Error>) -> Result<Response, Error> {
+        let (SyncBody { ops, seq, pending }, Peer { api, caller, .. }) = (body?, self.peer);
+        let ops = sync::parse(api, ops, &pending)?.in_app(&caller.tenant);
+        if standing(self.peer, self.stream().id, self.revision) == Standing::Replaced {
+            return Err(Error::new(ErrorCode::Fenced, "the session has a later attachment").applied(Applied::No));
+        }
+        let over = || Error::new(ErrorCode::Gone, "the session is over: stop serving, and attach on a new stream");
+        sync::hold(api, self.stream().id.epoch, (ops, seq), &pending).await?.ok_or_else(over)
+    }
+
+    async fn end(&self, body: Result<EndSessionBody, Error>) -> Result<Response, Error> {
+        sessions::end_session(&self.peer.api, self.stream().id.epoch, body?.fenced).await
+    }
+
+    async fn write(&self, sink: &mut SplitSink<Socket, Message>) -> End {
+        loop {
+            self.stream().queued().await;
+            if let Err(end) = frames::write(sink, self.stream().take_unwritten()).await {
+                return end;
+            }
+        }
+    }
+
+    async fn tick(&self) -> Infallible {
+        loop {
+            self.stream().busy().await;
+            sleep(TICK).await;
+            if self.stream().tick() {
+                let (gateway, epoch) = (&self.name, self.stream().id.epoch);
+                tracing::warn!(%gateway, epoch, "the process of a session stream is stalled; pushes to it fail");
+            }
+        }
+    }
+
+    /// Sends heartbeats and `move`, until the stream is neither current nor in use.
+    async fn beat(&self, pushes: &Pushes<'_>) -> End {
+        let (mut draining, mut was_draining) = (self.peer.carrier.is_draining.clone(), false);
+        loop {
+            let is_draining = *draining.borrow_and_update();
+            if is_draining && !was_draining {
+                self.stream().tell(br#"{"type":"move"}"#.into());
+            }
+            was_draining = is_draining;
+            if standing(self.peer, self.stream().id, self.revision) != Standing::Current
+                && pushes.is_idle()
+                && self.requests.available_permits() == REQUESTS_MAX
+                && self.stream().close_if_idle()
+            {
+                return End::Detached;
+            }
+            tokio::select! {
+                // A gateway that stops waits for its streams.
+                () = sleep(if is_draining { TICK } else { HEARTBEAT }) => {
+                    self.stream().tell(br#"{"type":"heartbeat"}"#.into());
+                }
+                Ok(()) = draining.changed() => {}
+            }
+        }
+    }
+}
+
+/// State of an attachment that was made at `revision`.
+fn standing(peer: &Peer, id: AttachmentId, revision: Revision) -> Standing {
+    let at = peer.api.backend.view().session(id.epoch);
+    match at.value {
+        _ if at.revision < revision => Standing::Current,
+        None => Standing::Ended,
+        Some(session) if session.attachment.as_ref().is_some_and(|of| of.number > id.number) => Standing::Replaced,
+        Some(_) => Standing::Current,
+    }
+}
+
+/// Ends the session of a closed stream, unless its process attaches again within `patience`.
+/// Without a patience, or without a majority, the lease decides.
+async fn end_session(peer: &Peer, (id, revision): (AttachmentId, Revision), patience: Option<Duration>) {
+    let Some(patience) = patience else { return };
+    sleep(patience).await;
+    if standing(peer, id, revision) != Standing::Current {
+        return;
+    }
+    let lose = peer.api.ask(DirectoryRequest::Attachment(AttachmentCommand::Lose(id)));
+    if let Ok(Ok(Answer::Changed(Ok(_)))) = Deadline::after(END_WITHIN).limit(lose).await {
+        tracing::info!(epoch = id.epoch, "a session has ended with its stream");
+    }
+}

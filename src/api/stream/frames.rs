@@ -1,0 +1,190 @@
+//! Messages on the socket of a session stream, and the reasons for its end.
+
+use std::borrow::Cow;
+use std::io::Write;
+use std::time::Duration;
+
+use axum::response::{IntoResponse, Response};
+use bytes::{Buf, Bytes};
+use futures_util::{FutureExt, Sink, SinkExt, Stream, StreamExt};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
+use serde::Deserialize;
+use serde_json::value::RawValue;
+use switchboard_deadline::Deadline;
+use switchboard_push::carrier::Frame;
+use switchboard_wire::peer::FRAME_BYTES_MAX;
+use tokio_tungstenite::WebSocketStream;
+use tokio_tungstenite::tungstenite::protocol::{CloseFrame, Role, WebSocketConfig};
+use tokio_tungstenite::tungstenite::{self, Message};
+
+use crate::extract::request;
+use crate::{Api, Error, telemetry};
+
+/// Size of the buffers of a socket, in bytes. Every idle process keeps them.
+const BUFFER_BYTES: usize = 8 << 10;
+
+/// Longest wait for the last frames to leave.
+pub(super) const CLOSE_WITHIN: Duration = Duration::from_secs(1);
+
+/// Longest reason in a close frame, in bytes.
+const REASON_BYTES_MAX: usize = 123;
+
+pub(super) type Socket = WebSocketStream<TokioIo<Upgraded>>;
+
+/// Reason for the end of a stream.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum End {
+    /// The process has closed the socket, or the socket has broken.
+    Lost,
+    /// This gateway stops.
+    Stopping,
+    /// The process has not kept the protocol.
+    Violation(String),
+    TooLarge,
+    /// The key or the app is no longer valid.
+    Unauthorized,
+    /// The stream is not the attachment of a live session.
+    Detached,
+}
+
+impl End {
+    fn frame(&self) -> Option<CloseFrame> {
+        let (code, reason) = match self {
+            Self::Lost => return None,
+            Self::Stopping => (1001, "the gateway stops"),
+            Self::Violation(why) => (1008, &why[..why.floor_char_boundary(REASON_BYTES_MAX)]),
+            Self::TooLarge => (1009, "a frame exceeds frame_bytes_max"),
+            Self::Unauthorized => (4401, "the key is revoked or has expired, or its app is disabled"),
+            Self::Detached => (4410, "the session is over, or is not attached to this stream"),
+        };
+        Some(CloseFrame { code: code.into(), reason: reason.into() })
+    }
+}
+
+pub(super) async fn socket(upgraded: Upgraded) -> Socket {
+    let config = WebSocketConfig::default()
+        .read_buffer_size(BUFFER_BYTES)
+        .write_buffer_size(BUFFER_BYTES)
+        .max_message_size(Some(FRAME_BYTES_MAX))
+        .max_frame_size(Some(FRAME_BYTES_MAX));
+    WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await
+}
+
+/// Frame of the process.
+#[derive(Debug)]
+pub(super) struct Incoming {
+    pub(super) json: Bytes,
+    pub(super) payload: Option<Bytes>,
+}
+
+/// Fields that frames of all types have.
+#[derive(Debug, Deserialize)]
+pub(super) struct Head<'a> {
+    #[serde(rename = "type", borrow)]
+    pub(super) kind: Cow<'a, str>,
+    id: Option<u64>,
+    re: Option<u64>,
+    seq: Option<u64>,
+    #[serde(borrow)]
+    body: Option<&'a RawValue>,
+}
+
+impl Incoming {
+    fn of_binary(mut bytes: Bytes) -> Result<Self, End> {
+        let length = bytes.try_get_u32().ok().map(|length| length as usize).filter(|length| *length <= bytes.len());
+        let length =
+            length.ok_or_else(|| End::Violation("a binary frame begins with the length of its JSON".into()))?;
+        Ok(Self { json: bytes.split_to(length), payload: Some(bytes) })
+    }
+
+    pub(super) fn head(&self) -> Result<Head<'_>, End> {
+        serde_json::from_slice(&self.json).map_err(|error| End::Violation(format!("malformed frame: {error}")))
+    }
+}
+
+impl<'a> Head<'a> {
+    pub(super) fn id(&self) -> Result<u64, End> {
+        self.needs("id", self.id)
+    }
+
+    pub(super) fn re(&self) -> Result<u64, End> {
+        self.needs("re", self.re)
+    }
+
+    pub(super) fn seq(&self) -> Result<u64, End> {
+        self.needs("seq", self.seq)
+    }
+
+    fn needs(&self, name: &str, number: Option<u64>) -> Result<u64, End> {
+        number.ok_or_else(|| End::Violation(format!("a frame lacks `{name}`: {}", self.kind)))
+    }
+
+    /// Text of the body, which is a part of the frame.
+    pub(super) fn body_text(&self) -> Option<&'a str> {
+        self.body.map(RawValue::get)
+    }
+
+    /// Parses the body of a request.
+    pub(super) fn body<T: Deserialize<'a>>(&self) -> Result<T, Error> {
+        request::parse(self.body_text().unwrap_or("{}")).map_err(Error::bad_request)
+    }
+}
+
+/// Reads the next frame. Cancel-safe.
+pub(super) async fn next(
+    socket: &mut (impl Stream<Item = tungstenite::Result<Message>> + Unpin),
+) -> Result<Incoming, End> {
+    loop {
+        return match socket.next().await {
+            Some(Ok(Message::Text(text))) => Ok(Incoming { json: text.into(), payload: None }),
+            Some(Ok(Message::Binary(bytes))) => Incoming::of_binary(bytes),
+            Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => continue,
+            Some(Err(tungstenite::Error::Capacity(_))) => Err(End::TooLarge),
+            Some(Err(tungstenite::Error::Utf8(_))) => Err(End::Violation("a text frame is not UTF-8".into())),
+            Some(Ok(Message::Close(_)) | Err(_)) | None => Err(End::Lost),
+        };
+    }
+}
+
+/// Writes frames with as few system calls as the buffer allows.
+pub(super) async fn write(
+    socket: &mut (impl Sink<Message> + Unpin),
+    frames: impl IntoIterator<Item = Frame>,
+) -> Result<(), End> {
+    for frame in frames {
+        let message = match frame {
+            Frame::Text(json) => Message::Text(json.try_into().expect("JSON is UTF-8")),
+            Frame::Binary(bytes) => Message::Binary(bytes.into()),
+        };
+        socket.feed(message).await.map_err(|_| End::Lost)?;
+    }
+    socket.flush().await.map_err(|_| End::Lost)
+}
+
+/// Closes the socket. Reading on keeps the kernel from resetting it before the process has the
+/// last frames.
+pub(super) async fn close(socket: &mut Socket, end: &End) {
+    let closing = async {
+        if socket.close(end.frame()).await.is_ok() {
+            while let Some(Ok(_)) = socket.next().await {}
+        }
+    };
+    let _ = Deadline::after(CLOSE_WITHIN).limit(closing).await;
+}
+
+/// Frame with the status and the body of an HTTP response.
+pub(super) fn response(api: &Api, id: u64, response: Result<Response, Error>) -> Vec<u8> {
+    if let Err(Error { limit: Some(limit), .. }) = &response {
+        telemetry::limit_exceeded(&api.process, limit);
+    }
+    let response = response.into_response();
+    let status = response.status().as_u16();
+    let body = axum::body::to_bytes(response.into_body(), usize::MAX).now_or_never().and_then(Result::ok);
+    let body = body.expect("these bodies are in memory");
+    let mut frame = Vec::with_capacity(body.len() + 80);
+    write!(frame, r#"{{"type":"response","re":{id},"status":{status},"body":"#).expect("a vector takes all bytes");
+    frame.extend_from_slice(if body.is_empty() { b"null" } else { &body });
+    frame.push(b'}');
+    frame
+}

@@ -1,0 +1,83 @@
+//! Session streams: the WebSocket on which a process with its own clients holds a session.
+//! `docs/reference/session-stream.md` has the protocol.
+//!
+//! - `frames` reads and writes the messages of the socket
+//! - `attach` carries out the first request, and `attached` serves the stream from then on
+//! - `pushes` carries out the pushes of the process, in order
+//!
+//! Senders reach the process through [`switchboard_push::carrier`].
+
+mod attach;
+mod attached;
+mod frames;
+mod pushes;
+
+use std::sync::Arc;
+
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::handler::Handler;
+use axum::response::Response;
+use hyper::upgrade::OnUpgrade;
+use switchboard_directory::Role;
+use switchboard_push::carrier::Carrier;
+use switchboard_runtime::net::http::ListenerInfo;
+use switchboard_wire::http::ErrorCode;
+use tokio_tungstenite::tungstenite::handshake::server::create_response_with_body;
+use tokio_util::sync::CancellationToken;
+
+use crate::extract::caller::Caller;
+use crate::route::{Route, Success};
+use crate::rule::{Reach, Rule};
+use crate::{Api, Error};
+
+pub(crate) const ROUTES: &[Route] = &[Route {
+    rule: Rule::of_app(Role::Gateway, Reach::All),
+    description: "A WebSocket on which a process with its own clients holds a session. Only gateways serve it.",
+    answers: &[Success::empty(101, "The connection is a session stream.")],
+    ..Route::new("GET", "/v1/sessions:stream", |request, api| upgrade.call(request, api))
+        .named("openSessionStream", "Open a session stream")
+}];
+
+/// Process at the other end of a stream, and the gateway that serves it.
+struct Peer {
+    api: Api,
+    carrier: Arc<Carrier>,
+    caller: Caller,
+    /// End of the listener.
+    stop: CancellationToken,
+}
+
+/// `GET /v1/sessions:stream`
+async fn upgrade(State(api): State<Api>, caller: Caller, mut request: Request) -> Result<Response, Error> {
+    let accepted = create_response_with_body(&request, Body::empty)
+        .map_err(|error| Error::bad_request(format!("this route takes only a WebSocket handshake: {error}")))?;
+    let unavailable = |why: &str| Error::new(ErrorCode::Unavailable, why);
+    let Some(carrier) = api.backend.carrier().cloned() else {
+        return Err(unavailable("a directory node carries no session streams; use the API of a gateway"));
+    };
+    if *carrier.is_draining.borrow() {
+        return Err(unavailable("this gateway is draining; use another one"));
+    }
+    let permit = api.watches.try_take(caller.tenant.app(), 1).ok_or_else(|| {
+        let why = "too many watches and session streams are open on this process (--watches-max)";
+        Error::new(ErrorCode::RateLimited, why).beyond("watches_max")
+    })?;
+    let (stop, tasks) = (ListenerInfo::stop_of(request.extensions()), Arc::clone(&carrier.tasks));
+    let (upgraded, peer) = (hyper::upgrade::on(&mut request), Peer { api, carrier, caller, stop });
+    tasks.run(async move {
+        serve(upgraded, &peer).await;
+        drop(permit);
+    });
+    Ok(accepted)
+}
+
+async fn serve(upgraded: OnUpgrade, peer: &Peer) {
+    // The process may disconnect before the upgrade is complete.
+    let Ok(upgraded) = upgraded.await else { return };
+    let mut socket = frames::socket(upgraded).await;
+    match Box::pin(attach::attach(&mut socket, peer)).await {
+        Ok(attached) => attached.serve(socket).await,
+        Err(end) => frames::close(&mut socket, &end).await,
+    }
+}

@@ -1,0 +1,106 @@
+//! Carrier: the session streams of a gateway, as senders reach them.
+//!
+//! - `stream` numbers the frames to one process, and keeps its credit and its open frames
+//! - `deliveries` and `queries` turn the requests of senders into frames, and results into answers
+//!
+//! The API serves the sockets, and the requests that come from the processes.
+
+mod deliveries;
+mod queries;
+mod stream;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use switchboard_directory::{AttachmentId, Event};
+use switchboard_runtime::lock::ReadMostly;
+use switchboard_runtime::task_set::TaskSet;
+use switchboard_wire::call::{Call, CallOutcome, Obstacle};
+use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
+use tokio::sync::watch;
+
+pub use deliveries::EnteredDeliveries;
+pub use stream::{CarriedStream, Frame, TICK};
+
+/// Session streams of one gateway.
+#[derive(Debug)]
+pub struct Carrier {
+    /// Name of the gateway.
+    pub name: Arc<str>,
+    /// Peer address of the gateway.
+    pub peer: Arc<str>,
+    /// Whether the gateway sends its streams away.
+    pub is_draining: watch::Receiver<bool>,
+    /// Tasks of the sockets.
+    pub tasks: Arc<TaskSet>,
+    streams: ReadMostly<BTreeMap<AttachmentId, Arc<CarriedStream>>>,
+}
+
+/// Place of a stream in its carrier. Dropping it closes the stream, and fails its open frames.
+#[derive(Debug)]
+pub struct StreamPlace {
+    carrier: Arc<Carrier>,
+    /// The stream.
+    pub stream: Arc<CarriedStream>,
+}
+
+impl Carrier {
+    /// Creates the carrier of a gateway with this name and peer address.
+    pub fn new(name: Arc<str>, peer: Arc<str>, is_draining: watch::Receiver<bool>) -> Self {
+        let tasks = Arc::new(TaskSet::new("session streams"));
+        Self { name, peer, is_draining, tasks, streams: ReadMostly::default() }
+    }
+
+    /// Adds a stream of this app. `None` if another one has the same id.
+    pub fn add(self: &Arc<Self>, id: AttachmentId, app: Option<Arc<str>>) -> Option<StreamPlace> {
+        let streams = &mut *self.streams.write();
+        if streams.contains_key(&id) {
+            return None;
+        }
+        let stream = Arc::new(CarriedStream::new(id, app));
+        streams.insert(id, Arc::clone(&stream));
+        Some(StreamPlace { carrier: Arc::clone(self), stream })
+    }
+
+    /// Stream with this id. An old attachment still leads to the right process while it is open.
+    pub fn stream(&self, id: AttachmentId) -> Option<Arc<CarriedStream>> {
+        self.streams.read().get(&id).cloned()
+    }
+
+    /// Number of streams.
+    pub fn count(&self) -> usize {
+        self.streams.read().len()
+    }
+
+    /// Passes a call to the process of its attachment, and waits for the outcome.
+    pub async fn call(&self, call: Call) -> CallOutcome {
+        match call.attachment.and_then(|number| self.stream(AttachmentId { epoch: call.to.epoch, number })) {
+            Some(stream) => stream.call(&call).await,
+            None => Obstacle::Unreachable.into(),
+        }
+    }
+
+    /// Passes a query to a process, and waits for the answer.
+    pub async fn ask(&self, id: AttachmentId, ask: GatewayAsk) -> GatewayAnswer {
+        let Some(stream) = self.stream(id) else { return GatewayAnswer::Unanswered };
+        stream.ask(ask).await.unwrap_or(GatewayAnswer::Unanswered)
+    }
+
+    /// Passes the release requests among these changes on. Each `sync` repeats them.
+    pub fn watched(&self, events: &[Event]) {
+        for event in events {
+            let Event::ReleaseAsked { id, release, .. } = event else { continue };
+            let of_session = |number| AttachmentId { epoch: id.epoch, number };
+            for (_, stream) in self.streams.read().range(of_session(0)..=of_session(u64::MAX)) {
+                stream.release(*id, release);
+            }
+        }
+    }
+}
+
+impl Drop for StreamPlace {
+    fn drop(&mut self) {
+        self.carrier.streams.write().remove(&self.stream.id);
+        self.stream.close();
+    }
+}

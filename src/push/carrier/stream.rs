@@ -1,0 +1,377 @@
+//! Frames on their way to one process: their numbers, its credit, and the results that are awaited.
+//!
+//! The task of the socket calls [`CarriedStream::tick`] while frames are open, so no frame has a
+//! timer of its own.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io::Write;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::Serialize;
+use switchboard_deadline::Deadline;
+use switchboard_directory::AttachmentId;
+use switchboard_runtime::lock::Lock;
+use switchboard_wire::trace::Trace;
+use tokio::sync::{Notify, oneshot};
+
+/// Interval between two ticks.
+pub const TICK: Duration = Duration::from_millis(100);
+
+/// Ticks without an acknowledgement after which a process is stalled. A pause of the carrier counts
+/// as one tick, so it is not taken for one of the process.
+const STALL_TICKS: u32 = 5;
+
+/// Credit: most frames, and most bytes, that the process has not acknowledged. The largest batch of
+/// pushes fits twice.
+const CREDIT: (usize, usize) = (16_384, 32 << 20);
+
+/// Most bytes of the frames whose results are awaited, because their senders hold the messages.
+const OPEN_BYTES_MAX: usize = 64 << 20;
+
+/// Most bytes that wait for the socket. Beyond the credit these are responses that the process has
+/// asked for, and does not read.
+const UNWRITTEN_BYTES_MAX: usize = 2 * CREDIT.1;
+
+/// Bytes that are counted for an open frame beside its length.
+const OPEN_OVERHEAD: usize = 1024;
+
+/// Room in a frame for its type and number, which are added under the lock.
+const HEAD_BYTES: usize = 48;
+
+/// WebSocket message to the process.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Frame {
+    /// JSON object.
+    Text(Vec<u8>),
+    /// Length of a JSON object, the object, and a payload.
+    Binary(Vec<u8>),
+}
+
+/// Reason why a frame has no result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NoResult {
+    /// The stream is closed. The frame was not sent.
+    Closed,
+    /// The process has no credit, or too many open frames. The frame was not sent.
+    Full,
+    /// The process is stalled. The frame was not sent.
+    Stalled,
+    /// The time of the frame is over. The process may have it.
+    Late,
+    /// The stream has closed. The process may have the frame.
+    Lost,
+}
+
+/// Treatment of a frame when its process stalls.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum OnStall {
+    /// The frame is sent, and its sender waits no longer. A short stall then loses no push.
+    Send,
+    /// A new frame is refused, and the sender of an open one waits no longer.
+    Refuse,
+    /// A new frame is refused, and an open one keeps its time: a call must not be repeated.
+    Persist,
+}
+
+/// Frame that needs a result, before it has a number.
+#[derive(Debug)]
+pub(super) struct Request {
+    kind: &'static str,
+    /// Further fields, and the closing brace.
+    fields: Vec<u8>,
+    pub(super) payload: Option<Vec<u8>>,
+    within: Duration,
+    on_stall: OnStall,
+}
+
+impl Request {
+    /// Creates a frame of this type, whose result is awaited for the time `within`.
+    pub(super) fn new(
+        (kind, body): (&'static str, &impl Serialize),
+        trace: Option<&Trace>,
+        within: Duration,
+        on_stall: OnStall,
+    ) -> Self {
+        let mut fields = Vec::with_capacity(256);
+        let mut add = |name: &str, value: &dyn Fn(&mut Vec<u8>) -> serde_json::Result<()>| {
+            fields.extend_from_slice(name.as_bytes());
+            value(&mut fields).expect("bodies of ours have a JSON form");
+        };
+        let texts =
+            [(",\"traceparent\":", trace.and_then(Trace::parent)), (",\"tracestate\":", trace.and_then(Trace::state))];
+        for (name, text) in texts.into_iter().filter(|(_, text)| text.is_some()) {
+            add(name, &|to| serde_json::to_writer(to, &text));
+        }
+        add(",\"body\":", &|to| serde_json::to_writer(to, body));
+        fields.push(b'}');
+        Self { kind, fields, payload: None, within, on_stall }
+    }
+
+    fn bytes(&self) -> usize {
+        HEAD_BYTES + self.fields.len() + self.payload.as_ref().map_or(0, Vec::len)
+    }
+
+    fn numbered(&self, seq: u64) -> Frame {
+        let mut bytes = Vec::with_capacity(self.bytes());
+        bytes.resize(if self.payload.is_some() { size_of::<u32>() } else { 0 }, 0);
+        write!(bytes, "{{\"type\":\"{}\",\"seq\":{seq}", self.kind).expect("a vector takes all bytes");
+        bytes.extend_from_slice(&self.fields);
+        let Some(payload) = &self.payload else { return Frame::Text(bytes) };
+        let length = u32::try_from(bytes.len() - size_of::<u32>()).expect("the credit has limited the frame");
+        bytes[..size_of::<u32>()].copy_from_slice(&length.to_be_bytes());
+        bytes.extend_from_slice(payload);
+        Frame::Binary(bytes)
+    }
+}
+
+/// Frame that was sent.
+#[derive(Debug)]
+pub(super) struct SentFrame {
+    pub(super) seq: u64,
+    result: oneshot::Receiver<Result<Bytes, NoResult>>,
+}
+
+impl SentFrame {
+    /// Waits for the body of the result.
+    pub(super) async fn result(self) -> Result<Bytes, NoResult> {
+        self.result.await.unwrap_or(Err(NoResult::Lost))
+    }
+}
+
+#[derive(Debug)]
+struct OpenFrame {
+    result: oneshot::Sender<Result<Bytes, NoResult>>,
+    deadline: Deadline,
+    on_stall: OnStall,
+    bytes: usize,
+}
+
+/// Session stream at its carrier.
+#[derive(Debug)]
+pub struct CarriedStream {
+    /// Session and attachment.
+    pub id: AttachmentId,
+    pub(super) app: Option<Arc<str>>,
+    state: Lock<State>,
+    /// Wakes the writer of the socket.
+    unwritten: Notify,
+    /// Wakes the task that ticks.
+    busy: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    unwritten: Vec<Frame>,
+    unwritten_bytes: usize,
+    /// Highest `seq` that the process has acknowledged.
+    acknowledged: u64,
+    /// Sizes of the frames after that one.
+    unacknowledged: VecDeque<usize>,
+    unacknowledged_bytes: usize,
+    /// Ticks with such frames since the last acknowledgement.
+    silent_ticks: u32,
+    open: BTreeMap<u64, OpenFrame>,
+    open_bytes: usize,
+    is_closed: bool,
+}
+
+impl State {
+    fn is_stalled(&self) -> bool {
+        self.silent_ticks > STALL_TICKS
+    }
+
+    fn needs_ticks(&self) -> bool {
+        !self.open.is_empty() || (!self.unacknowledged.is_empty() && !self.is_stalled())
+    }
+
+    fn admit(&self, request: &Request) -> Result<(), NoResult> {
+        let is_full = self.unacknowledged.len() >= CREDIT.0
+            || self.unacknowledged_bytes + request.bytes() > CREDIT.1
+            || self.open_bytes > OPEN_BYTES_MAX;
+        match () {
+            () if self.is_closed => Err(NoResult::Closed),
+            () if self.is_stalled() && request.on_stall != OnStall::Send => Err(NoResult::Stalled),
+            () if is_full => Err(NoResult::Full),
+            () => Ok(()),
+        }
+    }
+
+    fn queue(&mut self, frame: Frame) {
+        let (Frame::Text(bytes) | Frame::Binary(bytes)) = &frame;
+        self.unwritten_bytes += bytes.capacity() + size_of::<Frame>();
+        self.unwritten.push(frame);
+    }
+
+    fn acknowledge(&mut self, seq: u64) {
+        while self.acknowledged < seq
+            && let Some(bytes) = self.unacknowledged.pop_front()
+        {
+            self.acknowledged += 1;
+            self.unacknowledged_bytes -= bytes;
+            self.silent_ticks = 0;
+        }
+    }
+
+    fn take_open(&mut self, seq: u64) -> Option<OpenFrame> {
+        self.open.remove(&seq).inspect(|open| self.open_bytes -= open.bytes)
+    }
+}
+
+impl CarriedStream {
+    pub(super) fn new(id: AttachmentId, app: Option<Arc<str>>) -> Self {
+        Self { id, app, state: Lock::default(), unwritten: Notify::new(), busy: Notify::new() }
+    }
+
+    /// Numbers a frame, and queues it for the socket.
+    pub(super) fn send(&self, request: &Request) -> Result<SentFrame, NoResult> {
+        let state = &mut *self.state.lock();
+        state.admit(request)?;
+        if !state.needs_ticks() {
+            self.busy.notify_one();
+        }
+        state.unacknowledged.push_back(request.bytes());
+        state.unacknowledged_bytes += request.bytes();
+        let seq = state.acknowledged + state.unacknowledged.len() as u64;
+        state.queue(request.numbered(seq));
+        self.unwritten.notify_one();
+        if state.is_stalled() {
+            return Err(NoResult::Late);
+        }
+        let ((sender, result), bytes) = (oneshot::channel(), request.bytes() + OPEN_OVERHEAD);
+        let (deadline, on_stall) = (Deadline::after(request.within), request.on_stall);
+        state.open.insert(seq, OpenFrame { result: sender, deadline, on_stall, bytes });
+        state.open_bytes += bytes;
+        Ok(SentFrame { seq, result })
+    }
+
+    /// Gives an open frame up, and tells the process.
+    pub(super) fn cancel(&self, seq: u64) {
+        if self.state.lock().take_open(seq).is_some() {
+            self.tell(format!("{{\"type\":\"cancel\",\"re\":{seq}}}").into_bytes());
+        }
+    }
+
+    /// Queues a JSON object that has no `seq`.
+    pub fn tell(&self, frame: Vec<u8>) {
+        self.state.lock().queue(Frame::Text(frame));
+        self.unwritten.notify_one();
+    }
+
+    /// Whether the process has left more responses unread than a stream keeps.
+    pub fn is_overrun(&self) -> bool {
+        self.state.lock().unwritten_bytes > UNWRITTEN_BYTES_MAX
+    }
+
+    /// Takes the frames that wait for the socket.
+    pub fn take_unwritten(&self) -> Vec<Frame> {
+        let state = &mut *self.state.lock();
+        state.unwritten_bytes = 0;
+        std::mem::take(&mut state.unwritten)
+    }
+
+    /// Waits until a frame may have been queued since the last call.
+    pub async fn queued(&self) {
+        self.unwritten.notified().await;
+    }
+
+    /// Notes that the process has read all frames up to `seq`.
+    pub fn acknowledge(&self, seq: u64) {
+        self.settle(seq, None);
+    }
+
+    /// Acknowledges a frame, and passes its result on. One that nobody awaits is dropped.
+    pub fn settle(&self, seq: u64, body: Option<Bytes>) {
+        let state = &mut *self.state.lock();
+        if state.is_stalled() {
+            self.busy.notify_one();
+        }
+        state.acknowledge(seq);
+        if let Some((body, open)) = body.and_then(|body| Some((body, state.take_open(seq)?))) {
+            // The sender may have given up.
+            let _ = open.result.send(Ok(body));
+        }
+    }
+
+    /// Waits until the stream needs ticks.
+    pub async fn busy(&self) {
+        while !self.state.lock().needs_ticks() {
+            self.busy.notified().await;
+        }
+    }
+
+    /// Fails the frames whose time is over. Returns `true` if the process has just stalled.
+    pub fn tick(&self) -> bool {
+        let state = &mut *self.state.lock();
+        let was_stalled = state.is_stalled();
+        state.silent_ticks = state.silent_ticks.saturating_add((!state.unacknowledged.is_empty()).into());
+        let is_stalled = state.is_stalled();
+        let is_late = |_: &u64, open: &mut OpenFrame| {
+            open.deadline.has_passed() || (is_stalled && open.on_stall != OnStall::Persist)
+        };
+        for (_, open) in state.open.extract_if(.., is_late) {
+            state.open_bytes -= open.bytes;
+            let _ = open.result.send(Err(NoResult::Late));
+        }
+        is_stalled && !was_stalled
+    }
+
+    /// Closes the stream unless a result is awaited. Returns whether it is closed.
+    pub fn close_if_idle(&self) -> bool {
+        let state = &mut *self.state.lock();
+        state.is_closed |= state.open.is_empty();
+        state.is_closed
+    }
+
+    pub(super) fn close(&self) {
+        *self.state.lock() = State { is_closed: true, ..State::default() };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt;
+
+    use super::*;
+
+    fn stream() -> CarriedStream {
+        CarriedStream::new(AttachmentId { epoch: 1, number: 1 }, None)
+    }
+
+    fn request(on_stall: OnStall) -> Request {
+        Request::new(("deliver", &7), None, Duration::from_secs(60), on_stall)
+    }
+
+    #[tokio::test]
+    async fn a_stall_frees_senders_keeps_calls_and_ends_with_an_acknowledgement() {
+        let stream = stream();
+        let [push, query, call] = [OnStall::Send, OnStall::Refuse, OnStall::Persist];
+        let [sent, asked, called] = [push, query, call].map(|on_stall| stream.send(&request(on_stall)).unwrap());
+        assert!((0..STALL_TICKS).all(|_| !stream.tick()));
+        assert!(stream.tick());
+        assert_eq!([sent.result().await, asked.result().await], [Err(NoResult::Late), Err(NoResult::Late)]);
+        let refusals = [push, query, call].map(|on_stall| stream.send(&request(on_stall)).unwrap_err());
+        assert_eq!(refusals, [NoResult::Late, NoResult::Stalled, NoResult::Stalled]);
+        assert_eq!(stream.take_unwritten()[3], Frame::Text(br#"{"type":"deliver","seq":4,"body":7}"#.to_vec()));
+        stream.settle(3, Some("1".into()));
+        assert_eq!(called.result().await, Ok("1".into()));
+        assert_eq!(stream.send(&request(call)).unwrap().seq, 5);
+    }
+
+    #[tokio::test]
+    async fn credit_returns_with_acknowledgements_of_frames_that_were_sent() {
+        let stream = stream();
+        (0..CREDIT.0).for_each(|_| drop(stream.send(&request(OnStall::Send)).unwrap()));
+        assert_eq!(stream.send(&request(OnStall::Send)).unwrap_err(), NoResult::Full);
+        stream.acknowledge(u64::MAX);
+        let next = stream.send(&request(OnStall::Send)).unwrap();
+        assert_eq!(next.seq, CREDIT.0 as u64 + 1);
+        let large = Request { payload: Some(vec![0; CREDIT.1]), ..request(OnStall::Send) };
+        assert_eq!(stream.send(&large).unwrap_err(), NoResult::Full);
+        assert!(!stream.close_if_idle());
+        stream.close();
+        assert_eq!(next.result().now_or_never(), Some(Err(NoResult::Lost)));
+        assert_eq!(stream.send(&request(OnStall::Send)).unwrap_err(), NoResult::Closed);
+    }
+}

@@ -1,0 +1,242 @@
+//! Bodies of the requests to custom gateways, and of their answers. They are the same at a
+//! `deliver_url` and on a session stream. Names are those of the gateway's app.
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
+use switchboard_runtime::random;
+use switchboard_wire::call::{Call, CallAnswer, CallOutcome, Interruption, Obstacle};
+use switchboard_wire::delivery::{
+    BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryResult, Message, Payload, Receipt, Recipients,
+};
+use switchboard_wire::http::{DeliverAnswer, DeliverResult};
+use switchboard_wire::peer::{Ack, MissedPushes, ReplyError, TargetStatus};
+use switchboard_wire::tagged::is_default;
+
+/// Push to connections, to topics, to all clients, or to the process.
+#[derive(Default, Serialize)]
+pub(crate) struct PushBody<'a> {
+    id: &'a str,
+    #[serde(skip_serializing_if = "is_default")]
+    connections: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    topic: Option<&'a str>,
+    #[serde(skip_serializing_if = "is_default")]
+    topics: Vec<&'a str>,
+    #[serde(skip_serializing_if = "is_default")]
+    session: Option<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    all: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    devices: Vec<&'a str>,
+    #[serde(skip_serializing_if = "is_default")]
+    except: Vec<String>,
+    #[serde(skip_serializing_if = "is_default")]
+    except_topics: Vec<&'a str>,
+    #[serde(skip_serializing_if = "is_default")]
+    rate_per_s: u32,
+    #[serde(skip_serializing_if = "is_default")]
+    event: Option<&'a str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    data: Option<&'a RawValue>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) data_b64: Option<&'a str>,
+    #[serde(skip_serializing_if = "is_default")]
+    granted: Option<Revision>,
+    /// Present if the sender waits for the acknowledgements of clients.
+    #[serde(skip_serializing_if = "is_default")]
+    ack: Option<Ack>,
+    /// Time for these, without the way back.
+    #[serde(skip_serializing_if = "is_default")]
+    timeout_ms: Option<u32>,
+}
+
+impl<'a> PushBody<'a> {
+    /// Creates the body of a delivery to this session.
+    pub(crate) fn new(epoch: Epoch, delivery: &'a Delivery) -> Self {
+        let (message, content) = (&*delivery.message, Self::content(&delivery.message));
+        let Recipients::Broadcast(filter) = &delivery.to else {
+            return Self { connections: ids(delivery.connections()), granted: Some(delivery.granted), ..content };
+        };
+        if filter.is_for_process {
+            return Self { session: Some(format!("s-{epoch}")), ..content };
+        }
+        let mut topics: Vec<_> = topics_of(message, filter).collect();
+        let (all, is_single) = (topics.is_empty(), topics.len() == 1);
+        Self {
+            topic: topics.pop_if(|_| is_single),
+            topics,
+            all,
+            devices: filter.devices.iter().map(|device| &**device).collect(),
+            except: ids(&filter.except),
+            except_topics: filter.except_topics.iter().map(|topic| scope::bare(topic)).collect(),
+            rate_per_s: filter.rate_per_s,
+            ..content
+        }
+    }
+
+    fn content(Message { id, event, data, ack, timeout_ms, .. }: &'a Message) -> Self {
+        // The data was read from JSON, so this can't fail. If it did, no data is better than wrong
+        // data.
+        let (data, data_b64) = match data {
+            Payload::Json(json) => (serde_json::from_slice(json).ok(), None),
+            Payload::Base64(base64) => (None, str::from_utf8(base64).ok()),
+        };
+        let ack = Some(*ack).filter(|ack| *ack == Ack::Client);
+        let timeout_ms = ack.map(|_| timeout_ms - (timeout_ms / 10).min(100));
+        Self { id, event: event.as_deref(), data, data_b64, ack, timeout_ms, ..Self::default() }
+    }
+}
+
+pub(crate) fn ids(connections: &[ConnectionId]) -> Vec<String> {
+    connections.iter().map(ToString::to_string).collect()
+}
+
+/// Topics of a broadcast; none if it goes to all clients.
+fn topics_of<'a>(message: &'a Message, filter: &'a BroadcastFilter) -> impl Iterator<Item = &'a str> {
+    message.topic.iter().chain(&filter.more_topics).map(|topic| scope::bare(topic)).filter(|topic| !topic.is_empty())
+}
+
+/// Clients that miss a delivery which fails.
+pub(crate) fn receivers(delivery: &Delivery) -> MissedPushes {
+    match &delivery.to {
+        Recipients::Broadcast(filter) if !filter.is_for_process => {
+            let topics: BTreeSet<_> = topics_of(&delivery.message, filter).map(Into::into).collect();
+            MissedPushes { all: topics.is_empty(), topics, ..MissedPushes::default() }
+        }
+        _ => MissedPushes { connections: ids(delivery.connections()).into_iter().collect(), ..MissedPushes::default() },
+    }
+}
+
+/// Answer to a broadcast. A gateway may send any numbers, so each is cut before it is added.
+#[derive(Deserialize)]
+struct BroadcastAnswer {
+    delivered: u64,
+    #[serde(default)]
+    acked: u64,
+    #[serde(default)]
+    failed: u64,
+    #[serde(default)]
+    excepted: u64,
+    #[serde(default)]
+    reply_errors: u64,
+}
+
+/// Reads the answer to a [`PushBody`]. A connection without a result counts as gone.
+pub(crate) fn result_of(delivery: &Delivery, answer: &[u8]) -> serde_json::Result<DeliveryResult> {
+    if delivery.is_broadcast() {
+        let BroadcastAnswer { delivered, acked, failed, excepted, reply_errors } = serde_json::from_slice(answer)?;
+        let [written, failed, excepted] = [delivered, failed, excepted].map(|told| told.min(u32::MAX.into()));
+        let delivered = if delivery.message.ack == Ack::Client { acked.min(written) } else { written };
+        let (failed, reply_errors) = (failed + written - delivered, reply_errors.min(acked).min(delivered));
+        return Ok(BroadcastTotals { delivered, failed, excepted, reply_errors, ..BroadcastTotals::default() }.into());
+    }
+    let DeliverAnswer { results } = serde_json::from_slice(answer)?;
+    let results: HashMap<ConnectionId, _> =
+        results.iter().filter_map(|result| Some((result.connection.parse().ok()?, result))).collect();
+    let receipt = |id: &ConnectionId| match results.get(id) {
+        Some(result) => Receipt { reply: reply_of(result), ..Receipt::new(*id, result.status) },
+        None => Receipt::new(*id, TargetStatus::Gone),
+    };
+    Ok(delivery.connections().iter().map(receipt).collect())
+}
+
+/// Reply in the result for one connection, or the reason why an acknowledgement lacks it.
+fn reply_of(result: &DeliverResult) -> Option<ClientReply> {
+    let reply = result.more.get("reply");
+    let error = result.more.get("reply_error").filter(|error| !error.is_null() && result.status == TargetStatus::Acked);
+    match error {
+        Some(error) if reply.is_none_or(serde_json::Value::is_null) => {
+            Some(Err(ReplyError::deserialize(error).unwrap_or(ReplyError::Missing)))
+        }
+        _ => reply.map(|reply| Ok(Arc::from(reply.to_string()))),
+    }
+}
+
+/// Notice of missed pushes. It is a push to no connections, which every custom gateway accepts.
+pub(crate) fn notice(missed: &MissedPushes) -> serde_json::Value {
+    serde_json::json!({ "id": format!("m-{}", random::nonce()), "connections": [], "data": null, "missed": missed })
+}
+
+/// Call. To a gateway that knows only pushes, it is a push to no connections.
+#[derive(Serialize)]
+pub(crate) struct CallBody<'a> {
+    id: &'a str,
+    connections: [(); 0],
+    data: (),
+    call: CallFields<'a>,
+}
+
+#[derive(Serialize)]
+struct CallFields<'a> {
+    id: &'a str,
+    connection: String,
+    granted: Revision,
+    event: Option<&'a str>,
+    data: Option<&'a RawValue>,
+    timeout_ms: u32,
+}
+
+impl<'a> CallBody<'a> {
+    pub(crate) fn new(Call { to, message, granted, .. }: &'a Call) -> Self {
+        let (Payload::Json(data) | Payload::Base64(data)) = &message.data;
+        let call = CallFields {
+            id: &message.id,
+            connection: to.to_string(),
+            granted: *granted,
+            event: message.event.as_deref(),
+            data: serde_json::from_slice(data).ok(),
+            timeout_ms: message.timeout_ms,
+        };
+        Self { id: &message.id, connections: [], data: (), call }
+    }
+}
+
+#[derive(Deserialize)]
+struct CallAnswerBody<'a> {
+    #[serde(borrow)]
+    call: Option<CallAnswerFields<'a>>,
+}
+
+#[derive(Deserialize)]
+struct CallAnswerFields<'a> {
+    status: CallStatus,
+    #[serde(borrow)]
+    reply: Option<&'a RawValue>,
+    #[serde(borrow)]
+    error: Option<&'a RawValue>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum CallStatus {
+    Answered,
+    Gone,
+    Fenced,
+    Unsupported,
+    Busy,
+    Timeout,
+    Disconnected,
+}
+
+/// Reads the answer to a [`CallBody`]. One without `call` shows that nothing was written.
+pub(crate) fn outcome_of(answer: &[u8]) -> CallOutcome {
+    let CallAnswerFields { status, reply, error } = match serde_json::from_slice(answer) {
+        Ok(CallAnswerBody { call: Some(fields) }) => fields,
+        Ok(CallAnswerBody { call: None }) => return Obstacle::UnsupportedGateway.into(),
+        Err(_) if answer.trim_ascii().is_empty() => return Obstacle::UnsupportedGateway.into(),
+        Err(_) => return Interruption::GatewayLost.into(),
+    };
+    match status {
+        CallStatus::Answered => CallOutcome::Answered(CallAnswer::of(reply, error)),
+        CallStatus::Gone => Obstacle::Gone.into(),
+        CallStatus::Fenced => Obstacle::Fenced.into(),
+        CallStatus::Unsupported => Obstacle::UnsupportedClient.into(),
+        CallStatus::Busy => Obstacle::Busy.into(),
+        CallStatus::Timeout => Interruption::Timeout.into(),
+        CallStatus::Disconnected => Interruption::Disconnected.into(),
+    }
+}
