@@ -12,7 +12,7 @@ const WORDS = {
   size: /large|limit|bytes|size/i,
   topic: /topic/i,
   key: /\b401\b|unauthori[sz]ed|\bkey\b/i,
-  outage: /reach|unavailable|attach|no gateway|(cannot|can't|could not|failed to) connect|http:\/\/127\.|ws:\/\/127\./i,
+  outage: /reach|unavailable|attach|no gateway|(cannot|can't|could not|failed to) connect/i,
 };
 
 /** Lines about one lasting failure. Each address of the cluster may have its own. */
@@ -82,8 +82,9 @@ export async function unreachableCluster(trial) {
   const targets = [{ user: client.user }, { topic }];
   await client.welcome();
   await client.succeed('join', { topic });
-  const lines = () => server.process.log.split('\n').filter((line) => WORDS.outage.test(line));
-  await eventually(`the log has a line like ${WORDS.outage}`, () => lines().length > 0);
+  const lines = () =>
+    server.process.log.split('\n').filter((line) => WORDS.outage.test(line) || line.includes(new URL(relay.url).host));
+  await eventually(`the log has a line with ${relay.url} or like ${WORDS.outage}`, () => lines().length > 0);
   await eventually('the library has tried the cluster 6 times', () => relay.refusals >= 6);
   assert(lines().length <= LINES_MAX, `the log has ${lines().length} lines about ${relay.refusals} failed attempts`);
 

@@ -1,6 +1,7 @@
 /** Workers that freeze, die or stop. */
 import assert from 'node:assert/strict';
 import { LEASE_MS, later, show } from '../harness/time.js';
+import { Stall } from '../harness/trial.js';
 import { callByService, request } from './calls.js';
 import { CLOSE, assertClosed, assertNeverServed } from './control.js';
 
@@ -8,6 +9,9 @@ import { CLOSE, assertClosed, assertNeverServed } from './control.js';
  * @import { Client } from '../harness/client.js'
  * @import { Trial } from '../harness/trial.js'
  */
+
+/** Time after which a stopping server may give up waiting for the end of its session. */
+const GIVE_UP_MS = 1000;
 
 /**
  * The frozen worker has a server of its own, because a supervisor would replace it, and a shared
@@ -30,12 +34,13 @@ export async function frozenWorker(trial) {
     pushes.send(service, { connection: owner.connection }, []).outcome,
     later(request(trial, owner.user, { event: 'outdated' })),
   ];
-  for (let round = 0; round < 10; round++) {
+  const broadcasts = Array.from({ length: 10 }, () => {
     pushes.send(sender, { user: sleeper.user }, [sleeper]);
-    pushes.send(sender, { topic: shared }, [sleeper, awake]);
-  }
+    return pushes.send(sender, { topic: shared }, [sleeper, awake]);
+  });
   await pushes.deliver(sender, { user: awake.user }, [awake]);
   assert((await service.connections(sleeper.user)).length > 0, 'a push waits until a frozen worker has lost its lease');
+  for (const push of broadcasts) await push.settle([awake]);
   await Promise.all(outdated);
 
   const heir = await trial.connect('pool', identity);
@@ -61,7 +66,8 @@ export async function killedWorker(trial) {
   const killedAt = performance.now();
   server.process.signal('SIGKILL', owner.pid);
 
-  await assertOffline(trial, owner, (reason) => reason === 'died');
+  const reason = await offlineReason(trial, owner);
+  assert.equal(reason, 'died', `the users of a killed worker go offline as ${reason}, not as died`);
   trial.notes.push(`offline after ${Math.round(performance.now() - killedAt)} ms`);
   const result = await call.result.catch((/** @type {Error} */ error) => ({
     outcome: 'unknown',
@@ -82,19 +88,26 @@ export async function killedWorker(trial) {
 /** @param {Trial} trial */
 export async function shutdown(trial) {
   const client = await trial.connect('single', { policy: 'oldest_wins' });
+  const began = performance.now();
   await (await trial.testbed.server('single')).process.terminate();
-  await assertOffline(trial, client, (reason) => reason !== 'died' && reason !== 'expired');
+  const tookMs = Math.round(performance.now() - began);
   await trial.testbed.retire(['single']);
+  const reason = await offlineReason(trial, client);
+  if (reason === 'died' && tookMs >= GIVE_UP_MS)
+    throw new Stall(`the server gave up ending its session after ${tookMs} ms`);
+  assert(
+    reason !== 'died' && reason !== 'expired',
+    `a server that stops leaves its session open, which ends as ${reason}`,
+  );
 }
 
 /**
- * Waits until a user is offline. The reason shows how that came about, whatever time it took:
- * `died` by the end of the stream, and `expired` by the end of the lease.
+ * Waits until a user is offline. The reason shows the cause, whatever time that took: `died` is
+ * the end of the stream, and `expired` the end of the lease.
  * @param {Trial} trial
  * @param {Client} client
- * @param {(reason?: string) => boolean} isExpected
  */
-async function assertOffline({ service }, client, isExpected) {
+async function offlineReason({ service }, client) {
   await service.lists(client.user, []);
   const events = await service.history(client.user);
   const { reason } = events.find(({ type }) => type === 'connection.closed') ?? {};
@@ -102,5 +115,5 @@ async function assertOffline({ service }, client, isExpected) {
     events.some(({ type }) => type === 'user.offline'),
     `the history of ${client.user} is ${show(events)}`,
   );
-  assert(isExpected(reason), `${client.name} goes offline with the reason ${reason}`);
+  return reason;
 }

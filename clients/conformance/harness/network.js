@@ -57,7 +57,8 @@ export class Relay {
   #accept(socket) {
     if (this.isCut) {
       this.refusals++;
-      socket.on('error', () => {}).resetAndDestroy();
+      // A reset after the request gives each attempt the same error.
+      socket.on('error', () => {}).once('data', () => socket.resetAndDestroy());
       return;
     }
     const onward = connect({ host: this.#target.hostname, port: Number(this.#target.port), noDelay: true });

@@ -48,7 +48,7 @@ export class Push {
   }
 
   /** Waits until the promise is kept, and returns whether the outcome is `delivered`. */
-  async settle() {
+  async settle(receivers = this.receivers) {
     const outcome = await this.outcome;
     assert(outcome !== 'offline', `${this.name} finds nobody`);
     // These outcomes tell the sender that the push may not have been sent to a receiver.
@@ -56,7 +56,7 @@ export class Push {
     const isDelivered = outcome === 'delivered';
     // No client is a receiver of a push to its session, so none is told of its loss.
     if (!isDelivered && this.target.session) return false;
-    for (const client of this.receivers) {
+    for (const client of receivers) {
       const what = `gets ${isDelivered ? '' : 'missed or '}${this.name}, whose outcome is ${outcome}`;
       await client.until(what, () => this.frameAt(client) ?? (!isDelivered && client.hasMissedSince(this.sentAt)));
     }

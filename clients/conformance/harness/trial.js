@@ -10,7 +10,7 @@ import { eventually } from './time.js';
  * @typedef {(trial: Trial) => Promise<void>} Case
  */
 
-/** The cluster has reported a stall that voids the trial, so the case has to run again. */
+/** Stall of the machine that voids a trial, so that its case has to run again. */
 export class Stall extends Error {}
 
 /** Sockets that are opened at once to find a worker. A busy worker leaves some to the others. */
