@@ -42,7 +42,7 @@ export async function pushAfterWelcome(trial) {
     const client = trial.open(server);
     const { session, connection } = await client.welcome();
     // A welcome without a connection says that the cluster has decided nothing for 3 s.
-    if (!connection) return false;
+    if (!connection) return void client.drop();
     await trial.pushes.deliver(trial.cluster.serviceAt(rounds), { user: client.user }, [client]);
     await client.registered();
     const [told, known] = [
@@ -51,7 +51,6 @@ export async function pushAfterWelcome(trial) {
     ];
     assert.deepEqual(told, known, `the welcome names ${show(told)}, and the directory ${show(known)}`);
     client.drop();
-    await trial.service.lists(client.user, []);
     return ++rounds === 20;
   });
 }

@@ -31,6 +31,8 @@ export class Load {
    */
   static async start(trial) {
     const { service } = trial;
+    // Two servers that start at once would share their build.
+    await trial.testbed.server('pool');
     /** @type {Lane[]} */
     const lanes = [];
     for (const [role, other] of /** @type {const} */ ([

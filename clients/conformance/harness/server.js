@@ -37,10 +37,7 @@ export class Server {
       WORKERS: String(workers),
     };
     this.process = new Process(name, ['sh', '-c', `exec ${command}`], environment, folder);
-  }
-
-  async listening() {
-    await eventually(`${this.process.name} listens at ${this.address}`, () => this.#accepts(), START_MS);
+    this.listening = eventually(`${name} listens at ${this.address}`, () => this.#accepts(), START_MS);
   }
 
   /**

@@ -80,8 +80,8 @@ export class Testbed {
       server = new Server(`server-${number}-${role}`, this.#command, host, this.#settings(role), this.#folder);
       this.#servers.push(server);
       this.#running.set(role, server);
-      await server.listening();
     }
+    await server.listening;
     server.process.assertRuns();
     return server;
   }
