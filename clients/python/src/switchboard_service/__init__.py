@@ -2,8 +2,8 @@
 
 from ._async_service import AsyncService
 from ._calls import CallError, CallNotSent, CallReply, CallResult, CallUnknown, Candidate
+from ._clients import AcknowledgingClient, Client, Message, SubscribingClient
 from ._control import Disconnection, Subscription, SubscriptionRefusal
-from ._deliveries import AcknowledgingClient, Client, Message
 from ._errors import HandlerError, SwitchboardError
 from ._events import Change, ChangeType, Compacted
 from ._lookups import Connection, Member, Members, Topic, User
@@ -11,7 +11,8 @@ from ._messages import Messages, StoredMessage
 from ._open_calls import AnsweringClient, IncomingCall
 from ._options import BatchItem
 from ._pushes import Offline, PushResult, Receipt, Refused, Sent, Unsettled
-from ._registry import Owner, Registration, Registry
+from ._registrations import Owner, Registration
+from ._registry import Registry
 from ._service import Service
 from ._tokens import TokenSigner, escape_pattern
 from ._watch import AsyncWatch, Watch
@@ -51,6 +52,7 @@ __all__ = [
     "Sent",
     "Service",
     "StoredMessage",
+    "SubscribingClient",
     "Subscription",
     "SubscriptionRefusal",
     "SwitchboardError",

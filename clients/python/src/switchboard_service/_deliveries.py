@@ -1,118 +1,111 @@
-"""Writes of pushes to the sockets of a custom gateway: once, and within the time of the push."""
+"""Requests of the cluster to the sockets of a registry: pushes, calls, releases and notices.
+
+They have the same bodies at a `deliver_url` and on a session stream.
+"""
 
 import asyncio
-import hashlib
-import logging
-from collections import OrderedDict
-from collections.abc import Coroutine, Sequence
-from typing import Any, Protocol, TypedDict, TypeVar, cast
+import inspect
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any
 
+from ._clients import Message
 from ._encoding import Json
+from ._registrations import Registration
+from ._session import Session
+from ._writes import Writes
 
-KEYED_PREFIX = "m-k-"
-"""Prefix of the ID of a push that its sender may repeat."""
+Answer = Coroutine[Any, Any, Json]
+"""Body of the response to a request that has started."""
 
-REMEMBERED_MAX = 65_536
-"""Number of remembered writes, as in the gateways of Switchboard."""
-
-TIMEOUT_MS = 1900
-"""`timeout_ms` of a push from a release that does not send it: 2 s, less the way back."""
-
-T = TypeVar("T")
-
-log = logging.getLogger("switchboard_service")
-
-
-class Message(TypedDict, total=False):
-    """Push as the cluster sends it, with either `data` or `data_b64`."""
-
-    event: str
-    data: Any
-    data_b64: str
-
-
-class Client(Protocol):
-    """Socket of your server."""
-
-    async def push(self, message: Message, /) -> bool:
-        """Writes a message. Returns False if the socket is closed."""
-
-    async def close(self, code: int, reason: str, /) -> None:
-        """Closes the socket."""
-
-    async def missed(self) -> None:
-        """Tells the client that it may have missed pushes."""
-
-
-class AcknowledgingClient(Client, Protocol):
-    """Socket whose client acknowledges messages. A plain `Client` gets a message with `ack`
-    `client` through `push`, and that does not count as delivered."""
-
-    async def ask(self, message: Message, /) -> object:
-        """Writes a message, and returns the reply when the client has acknowledged it."""
-
-
-class Background:
-    """Calls of the application that may outlast their request. Failures are logged."""
-
-    def __init__(self) -> None:
-        self._tasks: set[asyncio.Task[Any]] = set()
-
-    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._finished)
-        return task
-
-    def _finished(self, task: asyncio.Task[Any]) -> None:
-        self._tasks.discard(task)
-        if not task.cancelled() and (error := task.exception()):
-            log.error("a client failed", exc_info=error)
+MessageHandler = Callable[[Message], object]
 
 
 class Deliveries:
-    """Recent writes of one server."""
+    def __init__(self, session: Session, on_message: MessageHandler | None) -> None:
+        self._session, self._on_message = session, on_message
+        self._writes = Writes(session)
 
-    def __init__(self, background: Background) -> None:
-        self._background = background
-        self._remembered: OrderedDict[tuple[str, int], tuple[bytes, asyncio.Task[Json]]] = OrderedDict()
+    def start(self, body: Json) -> Answer:
+        """Starts a delivery. Deliveries reach a socket in the order of these calls, provided that
+        each answer becomes a task before the next call."""
+        if "batch" in body:
+            return _gathered([asyncio.create_task(self.start(one)) for one in body["batch"]])
+        if "call" in body:
+            return self._take_call(body["call"])
+        if body.get("type") == "release":
+            self._session.release(body)
+        elif "missed" in body:
+            self._tell_missed(body["missed"])
+        elif "session" in body:
+            return known(self._to_process(body))
+        elif body.get("all") or "topic" in body or "topics" in body:
+            return self._broadcast(body)
+        elif "connections" in body:
+            names = body["connections"]
+            return self._writes.start(
+                body, [(self._session.find(name), None) for name in names], partial(_named, names)
+            )
+        return known({"results": []})
 
-    async def write(self, push: Json, targets: Sequence[tuple[int, Client] | Json]) -> list[Json]:
-        """Returns a receipt for each target: a serial with its client, or a known receipt."""
-        message = cast(Message, {name: push[name] for name in Message.__annotations__ if name in push})
-        within = push.get("timeout_ms", TIMEOUT_MS) / 1000
-        fingerprint = hashlib.sha256(ascii(message).encode()).digest() if push["id"].startswith(KEYED_PREFIX) else None
+    async def _take_call(self, call: Json) -> Json:
+        registration = self._session.find(call["connection"])
+        if registration is None:
+            return {"call": {"status": "gone"}}
+        if not self._session.serves(registration):
+            return {"call": {"status": "fenced"}}
+        return {"call": await self._session.calls.pass_on(call, registration.serial, registration._client)}
 
-        def start(serial: int, client: Client) -> asyncio.Task[Json] | Json:
-            if earlier := self._remembered.get((push["id"], serial)):
-                return earlier[1] if earlier[0] == fingerprint else {"status": "refused"}
-            task = self._background.start(_write_to(client, message, push.get("ack") == "client", within))
-            if fingerprint:
-                self._remember((push["id"], serial), fingerprint, task)
-            return task
+    def _broadcast(self, push: Json) -> Answer:
+        excepted, devices = set(map(self._session.find, push.get("except", []))), push.get("devices")
+        served_elsewhere = set(push.get("except_topics", []))
+        meant = [
+            (one, topic)
+            for one, topic in self._audience(push).items()
+            if (not devices or one._fields.get("device", "") in devices) and served_elsewhere.isdisjoint(one._topics)
+        ]
+        targets = [target for target in meant if target[0] not in excepted]
+        return self._writes.start(push, targets, partial(_counted, len(meant) - len(targets)))
 
-        writes = [start(*target) if isinstance(target, tuple) else target for target in targets]
-        if tasks := [write for write in writes if isinstance(write, asyncio.Task)]:
-            await asyncio.wait(tasks, timeout=within)
-        return [_receipt(write) if isinstance(write, asyncio.Task) else write for write in writes]
+    def _audience(self, body: Json) -> dict[Registration, str | None]:
+        """Sockets that a broadcast or a notice means, each with the first of its topics."""
+        if body.get("all"):
+            return dict.fromkeys(list(self._session.sockets.values()))
+        audience: dict[Registration, str | None] = {}
+        for topic in [body["topic"]] if "topic" in body else body.get("topics", []):
+            for registration in self._session.topics.members(topic):
+                audience.setdefault(registration, topic)
+        return audience
 
-    def _remember(self, key: tuple[str, int], fingerprint: bytes, write: asyncio.Task[Json]) -> None:
-        self._remembered[key] = fingerprint, write
-        if len(self._remembered) > REMEMBERED_MAX:
-            self._remembered.popitem(last=False)
+    def _tell_missed(self, notice: Json) -> None:
+        named = filter(None, map(self._session.find, notice.get("connections", [])))
+        for registration in self._audience(notice) | dict.fromkeys(named):
+            self._session.background.tell(registration._client, "missed")
+
+    def _to_process(self, push: Json) -> Json:
+        is_taken = self._on_message is not None and self._writes.to_process(push, self._handle)
+        return {"delivered": 1} if is_taken else {"delivered": 0, "failed": 1}
+
+    async def _handle(self, message: Message) -> Json:
+        if self._on_message and inspect.isawaitable(result := self._on_message(message)):
+            await result
+        return {}
 
 
-async def _write_to(client: Client, message: Message, wants_ack: bool, within: float) -> Json:
-    if not (wants_ack and hasattr(client, "ask")):
-        return {"status": "written" if await client.push(message) else "gone"}
-    try:
-        async with asyncio.timeout(within):
-            return {"status": "acked", "reply": await client.ask(message)}
-    except TimeoutError:
-        return {"status": "timeout"}
+async def known(answer: Json) -> Json:
+    return answer
 
 
-def _receipt(write: asyncio.Task[Json]) -> Json:
-    if not write.done():
-        return {"status": "timeout"}
-    return {"status": "gone"} if write.cancelled() or write.exception() else write.result()
+async def _gathered(answers: list[asyncio.Task[Json]]) -> Json:
+    return {"batch": await asyncio.gather(*answers)}
+
+
+def _named(names: list[str], receipts: list[Json]) -> Json:
+    return {"results": [{"connection": name, **receipt} for name, receipt in zip(names, receipts, strict=True)]}
+
+
+def _counted(excepted: int, receipts: list[Json]) -> Json:
+    statuses = [receipt["status"] for receipt in receipts]
+    acked = statuses.count("acked")
+    delivered = acked + statuses.count("written")
+    return {"delivered": delivered, "acked": acked, "failed": len(statuses) - delivered, "excepted": excepted}

@@ -5,9 +5,10 @@ import contextlib
 from dataclasses import dataclass
 from typing import Any, Protocol
 
-from ._deliveries import Client, log
+from ._clients import Client
 from ._encoding import Json, encode, present
 from ._errors import HandlerError
+from ._trouble import log
 
 PER_SOCKET_MAX = 512
 """Maximum open calls of one socket, as in the gateways of Switchboard."""
@@ -51,8 +52,6 @@ class OpenCalls:
     """Open calls of one server."""
 
     def __init__(self, most: int) -> None:
-        if most < 1:
-            raise ValueError("calls_max: not a positive integer")
         self._most = most
         self._all: set[_OpenCall] = set()
         self._by_serial: dict[int, set[_OpenCall]] = {}

@@ -38,9 +38,17 @@ class MessageOptions(TypedDict, total=False):
     """Connections per second, for a topic or everybody with `ack` `none`."""
 
 
-class BatchOptions(ReadOptions, total=False):
+class KeyOptions(CallOptions, total=False):
     idempotency_key: str
     """Key with which the application can repeat the call; default: random."""
+
+
+class BatchOptions(ReadOptions, KeyOptions):
+    """Options of a whole batch."""
+
+
+class RegistryPushOptions(MessageOptions, KeyOptions):
+    """Options of a push of a `Registry`."""
 
 
 class PushOptions(MessageOptions, BatchOptions):

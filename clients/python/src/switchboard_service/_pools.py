@@ -121,6 +121,9 @@ class AsyncPools(_PerProcess[tuple[ssl.SSLContext, _OfLoops]]):
         sys.modules.setdefault("sniffio", None)  # type: ignore[arg-type]
         return tls, {}
 
+    def tls(self) -> ssl.SSLContext:
+        return self._own()[0]
+
     async def current(self) -> AsyncPool:
         (tls, pools), loop = self._own(), asyncio.get_running_loop()
         if known := pools.get(loop):

@@ -13,6 +13,9 @@ from ._gathering import Receiver, item_of
 from ._lookups import freshness
 from ._options import BatchItem, BatchOptions, MessageOptions, PushOptions, check
 
+BINARY = (bytes, bytearray, memoryview)
+"""Types of a binary payload."""
+
 T = TypeVar("T")
 
 
@@ -98,13 +101,21 @@ def to_one(receiver: Receiver, data: object, options: PushOptions) -> Call[PushR
     return _single(f"/v1/{kind}s/{segment(name)}/push", data, options, receiver)
 
 
+def to_topics(topics: Iterable[str], data: object, options: PushOptions) -> Call[PushResult]:
+    return _single("/v1/topics:push", data, options, names={"topics": listed(topics)})
+
+
+def to_session(session: str, data: object, options: PushOptions) -> Call[PushResult]:
+    return _single(f"/v1/sessions/{segment(session)}/push", data, options)
+
+
 def to_everybody(data: object, options: PushOptions) -> Call[PushResult]:
     return _single("/v1/broadcast", data, options)
 
 
 def to_users(users: Iterable[str], data: object, options: PushOptions) -> Call[dict[str, PushResult | Refused]]:
     check(options, PushOptions)
-    names, push = listed(users) or [], _Push(options)
+    names, push = listed(users) or [], Push(options)
 
     def result(entry: Json, answer: Json, lost: bool) -> PushResult | Refused:
         code = entry["outcome"]
@@ -124,7 +135,7 @@ def to_users(users: Iterable[str], data: object, options: PushOptions) -> Call[d
 
 def batch(items: Iterable[BatchItem], options: BatchOptions) -> Call[list[PushResult | Refused]]:
     check(options, BatchOptions)
-    bodies, push = [_item(item) for item in items], _Push(options)
+    bodies, push = [_item(item) for item in items], Push(options)
 
     def result(answer: Json, lost: bool) -> PushResult | Refused:
         return push.not_sent(error_of(answer, changes=True), lost) if "error" in answer else push.sent(answer, lost)
@@ -138,10 +149,12 @@ def batch(items: Iterable[BatchItem], options: BatchOptions) -> Call[list[PushRe
     )
 
 
-def _single(path: str, data: object, options: PushOptions, receiver: Receiver | None = None) -> Call[PushResult]:
+def _single(
+    path: str, data: object, options: PushOptions, receiver: Receiver | None = None, names: Json | None = None
+) -> Call[PushResult]:
     check(options, PushOptions)
-    push = _Push(options, receiver)
-    return push.call(path, _message(data, options), options.get("timeout") or 0, push.sent, lambda result: result)
+    push, body = Push(options, receiver), (names or {}) | _message(data, options)
+    return push.call(path, body, options.get("timeout") or 0, push.sent, lambda result: result)
 
 
 def _item(item: BatchItem) -> Json:
@@ -150,6 +163,13 @@ def _item(item: BatchItem) -> Json:
 
 
 def _message(data: object, options: MessageOptions) -> Json:
+    if isinstance(data, BINARY):
+        return {"data_b64": base64.b64encode(data).decode(), **terms(options)}
+    return {"data": data, **terms(options)}
+
+
+def terms(options: MessageOptions) -> Json:
+    """Fields of a push beside its receiver and its payload."""
     fields = {
         "event": options.get("event"),
         "ack": options.get("ack"),
@@ -160,18 +180,16 @@ def _message(data: object, options: MessageOptions) -> Json:
         "except": listed(options.get("exclude")),
         "rate_per_s": options.get("rate_per_s"),
     }
-    if isinstance(data, bytes | bytearray | memoryview):
-        return {"data_b64": base64.b64encode(data).decode(), **present(fields)}
-    return {"data": data, **present(fields)}
+    return present(fields)
 
 
-class _Push:
+class Push:
     """All attempts of a push, with one key. `lost`: an earlier one may have been delivered."""
 
     def __init__(self, options: BatchOptions, receiver: Receiver | None = None) -> None:
         """A push with a `receiver` may share a request."""
         key = options.get("idempotency_key")
-        self._key = str(uuid.uuid4()) if key is None else key
+        self.key = str(uuid.uuid4()) if key is None else key
         self._options, self._receiver = options, receiver
 
     def call(
@@ -179,19 +197,13 @@ class _Push:
     ) -> Call[T]:
         """`spread` applies one result to all receivers."""
 
-        def recover(error: SwitchboardError) -> T:
-            result = self.not_sent(error, lost=False)
-            if isinstance(result, Refused):
-                raise error
-            return spread(result)
-
-        key = header_value("idempotency_key", self._key)
+        key = header_value("idempotency_key", self.key)
         parameters, text = query(freshness(self._options)), encode(body)
         return Call(
             "POST",
             path + parameters,
             read,
-            recover,
+            lambda error: spread(self.failed(error, lost=False)),
             text,
             {"Idempotency-Key": key},
             changes=True,
@@ -215,9 +227,16 @@ class _Push:
         if error.code == "offline":
             return Offline(error.body["as_of_revision"], error.body.get("queued", 0))
         if is_transient(error):
-            return Unsettled("unknown" if error.code == "unknown" else "unavailable", error, self._key)
+            return Unsettled("unknown" if error.code == "unknown" else "unavailable", error, self.key)
         return Refused(error)
+
+    def failed(self, error: SwitchboardError, lost: bool) -> Offline | Unsettled:
+        """Result of a whole push without an answer. Raises the error of a refused one."""
+        result = self.not_sent(error, lost)
+        if isinstance(result, Refused):
+            raise error
+        return result
 
     def _unknown(self, latest: str) -> Unsettled:
         error = SwitchboardError("unknown", f"{latest}; an earlier attempt may have delivered the message")
-        return Unsettled("unknown", error, self._key)
+        return Unsettled("unknown", error, self.key)

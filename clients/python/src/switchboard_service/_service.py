@@ -57,6 +57,14 @@ class Service:
         """Pushes to the subscribers of a topic."""
         return self._transport.run(_pushes.to_one(("topic", topic), data, options))
 
+    def push_to_topics(self, topics: Iterable[str], data: object, **options: Unpack[PushOptions]) -> PushResult:
+        """Pushes to the subscribers of up to 256 topics, once to each. Nothing is stored."""
+        return self._transport.run(_pushes.to_topics(topics, data, options))
+
+    def push_to_session(self, session: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
+        """Pushes to the process that holds a session on a stream, not to its clients."""
+        return self._transport.run(_pushes.to_session(session, data, options))
+
     def broadcast(self, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes to every connection."""
         return self._transport.run(_pushes.to_everybody(data, options))

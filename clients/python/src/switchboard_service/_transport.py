@@ -1,10 +1,11 @@
 """Execution of calls with httpx, blocking and in asyncio."""
 
 import asyncio
+import copy
 import threading
 import time
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 import httpx
 
@@ -99,6 +100,12 @@ class AsyncTransport:
     def __init__(self, cluster: Cluster, ca: str | None) -> None:
         self.cluster = cluster
         self.pools = AsyncPools(ca)
+
+    def with_cluster(self, cluster: Cluster) -> Self:
+        """Transport with the same connections, and other time limits."""
+        other = copy.copy(self)
+        other.cluster = cluster
+        return other
 
     async def run(self, call: Call[T]) -> T:
         """Repeats a call until a process answers or refuses it."""

@@ -1,0 +1,76 @@
+"""Sockets of your server as a registry sees them, and the tasks that call them."""
+
+import asyncio
+from collections.abc import Coroutine
+from typing import Any, Protocol, TypedDict, TypeVar
+
+from ._trouble import log
+
+T = TypeVar("T")
+
+
+class Message(TypedDict, total=False):
+    """Push as the cluster sends it."""
+
+    event: str
+    topic: str
+    """Topic under which the socket gets the message."""
+    data: Any
+    """Any JSON value, or bytes."""
+    data_b64: str
+    """Only with a `deliver_url`: a binary payload, in place of `data`."""
+
+
+class Client(Protocol):
+    """Socket of your server."""
+
+    async def push(self, message: Message, /) -> bool:
+        """Writes a message. Returns False if the socket is closed."""
+
+    async def close(self, code: int, reason: str, /) -> None:
+        """Closes the socket."""
+
+    async def missed(self) -> None:
+        """Tells the client that it may have missed pushes."""
+
+
+class AcknowledgingClient(Client, Protocol):
+    """Socket whose client acknowledges messages. A plain `Client` gets a message with `ack`
+    `client` through `push`, and that does not count as delivered."""
+
+    async def ask(self, message: Message, /) -> object:
+        """Writes a message, and returns the reply when the client has acknowledged it."""
+
+
+class SubscribingClient(Client, Protocol):
+    """Socket whose client learns of subscriptions by services."""
+
+    async def subscriptions_changed(self, topics: list[str], begins: bool, /) -> None:
+        """Tells the client that it now gets these topics, or no longer gets them."""
+
+
+class Background:
+    """Calls of the application that may outlast their request. Failures are logged."""
+
+    def __init__(self) -> None:
+        self._tasks: set[asyncio.Task[Any]] = set()
+
+    def start(self, work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._finished)
+        return task
+
+    def tell(self, client: Client, method: str, *arguments: object) -> None:
+        """Calls a method of a client, if the client has it."""
+
+        async def call() -> None:
+            await getattr(client, method)(*arguments)
+
+        if hasattr(client, method):
+            self.start(call())
+
+    def _finished(self, task: asyncio.Task[Any]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()):
+            log.error("a client failed", exc_info=error)

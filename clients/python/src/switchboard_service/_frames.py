@@ -1,0 +1,73 @@
+"""Frames of a session stream as WebSocket messages."""
+
+import base64
+import json
+from typing import NamedTuple
+
+from ._encoding import Json, encode
+
+ENVELOPE_BYTES = 64
+"""Upper bound of the size of a frame without its body and payload."""
+
+
+class Limits(NamedTuple):
+    """Limits that a carrier names in its `hello`."""
+
+    heartbeat_ms: int
+    frame_bytes_max: int
+    pushes_max: int
+    push_bytes_max: int
+
+
+def request(kind: str, number: int, body: bytes, payload: bytes | None) -> bytes:
+    head = b'{"type":"%s","id":%d,"body":%s}' % (kind.encode(), number, body)
+    return head if payload is None else len(head).to_bytes(4) + head + payload
+
+
+def result(seq: int, body: Json, bytes_max: int) -> bytes:
+    """Result that the carrier can read, whatever the clients have replied."""
+    try:
+        text = encode(body)
+    except (TypeError, ValueError, RecursionError):
+        text = encode(_without_invalid_replies(body))
+    if len(text) + ENVELOPE_BYTES > bytes_max:
+        text = encode(_without_replies(json.loads(text), f"the answer has {len(text)} bytes; at most {bytes_max}"))
+    return b'{"type":"result","re":%d,"body":%s}' % (seq, text if len(text) + ENVELOPE_BYTES <= bytes_max else b"{}")
+
+
+def parse(message: bytes, is_binary: bool) -> Json:
+    """Frame of a message, with a binary payload as bytes in `data`. A frame whose body Python
+    can't parse, as with very deep nesting, has `unreadable` in its place."""
+    end = 4 + int.from_bytes(message[:4]) if is_binary else len(message)
+    text = message[4:end] if is_binary else message
+    try:
+        frame: Json = json.loads(text)
+    except (ValueError, RecursionError) as error:
+        return {**json.loads(text[: text.index(b',"body":')] + b"}"), "unreadable": str(error)}
+    if frame.get("type") == "deliver":
+        encoded = frame["body"].pop("data_b64", None)
+        if is_binary or encoded is not None:
+            frame["body"]["data"] = message[end:] if is_binary else base64.b64decode(encoded)
+    return frame
+
+
+def _without_invalid_replies(body: Json) -> Json:
+    def checked(receipt: Json) -> Json:
+        try:
+            # The two lists stand for the nesting of a receipt in its result.
+            encode([[receipt]])
+        except (TypeError, ValueError, RecursionError):
+            return _without_reply(receipt, "invalid")
+        return receipt
+
+    return {"results": [checked(receipt) for receipt in body.get("results", [])]}
+
+
+def _without_replies(body: Json, reason: str) -> Json:
+    if "call" in body:
+        return {"call": {"status": "answered", "error": {"code": "too_large", "message": reason}}}
+    return {"results": [_without_reply(one, "too_large") if "reply" in one else one for one in body.get("results", [])]}
+
+
+def _without_reply(receipt: Json, reason: str) -> Json:
+    return {"connection": receipt["connection"], "status": receipt["status"], "reply_error": reason}

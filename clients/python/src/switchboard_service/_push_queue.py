@@ -1,0 +1,166 @@
+"""Pushes of a process on its session stream: in order, bounded, and repeated on the next stream."""
+
+import asyncio
+from collections import OrderedDict
+from dataclasses import dataclass, field
+from functools import partial
+
+from ._encoding import Json, encode
+from ._errors import SwitchboardError
+from ._failover import PUSH_DEADLINE
+from ._frames import ENVELOPE_BYTES, Limits
+from ._options import RegistryPushOptions
+from ._pushes import BINARY, Push, PushResult, terms
+from ._stream import Response, Stream
+from ._trouble import Trouble
+from ._waiting import in_time
+
+WAITING_MAX, WAITING_BYTES_MAX = 10_000, 32 << 20
+"""Limits of the pushes that wait for a place on the stream."""
+
+OPEN_BYTES = 8 << 20
+"""Size of the open pushes at which no further one is sent. A renewal has to wait behind them."""
+
+
+@dataclass(eq=False)
+class _Entry:
+    body: bytes
+    payload: bytes | None
+    """Binary payload. Any other one is in the body."""
+    payload_bytes: int
+    """Size of the payload as the carrier counts it."""
+    response: asyncio.Future[Json | SwitchboardError] = field(default_factory=asyncio.Future)
+    sendings: int = 0
+
+    @staticmethod
+    def of(fields: Json, data: object) -> "_Entry":
+        if isinstance(data, BINARY):
+            payload = bytes(data)
+            return _Entry(encode(fields), payload, (len(payload) + 2) // 3 * 4)
+        text = encode(data)
+        return _Entry(b'%s,"data":%s}' % (encode(fields)[:-1], text), None, len(text))
+
+    @property
+    def size(self) -> int:
+        return len(self.body) + len(self.payload or b"")
+
+    def excess(self, limits: Limits | None) -> SwitchboardError | None:
+        """Refusal of a push that would get 413, or would make the carrier close the stream."""
+        if limits and self.payload_bytes > limits.push_bytes_max:
+            text = f"the payload of a push has {self.payload_bytes} bytes; at most {limits.push_bytes_max}"
+        elif self.size > (size_max := limits.frame_bytes_max - ENVELOPE_BYTES if limits else WAITING_BYTES_MAX):
+            text = f"a push has {self.size} bytes; at most {size_max}"
+        else:
+            return None
+        return SwitchboardError("too_large", f"too large: {text}", 413)
+
+
+class PushQueue:
+    def __init__(self, trouble: Trouble) -> None:
+        self._trouble, self._overflow = trouble, Trouble()
+        self._stream: Stream | None = None
+        self._sender: Stream | None = None
+        """Stream of all open pushes. A later stream gets none before these have their responses."""
+        self._waiting: OrderedDict[_Entry, None] = OrderedDict()
+        self._open: dict[_Entry, None] = {}
+        self._waiting_bytes = self._open_bytes = 0
+
+    async def push(self, receiver: Json, data: object, options: RegistryPushOptions) -> PushResult:
+        push = Push({"idempotency_key": options["idempotency_key"]} if "idempotency_key" in options else {})
+        entry = _Entry.of({**receiver, **terms(options), "idempotency_key": push.key}, data)
+        deadline = options.get("deadline")
+        within = (PUSH_DEADLINE if deadline is None else deadline) + (options.get("timeout") or 0)
+        self._admit(entry)
+        try:
+            await in_time(entry.response, within)
+        finally:
+            self._give_up(entry, f"within {within:g} s")
+        response, lost = entry.response.result(), entry.sendings > 1
+        try:
+            return push.failed(response, lost) if isinstance(response, SwitchboardError) else push.sent(response, lost)
+        except SwitchboardError as refusal:
+            self._trouble.note(f"push {refusal.code}", f"a push is refused: {refusal}")
+            raise
+
+    def use(self, stream: Stream) -> None:
+        self._stream = stream
+        self.send()
+
+    def send(self) -> None:
+        """Sends as many waiting pushes as the stream takes."""
+        stream = self._stream
+        if not stream or stream.end or stream.is_silent or (self._open and self._sender is not stream):
+            return
+        while self._waiting and len(self._open) < stream.limits.pushes_max and self._open_bytes < OPEN_BYTES:
+            entry = next(iter(self._waiting))
+            self._dequeue(entry)
+            if not self._refuse_excess(entry, stream.limits):
+                self._sender, self._open[entry] = stream, None
+                self._open_bytes += entry.size
+                entry.sendings += 1
+                stream.request("push", entry.body, partial(self._settle, stream, entry), entry.payload)
+        if not self._waiting:
+            self._overflow.recover("the queue of pushes is empty again")
+
+    async def flush(self, within: float) -> None:
+        """Waits for the responses to all earlier pushes."""
+        if responses := [entry.response for entry in [*self._open, *self._waiting]]:
+            await asyncio.wait(responses, timeout=within)
+
+    def close(self) -> None:
+        for entry in [*self._open, *self._waiting]:
+            self._give_up(entry, "before the registry was closed")
+
+    def _admit(self, entry: _Entry) -> None:
+        if self._refuse_excess(entry, self._stream.limits if self._stream else None):
+            return
+        if len(self._waiting) >= WAITING_MAX or self._waiting_bytes + entry.size > WAITING_BYTES_MAX:
+            text = f"the queue of pushes is full, with {len(self._waiting)} pushes of {self._waiting_bytes} bytes"
+            self._overflow.report("full", f"{text}; further ones are unavailable")
+            entry.response.set_result(SwitchboardError("unavailable", text))
+            return
+        self._enqueue(entry)
+        self.send()
+
+    def _refuse_excess(self, entry: _Entry, limits: Limits | None) -> bool:
+        if excess := entry.excess(limits):
+            entry.response.set_result(excess if not entry.sendings else SwitchboardError("unknown", str(excess)))
+        return excess is not None
+
+    def _settle(self, stream: Stream, entry: _Entry, response: Response) -> None:
+        if stream is not self._sender:
+            return
+        if response is None:
+            self._take_back()
+        else:
+            del self._open[entry]
+            self._open_bytes -= entry.size
+            # A repetition after 429 or 503 would arrive behind later pushes.
+            if not entry.response.done():
+                entry.response.set_result(response)
+        self.send()
+
+    def _take_back(self) -> None:
+        """Puts the open pushes of a closed stream before all waiting ones."""
+        for entry in reversed(self._open):
+            if not entry.response.done():
+                self._enqueue(entry)
+                self._waiting.move_to_end(entry, last=False)
+        self._sender, self._open, self._open_bytes = None, {}, 0
+
+    def _give_up(self, entry: _Entry, when: str) -> None:
+        """Ends the wait for a push. An open one keeps its place on the stream."""
+        if entry.response.done():
+            return
+        if entry in self._waiting:
+            self._dequeue(entry)
+        code, what = ("unknown", "no response") if entry.sendings else ("unavailable", "no gateway took the push")
+        entry.response.set_result(SwitchboardError(code, f"{what} {when}"))
+
+    def _enqueue(self, entry: _Entry) -> None:
+        self._waiting[entry] = None
+        self._waiting_bytes += entry.size
+
+    def _dequeue(self, entry: _Entry) -> None:
+        del self._waiting[entry]
+        self._waiting_bytes -= entry.size

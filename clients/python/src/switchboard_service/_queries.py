@@ -1,0 +1,99 @@
+"""Answers to the queries of the cluster, which does not know the subscribers of a topic."""
+
+import asyncio
+import contextlib
+import heapq
+from collections import Counter
+
+from ._encoding import Json, encode, present
+from ._registrations import Registration
+from ._session import Session
+
+META_BYTES_MAX = 512
+"""Maximum size of the metadata that presence shows."""
+
+MEMBERS_BYTES = 2 << 20
+"""Size at which a list of members ends early, so that it fits into a frame."""
+
+
+async def answer(session: Session, query: Json) -> Json:
+    match query.get("query"):
+        case "counts":
+            return {"counts": [session.topics.count(topic) for topic in query["topics"]]}
+        case "members":
+            if query.get("known") == session.topics.version(query["topic"]):
+                await session.topics.next_change(query["topic"], (query.get("timeout_ms") or 0) / 1000)
+            return _members(session, query)
+        case "topics":
+            return _largest_topics(session, query)
+        case "subscribe" | "unsubscribe" as verb:
+            sockets = [session.find(connection) for connection in query["connections"]]
+            results = (
+                await _subscribe(session, sockets, query) if verb == "subscribe" else _leave(session, sockets, query)
+            )
+            return {"results": results, "revision": session.revision}
+    return {}
+
+
+def _members(session: Session, query: Json) -> Json:
+    everybody, after = session.topics.members(query["topic"]), query.get("after") or 0
+    later = [one for one in everybody if one.serial > after]
+    members, size = [], 0
+    for registration in heapq.nsmallest(query["limit"], later, key=lambda one: one.serial):
+        members.append(_member(registration))
+        if (size := size + len(encode(members[-1]))) >= MEMBERS_BYTES:
+            break
+    version = session.topics.version(query["topic"])
+    return {"members": members, "more": len(members) < len(later), "count": len(everybody), "version": version}
+
+
+def _member(registration: Registration) -> Json:
+    user, device, meta = map(registration._fields.get, ("user", "device", "meta"))
+    shown = meta if meta and len(encode(meta)) <= META_BYTES_MAX else None
+    return present({"serial": registration.serial, "user": user, "device": device, "meta": shown})
+
+
+def _largest_topics(session: Session, query: Json) -> Json:
+    if query.get("connections") is None:
+        counts = {topic: len(room.members) for topic, room in session.topics.rooms.items()}
+    else:
+        counts = Counter(topic for one in set(map(session.find, query["connections"])) if one for topic in one._topics)
+    matches = (entry for entry in counts.items() if entry[0].startswith(query.get("prefix") or ""))
+    return {"topics": heapq.nsmallest(query["limit"], matches, key=lambda entry: (-entry[1], entry[0]))}
+
+
+async def _subscribe(session: Session, sockets: list[Registration | None], query: Json) -> list[str]:
+    """Subscribes sockets to all of the topics, or to none."""
+    topics = list(dict.fromkeys(query["topics"]))
+    added = {one: [topic for topic in topics if topic not in one._topics] for one in sockets if one}
+    rooms = {topic: session.enter(one, topic) for one in added for topic in topics}
+
+    def is_settled() -> bool:
+        return all(topic in session.topics.confirmed or not room.members for topic, room in rooms.items())
+
+    def result(one: Registration | None) -> str:
+        if one is None or not session.is_open(one):
+            return "gone"
+        return "done" if session.topics.confirmed.issuperset(topics) and one._topics.issuperset(topics) else "refused"
+
+    try:
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(query["timeout_ms"] / 1000):
+                await session.until(is_settled)
+        return list(map(result, sockets))
+    finally:
+        for one, new in added.items():
+            if result(one) != "done":
+                for topic in new:
+                    session.leave(one, topic)
+            elif new:
+                session.background.tell(one._client, "subscriptions_changed", new, True)
+
+
+def _leave(session: Session, sockets: list[Registration | None], query: Json) -> list[str]:
+    for one in filter(None, sockets):
+        if ended := [topic for topic in dict.fromkeys(query["topics"]) if topic in one._topics]:
+            for topic in ended:
+                session.leave(one, topic)
+            session.background.tell(one._client, "subscriptions_changed", ended, False)
+    return ["done" if one else "gone" for one in sockets]

@@ -1,0 +1,67 @@
+"""Registered socket, and the check of its fields."""
+
+import json
+from dataclasses import dataclass, field
+
+from ._clients import Client
+from ._encoding import Json, encode, present
+
+NAME_BYTES_MAX, META_BYTES_MAX = 255, 4096
+"""Maximum sizes: of a user, device or address, and of metadata."""
+
+
+@dataclass(frozen=True)
+class Owner:
+    """Connection that has the place of a refused socket."""
+
+    connection: str
+    gateway: str
+    granted: int
+    live: bool
+    """False if its session has ended, or if it waits for the place itself."""
+    device: str | None = None
+    url: str | None = None
+    """`url` of its server, if that has one."""
+
+
+@dataclass(eq=False)
+class Registration:
+    """Registered socket."""
+
+    serial: int
+    _client: Client = field(repr=False)
+    _fields: Json
+    since: int | None = None
+    """Revision of the latest grant. Each new owner of a user has a higher one."""
+    connection: str | None = None
+    """ID in the directory. It is `None` until the grant, and changes with the session."""
+    owner: Owner | None = None
+    """After a refusal with `conflict`: the connection that has the place."""
+    _served: bool = False
+    """Whether the application may have confirmed the connection to its client."""
+    _topics: set[str] = field(default_factory=set, repr=False)
+    _overdue_writes: int = field(default=0, repr=False)
+
+    def _operation(self) -> Json:
+        # With `since`, a later session does not take the user from a newer socket.
+        return present({"op": "register", "serial": self.serial, "since": self.since, **self._fields})
+
+
+def checked(fields: Json) -> Json:
+    """Fields of a registration. The cluster refuses a whole request for one malformed operation,
+    which would hold up all other users."""
+    names = {
+        name: str(fields[name]).encode(errors="replace") for name in ("user", "device", "remote") if name in fields
+    }
+    meta, most = encode(dict(fields.get("meta", {}))), fields.get("max", 1)
+    validity = {name: len(text) <= NAME_BYTES_MAX for name, text in names.items()} | {
+        "user": 0 < len(names.get("user", b"")) <= NAME_BYTES_MAX,
+        "meta": len(meta) <= META_BYTES_MAX,
+        "policy": fields.get("policy") in ("multi", "newest_wins", "oldest_wins"),
+        "per": fields.get("per") in ("user", "device"),
+        "max": type(most) is int and 0 < most < 1 << 32,
+    }
+    for name, is_valid in validity.items():
+        if not is_valid:
+            raise ValueError(f"{name}: invalid or too long")
+    return fields | {name: text.decode() for name, text in names.items()} | {"meta": json.loads(meta) or None}

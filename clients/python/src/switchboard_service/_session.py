@@ -1,0 +1,322 @@
+"""Session of one process: its sockets and topics, the batches of their changes, and its lease.
+
+One request at a time carries all changes, renews the lease, and brings back which sockets to close.
+A batch is repeated until it has results, so no change is lost, and none takes effect twice. A link
+does the sending: by HTTP, or on a session stream.
+"""
+
+import asyncio
+import itertools
+import threading
+import time
+from collections.abc import Callable
+
+from ._clients import Background, Client
+from ._encoding import Json, decode, encode, present
+from ._errors import SwitchboardError, error_of
+from ._open_calls import OpenCalls
+from ._registrations import Owner, Registration
+from ._topics import Room, Topics
+from ._trouble import Trouble, log
+from ._waiting import GRACE, pause, running_loop
+
+RETRY = 0.1
+"""Pause after an error, and while a user waits for another server, in seconds."""
+
+OUTAGE = 3.0
+"""Seconds without results after which users with the policy `multi` are served unregistered."""
+
+CHANGES_MAX, BATCH_BYTES = 500, 128 << 10
+"""Maximum number of changes in one batch, and the size at which a batch takes no further one. A
+slow cluster has to apply a batch within 1 s."""
+
+REASON_BYTES_MAX = 123
+"""Maximum size of a close reason."""
+
+
+class Session:
+    """State in the event loop of a registry. Other threads may `register` and `unregister`."""
+
+    def __init__(self, draining: asyncio.Event, calls_max: int) -> None:
+        self.loop = asyncio.get_running_loop()
+        self.id: str | None = None
+        self.revision = 0
+        self.is_closing = False
+        self.sockets: dict[int, Registration] = {}
+        self.topics = Topics()
+        self.calls = OpenCalls(calls_max)
+        self.background = Background()
+        self.trouble = Trouble()
+        self._draining = draining
+        self._serve_until = 0.0
+        self._renew_every = RETRY
+        self._is_outage = False
+        """Whether requests have had no results for `OUTAGE`."""
+        self._outage_timer: asyncio.TimerHandle | None = None
+        self._lock = threading.RLock()
+        """Guard of `sockets` and `_unsent`, whose serials must grow."""
+        self._serials = itertools.count(1)
+        self._pending: set[int] = set()
+        """Serials that wait for another server to release their user."""
+        self._unsent: dict[int, Json] = {}
+        """Operations that no request has carried yet, by serial."""
+        self._batch: list[Json] = []
+        """Operations that are repeated until they have results."""
+        self._seq = 0
+        self._missed: set[Registration] = set()
+        """Sockets that get `missed` as soon as pushes find them."""
+        self._changed = asyncio.Event()
+        self._progress = asyncio.Event()
+
+    # Sockets and topics
+
+    def register(self, client: Client, fields: Json) -> Registration:
+        with self._lock:
+            registration = Registration(next(self._serials), client, fields)
+            self.sockets[registration.serial] = registration
+            self._unsent[registration.serial] = registration._operation()
+        self.in_loop(self.hurry)
+        return registration
+
+    def unregister(self, registration: Registration) -> None:
+        serial = registration.serial
+        with self._lock:
+            if not self.is_open(registration):
+                return
+            del self.sockets[serial]
+            # A socket that comes and goes during an outage leaves nothing in the queue.
+            if self._unsent.pop(serial, None) is None:
+                self._unsent[serial] = {"op": "unregister", "serial": serial}
+        self.calls.disconnect(serial)
+        self.in_loop(lambda: self._forget(registration))
+
+    def evict(self, registration: Registration, code: int, reason: str) -> None:
+        """Stops serving a socket, and then closes it."""
+        self.unregister(registration)
+        text = reason.encode()[:REASON_BYTES_MAX].decode(errors="ignore")
+        self.background.tell(registration._client, "close", code, text)
+
+    def release(self, request: Json) -> None:
+        if registration := self.find(request["connection"]):
+            self.evict(registration, request["code"], request.get("reason") or "")
+
+    def enter(self, registration: Registration, topic: str) -> Room:
+        room = self.topics.add(registration, topic)
+        if self.topics.unsent:
+            self.hurry()
+        return room
+
+    def leave(self, registration: Registration, topic: str) -> None:
+        self.topics.remove(registration, topic)
+        self._resume_waiters()
+        if self.topics.unsent:
+            self.hurry()
+
+    def close(self) -> None:
+        """Stops serving everybody."""
+        self.is_closing = True
+        with self._lock:
+            self.sockets.clear()
+        self.calls.disconnect()
+        self._end_outage()
+        self._resume_waiters()
+        self.hurry()
+
+    def is_open(self, registration: Registration) -> bool:
+        return self.sockets.get(registration.serial) is registration
+
+    def holds(self, registration: Registration) -> bool:
+        """Whether a socket is registered, under a lease that lasts."""
+        return registration.connection is not None and time.monotonic() < self._serve_until
+
+    def serves(self, registration: Registration) -> bool:
+        return registration._fields["policy"] == "multi" or self.holds(registration)
+
+    def find(self, connection: str) -> Registration | None:
+        """Finds a socket by the ID of its connection: the number of the session, and the serial."""
+        _, session, serial = connection.split("-")
+        return self.sockets.get(int(serial)) if self.id == f"s-{session}" else None
+
+    def in_loop(self, change: Callable[[], None]) -> None:
+        """Makes a change in the event loop of the session, from any thread."""
+        if running_loop() is self.loop:
+            change()
+        elif not self.loop.is_closed():
+            self.loop.call_soon_threadsafe(change)
+
+    # Waits of the application
+
+    def may_serve(self, registration: Registration) -> bool:
+        may_serve = self.serves(registration) and (registration._served or self._is_outage)
+        registration._served |= may_serve
+        return may_serve
+
+    async def join(self, registration: Registration, topic: str) -> bool:
+        if not self.is_open(registration):
+            return False
+        room = self.enter(registration, topic)
+
+        def is_found() -> bool:
+            is_confirmed = topic in self.topics.confirmed and registration.connection is not None
+            return (is_confirmed or self._is_outage) and self.may_serve(registration)
+
+        def is_member() -> bool:
+            return registration.serial in room.members and self.is_open(registration)
+
+        await self.until(lambda: not is_member() or is_found())
+        if room.refusal:
+            raise SwitchboardError(room.refusal.code, str(room.refusal), body=room.refusal.body)
+        if is_member() and topic not in self.topics.confirmed:
+            room.early.add(registration)
+        return is_member()
+
+    async def until(self, holds: Callable[[], bool]) -> None:
+        """Waits for a condition, or for the end of the registry."""
+        while not self.is_closing and not holds():
+            await self._progress.wait()
+
+    # Requests of a link
+
+    def next_request(self) -> Json:
+        """Fields of the next `sync`."""
+        self.expect_results()
+        self._changed.clear()
+        if not self._batch:
+            # In a new session the topics come first, so that `missed` follows the last gap.
+            self._batch = self.topics.take(CHANGES_MAX)
+            self._batch += self._take_sockets(CHANGES_MAX - len(self._batch))
+            self._seq += bool(self._batch)
+        pending = list(itertools.islice(self._pending, CHANGES_MAX))
+        return present({"seq": self._seq if self._batch else None, "ops": self._batch, "pending": pending})
+
+    def expect_results(self) -> None:
+        """Starts the time after which missing results are an outage."""
+        if not self._outage_timer and not self.is_closing:
+            self._outage_timer = self.loop.call_later(OUTAGE, self._suspect_outage)
+
+    def renew(self, answer: Json, sent: float, request: Json | None = None) -> None:
+        """Acts on the response to a `sync`, or without a `request` to an `attach`. The lease counts
+        from `sent`. Raises the error of a batch that has no results."""
+        self._serve_until = sent + answer["serve_ms"] / 1000
+        self._renew_every = answer["renew_every_ms"] / 1000
+        self.revision = answer["revision"]
+        if answer.get("warning"):
+            log.warning("Switchboard: %s", answer["warning"])
+        if answer["session"] != self.id:
+            self._restart(answer["session"])
+        elif request is not None:
+            self._apply(answer, request["pending"])
+        for release in answer["requests"]:
+            self.release(release)
+        (self._draining.set if answer["draining"] else self._draining.clear)()
+        self._resume_waiters()
+        if "error" in answer:
+            raise error_of(answer, changes=True)
+
+    def fence(self) -> None:
+        """Stops serving exclusive users, because the session is over."""
+        self._serve_until = 0
+
+    def note_recovery(self) -> None:
+        if time.monotonic() < self._serve_until:
+            self.trouble.recover(f"connected to the cluster, with the session {self.id}")
+
+    def hurry(self) -> None:
+        """Starts the next request."""
+        self._changed.set()
+
+    async def idle(self) -> None:
+        """Waits for the next change, or until the next renewal is due."""
+        if not self._unsent and not self.topics.unsent:
+            await pause(RETRY if self._pending else self._renew_every, unless=self._changed)
+
+    def _take_sockets(self, most: int) -> list[Json]:
+        operations, size = [], 0
+        with self._lock:
+            for serial in list(itertools.islice(self._unsent, most)):
+                operations.append(self._unsent.pop(serial))
+                if (size := size + len(encode(operations[-1]))) >= BATCH_BYTES:
+                    break
+        return operations
+
+    def _apply(self, answer: Json, pending: list[int]) -> None:
+        if "error" not in answer:
+            self._end_outage()
+            done, self._batch = self._batch, []
+            for operation, result in zip(done, answer["results"], strict=True):
+                if operation["op"] == "join":
+                    self._settle_topic(operation["topics"][0], result)
+                elif operation["op"] == "register":
+                    self._settle_socket(operation["serial"], result)
+        for serial, granted in zip(pending, answer["granted"], strict=True):
+            self._settle_socket(serial, {"granted": granted})
+        for registration in [one for one in self._missed if one.connection]:
+            self._missed.remove(registration)
+            self.background.tell(registration._client, "missed")
+
+    def _restart(self, session: str) -> None:
+        """Joins all topics and registers all open sockets in a new session."""
+        if self.id and not self.trouble.is_lasting:
+            self.trouble.report("session", f"the session {self.id} has ended; all sockets are registered again")
+        self.id, self._seq, self._batch = session, 0, []
+        self._pending.clear()
+        self.topics.restart()
+        with self._lock:
+            self._unsent = {serial: registration._operation() for serial, registration in self.sockets.items()}
+            for registration in self.sockets.values():
+                registration.connection = None
+        if not self.sockets:
+            self._end_outage()
+        # The connections of these calls have ended with their session.
+        self.calls.disconnect()
+
+    def _settle_socket(self, serial: int, result: Json) -> None:
+        registration = self.sockets.get(serial)
+        if registration is None:
+            return
+        if error := result.get("error"):
+            registration.owner = decode(Owner, error["owner"]) if error.get("owner") else None
+            self.evict(registration, 1013 if error["temporary"] else 4004, error["code"])
+        elif granted := result.get("granted"):
+            # Between two sessions, and before the first grant, no push was sent here.
+            if registration._served and not registration.connection:
+                self._missed.add(registration)
+            registration.connection = f"c{str(self.id).removeprefix('s')}-{serial}"
+            registration._served, registration.since = True, granted
+            self._pending.discard(serial)
+        elif result.get("pending"):
+            self._pending.add(serial)
+
+    def _settle_topic(self, topic: str, result: Json) -> None:
+        if not (error := result.get("error")):
+            self._missed |= self.topics.confirm(topic)
+            return
+        text = f"the cluster refuses the topic {topic!r}: {error['message']}"
+        self.trouble.note("topic", text)
+        for registration in self.topics.refuse(topic, SwitchboardError(error["code"], text, body=result)):
+            self.background.tell(registration._client, "subscriptions_changed", [topic], False)
+
+    def _forget(self, registration: Registration) -> None:
+        self._pending.discard(registration.serial)
+        self._missed.discard(registration)
+        for topic in list(registration._topics):
+            self.topics.remove(registration, topic)
+        self._resume_waiters()
+        self.hurry()
+
+    def _suspect_outage(self) -> None:
+        # After a block of the loop, the results may be waiting in the socket.
+        self._outage_timer = self.loop.call_later(GRACE, self._begin_outage)
+
+    def _begin_outage(self) -> None:
+        self._is_outage = True
+        self._resume_waiters()
+
+    def _end_outage(self) -> None:
+        if self._outage_timer:
+            self._outage_timer.cancel()
+        self._is_outage, self._outage_timer = False, None
+
+    def _resume_waiters(self) -> None:
+        self._progress.set()
+        self._progress = asyncio.Event()

@@ -1,0 +1,169 @@
+"""One session stream: its requests, results, acknowledgements and signs of life."""
+
+import asyncio
+import itertools
+import ssl
+import time
+from collections.abc import Callable, Coroutine
+from functools import partial
+from typing import Any, NamedTuple
+
+from websockets.frames import CloseCode
+
+from . import _frames
+from ._encoding import Json
+from ._errors import SwitchboardError, error_of
+from ._failover import Endpoint
+from ._frames import Limits
+from ._trouble import log
+from ._waiting import GRACE, in_time
+from ._websocket import WebSocket
+
+OPENING = 1.0
+"""Time for the WebSocket and the `hello`, in seconds."""
+
+ACK_DELAY = 0.03
+"""Time after which a frame without a result is acknowledged, in seconds."""
+
+SILENT_HEARTBEATS = 2.5
+"""Heartbeats without a frame after which a carrier counts as lost."""
+
+Response = Json | SwitchboardError | None
+"""Body of a success, error of a failure, or `None` if the stream has closed first."""
+
+
+class Listener(NamedTuple):
+    start: Callable[[Json], Coroutine[Any, Any, Json]]
+    """Starts the work for a frame with a `seq`. The result is the body of its `result`."""
+    changed: Callable[["Stream"], None]
+    """Called when a stream closes, is asked to move, or begins or ends a silence."""
+
+
+class Stream:
+    def __init__(self, endpoint: Endpoint, listener: Listener) -> None:
+        self.endpoint = endpoint
+        self.limits = Limits(0, 0, 0, 0)
+        self.end: SwitchboardError | None = None
+        """Reason why the stream is closed."""
+        self.is_silent = False
+        self.must_move = False
+        """Whether no success of a `sync` can make this stream the right one again."""
+        self._listener = listener
+        self._loop = asyncio.get_running_loop()
+        self._socket = WebSocket(endpoint, "/v1/sessions:stream", self._read, self._closed)
+        self._opened = self._loop.create_future()
+        self._numbers = itertools.count(1)
+        self._requests: dict[int, Callable[[Response], None]] = {}
+        self._work: dict[int, asyncio.Task[Json]] = {}
+        self._newest = self._acknowledged = 0
+        self._is_ack_due = False
+        self._silence_timer: asyncio.TimerHandle | None = None
+
+    async def open(self, tls: ssl.SSLContext) -> None:
+        """Waits for the `hello`. Raises the reason why there is none."""
+        connecting = asyncio.create_task(self._socket.connect(tls))
+        try:
+            if not await in_time(self._opened, OPENING):
+                self.close(f"no WebSocket within {OPENING:g} s")
+        finally:
+            connecting.cancel()
+        if self.end:
+            raise self.end
+
+    def request(self, kind: str, body: bytes, done: Callable[[Response], None], payload: bytes | None = None) -> None:
+        """Sends a request. `done` runs before any later frame is handled."""
+        if self.end:
+            self._loop.call_soon(done, None)
+            return
+        number = next(self._numbers)
+        self._requests[number] = done
+        self._socket.send(_frames.request(kind, number, body, payload), is_binary=payload is not None)
+
+    def close(self, reason: str) -> None:
+        self._socket.close(reason)
+
+    def drop(self) -> None:
+        """Gives up the socket while the event loop does not run."""
+        self._socket.drop()
+
+    def _read(self, message: bytes, is_binary: bool) -> None:
+        try:
+            self._handle(_frames.parse(message, is_binary))
+        except (ValueError, LookupError, TypeError, AttributeError) as error:
+            self._socket.close(f"malformed frame: {type(error).__name__}: {error}", CloseCode.PROTOCOL_ERROR)
+        if self.is_silent and not self.end:
+            self.is_silent = False
+            self._listener.changed(self)
+
+    def _handle(self, frame: Json) -> None:
+        match frame.get("type"):
+            case "hello" if not self._opened.done():
+                self.limits = Limits(*(int(frame[name]) for name in Limits._fields))
+                self._opened.set_result(None)
+                self._watch_silence()
+            case "response":
+                response = _response(frame)
+                if done := self._requests.pop(frame["re"], None):
+                    done(response)
+            case "cancel":
+                if task := self._work.pop(frame["re"], None):
+                    task.cancel()
+            case "move":
+                self.must_move = True
+                self._listener.changed(self)
+            case _ if "seq" in frame:
+                self._start(frame)
+
+    def _start(self, frame: Json) -> None:
+        seq = self._newest = frame["seq"]
+        task = self._work[seq] = asyncio.create_task(self._listener.start(frame))
+        task.add_done_callback(partial(self._finish, seq))
+        if not self._is_ack_due:
+            self._is_ack_due = True
+            self._loop.call_later(ACK_DELAY, self._acknowledge)
+
+    def _finish(self, seq: int, task: asyncio.Task[Json]) -> None:
+        failure = None if task.cancelled() else task.exception()
+        if failure:
+            log.error("Switchboard: a request of the cluster has failed", exc_info=failure)
+        if self._work.pop(seq, None) and not task.cancelled():
+            self._acknowledged = max(self._acknowledged, seq)
+            self._socket.send(_frames.result(seq, {} if failure else task.result(), self.limits.frame_bytes_max))
+
+    def _acknowledge(self) -> None:
+        self._is_ack_due = False
+        if self._acknowledged < self._newest:
+            self._acknowledged = self._newest
+            self._socket.send(b'{"type":"ack","seq":%d}' % self._newest)
+
+    def _watch_silence(self, has_read: bool = False) -> None:
+        """`has_read`: the loop has looked at the socket since the time ran out."""
+        heartbeat = self.limits.heartbeat_ms / 1000
+        left = self._socket.heard + SILENT_HEARTBEATS * heartbeat - time.monotonic()
+        if left <= 0 and not has_read:
+            self._silence_timer = self._loop.call_later(GRACE, self._watch_silence, True)
+            return
+        self._silence_timer = self._loop.call_later(left if left > 0 else heartbeat, self._watch_silence)
+        if left <= 0 and not self.is_silent:
+            self.is_silent = True
+            self._listener.changed(self)
+
+    def _closed(self, reason: SwitchboardError) -> None:
+        self.end = reason
+        if self._silence_timer:
+            self._silence_timer.cancel()
+        if not self._opened.done():
+            self._opened.set_result(None)
+        work, requests, self._work, self._requests = self._work, self._requests, {}, {}
+        for task in work.values():
+            task.cancel()
+        for done in requests.values():
+            done(None)
+        self._listener.changed(self)
+
+
+def _response(frame: Json) -> Response:
+    if "unreadable" in frame:
+        return SwitchboardError("unknown", f"the response can't be read: {frame['unreadable']}")
+    body: Json = frame.get("body") or {}
+    return body if frame["status"] < 300 else error_of(body, changes=True, status=frame["status"])

@@ -1,0 +1,277 @@
+"""Link of a session to the cluster by session streams: renewals, and changes of the carrier.
+
+Two tasks run side by side. One sends each `sync` on the current stream. The other one attaches on a
+new stream when that is needed, and the old stream stays in use until then.
+"""
+
+import asyncio
+import itertools
+import random
+import time
+from collections.abc import Callable
+from typing import Any
+
+from . import _queries
+from ._deliveries import Answer, Deliveries, known
+from ._encoding import Json, encode, present
+from ._errors import SwitchboardError
+from ._failover import Endpoint
+from ._http_link import end_session
+from ._push_queue import PushQueue
+from ._session import RETRY, Session
+from ._stream import Listener, Response, Stream
+from ._transport import AsyncTransport
+from ._trouble import cause_of
+from ._waiting import in_time, pause
+
+ATTACHING, ENDING = 2.0, 2.0
+"""Time for an `attach`, and for each step of the end of a session, in seconds."""
+
+PAUSE_FIRST, PAUSE_MAX = 0.1, 2.0
+"""First and longest pause after all addresses have failed, in seconds."""
+
+GONE, SUPERSEDED = 410, 412
+"""Statuses of a `sync` after which its stream renews nothing."""
+
+FAULTS = (1002, 1008, 1009, 4401)
+"""Close codes that no change of the carrier explains."""
+
+HINTS = {
+    401: "check the key of the registry",
+    403: "the key needs the role gateway",
+    404: "check the app, and that the gateways run a release with session streams",
+    409: "each process needs its own name: leave out `gateway`",
+}
+
+
+class StreamLink:
+    def __init__(self, session: Session, deliveries: Deliveries, transport: AsyncTransport, identity: Json) -> None:
+        self.pushes = PushQueue(session.trouble)
+        self._session, self._deliveries, self._transport, self._identity = session, deliveries, transport, identity
+        self._current: Stream | None = None
+        self._streams: set[Stream] = set()
+        """Current stream, former ones with open calls, and the one of an attempt."""
+        self._attachments = itertools.count(1)
+        self._attempts = 0
+        """Attempts to attach since the latest successful `sync`."""
+        self._needs_carrier = asyncio.Event()
+        self._needs_carrier.set()
+        self._lost_carrier = asyncio.Event()
+        """Ends the pause between two rounds of attempts."""
+        self._attached: asyncio.Future[None] = asyncio.Future()
+        """Next attachment."""
+
+    async def run(self) -> None:
+        """Holds the session until it is closing, and then ends it."""
+        self._session.expect_results()
+        try:
+            async with asyncio.TaskGroup() as tasks:
+                loops = tasks.create_task(self._keep_attached()), tasks.create_task(self._keep_synced())
+                await self._session.until(lambda: False)
+                if self._is_usable():
+                    await self.pushes.flush(ENDING)
+                for task in loops:
+                    task.cancel()
+            await self._end()
+        finally:
+            self.pushes.close()
+            for stream in list(self._streams):
+                stream.close("the registry is closed")
+
+    def drop(self) -> None:
+        """Gives up all sockets while the event loop does not run."""
+        for stream in list(self._streams):
+            stream.drop()
+
+    def _is_usable(self) -> bool:
+        return self._current is not None and not self._current.end and not self._current.is_silent
+
+    async def _end(self) -> None:
+        if self._current and self._is_usable():
+            ended: asyncio.Future[Response] = asyncio.Future()
+            self._current.request("end", b'{"fenced":true}', ended.set_result)
+            if await in_time(ended, ENDING) and isinstance(ended.result(), dict):
+                return
+        await end_session(self._session, self._transport, ENDING)
+
+    # Renewals
+
+    async def _keep_synced(self) -> None:
+        while True:
+            stream, attached = self._current, self._attached
+            if stream is None or stream.end:
+                await asyncio.wait([attached])
+            elif await self._sync(stream, attached):
+                await self._session.idle()
+            else:
+                await asyncio.wait([attached], timeout=RETRY)
+
+    async def _sync(self, stream: Stream, attached: asyncio.Future[None]) -> bool:
+        """Sends one `sync`, and waits for its response or for the next stream."""
+        request, sent = self._session.next_request(), time.monotonic()
+
+        def settle(response: Response) -> bool:
+            # The next stream repeats the batch, so a late response of this one counts for nothing.
+            return stream is self._current and response is not None and self._synced(stream, request, sent, response)
+
+        succeeded = _request(stream, "sync", request, settle)
+        slow = asyncio.create_task(self._suspect(stream, succeeded))
+        try:
+            ends: list[asyncio.Future[Any]] = [succeeded, attached]
+            await asyncio.wait(ends, return_when=asyncio.FIRST_COMPLETED)
+        finally:
+            slow.cancel()
+        return succeeded.done() and succeeded.result()
+
+    async def _suspect(self, stream: Stream, response: asyncio.Future[bool]) -> None:
+        if not await in_time(response, self._identity["lease_ms"] / 4000) and stream is self._current:
+            self._look_elsewhere()
+
+    def _synced(self, stream: Stream, request: Json, sent: float, response: Json | SwitchboardError) -> bool:
+        if isinstance(response, SwitchboardError):
+            self._sync_failed(stream, response)
+            return False
+        try:
+            self._session.renew(response, sent, request)
+        except SwitchboardError as error:
+            self._session.trouble.report(cause_of(error), f"{stream.endpoint.url}: {error}")
+        # A carrier that renews the lease reaches the leader as well as any other.
+        if not stream.must_move:
+            self._attempts = 0
+            self._needs_carrier.clear()
+            if "error" not in response:
+                self._session.note_recovery()
+        return "error" not in response
+
+    def _sync_failed(self, stream: Stream, error: SwitchboardError) -> None:
+        if error.status == GONE:
+            self._session.fence()
+        if error.status not in (GONE, SUPERSEDED):
+            self._session.trouble.report(cause_of(error), f"{stream.endpoint.url}: {error}")
+        elif not stream.must_move:
+            stream.must_move = True
+            self._lost_carrier.set()
+        self._look_elsewhere()
+
+    # Changes of the carrier
+
+    def _look_elsewhere(self) -> None:
+        if self._current and not self._needs_carrier.is_set():
+            self._transport.cluster.avoid(self._current.endpoint)
+        self._needs_carrier.set()
+
+    async def _keep_attached(self) -> None:
+        cluster = self._transport.cluster
+        addresses, failures = len(cluster.in_turn()), dict[str, SwitchboardError]()
+        while True:
+            await self._needs_carrier.wait()
+            rounds, position = divmod(self._attempts, addresses)
+            if rounds and not position:
+                self._report(failures)
+                self._lost_carrier.clear()
+                longest = min(PAUSE_FIRST * 2 ** min(rounds - 1, 16), PAUSE_MAX)
+                await pause(longest * random.uniform(0.5, 1), unless=self._lost_carrier)
+            if not position:
+                failures.clear()
+            if self._needs_carrier.is_set():
+                self._attempts += 1
+                endpoint = cluster.preferred
+                if failure := await self._attempt(endpoint):
+                    failures[endpoint.url] = failure
+                    cluster.avoid(endpoint)
+                else:
+                    failures.clear()
+
+    def _report(self, failures: dict[str, SwitchboardError]) -> None:
+        """Logs a round of failed attempts under the cause that says most."""
+        if not failures:
+            return
+        reasons = "; ".join(f"{url}: {error}" for url, error in failures.items())
+        telling = next((error for error in failures.values() if cause_of(error) != "unavailable"), None)
+        hint = HINTS.get(telling.status or 0) if telling else None
+        text = f"no gateway takes the session stream{f' ({hint})' if hint else ''}: {reasons}"
+        self._session.trouble.report(cause_of(telling) if telling else "unavailable", text)
+
+    async def _attempt(self, endpoint: Endpoint) -> SwitchboardError | None:
+        stream = Stream(endpoint, Listener(self._start, self._changed))
+        self._streams.add(stream)
+        try:
+            await stream.open(self._transport.pools.tls())
+            if self._needs_carrier.is_set():
+                await self._attach(stream)
+        except SwitchboardError as error:
+            return error
+        finally:
+            if stream is not self._current:
+                stream.close("the attempt is over")
+        return None
+
+    async def _attach(self, stream: Stream) -> None:
+        request = present({**self._identity, "attachment": next(self._attachments), "session": self._session.id})
+        sent, refusals = time.monotonic(), list[SwitchboardError]()
+
+        def settle(response: Response) -> bool:
+            if isinstance(response, dict):
+                self._session.renew(response, sent)
+                self._switch_to(stream)
+            elif response:
+                refusals.append(response)
+            return True
+
+        await in_time(_request(stream, "attach", request, settle), ATTACHING)
+        if stream is not self._current:
+            # The request may have taken effect, and the close of its stream would end the session.
+            self._needs_carrier.set()
+            raise refusals[0] if refusals else stream.end or SwitchboardError("unavailable", "no response to attach")
+
+    def _switch_to(self, stream: Stream) -> None:
+        former, self._current = self._current, stream
+        if not stream.must_move:
+            self._needs_carrier.clear()
+        if former and former.is_silent:
+            former.close("the carrier is silent")
+        self.pushes.use(stream)
+        self._attached.set_result(None)
+        self._attached = asyncio.Future()
+        self._session.hurry()
+
+    def _changed(self, stream: Stream) -> None:
+        if stream.end:
+            self._streams.discard(stream)
+        if stream is not self._current:
+            if stream.is_silent:
+                stream.close("the carrier is silent")
+            return
+        if stream.end and stream.end.status in FAULTS:
+            self._session.trouble.report(f"close {stream.end.status}", f"{stream.endpoint.url}: {stream.end}")
+        if stream.end or stream.is_silent:
+            self._session.expect_results()
+            self._lost_carrier.set()
+        if stream.end or stream.is_silent or stream.must_move:
+            self._look_elsewhere()
+        self.pushes.send()
+
+    def _start(self, frame: Json) -> Answer:
+        if "unreadable" in frame:
+            self._session.trouble.note("unreadable", f"Python can't read a push or a call: {frame['unreadable']}")
+            return known({"results": []})
+        if frame.get("type") == "deliver":
+            return self._deliveries.start(frame["body"])
+        if frame.get("type") == "query":
+            return _queries.answer(self._session, frame["body"])
+        return known({})
+
+
+def _request(stream: Stream, kind: str, body: Json, settle: Callable[[Response], bool]) -> asyncio.Future[bool]:
+    """Sends a request. `settle` acts on its response before the stream handles a later delivery."""
+    settled: asyncio.Future[bool] = asyncio.Future()
+
+    def done(response: Response) -> None:
+        result = False
+        try:
+            result = settle(response)
+        finally:
+            settled.set_result(result)
+
+    stream.request(kind, encode(body), done)
+    return settled

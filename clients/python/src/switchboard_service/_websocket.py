@@ -1,0 +1,171 @@
+"""Outgoing WebSocket on the protocol layer of `websockets`, which does no I/O.
+
+This layer has no pings, compression, redirects, proxies from the environment or close timeout. A
+message is sent without a wait, so messages keep the order of the calls.
+"""
+
+import asyncio
+import contextlib
+import json
+import logging
+import os
+import ssl
+import time
+import weakref
+from collections.abc import Callable
+
+from websockets.client import ClientProtocol
+from websockets.frames import CloseCode, Frame, Opcode
+from websockets.http11 import Response
+from websockets.protocol import State
+from websockets.uri import parse_uri
+
+from ._errors import EXCERPT_MAX, FOREIGN_CODES, SwitchboardError, error_of
+from ._failover import Endpoint
+
+MESSAGE_BYTES_MAX = 32 << 20
+"""Maximum size of an incoming message. The default of `websockets` is below that of a push."""
+
+# At the level DEBUG, `websockets` would log the key and all payloads.
+_logger = logging.getLogger("switchboard_service.websocket")
+_logger.setLevel(logging.INFO)
+
+_sockets: weakref.WeakSet["WebSocket"] = weakref.WeakSet()
+
+
+def _drop_inherited() -> None:
+    """Drops the sockets of the parent, whose streams would otherwise outlive it."""
+    for socket in list(_sockets):
+        socket.drop()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_drop_inherited)
+
+
+class WebSocket(asyncio.Protocol):
+    def __init__(
+        self,
+        endpoint: Endpoint,
+        path: str,
+        on_message: Callable[[bytes, bool], None],
+        on_close: Callable[[SwitchboardError], None],
+    ) -> None:
+        """The second argument of `on_message` says that the message is binary."""
+        self.is_closed = False
+        self.heard = time.monotonic()
+        """Time of the latest incoming bytes."""
+        self._uri = parse_uri(f"ws{endpoint.url.removeprefix('http')}{path}")
+        self._headers = {name: value for name, value in endpoint.headers.items() if name != "Content-Type"}
+        self._on_message, self._on_close = on_message, on_close
+        self._protocol = ClientProtocol(self._uri, max_size=MESSAGE_BYTES_MAX, logger=_logger)
+        self._loop = asyncio.get_running_loop()
+        self._transport: asyncio.Transport | None = None
+        self._fragments: list[Frame] = []
+        self._is_flush_due = False
+
+    async def connect(self, tls: ssl.SSLContext) -> None:
+        """Starts the handshake. Any failure goes to `on_close`."""
+        try:
+            request = self._protocol.connect()
+            for name, value in self._headers.items():
+                request.headers[name] = value.decode()
+            self._protocol.send_request(request)
+            secure = tls if self._uri.secure else None
+            await self._loop.create_connection(lambda: self, self._uri.host, self._uri.port, ssl=secure)
+        except Exception as error:
+            self._end(SwitchboardError("unavailable", f"{type(error).__name__}: {error}"))
+
+    def send(self, message: bytes, is_binary: bool = False) -> None:
+        """Queues a message. The messages of one turn of the loop share a system call."""
+        if self.is_closed or self._protocol.state is not State.OPEN:
+            return
+        (self._protocol.send_binary if is_binary else self._protocol.send_text)(message)
+        if not self._is_flush_due:
+            self._is_flush_due = True
+            self._loop.call_soon(self._flush)
+
+    def close(self, reason: str, code: int = CloseCode.NORMAL_CLOSURE) -> None:
+        """Closes the socket without a wait for its peer, which may be frozen."""
+        if not self.is_closed and self._protocol.state is State.OPEN:
+            self._protocol.send_close(code)
+        self._end(SwitchboardError("unavailable", reason, status=code))
+
+    def drop(self) -> None:
+        """Gives up the descriptor without a close frame, and without the event loop. The null
+        device takes its number, which the transport still holds and may close later."""
+        self.is_closed = True
+        socket = self._transport.get_extra_info("socket") if self._transport else None
+        with contextlib.suppress(OSError):
+            if socket is not None and (descriptor := socket.fileno()) >= 0:
+                null = os.open(os.devnull, os.O_RDWR)
+                os.dup2(null, descriptor, inheritable=False)
+                os.close(null)
+        _sockets.discard(self)
+
+    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+        if self.is_closed:
+            transport.abort()
+            return
+        self._transport = transport
+        _sockets.add(self)
+        self._flush()
+
+    def connection_lost(self, error: Exception | None) -> None:
+        self._transport = None
+        if not self.is_closed:
+            # The end of the connection can be the end of a refusal.
+            self._protocol.receive_eof()
+            self._read_events()
+        self._end(SwitchboardError("unavailable", f"the connection has ended{f': {error}' if error else ''}"))
+
+    def data_received(self, data: bytes) -> None:
+        self.heard = time.monotonic()
+        self._protocol.receive_data(data)
+        self._read_events()
+        if failure := self._protocol.handshake_exc or self._protocol.parser_exc:
+            self._end(SwitchboardError("unavailable", f"{type(failure).__name__}: {failure}"))
+
+    def _read_events(self) -> None:
+        for event in self._protocol.events_received():
+            if self.is_closed:
+                return
+            if isinstance(event, Frame):
+                self._read_frame(event)
+            elif isinstance(event, Response) and event.status_code != 101:
+                self._end(_refusal(event))
+
+    def _read_frame(self, frame: Frame) -> None:
+        if frame.opcode is Opcode.CLOSE and (close := self._protocol.close_rcvd):
+            text = f"the gateway has closed the stream with {close.code}: {close.reason}"
+            self._end(SwitchboardError("unavailable", text, status=close.code))
+        elif frame.opcode is Opcode.PING:
+            self._flush()
+        elif frame.opcode is not Opcode.PONG:
+            self._fragments.append(frame)
+            if frame.fin:
+                parts, self._fragments = self._fragments, []
+                self._on_message(b"".join(part.data for part in parts), parts[0].opcode is Opcode.BINARY)
+
+    def _flush(self) -> None:
+        self._is_flush_due = False
+        if self._transport and not self.is_closed and not self._transport.is_closing():
+            self._transport.write(b"".join(self._protocol.data_to_send()))
+
+    def _end(self, reason: SwitchboardError) -> None:
+        if self.is_closed:
+            return
+        self._flush()
+        self.is_closed = True
+        _sockets.discard(self)
+        if self._transport:
+            self._transport.abort()
+        self._on_close(reason)
+
+
+def _refusal(response: Response) -> SwitchboardError:
+    status, text = response.status_code, bytes(response.body or b"").decode(errors="replace")
+    with contextlib.suppress(ValueError, LookupError, TypeError, AttributeError):
+        return error_of(json.loads(text), changes=False, status=status)
+    message = f"status {status}, not from Switchboard: {text[:EXCERPT_MAX]!r}"
+    return SwitchboardError(FOREIGN_CODES.get(status, "unavailable"), message, status)

@@ -1,0 +1,130 @@
+"""Writes of pushes to the sockets of a registry: once, and within the time of the push."""
+
+import asyncio
+import hashlib
+from collections import OrderedDict
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, cast
+
+from ._clients import Message
+from ._encoding import Json
+from ._registrations import Registration
+from ._session import Session
+
+KEYED_PREFIX = "m-k-"
+"""Prefix of the ID of a push that its sender may repeat."""
+
+REMEMBERED_MAX = 65_536
+"""Number of remembered writes, as in the gateways of Switchboard."""
+
+TIMEOUT_MS = 1900
+"""`timeout_ms` of a push from a release that does not send it: 2 s, less the way back."""
+
+OVERDUE_MAX, TOO_SLOW = 1024, 4130
+"""Writes that may wait for one socket beyond their timeout, and the close code after that."""
+
+PROCESS = 0
+"""Serial under which the messages to the process itself are remembered."""
+
+Write = asyncio.Task[Json] | Json
+"""Write on its way, or a known receipt."""
+
+Target = tuple[Registration | None, str | None]
+"""Socket, unless it is gone, and the topic under which it gets the message."""
+
+Summary = Callable[[list[Json]], Json]
+"""Answer to a push, from the receipts of its targets."""
+
+
+class Writes:
+    """Recent writes of one server."""
+
+    def __init__(self, session: Session) -> None:
+        self._session = session
+        self._remembered: OrderedDict[tuple[str, int], tuple[bytes, asyncio.Task[Json]]] = OrderedDict()
+
+    def start(self, push: Json, targets: Sequence[Target], answer: Summary) -> Coroutine[Any, Any, Json]:
+        """Starts the writes at once, which keeps pushes in order."""
+        message, fingerprint = _content(push)
+        within = push.get("timeout_ms", TIMEOUT_MS) / 1000
+
+        def start(registration: Registration | None, topic: str | None) -> Write:
+            if registration is None:
+                return {"status": "gone"}
+            if refusal := self._refusal(registration):
+                return refusal
+            own: Message = message if topic is None else {**message, "topic": topic}
+            key = push["id"], registration.serial
+            return self._once(key, fingerprint, lambda: self._write(registration, own, push, within))
+
+        return _await([(registration, start(registration, topic)) for registration, topic in targets], within, answer)
+
+    def to_process(self, push: Json, handle: Callable[[Message], Coroutine[Any, Any, Json]]) -> bool:
+        """Starts the handler of a message to the process. False: the ID is that of other data."""
+        message, fingerprint = _content(push)
+        return isinstance(self._once((push["id"], PROCESS), fingerprint, lambda: handle(message)), asyncio.Task)
+
+    def _refusal(self, registration: Registration) -> Json | None:
+        if not self._session.is_open(registration):
+            return {"status": "gone"}
+        if registration._overdue_writes >= OVERDUE_MAX:
+            self._session.evict(registration, TOO_SLOW, "the client reads too slowly")
+            return {"status": "slow"}
+        return None if self._session.serves(registration) else {"status": "fenced"}
+
+    def _once(
+        self, key: tuple[str, int], fingerprint: bytes | None, write: Callable[[], Coroutine[Any, Any, Json]]
+    ) -> Write:
+        if earlier := self._remembered.get(key):
+            return earlier[1] if earlier[0] == fingerprint else {"status": "refused"}
+        task = self._session.background.start(write())
+        if fingerprint:
+            self._remembered[key] = fingerprint, task
+            if len(self._remembered) > REMEMBERED_MAX:
+                self._remembered.popitem(last=False)
+        return task
+
+    async def _write(self, registration: Registration, message: Message, push: Json, within: float) -> Json:
+        # Another task may have blocked the loop since the start of this one.
+        if not self._session.serves(registration):
+            self._remembered.pop((push["id"], registration.serial), None)
+            return {"status": "fenced"}
+        client = registration._client
+        if not (push.get("ack") == "client" and hasattr(client, "ask")):
+            return {"status": "written" if await client.push(message) else "gone"}
+        try:
+            async with asyncio.timeout(within):
+                return {"status": "acked", "reply": await client.ask(message)}
+        except TimeoutError:
+            return {"status": "timeout"}
+
+
+def _content(push: Json) -> tuple[Message, bytes | None]:
+    """Message of a push, and its fingerprint if the push can come again."""
+    message = cast(Message, {name: push[name] for name in ("event", "data", "data_b64") if name in push})
+    return message, hashlib.sha256(ascii(message).encode()).digest() if push["id"].startswith(KEYED_PREFIX) else None
+
+
+async def _await(writes: list[tuple[Registration | None, Write]], within: float, answer: Summary) -> Json:
+    # Most writes are done in their first step, which precedes this one.
+    if tasks := [write for _, write in writes if isinstance(write, asyncio.Task) and not write.done()]:
+        await asyncio.wait(tasks, timeout=within)
+    return answer([_receipt(registration, write) for registration, write in writes])
+
+
+def _receipt(registration: Registration | None, write: Write) -> Json:
+    if not isinstance(write, asyncio.Task):
+        return write
+    if write.done():
+        return {"status": "gone"} if write.cancelled() or write.exception() else write.result()
+    if registration:
+        _count_overdue(registration, write)
+    return {"status": "timeout"}
+
+
+def _count_overdue(registration: Registration, write: asyncio.Task[Json]) -> None:
+    def finished(_: object) -> None:
+        registration._overdue_writes -= 1
+
+    registration._overdue_writes += 1
+    write.add_done_callback(finished)
