@@ -1,0 +1,50 @@
+"""Chat rooms in FastAPI. Every push finds its user or room, whichever worker has the socket."""
+
+import os
+from contextlib import suppress
+from dataclasses import dataclass
+
+from fastapi import FastAPI, WebSocket, WebSocketDisconnect
+from switchboard_service import Message, Registry
+
+APIS = os.environ.get("SWITCHBOARD_APIS", "http://127.0.0.1:8101,http://127.0.0.1:8102")
+
+app = FastAPI()
+registry = Registry(APIS, key=os.environ.get("SWITCHBOARD_KEY"))
+
+
+@dataclass
+class Client:
+    """Socket of one user, with the methods that the registry calls."""
+
+    socket: WebSocket
+
+    async def push(self, message: Message) -> bool:
+        data = message.get("data")
+        with suppress(WebSocketDisconnect, RuntimeError):
+            await (self.socket.send_bytes(data) if isinstance(data, bytes) else self.socket.send_json(message))
+            return True
+        return False
+
+    async def close(self, code: int, reason: str) -> None:
+        with suppress(WebSocketDisconnect, RuntimeError):
+            await self.socket.close(code, reason)
+
+    async def missed(self) -> None:
+        """The client then loads its state again."""
+        await self.push({"event": "missed"})
+
+
+@app.websocket("/ws")
+async def chat(socket: WebSocket, user: str, room: str = "lobby") -> None:
+    # Check a token or a cookie here, and take the user from it.
+    await socket.accept()
+    client, topic = Client(socket), f"room:{room}"
+    registration = registry.register(user, client)
+    try:
+        if await registry.join(registration, topic):
+            await client.push({"event": "welcome", "data": {"worker": os.getpid()}})
+            async for text in socket.iter_text():
+                await registry.push_to_topic(topic, {"from": user, "text": text}, event="chat")
+    finally:
+        registry.unregister(registration)
