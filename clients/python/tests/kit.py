@@ -1,0 +1,180 @@
+"""Vocabulary of the tests of `with-cluster`: a recording client, a relay, and waits."""
+
+import asyncio
+import inspect
+import logging
+import os
+import time
+import unittest
+import uuid
+from collections.abc import Awaitable, Callable
+from contextlib import closing, suppress
+from typing import Any
+from urllib.parse import urlsplit
+
+import httpx
+
+from switchboard_service import AsyncService, Message, Registration, Registry, SwitchboardError
+
+APIS = os.environ["SWITCHBOARD_APIS"].split(",")
+
+PATIENCE = 60.0
+"""Limit of each wait, in seconds."""
+
+PATIENT: dict[str, Any] = {"timeout": 30, "deadline": PATIENCE}
+"""Options of a push on a busy machine."""
+
+
+def unique(prefix: str) -> str:
+    return f"{prefix}-{uuid.uuid4().hex[:12]}"
+
+
+async def eventually(condition: Callable[[], Any]) -> Any:
+    """Waits until a function or a coroutine function returns something true."""
+    end = time.monotonic() + PATIENCE
+    while True:
+        value = condition()
+        if value := await value if inspect.isawaitable(value) else value:
+            return value
+        assert time.monotonic() < end, f"never true: {inspect.getsource(condition).strip()}"
+        await asyncio.sleep(0.02)
+
+
+class Recorder:
+    """Client that records all calls of the registry."""
+
+    def __init__(self) -> None:
+        self.user = unique("user")
+        self.messages: list[Message] = []
+        self.closes: list[int] = []
+        self.misses = 0
+        self.subscriptions: list[tuple[list[str], bool]] = []
+
+    @property
+    def data(self) -> list[Any]:
+        return [message["data"] for message in self.messages]
+
+    async def push(self, message: Message) -> bool:
+        self.messages.append(message)
+        return True
+
+    async def close(self, code: int, reason: str) -> None:
+        self.closes.append(code)
+
+    async def missed(self) -> None:
+        self.misses += 1
+
+    async def subscriptions_changed(self, topics: list[str], begins: bool) -> None:
+        self.subscriptions.append((topics, begins))
+
+
+class Relay:
+    """TCP relay to a gateway. It can hold back the bytes of either direction, or break."""
+
+    def __init__(self, api: str) -> None:
+        self._target = urlsplit(api)
+        self.url = ""
+        self.upward, self.downward = asyncio.Event(), asyncio.Event()
+        """Set while bytes flow to the gateway, and from it."""
+        self._writers: list[asyncio.StreamWriter] = []
+        self.resume()
+
+    async def open(self) -> None:
+        self._server = await asyncio.start_server(self._serve, "127.0.0.1", 0)
+        self.url = f"http://127.0.0.1:{self._server.sockets[0].getsockname()[1]}"
+
+    def hold(self) -> None:
+        self.upward.clear()
+        self.downward.clear()
+
+    def resume(self) -> None:
+        self.upward.set()
+        self.downward.set()
+
+    def cut(self) -> None:
+        """Breaks the connections for the process, while the gateway sees nothing."""
+        for writer in self._writers[::2]:
+            writer.transport.abort()
+
+    def close(self) -> None:
+        self._server.close()
+        for writer in self._writers:
+            writer.transport.abort()
+        self.resume()
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        with closing(writer), suppress(OSError, asyncio.CancelledError):
+            from_gateway, to_gateway = await asyncio.open_connection(self._target.hostname, self._target.port)
+            self._writers += writer, to_gateway
+            await asyncio.gather(_copy(reader, to_gateway, self.upward), _copy(from_gateway, writer, self.downward))
+
+
+async def _copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, gate: asyncio.Event) -> None:
+    with suppress(OSError):
+        while data := await reader.read(1 << 16):
+            await gate.wait()
+            if not writer.is_closing():
+                writer.write(data)
+
+
+class _Lines(logging.Handler):
+    def __init__(self) -> None:
+        super().__init__()
+        self.lines: list[str] = []
+
+    def emit(self, record: logging.LogRecord) -> None:
+        self.lines.append(self.format(record))
+
+
+class ClusterTest(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self) -> None:
+        loop = asyncio.get_running_loop()
+        loop.set_debug(False)
+        loop.slow_callback_duration = PATIENCE
+        self.service = AsyncService(APIS, deadline=PATIENCE, attempt=PATIENCE)
+        self.addAsyncCleanup(self.service.close)
+        self._log, logger = _Lines(), logging.getLogger("switchboard_service")
+        logger.addHandler(self._log)
+        self.addCleanup(logger.removeHandler, self._log)
+
+    def logged(self, text: str) -> int:
+        """Number of log lines with a text."""
+        return sum(text in line for line in self._log.lines)
+
+    async def becomes(self, read: Callable[[], Awaitable[Any]], expected: Any, of: Callable[[Any], Any]) -> None:
+        """Repeats a request until a part of its result is as expected. On a busy machine, the
+        cluster can give up a query to a registry."""
+        end, found = time.monotonic() + PATIENCE, None
+        while found != expected and time.monotonic() < end:
+            with suppress(SwitchboardError, httpx.HTTPStatusError):
+                found = of(await read())
+            await asyncio.sleep(0.02)
+        self.assertEqual(found, expected)
+
+    def registry(self, apis: str | list[str] = APIS, **settings: Any) -> Registry:
+        registry = Registry(apis, **{"lease": 60, **settings})
+        self.addAsyncCleanup(registry.close)
+        return registry
+
+    async def relay(self) -> Relay:
+        relay = Relay(APIS[0])
+        await relay.open()
+        self.addCleanup(relay.close)
+        return relay
+
+    async def connect(self, registry: Registry, client: Recorder, *topics: str, **options: Any) -> Registration:
+        registration = registry.register(client.user, client, **options)
+        async with asyncio.timeout(PATIENCE):
+            self.assertTrue(await registry.registered(registration))
+            for topic in topics:
+                self.assertTrue(await registry.join(registration, topic))
+        return registration
+
+    async def get(self, path: str) -> Any:
+        """Reads a route that the library does not have."""
+        async with httpx.AsyncClient(timeout=PATIENCE, trust_env=False) as http:
+            return (await http.get(APIS[0] + path)).raise_for_status().json()
+
+    async def post(self, path: str, body: bytes) -> int:
+        async with httpx.AsyncClient(timeout=PATIENCE, trust_env=False) as http:
+            return (await http.post(APIS[0] + path, content=body)).status_code

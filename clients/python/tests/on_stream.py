@@ -1,0 +1,216 @@
+"""Registry on a session stream: topics, queries, pushes, limits and lost carriers."""
+
+import asyncio
+import json
+import socket
+import time
+from typing import Any
+
+from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, eventually, unique
+
+from switchboard_service import IncomingCall, Message, Sent, Service, SwitchboardError
+
+
+class Topics(ClusterTest):
+    async def test_both_services_reach_each_subscriber_once_and_the_process(self) -> None:
+        inbox: list[Message] = []
+        registry, one, both = self.registry(on_message=inbox.append), Recorder(), Recorder()
+        a, b = unique("a"), unique("b")
+        await self.connect(registry, one, b)
+        await self.connect(registry, both, b, a)
+        session = registry.session or ""
+        with Service(APIS) as blocking:
+            results = [
+                await self.service.push_to_topics([a, b], 1, **PATIENT),
+                await asyncio.to_thread(blocking.push_to_topics, [b, a], b"\xff", **PATIENT),
+                await self.service.push_to_session(session, 3, event="e", **PATIENT),
+                await asyncio.to_thread(blocking.push_to_session, session, b"\x00", **PATIENT),
+            ]
+        self.assertEqual([isinstance(result, Sent) and result.delivered for result in results], [2, 2, 1, 1])
+        self.assertEqual(both.messages, [{"data": 1, "topic": a}, {"data": b"\xff", "topic": b}])
+        self.assertEqual(one.messages, [{"data": 1, "topic": b}, {"data": b"\xff", "topic": b}])
+        self.assertEqual(inbox, [{"event": "e", "data": 3}, {"data": b"\x00"}])
+        await registry.close()
+        self.assertEqual((await self.service.push_to_session(session, 5, **PATIENT)).outcome, "offline")
+
+    async def test_the_cluster_counts_lists_and_changes_the_subscribers(self) -> None:
+        registry, ann, bob, room = self.registry(), Recorder(), Recorder(), unique("room")
+        await self.connect(registry, ann, room, f"{room}:2")
+        await self.connect(registry, bob)
+        service, third = self.service, f"{room}:3"
+        await self.becomes(lambda: service.subscribe(bob.user, [room, third]), 1, lambda done: done.connections)
+        await self.becomes(lambda: service.topic(room), 2, lambda topic: topic.connections)
+        await self.becomes(
+            lambda: service.members(room), [ann.user, bob.user], lambda found: [one.user for one in found.members]
+        )
+        await self.becomes(lambda: self.get(f"/v1/topics?prefix={room}&limit=1"), {room: 2}, _counts)
+        await self.becomes(lambda: service.unsubscribe(bob.user, [room]), 1, lambda done: done.connections)
+        await self.becomes(lambda: self.get(f"/v1/users/{bob.user}/topics"), {third: 1}, _counts)
+        self.assertEqual(bob.subscriptions, [([room, third], True), ([room], False)])
+
+    async def test_more_topics_than_one_batch_takes_are_joined_and_left(self) -> None:
+        registry, client, prefix = self.registry(), Recorder(), unique("many")
+        registration, topics = await self.connect(registry, client), [f"{prefix}:{n}" for n in range(1200)]
+        self.assertTrue(all(await asyncio.gather(*(registry.join(registration, topic) for topic in topics))))
+        await self.becomes(lambda: self.service.topic(topics[-1]), 1, lambda topic: topic.connections)
+        registry.unregister(registration)
+        await self.becomes(lambda: self.get(f"/v1/topics?prefix={prefix}"), {}, _counts)
+        self.assertFalse(await registry.join(registration, prefix))
+
+    async def test_an_invalid_topic_fails_alone(self) -> None:
+        # With a key, the registry leaves topics of up to 200 bytes to the cluster.
+        registry, client, room = self.registry(key="unused"), Recorder(), unique("room")
+        registration = await self.connect(registry, client)
+        for topic in "", "a\n", "\ud800", "é" * 101:
+            with self.assertRaisesRegex(ValueError, "topic"):
+                await registry.join(registration, topic)
+        joins = (registry.join(registration, topic) for topic in ("x" * 129, room))
+        refusal, joined = await asyncio.wait_for(asyncio.gather(*joins, return_exceptions=True), PATIENCE)
+        self.assertIsInstance(refusal, SwitchboardError)
+        self.assertEqual((joined, self.logged("topic")), (True, 1))
+
+
+class Pushes(ClusterTest):
+    async def test_more_pushes_than_the_stream_takes_at_once_arrive_in_order(self) -> None:
+        registry, client = self.registry(), Recorder()
+        await self.connect(registry, client)
+        await asyncio.gather(*(registry.push_to_user(client.user, n, **PATIENT) for n in range(1500)))
+        await eventually(lambda: len(client.messages) >= 1500)
+        self.assertEqual(client.data, list(range(1500)))
+
+    async def test_a_bad_push_fails_alone(self) -> None:
+        registry, client = self.registry(), Recorder()
+        registration = await self.connect(registry, client)
+        connection = registration.connection
+        for data in "x" * (5 << 20), bytes(1 << 20), "x" * (1 << 20):
+            with self.assertRaisesRegex(SwitchboardError, "too large"):
+                await registry.push_to_user(client.user, data)
+        with self.assertRaisesRegex(SwitchboardError, "too large"):
+            await registry.push_to_user(client.user, 1, devices=["x" * (5 << 20)])
+        with self.assertRaises(SwitchboardError):
+            await registry.push_to_user(client.user, 1, event="\ud800", **PATIENT)
+        largest = bytes(range(256)) * 3000
+        self.assertEqual((await registry.push_to_user(client.user, largest, **PATIENT)).outcome, "delivered")
+        self.assertEqual((client.data, registration.connection, self.logged("too large")), ([largest], connection, 1))
+
+    async def test_a_push_that_python_cannot_parse_leaves_the_stream_open(self) -> None:
+        registry, client = self.registry(), Recorder()
+        await self.connect(registry, client)
+        await self.post(f"/v1/users/{client.user}/push", b'{"timeout_ms":30000,"data":%s}' % (b"9" * 5000))
+        self.assertEqual((await self.service.push_to_user(client.user, 1, **PATIENT)).outcome, "delivered")
+        self.assertEqual((client.data, self.logged("can't read")), ([1], 1))
+
+    async def test_replies_that_fit_into_no_frame_fail_alone(self) -> None:
+        class Replier(Recorder):
+            async def ask(self, message: Message) -> object:
+                return {1} if message["data"] == "odd" else "x" * (5 << 20)
+
+            async def answer_call(self, call: IncomingCall) -> object:
+                return "x" * (5 << 20)
+
+        registry, client = self.registry(), Replier()
+        await self.connect(registry, client)
+        for data, expected in ("odd", "invalid"), ("long", "too_large"):
+            pushed: Any = await self.service.push_to_user(client.user, data, ack="client", **PATIENT)
+            self.assertEqual(pushed.results[0].reply_error, expected)
+        called: Any = await registry.call(client.user, "long")
+        self.assertEqual((called.outcome, called.error.code), ("error", "too_large"))
+
+    async def test_a_client_that_never_reads_is_closed(self) -> None:
+        class Stalled(Recorder):
+            async def push(self, message: Message) -> bool:
+                return await asyncio.Event().wait()
+
+        registry, client = self.registry(), Stalled()
+        await self.connect(registry, client)
+
+        async def is_closed() -> bool:
+            await asyncio.gather(*(registry.push_to_user(client.user, n, timeout=0.3) for n in range(600)))
+            return bool(client.closes)
+
+        await eventually(is_closed)
+        self.assertEqual(client.closes, [4130])
+
+    async def test_without_a_cluster_the_queue_is_bounded_and_the_log_has_one_line(self) -> None:
+        with socket.socket() as deaf:
+            deaf.bind(("127.0.0.1", 0))
+            registry = self.registry(f"http://127.0.0.1:{deaf.getsockname()[1]}")
+            self.assertEqual((await registry.push_to_user("ann", 1, deadline=0.5)).outcome, "unavailable")
+            for data, fitting in (1, 10_000), (bytes(1 << 20), 31):
+                pushes = [
+                    asyncio.create_task(registry.push_to_user("ann", data, deadline=600)) for _ in range(fitting + 1)
+                ]
+                self.assertEqual((await asyncio.wait_for(pushes.pop(), PATIENCE)).outcome, "unavailable")
+                self.assertFalse(any(push.done() for push in pushes))
+                for push in pushes:
+                    push.cancel()
+                await asyncio.wait(pushes)
+            await eventually(lambda: self.logged("no gateway takes"))
+            self.assertEqual([self.logged("no gateway takes"), self.logged("is full")], [1, 1])
+
+
+class Failures(ClusterTest):
+    async def test_open_pushes_of_a_lost_carrier_are_repeated_and_arrive_once(self) -> None:
+        relay, receiver, client = await self.relay(), self.registry(), Recorder()
+        sender = self.registry([relay.url, APIS[1]])
+        await self.connect(receiver, client)
+        await self.connect(sender, Recorder())
+        session = sender.session
+        relay.downward.clear()
+        pushes = [asyncio.create_task(sender.push_to_user(client.user, n, **PATIENT)) for n in range(50)]
+        await eventually(lambda: len(client.data) == 50)
+        relay.cut()
+        pushes.append(asyncio.create_task(sender.push_to_user(client.user, 50, **PATIENT)))
+        self.assertNotIn("unavailable", {result.outcome for result in await asyncio.gather(*pushes)})
+        await eventually(lambda: 50 in client.data)
+        self.assertEqual((client.data, sender.session), (list(range(51)), session))
+
+    async def test_in_an_outage_a_join_returns_and_churn_leaves_nothing(self) -> None:
+        relay, client, room = await self.relay(), Recorder(), unique("room")
+        registry = self.registry(relay.url)
+        registration = await self.connect(registry, client)
+        relay.hold()
+        lost = asyncio.create_task(registry.push_to_user(unique("absent"), 1, deadline=0.1))
+        self.assertTrue(await asyncio.wait_for(registry.join(registration, room), PATIENCE))
+        self.assertEqual(((await lost).outcome, client.misses), ("unknown", 0))
+        for n in range(300):
+            self.assertTrue(await registry.join(registration, f"{room}:{n}"))
+            registry.leave(registration, f"{room}:{n}")
+        assert registry._runtime
+        self.assertLessEqual(registry._runtime.session.topics.unsent.keys(), {room})
+        relay.resume()
+        await eventually(lambda: client.misses)
+        self.assertEqual((await self.service.push_to_topic(room, 1, **PATIENT)).outcome, "delivered")
+
+    async def shortest_lease(self) -> int:
+        """Lease in seconds that outlasts two elections of this cluster."""
+        for lease in range(3, 30):
+            body = json.dumps({"gateway": unique("probe"), "lease_ms": lease * 1000})
+            if await self.post("/v1/sessions", body.encode()) != 400:
+                return lease
+        raise AssertionError("the cluster refuses every lease")
+
+    async def test_a_block_within_the_lease_changes_nothing_and_a_longer_one_is_told(self) -> None:
+        lease, room, kept, lost = await self.shortest_lease(), unique("room"), Recorder(), Recorder()
+        patient, hasty = self.registry(), self.registry(lease=lease)
+        first, second = await self.connect(patient, kept, room), await self.connect(hasty, lost, room)
+        connections = first.connection, second.connection
+        block_until_offline(lost.user, at_least=lease)
+        lost.misses = 0
+        await eventually(lambda: lost.misses and second.connection not in (None, connections[1]))
+        await eventually(lambda: self.logged("event loop was blocked") and self.logged("connected to the cluster"))
+        self.assertEqual((first.connection, kept.misses, lost.closes), (connections[0], 0, []))
+        await self.becomes(lambda: self.service.topic(room), 2, lambda topic: topic.connections)
+
+
+def block_until_offline(user: str, at_least: float) -> None:
+    """Blocks the event loop, as a handler with a blocking call does."""
+    start = time.monotonic()
+    with Service(APIS, deadline=PATIENCE) as service:
+        while time.monotonic() < start + at_least or service.user(user).online:
+            assert time.monotonic() < start + PATIENCE, "the user stays online"
+            time.sleep(0.2)
+
+
+def _counts(listed: Any) -> dict[str, int]:
+    return {entry["topic"]: entry["connections"] for entry in listed["topics"]}
