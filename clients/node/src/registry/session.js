@@ -20,8 +20,11 @@ export const RETRY_MS = 100;
 /** Time without results after which users with the policy `multi` are served unregistered. */
 const OUTAGE_MS = 3000;
 
-/** Maximum sockets, and maximum topics, in one request. The largest ones stay below 4 MB. */
-const CHANGES_MAX = 400;
+/** Maximum sockets, and maximum topics, in one request. */
+const CHANGES_MAX = 500;
+
+/** Size at which a request takes no more sockets. A busy cluster must apply it within 1 s. */
+const SOCKETS_BYTES_MAX = 128 * 1024;
 
 /** Maximum size of the reason in a close frame. */
 const REASON_BYTES_MAX = 123;
@@ -283,9 +286,11 @@ export class Session {
     this.#isRejoining &&= this.topics.hasUnsent;
     if (this.#isRejoining) return operations;
     const max = operations.length + CHANGES_MAX;
+    let bytes = 0;
     for (const [serial, operation] of this.#unsent) {
       this.#unsent.delete(serial);
-      if (operations.push(operation) === max) break;
+      bytes += Buffer.byteLength(JSON.stringify(operation));
+      if (operations.push(operation) === max || bytes >= SOCKETS_BYTES_MAX) break;
     }
     return operations;
   }

@@ -2,7 +2,7 @@
  * Way to the cluster for a process without a listener: the session stream. The link renews the
  * session on its current stream, and looks for another carrier while that stream is in doubt.
  */
-import { backoff, pause } from '../cluster.js';
+import { backoff } from '../cluster.js';
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorOf, isTransient } from '../errors.js';
 import { afterPatience } from './patience.js';
@@ -62,7 +62,8 @@ export class StreamLink {
   /** @type {'waiting' | 'due' | 'sent' | 'retrying'} */
   #syncState = 'waiting';
   #cancelTimer = () => {};
-  #stopping = new AbortController();
+  #endPause = () => {};
+  #isStopped = false;
 
   /**
    * @param {Session} session
@@ -105,7 +106,8 @@ export class StreamLink {
   async close() {
     await this.#pushes.close(REQUEST_MS);
     const stream = this.#current;
-    this.#stopping.abort();
+    this.#isStopped = true;
+    this.#endPause();
     this.#current = undefined;
     this.#cancelTimer();
     if (stream) await ask(stream, 'end', { fenced: true }).catch(this.#log.error);
@@ -114,7 +116,7 @@ export class StreamLink {
 
   get #needsCarrier() {
     const stream = this.#current;
-    return !this.#stopping.signal.aborted && (!stream || stream.isLeaving || stream.isSilent || this.#isSyncFailing);
+    return !this.#isStopped && (!stream || stream.isLeaving || stream.isSilent || this.#isSyncFailing);
   }
 
   /** Tries one address after the other, until the session has a stream that is not in doubt. */
@@ -123,10 +125,18 @@ export class StreamLink {
     this.#isSeeking = true;
     if (!this.#current) this.#session.expectResults();
     while (this.#needsCarrier) {
-      if (this.#rounds++ > 0) await pause(backoff(this.#rounds - 1), this.#stopping.signal).catch(() => {});
+      if (this.#rounds++ > 0) await this.#pause(backoff(this.#rounds - 1));
       await this.#tryAll();
     }
     this.#isSeeking = false;
+  }
+
+  /** @param {number} ms */
+  #pause(ms) {
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, ms);
+      this.#endPause = () => resolve(clearTimeout(timer));
+    });
   }
 
   async #tryAll() {
@@ -168,7 +178,7 @@ export class StreamLink {
    * @param {number} sentAt
    */
   #adopt(stream, answer, sentAt) {
-    if (this.#stopping.signal.aborted) return;
+    if (this.#isStopped) return;
     const former = this.#current;
     this.#current = stream;
     this.#isSyncFailing = false;
@@ -193,6 +203,8 @@ export class StreamLink {
     const line = `${stream.hello.gateway} has closed the session stream with ${code}: ${reason}`;
     if (WORTH_A_LINE.includes(code)) this.#log.fault(`close ${code}`, new Error(line));
     this.#session.expectResults();
+    // The carrier ends the session unless the next attachment follows at once.
+    this.#endPause();
     this.#seek();
   }
 
