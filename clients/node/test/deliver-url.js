@@ -1,0 +1,77 @@
+/** Registry with a `deliverUrl`: topics, pushes, signatures and batches. */
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import { buffer } from 'node:stream/consumers';
+import { test } from 'node:test';
+import { WebhookVerifier } from 'switchboard-service';
+import { LIMIT, PATIENCE_MS, connectClient, eventually, openRegistry, range } from './testbed.js';
+import { service, untilOutcome } from './testbed.js';
+
+const SECRET = 'a secret with at least thirty-two bytes';
+
+/**
+ * Registry behind a listener that checks signatures if there is a secret.
+ * @param {import('node:test').TestContext} t
+ * @param {Partial<import('switchboard-service').RegistrySettings>} [settings]
+ */
+async function openServer(t, settings = {}) {
+  const verifier = settings.deliverSecret && new WebhookVerifier(settings.deliverSecret);
+  /** @type {any[]} */
+  const bodies = [];
+  const server = createServer(async (request, response) => {
+    try {
+      const raw = await buffer(request);
+      const body = verifier ? verifier.verify(raw, request.headers) : JSON.parse(`${raw}`);
+      bodies.push(body);
+      response.end(JSON.stringify(await registry.deliver(body)));
+    } catch {
+      response.writeHead(401).end();
+    }
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => server.close().closeAllConnections());
+  const deliverUrl = `http://127.0.0.1:${/** @type {import('node:net').AddressInfo} */ (server.address()).port}/`;
+  const { registry, log } = openRegistry(t, { deliverUrl, ...settings });
+  return { registry, log, bodies, deliverUrl };
+}
+
+test('topics and pushes work, and bytes arrive in base64 as before', LIMIT, async (t) => {
+  const { registry } = await openServer(t);
+  const [ann, bob] = [await connectClient(registry, 'url-ann', ['url:a']), await connectClient(registry, 'url-bob')];
+  await untilOutcome('delivered', () => registry.pushToTopic('url:a', { event: 'e', data: Buffer.from('hi') }));
+  assert.equal(JSON.stringify(ann.messages[0]), '{"event":"e","topic":"url:a","data_b64":"aGk="}');
+  await untilOutcome('delivered', () => registry.pushToConnection(`${bob.registration.connection}`, { data: 1 }));
+  assert.equal(JSON.stringify(bob.messages[0]), '{"data":1}');
+  await registry.deliver({ id: 'm-1', connections: [], data: null, missed: { topics: ['url:a'] } });
+  assert.ok(ann.missed);
+  registry.leave(ann.registration, 'url:a');
+  await untilOutcome('offline', () => registry.pushToTopic('url:a', { data: 1 }));
+});
+
+test('a push to several topics reaches each subscriber once', LIMIT, async (t) => {
+  const { registry } = await openServer(t);
+  const both = await connectClient(registry, 'url-both', ['url:x', 'url:y']);
+  const one = await connectClient(registry, 'url-one', ['url:y']);
+  const options = { idempotencyKey: `${registry.session}` };
+  const result = await untilOutcome('delivered', () => registry.pushToTopics(['url:x', 'url:y'], { data: 1 }, options));
+  assert.equal(result.delivered, 2);
+  assert.deepEqual([both, one].map(({ messages }) => messages.map(({ topic }) => topic)), [['url:x'], ['url:y']]);
+});
+
+test('requests are signed, and a batch is one request', LIMIT, async (t) => {
+  const { registry, bodies, deliverUrl } = await openServer(t, { deliverSecret: SECRET, deliverBatches: true });
+  const cy = await connectClient(registry, 'url-cy');
+  await service.pushBatch(range(20).map((data) => ({ user: 'url-cy', data, timeoutMs: PATIENCE_MS })));
+  await eventually(() => assert.deepEqual(cy.data(), range(20)));
+  assert.equal(bodies.find(({ batch }) => batch)?.batch.length, 20);
+  assert.equal((await fetch(deliverUrl, { method: 'POST', body: '{"id":"m-1","all":true,"data":1}' })).status, 401);
+});
+
+test('a second session with the same URL logs a warning', LIMIT, async (t) => {
+  const { registry, deliverUrl } = await openServer(t);
+  await registry.ready();
+  const second = openRegistry(t, { deliverUrl });
+  await second.registry.ready();
+  assert.equal(second.log.filter((line) => line.includes('deliver_url')).length, 1, second.log.join('\n'));
+});

@@ -1,0 +1,131 @@
+/** Registries, clients and waits for the tests of `with-cluster`. */
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { connect, createServer } from 'node:net';
+import { after } from 'node:test';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { Registry, Service } from 'switchboard-service';
+import * as ws from 'ws';
+
+/**
+ * @import { AddressInfo, Socket } from 'node:net'
+ * @import { TestContext } from 'node:test'
+ * @import { Client, Message, RegisterOptions, RegistrySettings } from 'switchboard-service'
+ */
+
+export const PATIENCE_MS = 60_000;
+
+/** Options of a test. */
+export const LIMIT = { timeout: 3 * PATIENCE_MS };
+
+export const apis = (process.env.SWITCHBOARD_APIS ?? '').split(',');
+
+export const service = new Service({ apis, deadlineMs: PATIENCE_MS, attemptMs: PATIENCE_MS / 2 });
+after(() => service.close());
+
+/**
+ * Waits until a check passes without an exception.
+ * @param {() => unknown} check
+ */
+export async function eventually(check) {
+  for (const deadline = performance.now() + PATIENCE_MS; ; await sleep(25)) {
+    try {
+      return await check();
+    } catch (error) {
+      if (performance.now() > deadline) throw error;
+    }
+  }
+}
+
+/**
+ * Repeats a push or call until it has an outcome, which a stalled machine can deny it.
+ * @param {string} outcome
+ * @param {() => Promise<{ outcome: string }>} send
+ * @returns {Promise<any>}
+ */
+export function untilOutcome(outcome, send) {
+  return eventually(async () => {
+    const result = await send();
+    assert.equal(result.outcome, outcome, JSON.stringify(result));
+    return result;
+  });
+}
+
+/**
+ * Registry that ends with the test, and its log.
+ * @param {TestContext} t
+ * @param {Partial<RegistrySettings>} [settings]
+ */
+export function openRegistry(t, settings) {
+  /** @type {string[]} */
+  const log = [];
+  const note = (/** @type {unknown} */ line) => void log.push(`${line}`);
+  const registry = new Registry({ apis, leaseMs: PATIENCE_MS, onError: note, onRecovery: note, ...settings });
+  t.after(() => registry.close());
+  return { registry, log };
+}
+
+/**
+ * Registers a client that records what it gets.
+ * @param {Registry} registry
+ * @param {string} user
+ * @param {RegisterOptions & { client?: Partial<Client> }} [options]
+ */
+export function addClient(registry, user, { client, ...options } = {}) {
+  /** @type {Message[]} */
+  const messages = [];
+  const state = { messages, missed: 0, data: () => messages.map(({ data }) => data) };
+  const push = (/** @type {Message} */ message) => messages.push(message) > 0;
+  const registration = registry.register(user, { push, close() {}, missed: () => state.missed++, ...client }, options);
+  return Object.assign(state, { registration });
+}
+
+/**
+ * Registers a client, and waits until the directory has it in these topics.
+ * @param {Registry} registry
+ * @param {string} user
+ * @param {string[]} [topics]
+ * @param {Parameters<typeof addClient>[2]} [options]
+ */
+export async function connectClient(registry, user, topics = [], options = {}) {
+  const client = addClient(registry, user, options);
+  await Promise.all(topics.map((topic) => registry.join(client.registration, topic)));
+  assert.ok(await registry.registered(client.registration));
+  for (const topic of topics) await eventually(async () => assert.ok((await service.topic(topic)).gateways.length));
+  return client;
+}
+
+/**
+ * TCP relay to the first gateway. `frames` are the text frames that registries have sent.
+ * @param {TestContext} t
+ */
+export async function openRelay(t) {
+  /** @type {Set<Socket>} */
+  const sockets = new Set();
+  const { hostname, port } = new URL(apis[0] ?? '');
+  const cut = () => sockets.forEach((socket) => socket.destroy());
+  const relay = { url: '', refuses: false, dropsAnswers: false, cut, frames: /** @type {any[]} */ ([]) };
+  const server = createServer({ noDelay: true }, (near) => {
+    if (relay.refuses) return void near.destroy();
+    const far = connect({ host: hostname, port: Number(port), noDelay: true });
+    for (const socket of [near, far]) {
+      sockets.add(socket);
+      socket.on('error', () => {}).on('close', () => (sockets.delete(socket), near.destroy(), far.destroy()));
+    }
+    const receiver = new /** @type {any} */ (ws).Receiver({ isServer: true }).on('error', () => {});
+    receiver.on('message', (/** @type {Buffer} */ text) => relay.frames.push(JSON.parse(`${text}`)));
+    // Frames follow the response to the handshake. The receiver unmasks them in place.
+    far.once('data', () => near.on('data', (data) => receiver.write(Buffer.from(data))));
+    near.pipe(far);
+    far.on('data', (data) => relay.dropsAnswers || near.write(data));
+  });
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => (server.close(), relay.cut()));
+  relay.url = `http://127.0.0.1:${/** @type {AddressInfo} */ (server.address()).port}`;
+  return relay;
+}
+
+/** @param {number} count */
+export function range(count) {
+  return Array.from({ length: count }, (_, index) => index);
+}
