@@ -1,0 +1,55 @@
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.net.StandardSocketOptions;
+import java.net.URI;
+import java.security.NoSuchAlgorithmException;
+import java.time.Duration;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import switchboard.service.Registry;
+
+/** One process of the server under test. */
+public final class Worker {
+    private static final int BACKLOG = 1024;
+    private static final int CODE_RESTART = 1012;
+
+    private final Set<Peer> peers = ConcurrentHashMap.newKeySet();
+    private final Registry registry = Registry.builder(System.getenv("SWITCHBOARD_APIS"))
+            .key(System.getenv("SWITCHBOARD_KEY"))
+            .app(System.getenv("SWITCHBOARD_APP"))
+            .lease(Duration.ofMillis(Long.parseLong(System.getenv("LEASE_MS"))))
+            .onDrain(() -> peers.forEach(peer -> peer.leave(CODE_RESTART)))
+            .onMessage(message -> peers.forEach(peer -> peer.tell(message)))
+            .build();
+
+    private Worker() { }
+
+    public static void main(String[] arguments) throws IOException {
+        new Worker().listen(URI.create("ws://" + System.getenv("LISTEN")));
+    }
+
+    private void listen(URI address) throws IOException {
+        Runtime.getRuntime().addShutdownHook(new Thread(registry::close));
+        registry.ready();
+        try (ServerSocket listener = new ServerSocket()) {
+            listener.setOption(StandardSocketOptions.SO_REUSEPORT, true);
+            listener.bind(new InetSocketAddress(address.getHost(), address.getPort()), BACKLOG);
+            while (true) {
+                Socket socket = listener.accept();
+                new Thread(() -> serve(socket)).start();
+            }
+        }
+    }
+
+    private void serve(Socket socket) {
+        try (socket) {
+            new Peer(registry, new Wire(socket)).serve(peers);
+        } catch (IOException gone) {
+            // The peer has unregistered itself.
+        } catch (NoSuchAlgorithmException error) {
+            throw new IllegalStateException("every JVM has SHA-1", error);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+import java.io.IOException;
+import java.io.InputStream;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
+import java.net.URI;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicLong;
+
+/** TCP relay in front of one API, which loses responses and connections on demand. */
+final class Relay implements AutoCloseable {
+    /** What happens to the traffic. */
+    enum Mode {
+        OPEN,
+        /** Requests pass, and the first bytes of a response end its connection. */
+        BREAK_RESPONSES,
+        /** Requests pass, and responses vanish. */
+        DROP_RESPONSES,
+        /** New connections are closed at once. */
+        REFUSE
+    }
+
+    final String url;
+    final AtomicLong bytesSent = new AtomicLong();
+    final AtomicLong refusals = new AtomicLong();
+    volatile Mode mode = Mode.OPEN;
+
+    private final ServerSocket listener = new ServerSocket(0, 128, InetAddress.getLoopbackAddress());
+    private final Set<Socket> sockets = ConcurrentHashMap.newKeySet();
+
+    Relay(String api) throws IOException {
+        url = "http://127.0.0.1:" + listener.getLocalPort();
+        new Thread(() -> accept(URI.create(api))).start();
+    }
+
+    /** Ends all connections, and refuses new ones. */
+    void cut() throws IOException {
+        mode = Mode.REFUSE;
+        for (Socket socket : sockets) {
+            socket.close();
+        }
+    }
+
+    @Override
+    public void close() throws IOException {
+        listener.close();
+        cut();
+    }
+
+    private void accept(URI api) {
+        try {
+            while (true) {
+                Socket client = listener.accept();
+                sockets.add(client);
+                if (mode == Mode.REFUSE) {
+                    refusals.incrementAndGet();
+                    client.close();
+                } else {
+                    Socket server = new Socket(api.getHost(), api.getPort());
+                    new Thread(() -> copy(client, server, true)).start();
+                    new Thread(() -> copy(server, client, false)).start();
+                }
+            }
+        } catch (IOException closed) {
+            // The test is over.
+        }
+    }
+
+    private void copy(Socket from, Socket to, boolean isRequest) {
+        try (from; to) {
+            to.setTcpNoDelay(true);
+            InputStream input = from.getInputStream();
+            byte[] buffer = new byte[1 << 16];
+            for (int length = input.read(buffer); length > 0; length = input.read(buffer)) {
+                Mode now = isRequest ? Mode.OPEN : mode;
+                bytesSent.addAndGet(isRequest ? length : 0);
+                if (now == Mode.OPEN) {
+                    to.getOutputStream().write(buffer, 0, length);
+                } else if (now != Mode.DROP_RESPONSES) {
+                    return;
+                }
+            }
+        } catch (IOException closed) {
+            // The other direction has ended the connection.
+        }
+    }
+}

@@ -1,0 +1,217 @@
+package switchboard.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.stream.Collectors;
+
+/** Streams of a session: the current one, the search for the next one, and those that retire. */
+final class Carriers implements Stream.Listener {
+    private static final long OPEN_MS = 1000;
+    private static final long ATTACH_MS = 2000;
+    private static final long PAUSE_MS_FIRST = 100;
+
+    /** Pause after a round in which every address has refused the key. */
+    private static final long KEY_PAUSE_MS = 3000;
+
+    private static final Set<Integer> KEY_REFUSALS = Set.of(401, 403);
+
+    /** Session that the streams carry. */
+    interface Owner {
+        ObjectNode attachment();
+
+        /** A stream has become the current one. {@code sentAt} is the time of its request. */
+        void attached(JsonNode response, long sentAt);
+
+        CompletableFuture<ObjectNode> asked(String type, JsonNode body, byte[] payload, int bytesMax);
+
+        void closed(Stream stream, int code, String reason);
+    }
+
+    private record Failure(int code, String reason) { }
+
+    private final Reactor reactor;
+    private final Log log;
+    private final Cluster cluster;
+    private final Owner owner;
+    private final Reactor.Timer pause;
+    private final Reactor.Timer patience;
+    private final Set<Stream> open = new HashSet<>();
+    /** Failed attempts since the last attachment. */
+    private final Map<Endpoint, Failure> failures = new LinkedHashMap<>();
+
+    private Stream current;
+    private Stream candidate;
+    private boolean isAttaching;
+    private boolean isWanted;
+    private boolean isClosed;
+    /** Index of the next address. A random start spreads processes over the gateways. */
+    private int next;
+    /** Attempts since the last good sync. A carrier that attaches and then fails counts, too. */
+    private int attempts;
+
+    Carriers(Reactor reactor, Log log, Cluster cluster, Owner owner) {
+        this.reactor = reactor;
+        this.log = log;
+        this.cluster = cluster;
+        this.owner = owner;
+        this.pause = reactor.timer();
+        this.patience = reactor.timer();
+        this.next = ThreadLocalRandom.current().nextInt(cluster.endpoints.size());
+    }
+
+    /** Stream for requests, or null. */
+    Stream current() {
+        return current == null || current.isFenced ? null : current;
+    }
+
+    /** Looks for another carrier. The current one stays in use meanwhile. */
+    void seek() {
+        isWanted = true;
+        if (isClosed || candidate != null || pause.isRunning()) {
+            return;
+        }
+        int size = cluster.endpoints.size();
+        if (attempts == 0 || attempts % size != 0) {
+            attempt();
+            return;
+        }
+        boolean isKeyRefused =
+                failures.size() == size && failures.values().stream().allMatch(one -> KEY_REFUSALS.contains(one.code));
+        pause.start(isKeyRefused ? KEY_PAUSE_MS : Attempts.backoff(PAUSE_MS_FIRST, attempts / size - 1), this::attempt);
+    }
+
+    /**
+     * Ends the search after a good sync. An {@code attach} that has left goes on, because it may
+     * have fenced the current stream already.
+     *
+     * @return false if the search goes on, because the carrier has asked for a move
+     */
+    boolean confirm() {
+        if (current.isMoving) {
+            return false;
+        }
+        isWanted = false;
+        attempts = 0;
+        failures.clear();
+        pause.stop();
+        if (candidate != null && !isAttaching) {
+            candidate.close(0, "not needed");
+        }
+        return true;
+    }
+
+    /** Ends the search for good. An attachment after the end would open a new session. */
+    void retire() {
+        isClosed = true;
+        isWanted = false;
+        pause.stop();
+        if (candidate != null) {
+            candidate.close(0, "the registry is closed");
+        }
+    }
+
+    void close() {
+        retire();
+        List.copyOf(open).forEach(stream -> stream.close(0, "the registry is closed"));
+    }
+
+    private void attempt() {
+        List<Endpoint> endpoints = cluster.endpoints;
+        if (attempts++ == 0 && current != null && endpoints.get(next) == current.endpoint) {
+            next = (next + 1) % endpoints.size();
+        }
+        Stream stream = new Stream(reactor, log, endpoints.get(next), this);
+        next = (next + 1) % endpoints.size();
+        candidate = stream;
+        isAttaching = false;
+        open.add(stream);
+        try {
+            stream.open(cluster.http);
+        } finally {
+            // The time starts here, because the first opening loads many classes.
+            patience.expect(OPEN_MS, () -> stream.close(0, "no WebSocket within " + OPEN_MS + " ms"));
+        }
+    }
+
+    @Override
+    public void greeted(Stream stream) {
+        isAttaching = true;
+        long sentAt = Threads.now();
+        stream.request("attach", owner.attachment(), (status, body) -> {
+            if (status == 200) {
+                adopt(stream);
+                owner.attached(body, sentAt);
+            } else {
+                stream.close(status, Stream.describe(status, body));
+            }
+        });
+        patience.expect(ATTACH_MS, () -> stream.close(0, "no response to the attach within " + ATTACH_MS + " ms"));
+    }
+
+    private void adopt(Stream stream) {
+        Stream old = current;
+        patience.stop();
+        failures.clear();
+        current = stream;
+        candidate = null;
+        isWanted = false;
+        if (old != null && old.isSilent()) {
+            unfit(old);
+        }
+        if (stream.isMoving) {
+            seek();
+        }
+    }
+
+    @Override
+    public CompletableFuture<ObjectNode> asked(String type, JsonNode body, byte[] payload, int bytesMax) {
+        return owner.asked(type, body, payload, bytesMax);
+    }
+
+    @Override
+    public void unfit(Stream stream) {
+        if (stream == current) {
+            seek();
+        } else if (stream.isSilent()) {
+            stream.close(0, "the carrier is silent");
+        }
+    }
+
+    @Override
+    public void closed(Stream stream, int code, String reason) {
+        open.remove(stream);
+        if (stream == current) {
+            current = null;
+            isWanted = true;
+        } else if (stream == candidate) {
+            candidate = null;
+            patience.stop();
+            if (isWanted) {
+                failed(stream.endpoint, new Failure(code, reason));
+            }
+        }
+        owner.closed(stream, code, reason);
+        if (isWanted) {
+            seek();
+        }
+    }
+
+    /** Logs when every address has failed, and again only for other kinds of refusal. */
+    private void failed(Endpoint endpoint, Failure failure) {
+        failures.put(endpoint, failure);
+        if (cluster.endpoints.stream().allMatch(failures::containsKey)) {
+            String causes = failures.entrySet().stream().map(one -> one.getKey() + ": " + one.getValue().reason)
+                    .collect(Collectors.joining("; "));
+            int lasting =
+                    failures.values().stream().mapToInt(Failure::code).filter(code -> code / 100 == 4).min().orElse(0);
+            log.trouble("attach " + lasting, "no gateway takes the session, and the registry keeps trying: " + causes);
+        }
+    }
+}

@@ -1,0 +1,180 @@
+package switchboard.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.fasterxml.jackson.databind.util.RawValue;
+import java.util.ArrayList;
+import java.util.Base64;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+import switchboard.service.Writes.Receipt;
+
+/** Pushes, broadcasts and notices that the cluster delivers: their receivers, and their results. */
+final class Deliveries {
+    /** Time of a push that names none: 2 s, less the way back. */
+    private static final long TIMEOUT_MS = 1900;
+
+    /** Serial under which messages to the process are remembered. No socket has it. */
+    private static final long PROCESS = 0;
+
+    /** Upper bound for the result of one connection without its reply. */
+    private static final int RESULT_BYTES = 128;
+
+    private final Reactor reactor;
+    private final Sockets sockets;
+    private final Topics topics;
+    private final Writes writes;
+    private final Consumer<Message> onMessage;
+    private final SerialQueue messages;
+
+    /** {@code onMessage} may be null. */
+    Deliveries(Reactor reactor, Sockets sockets, Topics topics, Consumer<Message> onMessage) {
+        this.reactor = reactor;
+        this.sockets = sockets;
+        this.topics = topics;
+        this.writes = new Writes(sockets);
+        this.onMessage = onMessage;
+        this.messages = new SerialQueue(sockets::report);
+    }
+
+    /** {@code payload} is that of a binary frame, or null. */
+    CompletableFuture<ObjectNode> deliver(JsonNode body, byte[] payload, int bytesMax) {
+        if (body.path("type").asText().equals("release")) {
+            sockets.release(body);
+        } else if (body.hasNonNull("missed")) {
+            tellMissed(body.get("missed"));
+        } else {
+            Message message = messageOf(body, payload);
+            boolean wantsAck = body.path("ack").asText().equals("client");
+            Writes.Terms terms = Writes.Terms.of(body.path("id").asText(), message, wantsAck);
+            if (body.hasNonNull("session")) {
+                return toProcess(body, message, terms);
+            }
+            boolean isBroadcast = body.path("all").asBoolean() || body.hasNonNull("topic") || body.hasNonNull("topics");
+            return isBroadcast ? broadcast(body, message, terms) : push(body, message, terms, bytesMax);
+        }
+        return CompletableFuture.completedFuture(Json.object().set("results", Json.array(List.of())));
+    }
+
+    private static Message messageOf(JsonNode body, byte[] payload) {
+        byte[] bytes =
+                body.hasNonNull("data_b64") ? Base64.getDecoder().decode(body.get("data_b64").asText()) : payload;
+        return new Message(Json.text(body, "event"), null, bytes == null
+                ? body.path("data").asText("null")
+                : null, bytes);
+    }
+
+    private void tellMissed(JsonNode notice) {
+        Set<Registration> behind = new HashSet<>(notice.path("all").asBoolean() ? sockets.all() : List.of());
+        notice.path("connections").forEach(id -> behind.add(sockets.find(id.asText())));
+        notice.path("topics").forEach(topic -> behind.addAll(topics.members(topic.asText()).values()));
+        behind.stream().filter(Objects::nonNull).forEach(sockets::tellMissed);
+    }
+
+    private CompletableFuture<ObjectNode> push(JsonNode body, Message message, Writes.Terms terms, int bytesMax) {
+        List<String> ids = Json.texts(body.path("connections"));
+        List<CompletableFuture<Receipt>> started =
+                ids.stream().map(id -> writes.write(sockets.find(id), message, terms)).toList();
+        return collect(body, terms, started).thenApply(receipts -> {
+            ObjectNode answer = Json.object();
+            ArrayNode results = answer.putArray("results");
+            long room = bytesMax - (long) RESULT_BYTES * ids.size();
+            for (int index = 0; index < ids.size(); index++) {
+                Receipt receipt = receipts.get(index);
+                ObjectNode result =
+                        results.addObject().put("connection", ids.get(index)).put("status", receipt.status());
+                if (receipt.reply() != null && Names.bytes(receipt.reply()) <= room) {
+                    room -= Names.bytes(receipt.reply());
+                    result.putRawValue("reply", new RawValue(receipt.reply()));
+                } else if (receipt.reply() != null || receipt.replyError() != null) {
+                    result.put("reply_error", Objects.requireNonNullElse(receipt.replyError(), "too_large"));
+                }
+            }
+            return answer;
+        });
+    }
+
+    private CompletableFuture<ObjectNode> broadcast(JsonNode body, Message message, Writes.Terms terms) {
+        Map<Registration, Message> receivers = receivers(body, message);
+        Set<String> devices = new HashSet<>(Json.texts(body.path("devices")));
+        if (!devices.isEmpty()) {
+            receivers.keySet().removeIf(socket -> !devices.contains(socket.options.fields.path("device").asText()));
+        }
+        int meant = receivers.size();
+        body.path("except").forEach(id -> receivers.remove(sockets.find(id.asText())));
+        List<CompletableFuture<Receipt>> started = new ArrayList<>();
+        receivers.forEach((socket, copy) -> started.add(writes.write(socket, copy, terms)));
+        int excepted = meant - started.size();
+        return collect(body, terms, started).thenApply(receipts -> tally(receipts).put("excepted", excepted));
+    }
+
+    /** Each receiver once, with the message under the first topic that it has. */
+    private Map<Registration, Message> receivers(JsonNode body, Message message) {
+        Map<Registration, Message> receivers = new LinkedHashMap<>();
+        if (body.path("all").asBoolean()) {
+            sockets.all().forEach(socket -> receivers.put(socket, message));
+        }
+        for (String topic : body.hasNonNull("topic")
+                ? List.of(body.get("topic").asText())
+                : Json.texts(body.path("topics"))) {
+            Message copy = message.under(topic);
+            topics.members(topic).values().forEach(socket -> receivers.putIfAbsent(socket, copy));
+        }
+        return receivers;
+    }
+
+    private CompletableFuture<ObjectNode> toProcess(JsonNode body, Message message, Writes.Terms terms) {
+        CompletableFuture<Receipt> started = writes.once(PROCESS, terms, () -> {
+            CompletableFuture<Receipt> receipt = new CompletableFuture<>();
+            Runnable pass = () -> {
+                try {
+                    onMessage.accept(message);
+                    receipt.complete(Receipt.WRITTEN);
+                } finally {
+                    receipt.complete(Receipt.GONE);
+                }
+            };
+            if (onMessage == null || !messages.offer(pass, message.size())) {
+                receipt.complete(Receipt.SLOW);
+            }
+            return receipt;
+        });
+        return collect(body, terms, List.of(started)).thenApply(Deliveries::tally);
+    }
+
+    private static ObjectNode tally(List<Receipt> receipts) {
+        long acked = receipts.stream().filter(receipt -> receipt.status().equals("acked")).count();
+        long delivered = acked + receipts.stream().filter(Receipt.WRITTEN::equals).count();
+        return Json.object().put("delivered", delivered).put("acked", acked).put("failed", receipts.size() - delivered);
+    }
+
+    /** Receipts when all writes have ended, or when the time of the push is over. */
+    private CompletableFuture<List<Receipt>> collect(JsonNode body, Writes.Terms terms,
+            List<CompletableFuture<Receipt>> started) {
+        if (body.path("ack").asText().equals("none") || body.hasNonNull("rate_per_s")) {
+            return CompletableFuture.completedFuture(receipts(started, Receipt.WRITTEN));
+        }
+        CompletableFuture<List<Receipt>> result = new CompletableFuture<>();
+        Reactor.Timer timer = reactor.timer();
+        timer.start(body.path("timeout_ms").asLong(TIMEOUT_MS), () -> {
+            result.complete(receipts(started, Receipt.TIMEOUT));
+            terms.expiry().complete(null);
+        });
+        CompletableFuture.allOf(started.toArray(CompletableFuture<?>[]::new)).thenRunAsync(() -> {
+            timer.stop();
+            result.complete(receipts(started, Receipt.TIMEOUT));
+        }, reactor::execute);
+        return result;
+    }
+
+    private static List<Receipt> receipts(List<CompletableFuture<Receipt>> started, Receipt unfinished) {
+        return started.stream().map(write -> write.getNow(unfinished)).toList();
+    }
+}

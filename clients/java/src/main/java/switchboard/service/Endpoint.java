@@ -1,0 +1,51 @@
+package switchboard.service;
+
+import java.net.URI;
+import java.nio.charset.StandardCharsets;
+import java.util.Base64;
+import java.util.HashMap;
+import java.util.Locale;
+import java.util.Map;
+
+/** HTTP API of one process: its URL without credentials, and the headers of each request. */
+record Endpoint(String url, Map<String, String> headers) {
+    static Endpoint of(String address, String key, String app) {
+        URI uri = parse(address);
+        Map<String, String> headers = new HashMap<>();
+        if (uri.getUserInfo() != null) {
+            byte[] credentials = uri.getUserInfo().getBytes(StandardCharsets.UTF_8);
+            headers.put("Authorization", "Basic " + Base64.getEncoder().encodeToString(credentials));
+        }
+        if (key != null && headers.putIfAbsent("Authorization", "Bearer " + key) != null) {
+            headers.put("X-API-Key", key);
+        }
+        if (app != null) {
+            headers.put("Switchboard-App", app);
+        }
+        String origin = uri.getScheme().toLowerCase(Locale.ROOT) + "://" + uri.getHost()
+                + (uri.getPort() < 0 ? "" : ":" + uri.getPort());
+        return new Endpoint(origin + uri.getRawPath().replaceAll("/+$", ""), Map.copyOf(headers));
+    }
+
+    /** The error leaves the address out, which may have a password. */
+    private static URI parse(String address) {
+        try {
+            URI uri = URI.create(address);
+            if (uri.getHost() != null && uri.getPort() <= 0xFFFF && address.matches("(?i)https?://.*")) {
+                return uri;
+            }
+        } catch (IllegalArgumentException malformed) {
+            // Reported below.
+        }
+        throw new IllegalArgumentException("apis: each is a URL with http:// or https:// and a valid host name");
+    }
+
+    URI stream() {
+        return URI.create("ws" + url.substring("http".length()) + "/v1/sessions:stream");
+    }
+
+    @Override
+    public String toString() {
+        return url;
+    }
+}

@@ -1,0 +1,72 @@
+package switchboard.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+
+/** Push as it arrives at a socket or at the process. Immutable. */
+public final class Message {
+    private final String event;
+    private final String topic;
+    private final String json;
+    private final byte[] bytes;
+
+    Message(String event, String topic, String json, byte[] bytes) {
+        this.event = event;
+        this.topic = topic;
+        this.json = json;
+        this.bytes = bytes;
+    }
+
+    /** Name of the message, or null. */
+    public String event() {
+        return event;
+    }
+
+    /** Topic under which this socket gets the message, or null. */
+    public String topic() {
+        return topic;
+    }
+
+    /** Whether the payload is in {@link #bytes}. */
+    public boolean isBinary() {
+        return bytes != null;
+    }
+
+    /** Payload as the JSON text of its sender, or null for a binary one. */
+    public String json() {
+        return json;
+    }
+
+    /** Payload as a new tree, or null for a binary one. */
+    public JsonNode data() {
+        return json == null ? null : Json.read(json);
+    }
+
+    /** Copy of a binary payload, or null for JSON. */
+    public byte[] bytes() {
+        return bytes == null ? null : bytes.clone();
+    }
+
+    Message under(String name) {
+        return new Message(event, name, json, bytes);
+    }
+
+    int size() {
+        return bytes == null ? json.length() : bytes.length;
+    }
+
+    /** Value that tells this message from another one with the same ID. */
+    long fingerprint() {
+        try {
+            MessageDigest digest = MessageDigest.getInstance("SHA-256");
+            digest.update((event + '\0' + isBinary()).getBytes(StandardCharsets.UTF_8));
+            return ByteBuffer.wrap(digest.digest(bytes == null ? json.getBytes(StandardCharsets.UTF_8) : bytes))
+                    .getLong();
+        } catch (NoSuchAlgorithmException error) {
+            throw new IllegalStateException("every JVM has SHA-256", error);
+        }
+    }
+}

@@ -1,0 +1,86 @@
+package switchboard.service;
+
+import java.nio.ByteBuffer;
+import java.nio.CharBuffer;
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.util.HexFormat;
+
+/** Checks and encodings of the names and times in requests. */
+final class Names {
+    static final int USER_BYTES_MAX = 255;
+    static final int NAME_BYTES_MAX = 128;
+    static final int APP_TOPIC_BYTES_MAX = 200;
+
+    private Names() { }
+
+    /** Returns the text if the directory accepts it as a name. */
+    static String checked(String field, String text, int bytesMin, int bytesMax) {
+        int bytes = text == null ? -1 : bytes(text);
+        if (bytes < bytesMin || bytes > bytesMax) {
+            String found = text == null ? "null" : bytes + " bytes";
+            throw new IllegalArgumentException(field + ": " + found + "; expected " + bytesMin + " to " + bytesMax);
+        }
+        if (text.codePoints().anyMatch(point -> Character.isISOControl(point) || isSurrogate(point))) {
+            throw new IllegalArgumentException(field + ": has a control character or a lone surrogate");
+        }
+        return text;
+    }
+
+    static long millis(String field, Duration time, long min, long max) {
+        if (time.compareTo(Duration.ofMillis(min)) < 0 || time.compareTo(Duration.ofMillis(max)) > 0) {
+            throw new IllegalArgumentException(field + ": not within " + min + " and " + max + " ms");
+        }
+        return time.toMillis();
+    }
+
+    /** Length in UTF-8. */
+    static int bytes(String text) {
+        int bytes = text.length();
+        for (int index = 0; index < text.length(); index++) {
+            char unit = text.charAt(index);
+            if (unit >= 0x80) {
+                bytes += unit < 0x800 || Character.isSurrogate(unit) ? 1 : 2;
+            }
+        }
+        return bytes;
+    }
+
+    static String wellFormed(String text) {
+        for (int index = 0; index < text.length(); index++) {
+            if (Character.isSurrogate(text.charAt(index))) {
+                int[] points = text.codePoints().map(point -> isSurrogate(point) ? 0xFFFD : point).toArray();
+                return new String(points, 0, points.length);
+            }
+        }
+        return text;
+    }
+
+    /** Longest start of a text that has whole characters and fits into this many bytes. */
+    static String truncated(String text, int bytesMax) {
+        CharBuffer rest = CharBuffer.wrap(text);
+        StandardCharsets.UTF_8.newEncoder().encode(rest, ByteBuffer.allocate(bytesMax), true);
+        return text.substring(0, rest.position());
+    }
+
+    /** Name as one segment of a path, or as the value of a parameter. */
+    static String segment(String name) {
+        // Without its name, a path would be that of another route.
+        if (name == null || name.isEmpty()) {
+            throw new IllegalArgumentException("a name is missing or empty");
+        }
+        StringBuilder encoded = new StringBuilder();
+        for (byte unit : wellFormed(name).getBytes(StandardCharsets.UTF_8)) {
+            if (unit == '-' || unit == '_' || unit > 0 && Character.isLetterOrDigit(unit)) {
+                encoded.append((char) unit);
+            } else {
+                encoded.append('%').append(HexFormat.of().withUpperCase().toHexDigits(unit));
+            }
+        }
+        return encoded.toString();
+    }
+
+    private static boolean isSurrogate(int point) {
+        return point >= Character.MIN_SURROGATE && point <= Character.MAX_SURROGATE;
+    }
+}

@@ -1,0 +1,166 @@
+package switchboard.service;
+
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.fasterxml.jackson.databind.util.RawValue;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.List;
+import java.util.UUID;
+import java.util.function.Consumer;
+
+/** Message to clients, and the terms of its delivery. Immutable: each option returns a copy. */
+public final class Push {
+    /** Condition for the outcome {@code DELIVERED}. */
+    public enum Ack { NONE, WRITTEN, CLIENT }
+
+    private static final long TIMEOUT_MS_MAX = 60_000;
+
+    /** Payload: exactly one of these two is null. */
+    final String json;
+    final byte[] bytes;
+
+    private final Terms terms;
+
+    /** Options, which change only before they enter the final field of a push. */
+    private static final class Terms {
+        private final ObjectNode fields = Json.object();
+        private long timeoutMs;
+        private long deadlineMs;
+        private String idempotencyKey;
+    }
+
+    private Push(String json, byte[] bytes, Terms terms) {
+        this.json = json;
+        this.bytes = bytes;
+        this.terms = terms;
+    }
+
+    /** Message without a name. See {@link #of(String, Object)}. */
+    public static Push of(Object data) {
+        return of(null, data);
+    }
+
+    /**
+     * Message with a name. {@code data} is a {@code byte[]} or a {@code ByteBuffer} for a binary
+     * payload, or any value that Jackson can write. It is copied at once.
+     */
+    public static Push of(String event, Object data) {
+        Terms terms = new Terms();
+        if (event != null) {
+            terms.fields.put("event", event);
+        }
+        if (data instanceof ByteBuffer buffer) {
+            byte[] bytes = new byte[buffer.remaining()];
+            buffer.duplicate().get(bytes);
+            return new Push(null, bytes, terms);
+        }
+        return data instanceof byte[] bytes
+                ? new Push(null, bytes.clone(), terms)
+                : new Push(Json.write(data), null, terms);
+    }
+
+    /** Condition for {@code DELIVERED}. The default is {@code WRITTEN}. */
+    public Push ack(Ack ack) {
+        return with(copy -> copy.fields.put("ack", Json.name(ack)));
+    }
+
+    /** Maximum wait for that condition, up to 60 s. The default is 2 s. */
+    public Push timeout(Duration time) {
+        return with(copy -> {
+            copy.timeoutMs = Names.millis("timeout", time, 1, TIMEOUT_MS_MAX);
+            copy.fields.put("timeout_ms", copy.timeoutMs);
+        });
+    }
+
+    /** Time for which the message waits for disconnected clients. */
+    public Push ttl(Duration time) {
+        return with(copy -> copy.fields.put("ttl_ms", time.toMillis()));
+    }
+
+    /** True stores a push to a user, and false skips the rule of a topic. */
+    public Push store(boolean store) {
+        return with(copy -> copy.fields.put("store", store));
+    }
+
+    /** Only these devices. An empty list means every device. */
+    public Push devices(List<String> devices) {
+        return with(copy -> copy.fields.set("devices", Json.array(List.copyOf(devices))));
+    }
+
+    /** Not these connections. Nulls are skipped, which unregistered sockets have as their ID. */
+    public Push except(String... connections) {
+        return with(copy -> {
+            var array = copy.fields.putArray("except");
+            for (String connection : connections) {
+                if (connection != null) {
+                    array.add(connection);
+                }
+            }
+        });
+    }
+
+    /** Connections per second, for a topic or everybody with {@code Ack.NONE}. */
+    public Push ratePerSecond(int rate) {
+        return with(copy -> copy.fields.put("rate_per_s", rate));
+    }
+
+    /** Key with which you can repeat the push. By default each sending has a random one. */
+    public Push idempotencyKey(String key) {
+        return with(copy -> copy.idempotencyKey = checkedKey(key));
+    }
+
+    /** Time for all attempts, in place of that of the sender. */
+    public Push deadline(Duration time) {
+        return with(copy -> copy.deadlineMs = Names.millis("deadline", time, 1, ClusterSettings.TIME_MS_MAX));
+    }
+
+    /** {@code HttpClient} would write other characters of a header as question marks. */
+    static String checkedKey(String key) {
+        if (!key.matches("[!-~]{1,128}")) {
+            throw new IllegalArgumentException("idempotencyKey: not 1 to 128 visible ASCII characters");
+        }
+        return key;
+    }
+
+    String keyOrRandom() {
+        return terms.idempotencyKey == null ? UUID.randomUUID().toString() : terms.idempotencyKey;
+    }
+
+    boolean hasKeyOrDeadline() {
+        return terms.idempotencyKey != null || terms.deadlineMs > 0;
+    }
+
+    long timeoutMs() {
+        return terms.timeoutMs;
+    }
+
+    long deadlineMs(Cluster cluster) {
+        return terms.deadlineMs > 0 ? terms.deadlineMs : cluster.pushDeadlineMs;
+    }
+
+    /** Fields of the API, without a binary payload. */
+    ObjectNode fields() {
+        ObjectNode fields = Json.object().setAll(terms.fields);
+        return json == null ? fields : fields.putRawValue("data", new RawValue(json));
+    }
+
+    /** Body of an HTTP request. Jackson writes bytes as base64. */
+    ObjectNode body() {
+        return bytes == null ? fields() : fields().put("data_b64", bytes);
+    }
+
+    /** Size of the payload as the cluster counts it. */
+    long payloadBytes() {
+        return bytes == null ? Names.bytes(json) : (bytes.length + 2L) / 3 * 4;
+    }
+
+    private Push with(Consumer<Terms> change) {
+        Terms copy = new Terms();
+        copy.fields.setAll(terms.fields);
+        copy.timeoutMs = terms.timeoutMs;
+        copy.deadlineMs = terms.deadlineMs;
+        copy.idempotencyKey = terms.idempotencyKey;
+        change.accept(copy);
+        return new Push(json, bytes, copy);
+    }
+}

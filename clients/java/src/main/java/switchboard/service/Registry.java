@@ -1,0 +1,254 @@
+package switchboard.service;
+
+import java.net.InetAddress;
+import java.net.UnknownHostException;
+import java.time.Duration;
+import java.util.Objects;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+import java.util.function.Predicate;
+
+/**
+ * Registry of the users and topics of a WebSocket server of your own. It holds one session in the
+ * directory, on one outgoing WebSocket to any gateway, from its first use until {@link #close}.
+ *
+ * <p>All methods are thread-safe, and only {@code close} blocks. Futures and callbacks run in a
+ * pool of the library, so your code can block in them without holding up the session.
+ */
+public final class Registry implements Sender, AutoCloseable {
+    private static final RegisterOptions MULTI = RegisterOptions.of(Policy.multi());
+
+    private final Cluster cluster;
+    private final Session session;
+
+    /** Settings of a registry. */
+    public static final class Builder extends ClusterSettings<Builder> {
+        private static final int HOST_BYTES_MAX = 64;
+        private static final int URL_BYTES_MAX = 4096;
+
+        String url;
+        long leaseMs = 10_000;
+        int callsMax = 10_000;
+        Runnable onDrain = () -> { };
+        Consumer<Message> onMessage;
+        private String name;
+
+        private Builder(String... apis) {
+            super(apis);
+        }
+
+        @Override
+        Builder self() {
+            return this;
+        }
+
+        /** Unique name of this process. The default is host, process ID and a random part. */
+        public Builder name(String value) {
+            name = Names.checked("name", value, 1, Names.NAME_BYTES_MAX);
+            return this;
+        }
+
+        /** URL for clients, which other servers get as that of an {@link Owner}. */
+        public Builder url(String value) {
+            url = Names.checked("url", value, 1, URL_BYTES_MAX);
+            return this;
+        }
+
+        /** Time after which a silent process leaves the directory: 3 to 60 s, by default 10 s. */
+        public Builder lease(Duration value) {
+            leaseMs = Names.millis("lease", value, 3000, 60_000);
+            return this;
+        }
+
+        /** Maximum open calls to all sockets. The default is 10,000. */
+        public Builder callsMax(int value) {
+            if (value < 1) {
+                throw new IllegalArgumentException("callsMax: at least 1");
+            }
+            callsMax = value;
+            return this;
+        }
+
+        /** Action when an operator drains this process. It should close all sockets with 1012. */
+        public Builder onDrain(Runnable action) {
+            onDrain = Objects.requireNonNull(action, "onDrain");
+            return this;
+        }
+
+        /** Listener for pushes to the session. It gets them in order, one at a time. */
+        public Builder onMessage(Consumer<Message> listener) {
+            onMessage = Objects.requireNonNull(listener, "onMessage");
+            return this;
+        }
+
+        /** Registry with these settings. It connects at its first use. */
+        public Registry build() {
+            return new Registry(this);
+        }
+
+        String nameOrDefault() {
+            String random = UUID.randomUUID().toString().substring(0, 8);
+            return name != null ? name : Names.truncated(host(), HOST_BYTES_MAX) + "-" + ProcessHandle.current().pid()
+                    + "-" + random;
+        }
+
+        /** Containers have the variable, which saves a lookup of the name. */
+        private static String host() {
+            try {
+                String host = System.getenv("HOSTNAME");
+                return host != null ? host : InetAddress.getLocalHost().getHostName();
+            } catch (UnknownHostException unresolved) {
+                return "java";
+            }
+        }
+    }
+
+    private Registry(Builder settings) {
+        cluster = new Cluster(settings);
+        session = new Session(settings, cluster);
+    }
+
+    /** Settings with the API URLs of some gateways. A text can have several, with commas. */
+    public static Builder builder(String... apis) {
+        return new Builder(apis);
+    }
+
+    /** Starts the registry. The future waits for the first session, however long that takes. */
+    public CompletableFuture<Void> ready() {
+        synchronized (session.reactor) {
+            session.start();
+            return Threads.handOver(session.ready);
+        }
+    }
+
+    /** ID of the latest session, or null before the first one. */
+    public String session() {
+        return session.sockets.session();
+    }
+
+    /** Whether an operator drains this process, which then should accept no clients. */
+    public boolean isDraining() {
+        return session.isDraining();
+    }
+
+    /** Registers the user of a new socket, with up to 16 connections for that user. */
+    public Registration register(String user, Client client) {
+        return register(user, client, MULTI);
+    }
+
+    /**
+     * Registers the user of a new socket. The client can get its first callback before this method
+     * has returned.
+     *
+     * @throws IllegalArgumentException if the user is not 1 to 255 bytes without control characters
+     * @throws IllegalStateException if the registry is closed
+     */
+    public Registration register(String user, Client client, RegisterOptions options) {
+        Names.checked("user", user, 1, Names.USER_BYTES_MAX);
+        Objects.requireNonNull(client, "client");
+        Objects.requireNonNull(options, "options");
+        synchronized (session.reactor) {
+            if (!session.start()) {
+                throw new IllegalStateException("the registry is closed");
+            }
+            return session.sockets.register(user, client, options);
+        }
+    }
+
+    /** Unregisters a closed socket, which also leaves its topics. Can be repeated. */
+    public void unregister(Registration registration) {
+        synchronized (session.reactor) {
+            session.sockets.unregister(own(registration));
+        }
+    }
+
+    /**
+     * Waits until every later push finds the socket, and this process may serve its user. Call it
+     * before you greet a client, and before you handle each of its messages.
+     *
+     * <p>If the cluster decides nothing for 3 s, a user with the policy {@code multi} is served
+     * unregistered, and the client gets {@code missed} after its registration.
+     *
+     * @return false if the socket is closed or refused, or the user is elsewhere
+     */
+    public CompletableFuture<Boolean> mayServe(Registration registration) {
+        return until(registration, session.sockets::admits);
+    }
+
+    /** Waits like {@link #mayServe}, but through any outage: true only for a registered user. */
+    public CompletableFuture<Boolean> registered(Registration registration) {
+        return until(registration, session.sockets::isRegistered);
+    }
+
+    /**
+     * Subscribes a socket to a topic, and waits until every later push to the topic finds it. In an
+     * outage it follows the rule of {@link #mayServe}. The future fails with an
+     * {@code IllegalArgumentException} for an invalid topic, and with a
+     * {@link SwitchboardException} for a refused one.
+     *
+     * @return false if the socket is closed, or leaves the topic, before that
+     */
+    public CompletableFuture<Boolean> join(Registration registration, String topic) {
+        synchronized (session.reactor) {
+            return Threads.handOver(session.topics.join(own(registration), topic));
+        }
+    }
+
+    /** Ends a subscription. No later push to the topic reaches the socket. Can be repeated. */
+    public void leave(Registration registration, String topic) {
+        synchronized (session.reactor) {
+            session.topics.leave(own(registration), topic);
+        }
+    }
+
+    /** Pushes on the stream. The pushes of a registry reach each receiver in their order. */
+    @Override
+    public CompletableFuture<PushResult> push(Receiver receiver, Push push) {
+        Outbox.Outgoing outgoing = new Outbox.Outgoing(receiver, push, cluster);
+        synchronized (session.reactor) {
+            if (!session.start()) {
+                return CompletableFuture.failedFuture(new IllegalStateException("the registry is closed"));
+            }
+            session.outbox.add(outgoing);
+            return Threads.handOver(outgoing.result);
+        }
+    }
+
+    @Override
+    public CompletableFuture<CallResult> call(String user, Call call) {
+        return CallAttempts.toUser(cluster, user, call);
+    }
+
+    @Override
+    public CompletableFuture<CallResult> callConnection(String connection, Call call) {
+        return CallAttempts.toConnection(cluster, connection, call);
+    }
+
+    /**
+     * Stops serving everybody, and takes this process out of the directory. It waits up to 2 s for
+     * open pushes, and as long for the directory. Closing the sockets is left to your server.
+     */
+    @Override
+    public void close() {
+        CompletableFuture<Void> ended;
+        synchronized (session.reactor) {
+            ended = session.close();
+        }
+        ended.join();
+    }
+
+    private CompletableFuture<Boolean> until(Registration registration, Predicate<Registration> holds) {
+        synchronized (session.reactor) {
+            return Threads.handOver(session.sockets.until(own(registration), future -> holds.test(registration)
+                    && future.complete(true)));
+        }
+    }
+
+    private Registration own(Registration registration) {
+        if (registration.sockets != session.sockets) {
+            throw new IllegalArgumentException("registration: it belongs to another registry");
+        }
+        return registration;
+    }
+}

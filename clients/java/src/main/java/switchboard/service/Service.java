@@ -1,0 +1,216 @@
+package switchboard.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ArrayNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import java.util.Set;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+
+/** Client of the HTTP API for one cluster and app. It is thread-safe; keep one for the program. */
+public final class Service implements Sender, AutoCloseable {
+    /** Members of a topic in one request. */
+    private static final String PAGE = "1000";
+
+    /** Outcomes of a user in a list that have a report. */
+    private static final Set<String> SENT = Set.of("delivered", "partial", "failed", "accepted");
+
+    private final Cluster cluster;
+    private final Freshness freshness;
+
+    /** Settings of a service. */
+    public static final class Builder extends ClusterSettings<Builder> {
+        private Builder(String... apis) {
+            super(apis);
+        }
+
+        @Override
+        Builder self() {
+            return this;
+        }
+
+        /** Service with these settings. It connects at its first request. */
+        public Service build() {
+            return new Service(new Cluster(this), Freshness.DEFAULT);
+        }
+    }
+
+    /** Message of a batch to a user, a connection or a topic. */
+    public record Item(Receiver receiver, Push push) {
+        /** Refuses what a batch would drop: it has one idempotency key and one deadline. */
+        public Item {
+            if (push.hasKeyOrDeadline()) {
+                throw new IllegalArgumentException("push: an item has no idempotency key or deadline of its own");
+            }
+        }
+    }
+
+    private Service(Cluster cluster, Freshness freshness) {
+        this.cluster = cluster;
+        this.freshness = freshness;
+    }
+
+    /** Settings with the URLs of some gateways or nodes. A text can have several, with commas. */
+    public static Builder builder(String... apis) {
+        return new Builder(apis);
+    }
+
+    /** View of this service whose lookups and pushes have this consistency. */
+    public Service with(Freshness value) {
+        return new Service(cluster, value);
+    }
+
+    @Override
+    public CompletableFuture<PushResult> push(Receiver receiver, Push push) {
+        String key = push.keyOrRandom();
+        ObjectNode body = receiver.field.has("topics") ? push.body().setAll(receiver.field) : push.body();
+        return new RepeatedRequest<>(cluster, post(receiver.path, body, key), push.deadlineMs(cluster),
+                push.timeoutMs(),
+                (answer, lost) -> PushResult.of(answer, key, lost), error -> unsent(error, key)).start();
+    }
+
+    /** Pushes one message to up to 10,000 users, and returns the result for each. */
+    public CompletableFuture<Map<String, PushResult>> pushToUsers(Collection<String> users, Push push) {
+        String key = push.keyOrRandom();
+        List<String> names = List.copyOf(users);
+        Cluster.Request request = post("/v1/users:push", push.body().set("users", Json.array(names)), key);
+        return new RepeatedRequest<>(cluster, request, push.deadlineMs(cluster), push.timeoutMs(), (answer, lost) -> {
+            Map<String, PushResult> results = new LinkedHashMap<>();
+            answer.required("results")
+                    .forEach(one -> results.put(Json.text(one, "user"), ofUser(one, answer, key, lost)));
+            return results;
+        }, error -> {
+            PushResult result = unsent(error, key);
+            return byName(names, user -> result);
+        }).start();
+    }
+
+    /** Sends up to 1,000 messages in order, and returns the result for each. */
+    public CompletableFuture<List<PushResult>> pushBatch(List<Item> items) {
+        return pushBatch(items, UUID.randomUUID().toString());
+    }
+
+    /** Sends a batch with an idempotency key of your own, with which you can repeat it. */
+    public CompletableFuture<List<PushResult>> pushBatch(List<Item> items, String idempotencyKey) {
+        String key = Push.checkedKey(idempotencyKey);
+        ObjectNode body = Json.object();
+        ArrayNode bodies = body.putArray("items");
+        items.forEach(item -> bodies.add(item.push.body().<ObjectNode>setAll(item.receiver.field)));
+        long waitMs = items.stream().mapToLong(item -> item.push.timeoutMs()).max().orElse(0);
+        return new RepeatedRequest<>(cluster, post("/v1/push:batch", body, key), cluster.pushDeadlineMs, waitMs,
+                (answer, lost) -> Json.list(answer.required("results"), one -> one.has("error")
+                        ? PushResult.of(SwitchboardException.of(0, one), key, lost)
+                        : PushResult.of(inherit(one, answer), key, lost)),
+                error -> Collections.nCopies(bodies.size(), unsent(error, key))).start();
+    }
+
+    @Override
+    public CompletableFuture<CallResult> call(String user, Call call) {
+        return CallAttempts.toUser(cluster, user, call);
+    }
+
+    @Override
+    public CompletableFuture<CallResult> callConnection(String connection, Call call) {
+        return CallAttempts.toConnection(cluster, connection, call);
+    }
+
+    /** Looks up a user. */
+    public CompletableFuture<User> user(String user) {
+        return read("/v1/users/" + Names.segment(user) + freshness.query(), null,
+                body -> User.of(user, body, body.path("revision").asLong()));
+    }
+
+    /** Looks up at most 10,000 users at one revision. */
+    public CompletableFuture<Map<String, User>> users(Collection<String> users) {
+        List<String> names = List.copyOf(users);
+        return read("/v1/users:lookup" + freshness.query(), Json.write(Map.of("users", names)), body ->
+                byName(names, user -> User.of(user, body.path("users").path(user), body.path("revision").asLong())));
+    }
+
+    /** Looks up a connection. */
+    public CompletableFuture<Optional<Connection>> connection(String id) {
+        String path = "/v1/connections/" + Names.segment(id) + freshness.query();
+        return new RepeatedRequest<Optional<Connection>>(cluster, new Cluster.Request("GET", path, null, null, false),
+                cluster.deadlineMs, 0, (body, lost) -> Optional.of(Connection.of(body, Json.text(body, "user"))),
+                error -> error.body().has("as_of_revision") ? Optional.empty() : RepeatedRequest.rethrow(error))
+                        .start();
+    }
+
+    /** Counts the subscribers of a topic. */
+    public CompletableFuture<Topic> topic(String topic) {
+        return read("/v1/topics/" + Names.segment(topic) + freshness.query(), null,
+                body -> new Topic(topic, body.required("connections").asLong(), Json.texts(body.path("gateways")),
+                        body.path("at_least").asBoolean(), body.path("revision").asLong()));
+    }
+
+    /** Lists all subscribers of a topic. Each page of 1,000 has its own deadline. */
+    public CompletableFuture<Topic.Members> members(String topic) {
+        String path = "/v1/topics/" + Names.segment(topic) + "/members";
+        return members(path, freshness.with("limit", PAGE), new ArrayList<>(), new LinkedHashSet<>());
+    }
+
+    /** Ends all open requests, also those of the views of this service. */
+    @Override
+    public void close() {
+        cluster.close();
+    }
+
+    private CompletableFuture<Topic.Members> members(String path, Freshness query, List<Topic.Member> members,
+            Set<String> unknown) {
+        return read(path + query.query(), null, page -> page).thenCompose(page -> {
+            page.required("members").forEach(
+                    one -> members.add(new Topic.Member(Json.text(one, "user"), Json.text(one, "connection"))));
+            unknown.addAll(Json.texts(page.path("unknown")));
+            String cursor = Json.text(page, "next_cursor");
+            return cursor == null
+                    ? CompletableFuture.completedFuture(new Topic.Members(List.copyOf(members), List.copyOf(unknown)))
+                    : members(path, query.with("cursor", cursor), members, unknown);
+        });
+    }
+
+    private <T> CompletableFuture<T> read(String path, String body, Function<JsonNode, T> convert) {
+        Cluster.Request request = new Cluster.Request(body == null ? "GET" : "POST", path, body, null, false);
+        return new RepeatedRequest<T>(cluster, request, cluster.deadlineMs, 0, (answer, lost) -> convert.apply(answer),
+                RepeatedRequest::rethrow).start();
+    }
+
+    private Cluster.Request post(String path, JsonNode body, String key) {
+        return new Cluster.Request("POST", path + freshness.query(), Json.write(body), key, true);
+    }
+
+    private static PushResult unsent(SwitchboardException error, String key) {
+        return PushResult.of(error, key, false).orThrow();
+    }
+
+    private static PushResult ofUser(JsonNode entry, JsonNode answer, String key, boolean lost) {
+        String outcome = entry.path("outcome").asText();
+        ObjectNode report = inherit(entry, answer);
+        if (SENT.contains(outcome)) {
+            return PushResult.of(report, key, lost);
+        }
+        report.remove("id");
+        report.putObject("error").put("code", outcome).put("message", "the result for this user is " + outcome);
+        return PushResult.of(SwitchboardException.of(0, report), key, lost);
+    }
+
+    /** Part of a response, with the fields that the response has once for all parts. */
+    private static ObjectNode inherit(JsonNode part, JsonNode answer) {
+        ObjectNode report = Json.object().setAll((ObjectNode) answer);
+        return report.retain("id", "revision", "stale").setAll((ObjectNode) part);
+    }
+
+    private static <T> Map<String, T> byName(List<String> names, Function<String, T> value) {
+        Map<String, T> values = new LinkedHashMap<>();
+        names.forEach(name -> values.put(name, value.apply(name)));
+        return values;
+    }
+}

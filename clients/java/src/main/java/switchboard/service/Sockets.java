@@ -1,0 +1,270 @@
+package switchboard.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.io.IOException;
+import java.io.UncheckedIOException;
+import java.util.ArrayList;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+import java.util.function.Predicate;
+
+/** Registered sockets of one process, and the rules for when it may serve them. */
+final class Sockets {
+    private static final int CODE_TRY_AGAIN = 1013;
+    private static final int CODE_REFUSED = 4004;
+    private static final int CODE_SLOW = 4130;
+    private static final int REASON_BYTES_MAX = 123;
+
+    /** Call of a method of a client. */
+    interface Callback {
+        void run() throws IOException;
+    }
+
+    /** Check that completes a future and returns true, or returns false to go on waiting. */
+    private record Waiter(CompletableFuture<Boolean> future, Predicate<CompletableFuture<Boolean>> settles) { }
+
+    private final Reactor reactor;
+    private final Log log;
+    private final Changes changes;
+    private final Consumer<Registration> onClosed;
+
+    private final Map<Long, Registration> open = new LinkedHashMap<>();
+    /** Serials that wait for another server to release their user. */
+    private final Set<Long> pending = new LinkedHashSet<>();
+    private final Map<Registration, List<Waiter>> waiters = new LinkedHashMap<>();
+    /** Sockets that get one {@code missed} when the current response has been applied. */
+    private final Set<Registration> behind = new LinkedHashSet<>();
+    private long serial;
+    private boolean isOutage;
+    private volatile String session;
+    private volatile long serveUntil = Long.MIN_VALUE;
+
+    Sockets(Reactor reactor, Log log, Changes changes, Consumer<Registration> onClosed) {
+        this.reactor = reactor;
+        this.log = log;
+        this.changes = changes;
+        this.onClosed = onClosed;
+    }
+
+    Registration register(String user, Client client, RegisterOptions options) {
+        Registration socket = new Registration(this, ++serial, user, options, client, new SerialQueue(this::report));
+        open.put(socket.serial, socket);
+        announce(socket);
+        return socket;
+    }
+
+    void unregister(Registration socket) {
+        if (!open.remove(socket.serial, socket)) {
+            return;
+        }
+        socket.isOpen = false;
+        pending.remove(socket.serial);
+        ObjectNode operation = Json.object().put("op", "unregister").put("serial", socket.serial);
+        changes.toggle(socket.serial, new Changes.Change(operation, () -> { }, result -> { }));
+        onClosed.accept(socket);
+        resume(socket);
+    }
+
+    /** Stops serving a socket, and then closes it. */
+    void evict(Registration socket, int code, String reason) {
+        if (socket != null && socket.isOpen) {
+            unregister(socket);
+            Threads.callback(() -> guard(() -> socket.client.close(code, Names.truncated(reason, REASON_BYTES_MAX))));
+        }
+    }
+
+    void release(JsonNode request) {
+        evict(find(request.path("connection").asText()), request.path("code").asInt(),
+                request.path("reason").asText(""));
+    }
+
+    /** Registers all open sockets in a new session. */
+    void restart(String id) {
+        session = id;
+        pending.clear();
+        for (Registration socket : open.values()) {
+            socket.isGranted = false;
+            socket.connection = null;
+            announce(socket);
+        }
+    }
+
+    private void announce(Registration socket) {
+        changes.toggle(socket.serial,
+                new Changes.Change(socket.operation(), () -> { }, result -> settle(socket, result)));
+    }
+
+    private void settle(Registration socket, JsonNode result) {
+        JsonNode error = result.path("error");
+        if (!socket.isOpen) {
+            return;
+        }
+        if (error.isObject()) {
+            socket.owner = error.hasNonNull("owner") ? Owner.of(error.get("owner")) : null;
+            evict(socket, error.path("temporary").asBoolean()
+                    ? CODE_TRY_AGAIN
+                    : CODE_REFUSED, error.path("code").asText());
+            return;
+        }
+        socket.connection = Json.text(result, "connection");
+        pending.add(socket.serial);
+        grant(socket.serial, result.path("granted"));
+    }
+
+    /** Notes the grant of a waiting socket, if {@code revision} is a number. */
+    void grant(long number, JsonNode revision) {
+        if (revision.isNumber() && pending.remove(number)) {
+            Registration socket = open.get(number);
+            // Between two sessions, and before the first grant, no push was sent here.
+            if (socket.isServed) {
+                behind.add(socket);
+            }
+            socket.since = revision.asLong();
+            socket.isServed = true;
+            socket.isGranted = true;
+        }
+    }
+
+    List<Long> pending() {
+        return pending.stream().limit(Changes.BATCH_MAX).toList();
+    }
+
+    List<Registration> all() {
+        return new ArrayList<>(open.values());
+    }
+
+    /** Socket with this connection ID, which is the number of the session and the serial. */
+    Registration find(String id) {
+        int dash = id.lastIndexOf('-');
+        int digits = dash - "c-".length();
+        if (session == null || session.length() != dash || !id.regionMatches(2, session, 2, digits)) {
+            return null;
+        }
+        try {
+            return open.get(Long.parseLong(id, dash + 1, id.length(), 10));
+        } catch (NumberFormatException foreign) {
+            return null;
+        }
+    }
+
+    String session() {
+        return session;
+    }
+
+    void serveUntil(long time) {
+        serveUntil = time;
+    }
+
+    void setOutage(boolean value) {
+        isOutage = value;
+    }
+
+    boolean isOutage() {
+        return isOutage;
+    }
+
+    /** Whether a write may start now. Needs no lock. */
+    boolean serves(Registration socket) {
+        return socket.isOpen && (!socket.isExclusive || isRegistered(socket));
+    }
+
+    /** The lease is read first: a new session withdraws all grants before it sets its lease. */
+    boolean isRegistered(Registration socket) {
+        return Threads.now() < serveUntil && socket.isGranted;
+    }
+
+    /** Whether the application may confirm the socket now. A true result is remembered. */
+    boolean admits(Registration socket) {
+        boolean admits = serves(socket) && (socket.isServed || isOutage);
+        socket.isServed |= admits;
+        return admits;
+    }
+
+    /** Waits until a check completes the future. The result is false if the socket closes first. */
+    CompletableFuture<Boolean> until(Registration socket, Predicate<CompletableFuture<Boolean>> settles) {
+        Waiter waiter = new Waiter(new CompletableFuture<>(), settles);
+        if (!settles(socket, waiter)) {
+            waiters.computeIfAbsent(socket, key -> new ArrayList<>()).add(waiter);
+        }
+        return waiter.future;
+    }
+
+    void markBehind(Registration socket) {
+        behind.add(socket);
+    }
+
+    /** Acts on a change of the state: tells the sockets that are behind, and checks all waits. */
+    void resume() {
+        List<Registration> sockets = List.copyOf(behind);
+        behind.clear();
+        sockets.forEach(this::tellMissed);
+        List.copyOf(waiters.keySet()).forEach(this::resume);
+    }
+
+    void resume(Registration socket) {
+        List<Waiter> waiting = waiters.remove(socket);
+        if (waiting != null) {
+            waiting.removeIf(waiter -> settles(socket, waiter));
+            if (!waiting.isEmpty()) {
+                waiters.put(socket, waiting);
+            }
+        }
+    }
+
+    private static boolean settles(Registration socket, Waiter waiter) {
+        if (!socket.isOpen) {
+            waiter.future.complete(false);
+        }
+        return waiter.future.isDone() || waiter.settles.test(waiter.future);
+    }
+
+    /** A notice that has not started yet also covers a later loss. */
+    void tellMissed(Registration socket) {
+        if (socket.hasMissedQueued.compareAndSet(false, true)) {
+            tell(socket, () -> {
+                socket.hasMissedQueued.set(false);
+                socket.client.missed();
+            });
+        }
+    }
+
+    /** Calls a method of the client in its turn, unless the socket is closed by then. */
+    void tell(Registration socket, Callback callback) {
+        enqueue(socket, () -> {
+            if (socket.isOpen) {
+                guard(callback);
+            }
+        }, 0);
+    }
+
+    /** Queues a task, or closes a socket whose queue is full. Needs no lock. */
+    boolean enqueue(Registration socket, Runnable task, int bytes) {
+        if (socket.queue.offer(task, bytes)) {
+            return true;
+        }
+        log.event("slow", "a socket of the user " + socket.user + " is closed, because its queue of writes is full");
+        reactor.execute(() -> evict(socket, CODE_SLOW, "slow"));
+        return false;
+    }
+
+    /** Logs a failure of the application. That of a closed socket is no fault. */
+    void report(Throwable error) {
+        if (!(error instanceof IOException || error instanceof UncheckedIOException)) {
+            log.failure("a callback of the application", error);
+        }
+    }
+
+    void guard(Callback callback) {
+        try {
+            callback.run();
+        } catch (IOException | RuntimeException error) {
+            report(error);
+        }
+    }
+}

@@ -1,0 +1,248 @@
+package switchboard.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.net.http.HttpClient;
+import java.net.http.WebSocket;
+import java.net.http.WebSocketHandshakeException;
+import java.time.Duration;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
+
+/** One WebSocket to a carrier: its requests, its deliveries with their credit, and its silence. */
+final class Stream {
+    /** Room in a frame for the fields around a body. */
+    static final int ENVELOPE_BYTES = 128;
+
+    /** Delay of an acknowledgement, within which a result usually takes its place. */
+    private static final long ACK_MS = 20;
+
+    /** Time after which the HTTP client ends a handshake that nobody waits for any more. */
+    private static final Duration HANDSHAKE_MAX = Duration.ofSeconds(3);
+
+    /** Limits that a carrier names in its first frame. */
+    record Limits(long heartbeatMs, int frameBytesMax, int pushesMax, int pushBytesMax) { }
+
+    /** Receiver of a response. It is never called after the stream has closed. */
+    interface Responder {
+        void responded(int status, JsonNode body);
+    }
+
+    /** Owner of a stream. */
+    interface Listener {
+        void greeted(Stream stream);
+
+        /** Result of a delivery or a query. The stream cancels it if the sender gives up. */
+        CompletableFuture<ObjectNode> asked(String type, JsonNode body, byte[] payload, int bytesMax);
+
+        /** The carrier has asked for a move, or is silent. */
+        void unfit(Stream stream);
+
+        /** {@code code} is the HTTP status of a refusal, a close code, or 0. */
+        void closed(Stream stream, int code, String reason);
+    }
+
+    final Endpoint endpoint;
+
+    /** Whether the carrier wants the session to leave. */
+    boolean isMoving;
+    /** Whether the session is over, or has a later attachment. */
+    boolean isFenced;
+
+    private final Reactor reactor;
+    private final Log log;
+    private final Listener listener;
+    private final Frames frames = new Frames(new Events());
+    private final Reactor.Timer silence;
+    private final Reactor.Timer ack;
+    private final Map<Long, Responder> requests = new HashMap<>();
+    private final Map<Long, CompletableFuture<ObjectNode>> unanswered = new HashMap<>();
+    private FrameWriter writer;
+    private Limits limits;
+    private long requestId;
+    private long read;
+    private long acknowledged;
+    private boolean isSilent;
+    private boolean isClosed;
+
+    Stream(Reactor reactor, Log log, Endpoint endpoint, Listener listener) {
+        this.reactor = reactor;
+        this.log = log;
+        this.endpoint = endpoint;
+        this.listener = listener;
+        this.silence = reactor.timer();
+        this.ack = reactor.timer();
+    }
+
+    void open(HttpClient http) {
+        WebSocket.Builder builder = http.newWebSocketBuilder().connectTimeout(HANDSHAKE_MAX);
+        endpoint.headers().forEach(builder::header);
+        builder.buildAsync(endpoint.stream(), frames).exceptionally(error -> {
+            reactor.execute(() -> refused(Cluster.unwrap(error)));
+            return null;
+        });
+    }
+
+    private void refused(Throwable error) {
+        if (error instanceof WebSocketHandshakeException refusal) {
+            int status = refusal.getResponse().statusCode();
+            JsonNode body = SwitchboardException.bodyOf(status, Objects.toString(refusal.getResponse().body(), ""));
+            close(status, describe(status, body));
+        } else {
+            close(0, Cluster.describe(error));
+        }
+    }
+
+    static String describe(int status, JsonNode body) {
+        JsonNode error = body.path("error");
+        return status + " " + error.path("code").asText() + ": " + error.path("message").asText();
+    }
+
+    Limits limits() {
+        return limits;
+    }
+
+    boolean isSilent() {
+        return isSilent;
+    }
+
+    void request(String type, JsonNode body, Responder responder) {
+        writer.send(envelope(type, Json.write(body), responder));
+    }
+
+    void push(String body, byte[] payload, Responder responder) {
+        writer.sendPush(envelope("push", body, responder), payload);
+    }
+
+    private String envelope(String type, String body, Responder responder) {
+        requests.put(++requestId, responder);
+        return "{\"type\":\"" + type + "\",\"id\":" + requestId + ",\"body\":" + body + "}";
+    }
+
+    void close(int code, String reason) {
+        if (isClosed) {
+            return;
+        }
+        isClosed = true;
+        silence.stop();
+        ack.stop();
+        requests.clear();
+        if (writer != null) {
+            writer.abort();
+        }
+        List.copyOf(unanswered.values()).forEach(result -> result.cancel(false));
+        listener.closed(this, code, reason);
+    }
+
+    private void handle(JsonNode frame, byte[] payload) {
+        isSilent = false;
+        String type = frame.path("type").asText();
+        switch (type) {
+            case "hello" -> greet(frame);
+            case "response" -> {
+                Responder responder = requests.remove(frame.path("re").asLong());
+                if (responder != null) {
+                    responder.responded(frame.path("status").asInt(), frame.path("body"));
+                }
+            }
+            case "cancel" -> {
+                CompletableFuture<ObjectNode> result = unanswered.get(frame.path("re").asLong());
+                if (result != null) {
+                    result.cancel(false);
+                }
+            }
+            case "move" -> {
+                isMoving = true;
+                listener.unfit(this);
+            }
+            default -> {
+                if (frame.has("seq") && limits != null) {
+                    answer(frame.get("seq").asLong(), type, frame.path("body"), payload);
+                }
+            }
+        }
+    }
+
+    private void greet(JsonNode hello) {
+        if (limits == null) {
+            limits = new Limits(hello.path("heartbeat_ms").asLong(), hello.path("frame_bytes_max").asInt(),
+                    hello.path("pushes_max").asInt(), hello.path("push_bytes_max").asInt());
+            watchSilence();
+            listener.greeted(this);
+        }
+    }
+
+    private void watchSilence() {
+        long limitMs = limits.heartbeatMs * 5 / 2;
+        long leftMs = frames.heardAt() + limitMs - Threads.now();
+        silence.expect(leftMs > 0 ? leftMs : limits.heartbeatMs, this::watchSilence);
+        if (leftMs <= 0) {
+            isSilent = true;
+            listener.unfit(this);
+        }
+    }
+
+    private void answer(long seq, String type, JsonNode body, byte[] payload) {
+        read = seq;
+        if (!ack.isRunning()) {
+            ack.start(ACK_MS, this::acknowledge);
+        }
+        CompletableFuture<ObjectNode> result =
+                listener.asked(type, body, payload, limits.frameBytesMax - ENVELOPE_BYTES);
+        unanswered.put(seq, result);
+        result.whenComplete((answer, cancellation) -> {
+            unanswered.remove(seq);
+            if (answer != null && !isClosed) {
+                acknowledged = Math.max(acknowledged, seq);
+                writer.send("{\"type\":\"result\",\"re\":" + seq + ",\"body\":" + fitting(Json.write(answer)) + "}");
+            }
+        });
+    }
+
+    /** A frame above the limit would close the stream. */
+    private String fitting(String body) {
+        if (Names.bytes(body) <= limits.frameBytesMax - ENVELOPE_BYTES) {
+            return body;
+        }
+        log.event("result",
+                "a result is dropped, because it exceeds the frame size of " + limits.frameBytesMax + " bytes");
+        return "{}";
+    }
+
+    private void acknowledge() {
+        if (acknowledged < read) {
+            acknowledged = read;
+            writer.send("{\"type\":\"ack\",\"seq\":" + read + "}");
+        }
+    }
+
+    /** Events of the WebSocket, moved to the reactor in their order. */
+    private final class Events implements Frames.Handler {
+        @Override
+        public void opened(WebSocket socket) {
+            reactor.execute(() -> {
+                writer = new FrameWriter(reactor, socket, reason -> close(0, reason));
+                if (isClosed) {
+                    writer.abort();
+                }
+            });
+        }
+
+        @Override
+        public void received(JsonNode frame, byte[] payload) {
+            reactor.execute(() -> {
+                if (!isClosed) {
+                    handle(frame, payload);
+                }
+            });
+        }
+
+        @Override
+        public void ended(int code, String reason) {
+            reactor.execute(() -> close(code, reason));
+        }
+    }
+}

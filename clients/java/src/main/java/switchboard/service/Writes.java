@@ -1,0 +1,115 @@
+package switchboard.service;
+
+import java.io.IOException;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Supplier;
+
+/** Writes of one message to one socket: in the turn of that socket, and only once. */
+final class Writes {
+    /** Prefix of the ID of a push that its sender may repeat. */
+    private static final String KEYED_PREFIX = "m-k-";
+
+    /** Number of remembered writes, as in the gateways of Switchboard. */
+    private static final int REMEMBERED_MAX = 65_536;
+
+    /** Status of a write. With {@code acked}, it has a reply as JSON text or a reply error. */
+    record Receipt(String status, String reply, String replyError) {
+        static final Receipt WRITTEN = new Receipt("written", null, null);
+        static final Receipt GONE = new Receipt("gone", null, null);
+        static final Receipt FENCED = new Receipt("fenced", null, null);
+        static final Receipt SLOW = new Receipt("slow", null, null);
+        static final Receipt REFUSED = new Receipt("refused", null, null);
+        static final Receipt TIMEOUT = new Receipt("timeout", null, null);
+    }
+
+    /** Terms that all writes of a push share. {@code expiry} completes when its time is over. */
+    record Terms(String id, long fingerprint, boolean wantsAck, CompletableFuture<Void> expiry) {
+        static Terms of(String id, Message message, boolean wantsAck) {
+            return new Terms(id, id.startsWith(KEYED_PREFIX)
+                    ? message.fingerprint()
+                    : 0, wantsAck, new CompletableFuture<>());
+        }
+    }
+
+    private record Key(String id, long serial) { }
+
+    private record Earlier(long fingerprint, CompletableFuture<Receipt> receipt) { }
+
+    private final Sockets sockets;
+    private final Map<Key, Earlier> remembered = new LinkedHashMap<>();
+
+    Writes(Sockets sockets) {
+        this.sockets = sockets;
+    }
+
+    /** The future completes on any thread, and never fails. {@code socket} may be null. */
+    CompletableFuture<Receipt> write(Registration socket, Message message, Terms terms) {
+        if (socket == null || !sockets.serves(socket)) {
+            return CompletableFuture.completedFuture(socket == null ? Receipt.GONE : Receipt.FENCED);
+        }
+        return once(socket.serial, terms, () -> {
+            CompletableFuture<Receipt> receipt = new CompletableFuture<>();
+            if (!sockets.enqueue(socket, () -> writeNow(socket, message, terms, receipt), message.size())) {
+                receipt.complete(Receipt.SLOW);
+            }
+            return receipt;
+        });
+    }
+
+    /** Starts a write, unless an earlier push with this ID has done so for this serial. */
+    CompletableFuture<Receipt> once(long serial, Terms terms, Supplier<CompletableFuture<Receipt>> write) {
+        if (!terms.id.startsWith(KEYED_PREFIX)) {
+            return write.get();
+        }
+        Key key = new Key(terms.id, serial);
+        Earlier earlier = remembered.get(key);
+        Receipt known = earlier == null ? null : earlier.receipt.getNow(null);
+        if (earlier != null && known != Receipt.FENCED && known != Receipt.SLOW) {
+            return earlier.fingerprint == terms.fingerprint
+                    ? earlier.receipt
+                    : CompletableFuture.completedFuture(Receipt.REFUSED);
+        }
+        CompletableFuture<Receipt> receipt = write.get();
+        remembered.put(key, new Earlier(terms.fingerprint, receipt));
+        if (remembered.size() > REMEMBERED_MAX) {
+            remembered.remove(remembered.keySet().iterator().next());
+        }
+        return receipt;
+    }
+
+    private void writeNow(Registration socket, Message message, Terms terms, CompletableFuture<Receipt> receipt) {
+        try {
+            // The lease may have run out while the message waited.
+            if (!sockets.serves(socket)) {
+                receipt.complete(socket.isOpen ? Receipt.FENCED : Receipt.GONE);
+            } else if (terms.wantsAck && socket.client instanceof Client.WithAcks client) {
+                CompletableFuture<?> reply = client.ask(message);
+                reply.whenComplete((value, error) ->
+                        receipt.complete(error == null ? acked(value) : failed(error, terms)));
+                terms.expiry.thenRunAsync(() -> reply.cancel(false), Threads::callback);
+            } else {
+                receipt.complete(socket.client.push(message) ? Receipt.WRITTEN : Receipt.GONE);
+            }
+        } catch (IOException | RuntimeException | Error error) {
+            receipt.complete(failed(error, terms));
+        }
+    }
+
+    private static Receipt acked(Object reply) {
+        try {
+            return new Receipt("acked", reply == null ? null : Json.write(reply), null);
+        } catch (IllegalArgumentException error) {
+            return new Receipt("acked", null, "invalid");
+        }
+    }
+
+    private Receipt failed(Throwable error, Terms terms) {
+        if (terms.expiry.isDone()) {
+            return Receipt.TIMEOUT;
+        }
+        sockets.report(Cluster.unwrap(error));
+        return Receipt.GONE;
+    }
+}
