@@ -1,0 +1,209 @@
+// Search for a carrier: the gateway to which the session is attached.
+
+package switchboard
+
+import (
+	"context"
+	"fmt"
+	"time"
+)
+
+const (
+	// Time at one address: for the WebSocket, and for the attach.
+	dialTime   = time.Second
+	attachTime = 2 * time.Second
+	// refusedKeyPause is the pause after a round in which each address has refused the key.
+	refusedKeyPause = 3 * time.Second
+	// formerStreamTime outlasts the longest call. A former carrier usually closes sooner.
+	formerStreamTime = callTimeMax + 10*time.Second
+
+	closeKeyRevoked = 4401
+)
+
+type carrierState struct {
+	// current is the stream of the latest attach. It may be closed, and is nil at first.
+	current *stream
+	// streams has all open ones: also those of former carriers, and one that attaches.
+	streams map[*stream]struct{}
+	// next is the first address of the next round.
+	next       *endpoint
+	attachment uint64
+	isWanted   bool
+	// isSearching says whether the goroutine of the search runs.
+	isSearching bool
+	// rounds counts those of the search since a carrier last worked.
+	rounds int
+	// nudge ends the pause between two rounds.
+	nudge chan struct{}
+}
+
+type attachRequest struct {
+	Gateway    string `json:"gateway"`
+	Nonce      string `json:"nonce"`
+	Attachment uint64 `json:"attachment"`
+	Session    string `json:"session,omitempty"`
+	URL        string `json:"url,omitempty"`
+	LeaseMs    int64  `json:"lease_ms"`
+}
+
+// findCarrier attaches on a new stream. The old one stays in use until then.
+func (r *Registry) findCarrier() {
+	if r.ctx.Err() != nil {
+		return
+	}
+	r.expectResults()
+	r.carrier.isWanted = true
+	if !r.carrier.isSearching {
+		r.carrier.isSearching = true
+		go r.search()
+	}
+}
+
+// carrierWorks ends the search after a successful sync, unless the carrier has sent move.
+func (r *Registry) carrierWorks() {
+	c := &r.carrier
+	c.current.hasWorked = true
+	if !c.current.mustMove {
+		c.isWanted, c.rounds = false, 0
+		r.logRecovery()
+	}
+}
+
+// streamClosed reacts to the end of any stream.
+func (r *Registry) streamClosed(s *stream, code int, cause error) {
+	c := &r.carrier
+	delete(c.streams, s)
+	if s == c.current && r.ctx.Err() == nil {
+		if code == closeKeyRevoked {
+			r.session.serveUntil = time.Time{}
+			r.logTrouble("revoked", "%s has ended the session for its key or its app: %v", s.name(), cause)
+		}
+		// The carrier ends the session unless another attach follows soon.
+		if s.hasWorked {
+			c.rounds = 0
+			select {
+			case c.nudge <- struct{}{}:
+			default:
+			}
+		}
+		r.findCarrier()
+	}
+	r.sendPushes()
+	r.announceChange()
+}
+
+func (r *Registry) closeStreams() {
+	for s := range r.carrier.streams {
+		s.close(0, ErrClosed)
+	}
+}
+
+// search is the goroutine that tries all addresses in rounds, while a carrier is wanted.
+func (r *Registry) search() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	c := &r.carrier
+	isWanted := func() bool { return c.isWanted && r.ctx.Err() == nil }
+	for isKeyRefused := false; isWanted(); {
+		if c.rounds > 0 && isKeyRefused {
+			r.rest(refusedKeyPause)
+		} else if c.rounds > 0 {
+			r.rest(backoff(c.rounds))
+		}
+		c.rounds++
+		var failed failures
+		for _, one := range r.service.cluster.from(c.next) {
+			if !isWanted() {
+				break
+			}
+			if failure := r.attach(one); failure != nil {
+				failed.add(one, failure)
+			} else {
+				break
+			}
+		}
+		isKeyRefused = isWanted() && len(failed.endpoints) == len(r.service.cluster.endpoints) && r.reportRound(&failed)
+	}
+	c.isSearching = false
+}
+
+// rest releases the lock for a pause.
+func (r *Registry) rest(duration time.Duration) {
+	r.mu.Unlock()
+	defer r.mu.Lock()
+	ctx, cancel := context.WithTimeout(r.ctx, duration)
+	defer cancel()
+	select {
+	case <-r.carrier.nudge:
+	case <-ctx.Done():
+	}
+}
+
+// reportRound logs a round in which all addresses have failed, and reports whether all have refused
+// the key.
+func (r *Registry) reportRound(failed *failures) (isKeyRefused bool) {
+	kind, problem, keyRefusals := troubleUnavailable, "no gateway of the cluster takes the session", 0
+	for _, one := range failed.endpoints {
+		switch status := failed.latest[one].Status; {
+		case status == 401 || status == 403:
+			kind, problem, keyRefusals = "key", "the cluster refuses the key", keyRefusals+1
+		case keyRefusals == 0 && (status == 400 || status == 404 || status == 409):
+			kind, problem = fmt.Sprint("refusal ", status), "the cluster refuses the session"
+		}
+	}
+	r.logTrouble(kind, "%s; trying again: %s", problem, failed.messages())
+	return keyRefusals == len(failed.endpoints)
+}
+
+// attach makes one attempt at one address. It releases the lock while it waits.
+func (r *Registry) attach(one *endpoint) *Error {
+	c := &r.carrier
+	r.mu.Unlock()
+	s, failure := r.dial(one)
+	r.mu.Lock()
+	if failure != nil {
+		return failure
+	}
+	s.start()
+	if !c.isWanted || r.ctx.Err() != nil {
+		s.close(0, ErrClosed)
+		return nil
+	}
+	c.attachment++
+	body := attachRequest{
+		Gateway: r.settings.Name, Nonce: r.nonce, Attachment: c.attachment, Session: r.session.id,
+		URL: r.settings.URL, LeaseMs: millis(r.settings.Lease),
+	}
+	sent, isAnswered := time.Now(), false
+	// The reader adopts the stream, because the next frame may belong to the new session.
+	s.request("attach", body, nil, func(raw response) {
+		var answer syncResponse
+		if answer, failure = renewalOf(raw); failure == nil {
+			r.adopt(s, sent, answer)
+		} else {
+			s.close(0, failure)
+		}
+		isAnswered = true
+		r.announceChange()
+	})
+	ctx, cancel := context.WithTimeout(r.ctx, attachTime)
+	defer cancel()
+	if !r.waitUntil(ctx, func() bool { return isAnswered }) {
+		s.close(0, fmt.Errorf("no response to the attach within %v", attachTime))
+	}
+	return failure
+}
+
+func (r *Registry) adopt(s *stream, sent time.Time, answer syncResponse) {
+	c := &r.carrier
+	former := c.current
+	c.current, c.next, c.isWanted = s, r.service.cluster.next(s.endpoint), s.mustMove
+	isSameSession := answer.Session == r.session.id
+	r.attached(sent, answer)
+	if former != nil && (former.isSilent() || !isSameSession) {
+		former.close(0, errReplaced)
+	} else if former != nil && !former.isClosed {
+		former.expiry = r.after(formerStreamTime, func() { former.close(0, errReplaced) })
+	}
+	r.sendPushes()
+}

@@ -1,0 +1,225 @@
+// Requests to one process after another, until one has an answer or the deadline passes.
+
+package switchboard
+
+import (
+	"context"
+	"crypto/tls"
+	"hash/maphash"
+	"net"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+	"unicode"
+)
+
+const (
+	defaultAttempt  = 4 * time.Second
+	defaultDeadline = 10 * time.Second
+	// defaultPushDeadline outlasts a planned restart of the message store.
+	defaultPushDeadline = 20 * time.Second
+
+	// First and longest pause after all processes have failed.
+	firstPause   = 50 * time.Millisecond
+	longestPause = 2 * time.Second
+
+	// idleTime is short, because a request on a connection that the peer has dropped is lost.
+	idleTime           = 5 * time.Second
+	idleConnectionsMax = 256
+)
+
+// Settings say how to reach a cluster.
+type Settings struct {
+	// APIs are the URLs of some gateways. An item can be several URLs with commas between them. A
+	// Service also takes directory nodes.
+	APIs []string
+	// Key is needed if the cluster has keys.
+	Key string
+	// App selects an app, if the key does not.
+	App string
+	// TLS configures connections to https URLs, for example with other certificate authorities.
+	TLS *tls.Config
+	// Deadline is the time for all attempts of a request: 10 s by default, and 20 s for a push. A
+	// context can end a request earlier.
+	Deadline time.Duration
+	// Attempt is the time for one attempt: 4 s by default.
+	Attempt time.Duration
+}
+
+// cluster holds the HTTP APIs of one cluster.
+type cluster struct {
+	endpoints    []*endpoint
+	transport    *http.Transport
+	attempt      time.Duration
+	deadline     time.Duration
+	pushDeadline time.Duration
+	// preferred gets the next request. It stays until it fails.
+	preferred atomic.Pointer[endpoint]
+}
+
+func newCluster(settings Settings) (*cluster, *Error) {
+	if settings.Deadline < 0 || settings.Attempt < 0 {
+		return nil, errorf(CodeBadRequest, "Deadline, Attempt: negative")
+	}
+	if strings.IndexFunc(strings.TrimSpace(settings.Key)+settings.App, unicode.IsControl) >= 0 {
+		return nil, errorf(CodeBadRequest, "Key, App: a control character")
+	}
+	c := &cluster{
+		attempt:      orDefault(settings.Attempt, defaultAttempt),
+		deadline:     orDefault(settings.Deadline, defaultDeadline),
+		pushDeadline: orDefault(settings.Deadline, defaultPushDeadline),
+	}
+	c.transport = &http.Transport{
+		DialContext:         (&net.Dialer{Timeout: c.attempt}).DialContext,
+		TLSClientConfig:     withoutHTTP2(settings.TLS),
+		TLSHandshakeTimeout: c.attempt,
+		IdleConnTimeout:     idleTime,
+		MaxIdleConnsPerHost: idleConnectionsMax,
+	}
+	isSeparator := func(c rune) bool { return c == ',' || unicode.IsSpace(c) }
+	for _, address := range strings.FieldsFunc(strings.Join(settings.APIs, ","), isSeparator) {
+		one, failure := newEndpoint(address, settings, c.transport)
+		if failure != nil {
+			return nil, failure
+		}
+		c.endpoints = append(c.endpoints, one)
+	}
+	if len(c.endpoints) == 0 {
+		return nil, errorf(CodeBadRequest, "APIs: at least one URL is needed")
+	}
+	c.preferred.Store(c.endpoints[0])
+	return c, nil
+}
+
+// withoutHTTP2 copies a configuration, to which another HTTP client may have added that protocol.
+func withoutHTTP2(config *tls.Config) *tls.Config {
+	if config = config.Clone(); config != nil {
+		config.NextProtos = nil
+	}
+	return config
+}
+
+// repeat sends a request until a process answers or refuses it. wait is the time that the request
+// asks the cluster to wait. lost says that an earlier attempt may have taken effect.
+func (c *cluster) repeat(
+	ctx context.Context, r request, within, wait time.Duration,
+) (answer []byte, lost bool, _ *Error) {
+	deadline := time.Now().Add(within + wait)
+	var failed failures
+	for round := 0; ; round++ {
+		for _, one := range c.from(c.preferred.Load()) {
+			answer, failure := one.send(ctx, r, shorter(time.Until(deadline), c.attempt+wait))
+			if failure == nil {
+				return answer, failed.lost, nil
+			}
+			// After a lost response, not even `offline` proves that the request had no effect.
+			if !failure.isTransient() && !failed.lost {
+				return nil, false, failure
+			}
+			failed.add(one, failure)
+			// A cancellation says nothing about the process, but a passed deadline does.
+			if failure.isTransient() && ctx.Err() != context.Canceled {
+				c.avoid(one)
+			}
+			if !failure.isTransient() || ctx.Err() != nil || time.Until(deadline) <= 0 {
+				return nil, failed.lost, failed.summary(ctx.Err())
+			}
+		}
+		duration := failed.pause(round)
+		if duration >= time.Until(deadline) || !pause(ctx, duration) {
+			return nil, failed.lost, failed.summary(ctx.Err())
+		}
+	}
+}
+
+// from returns all endpoints, in turn from this one.
+func (c *cluster) from(first *endpoint) []*endpoint {
+	index := 0
+	for c.endpoints[index] != first {
+		index++
+	}
+	return append(append([]*endpoint{}, c.endpoints[index:]...), c.endpoints[:index]...)
+}
+
+func (c *cluster) next(one *endpoint) *endpoint { return c.from(one)[1%len(c.endpoints)] }
+
+// avoid sends the next request to another process than this one.
+func (c *cluster) avoid(one *endpoint) { c.preferred.CompareAndSwap(one, c.next(one)) }
+
+// failures holds the latest failed attempt of a request at each process.
+type failures struct {
+	endpoints []*endpoint
+	latest    map[*endpoint]*Error
+	// lost says whether an attempt may have taken effect.
+	lost bool
+}
+
+func (f *failures) add(one *endpoint, failure *Error) {
+	if f.latest == nil {
+		f.latest = map[*endpoint]*Error{}
+	}
+	if f.latest[one] == nil {
+		f.endpoints = append(f.endpoints, one)
+	}
+	f.latest[one] = failure
+	f.lost = f.lost || failure.Code == CodeUnknown
+}
+
+func (f *failures) retryAfter() (longest time.Duration) {
+	for _, failure := range f.latest {
+		longest = longer(longest, failure.RetryAfter)
+	}
+	return longest
+}
+
+func (f *failures) pause(round int) time.Duration { return longer(backoff(round), f.retryAfter()) }
+
+func (f *failures) messages() string {
+	var messages []string
+	for _, one := range f.endpoints {
+		messages = append(messages, one.base+": "+f.latest[one].Message)
+	}
+	return strings.Join(messages, "; ")
+}
+
+func (f *failures) summary(cause error) *Error {
+	summary := &Error{Code: CodeUnavailable, Message: f.messages(), RetryAfter: f.retryAfter(), cause: cause}
+	if f.lost {
+		summary.Code = CodeUnknown
+		summary.Message += "; the request may have taken effect"
+	}
+	return summary
+}
+
+// backoff is the pause after a number of earlier rounds, with jitter.
+func backoff(rounds int) time.Duration {
+	duration := firstPause
+	for ; rounds > 0 && duration < longestPause; rounds-- {
+		duration *= 2
+	}
+	half := shorter(duration, longestPause) / 2
+	// Before Go 1.20, math/rand has the same numbers in every process.
+	return half + time.Duration(new(maphash.Hash).Sum64()%uint64(half))
+}
+
+// pause returns false if the context ends first.
+func pause(ctx context.Context, duration time.Duration) bool {
+	timer := time.NewTimer(duration)
+	defer timer.Stop()
+	select {
+	case <-timer.C:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func shorter(a, b time.Duration) time.Duration {
+	if a < b {
+		return a
+	}
+	return b
+}
+
+func longer(a, b time.Duration) time.Duration { return a + b - shorter(a, b) }

@@ -1,0 +1,219 @@
+// Deliveries of a carrier: their receivers and their results.
+
+package switchboard
+
+import (
+	"encoding/json"
+	"time"
+)
+
+// defaultWriteTimeout applies to a push without timeout_ms: 2 s, less the way back.
+const defaultWriteTimeout = 1900 * time.Millisecond
+
+// delivery is the body of a deliver frame.
+type delivery struct {
+	ID string `json:"id"`
+	Message
+	Ack       Ack   `json:"ack"`
+	TimeoutMs int64 `json:"timeout_ms"`
+	RatePerS  int64 `json:"rate_per_s"`
+
+	Connections []string `json:"connections"`
+	Topics      []string `json:"topics"`
+	All         bool     `json:"all"`
+	Session     string   `json:"session"`
+	Devices     []string `json:"devices"`
+	Except      []string `json:"except"`
+
+	Call   *callRequest  `json:"call"`
+	Missed *missedPushes `json:"missed"`
+	Type   string        `json:"type"`
+	release
+
+	// fingerprint identifies the content of a push that its sender may repeat.
+	fingerprint uint64
+}
+
+type missedPushes struct {
+	Connections []string `json:"connections"`
+	Topics      []string `json:"topics"`
+	All         bool     `json:"all"`
+}
+
+// receiptList is the result of a push to connections.
+type receiptList struct {
+	Results []receipt `json:"results"`
+}
+
+// shrunk leaves the replies out.
+func (l receiptList) shrunk() any {
+	results := append([]receipt{}, l.Results...)
+	for index := range results {
+		if results[index].Reply != nil {
+			results[index].Reply, results[index].ReplyError = nil, CodeTooLarge
+		}
+	}
+	return json.RawMessage(mustMarshal(receiptList{results}))
+}
+
+// writeCounts is the result of a broadcast, and of a push to the session.
+type writeCounts struct {
+	Delivered int `json:"delivered"`
+	Failed    int `json:"failed,omitempty"`
+	Excepted  int `json:"excepted,omitempty"`
+	Acked     int `json:"acked,omitempty"`
+}
+
+// target is a socket with the message that it gets. The registration is nil for an unknown one.
+type target struct {
+	registration *Registration
+	message      *Message
+}
+
+// prepare adds the parts of the frame outside of the body. It runs without the lock.
+func (d *delivery) prepare(frame incoming) {
+	d.Trace = frame.Trace
+	if frame.payload != nil {
+		d.Binary = frame.payload
+	}
+	if d.Binary != nil {
+		d.Data = nil
+	}
+	if d.Topic != "" {
+		d.Topics = []string{d.Topic}
+	}
+	if d.isKeyed() {
+		d.fingerprint = fingerprintOf(&d.Message)
+	}
+}
+
+func (d *delivery) timeout() time.Duration {
+	return orDefault(fromMillis(d.TimeoutMs), defaultWriteTimeout)
+}
+
+func (d *delivery) start(r *Registry, from origin) {
+	switch {
+	case d.Call != nil:
+		r.takeCall(d.Call, d.Trace, from)
+	case d.Type == "release":
+		r.release(d.release)
+		from.answer(receiptList{[]receipt{}})
+	case d.Missed != nil:
+		r.tellMissed(d.Missed)
+		from.answer(receiptList{[]receipt{}})
+	case d.All || len(d.Topics) > 0:
+		r.broadcast(d, from)
+	case d.Session != "" && len(d.Connections) == 0:
+		from.answer(r.takeMessage(d))
+	default:
+		r.pushToConnections(d, from)
+	}
+}
+
+func (r *Registry) pushToConnections(d *delivery, from origin) {
+	targets := make([]target, len(d.Connections))
+	for index, id := range d.Connections {
+		targets[index] = target{r.find(id), &d.Message}
+	}
+	r.writeAll(d, targets, func(receipts []receipt) {
+		for index, id := range d.Connections {
+			receipts[index].Connection = id
+		}
+		from.answer(receiptList{receipts})
+	})
+}
+
+func (r *Registry) broadcast(d *delivery, from origin) {
+	excepted := make(map[*Registration]bool, len(d.Except))
+	for _, id := range d.Except {
+		excepted[r.find(id)] = true
+	}
+	var counts writeCounts
+	var targets []target
+	r.eachReceiver(d, func(one target) {
+		switch {
+		case len(d.Devices) > 0 && !contains(d.Devices, one.registration.options.Device):
+		case excepted[one.registration]:
+			counts.Excepted++
+		default:
+			targets = append(targets, one)
+		}
+	})
+	r.writeAll(d, targets, func(receipts []receipt) {
+		for _, one := range receipts {
+			switch one.Status {
+			case statusAcked:
+				counts.Acked++
+				counts.Delivered++
+			case statusWritten:
+				counts.Delivered++
+			default:
+				counts.Failed++
+			}
+		}
+		from.answer(counts)
+	})
+}
+
+// eachReceiver visits each receiver of a broadcast once, under the first topic that it has.
+func (r *Registry) eachReceiver(d *delivery, visit func(target)) {
+	if d.All {
+		for _, g := range r.registrations {
+			visit(target{g, &d.Message})
+		}
+		return
+	}
+	seen := map[*Registration]bool{}
+	for _, name := range d.Topics {
+		message := d.Message
+		message.Topic = name
+		for m := range r.topics.members(name) {
+			if !seen[m.registration] {
+				visit(target{m.registration, &message})
+			}
+			if len(d.Topics) > 1 {
+				seen[m.registration] = true
+			}
+		}
+	}
+}
+
+func (r *Registry) tellMissed(notice *missedPushes) {
+	affected := map[*Registration]bool{}
+	for _, id := range notice.Connections {
+		affected[r.find(id)] = true
+	}
+	delete(affected, nil)
+	r.eachReceiver(&delivery{All: notice.All, Topics: notice.Topics}, func(one target) {
+		affected[one.registration] = true
+	})
+	for g := range affected {
+		g.tellMissed()
+	}
+}
+
+// processMessage is the job that calls RegistrySettings.OnMessage.
+type processMessage struct {
+	notice
+	bytes int
+}
+
+func (m processMessage) size() int { return m.bytes }
+
+// takeMessage handles a push to the process itself.
+func (r *Registry) takeMessage(d *delivery) writeCounts {
+	listener, key := r.settings.OnMessage, writeKey{id: d.ID}
+	if earlier := r.recent.byKey[key]; earlier != nil && earlier.fingerprint == d.fingerprint {
+		return writeCounts{Delivered: 1}
+	} else if earlier != nil || listener == nil {
+		return writeCounts{Failed: 1}
+	}
+	if !r.enqueue(&r.messages, processMessage{func() { listener(d.Message) }, d.size()}) {
+		r.logRarely("messages", "refusing pushes to the session, because OnMessage is too slow")
+		return writeCounts{Failed: 1}
+	}
+	if d.isKeyed() {
+		r.recent.remember(&write{key: key, fingerprint: d.fingerprint})
+	}
+	return writeCounts{Delivered: 1}
+}

@@ -1,0 +1,108 @@
+// Frames of the session stream, and their form on the wire.
+
+package switchboard
+
+import (
+	"bytes"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"strconv"
+
+	"github.com/gorilla/websocket"
+)
+
+// envelopeBytesMax is enough for all of a frame but its body and its payload.
+const envelopeBytesMax = 128
+
+// hello is the first frame of a carrier.
+type hello struct {
+	Type          string `json:"type"`
+	Gateway       string `json:"gateway"`
+	HeartbeatMs   int64  `json:"heartbeat_ms"`
+	FrameBytesMax int    `json:"frame_bytes_max"`
+	PushesMax     int    `json:"pushes_max"`
+	PushBytesMax  int    `json:"push_bytes_max"`
+}
+
+func (h hello) isValid() bool {
+	return h.Type == "hello" && h.HeartbeatMs > 0 && h.FrameBytesMax > 0 && h.PushesMax > 0 && h.PushBytesMax > 0
+}
+
+// incoming is any later frame of a carrier.
+type incoming struct {
+	Type   string          `json:"type"`
+	Seq    uint64          `json:"seq"`
+	Re     uint64          `json:"re"`
+	Status int             `json:"status"`
+	Body   json.RawMessage `json:"body"`
+	Trace
+	// payload is that of a binary frame, and nil in a text frame.
+	payload []byte
+}
+
+func parseFrame(messageType int, message []byte) (frame incoming, err error) {
+	if messageType == websocket.BinaryMessage {
+		if len(message) < 4 || uint64(binary.BigEndian.Uint32(message)) > uint64(len(message)-4) {
+			return frame, errors.New("a binary frame is shorter than its length says")
+		}
+		end := 4 + int(binary.BigEndian.Uint32(message))
+		message, frame.payload = message[4:end], message[end:]
+	}
+	if err = json.Unmarshal(message, &frame); err != nil {
+		// Go reads at most 10,000 levels of JSON. A payload with more must fail only its own frame.
+		if head, _, hasBody := bytes.Cut(message, []byte(`,"body":`)); hasBody {
+			err = json.Unmarshal(append(head[:len(head):len(head)], '}'), &frame)
+		}
+	}
+	return frame, err
+}
+
+// outgoing is a frame of the process. The writer encodes it without the lock, so nothing changes
+// its body.
+type outgoing struct {
+	kind string
+	// number is the value of the field numberName: id, re or seq.
+	numberName string
+	number     uint64
+	// body is nil, a json.RawMessage from marshal, or a value that marshal accepts.
+	body any
+	// payload makes the frame a binary one, unless it is nil.
+	payload []byte
+}
+
+// shrinker is a result that has a shorter form for a frame that would be too large.
+type shrinker interface{ shrunk() any }
+
+func (f outgoing) encode(frameBytesMax int) (messageType int, message []byte) {
+	body := f.encodeBody(frameBytesMax - envelopeBytesMax)
+	message = make([]byte, 4, envelopeBytesMax+len(body)+len(f.payload))
+	message = append(message, `{"type":"`+f.kind+`","`+f.numberName+`":`...)
+	message = strconv.AppendUint(message, f.number, 10)
+	if body != nil {
+		message = append(append(message, `,"body":`...), body...)
+	}
+	message = append(message, '}')
+	if f.payload == nil {
+		return websocket.TextMessage, message[4:]
+	}
+	binary.BigEndian.PutUint32(message, uint32(len(message)-4))
+	return websocket.BinaryMessage, append(message, f.payload...)
+}
+
+func (f outgoing) encodeBody(bytesMax int) []byte {
+	if text, isEncoded := f.body.(json.RawMessage); isEncoded || f.body == nil {
+		return text
+	}
+	for body := f.body; ; {
+		text := mustMarshal(body)
+		shorter, canShrink := body.(shrinker)
+		if len(text) <= bytesMax || !canShrink {
+			return text
+		}
+		body = shorter.shrunk()
+	}
+}
+
+// emptyResult answers a frame that the library does not know.
+var emptyResult = json.RawMessage("{}")

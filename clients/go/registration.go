@@ -1,0 +1,394 @@
+// Registration of one socket: its life cycle, and when it may be served.
+
+package switchboard
+
+import (
+	"container/list"
+	"context"
+	"strconv"
+	"strings"
+)
+
+const (
+	// Close codes for a socket that can come back later, and for one that should not.
+	closeTryAgain   = 1013
+	closeSuperseded = 4004
+
+	closeReasonBytesMax = 123
+	remoteBytesMax      = 255
+)
+
+// Policy limits the connections of a user in the whole cluster.
+type Policy string
+
+// Values of [Policy]. All but Multi make a connection exclusive.
+const (
+	Multi      Policy = "multi"       // several connections; the default
+	NewestWins Policy = "newest_wins" // one connection, which a new one replaces
+	OldestWins Policy = "oldest_wins" // one connection, and a new one is refused
+)
+
+// Scope says to what a [Policy] applies.
+type Scope string
+
+// Values of [Scope].
+const (
+	PerUser   Scope = "user" // the default
+	PerDevice Scope = "device"
+)
+
+// RegisterOptions describe a socket. All are optional.
+type RegisterOptions struct {
+	Device string `json:"device,omitempty"`
+	// Remote is the address of the client.
+	Remote string `json:"remote,omitempty"`
+	// Meta is shown in lookups. Its JSON form is an object of at most 4,096 bytes.
+	Meta   any    `json:"meta,omitempty"`
+	Policy Policy `json:"policy,omitempty"`
+	Per    Scope  `json:"per,omitempty"`
+	// Max is the number of connections in the cluster with Multi: 16 by default.
+	Max uint32 `json:"max,omitempty"`
+}
+
+// Owner is the connection that has the place of a refused socket.
+type Owner struct {
+	Connection string `json:"connection"`
+	Gateway    string `json:"gateway"`
+	// URL is that of its server, if the server has one.
+	URL     string `json:"url"`
+	Device  string `json:"device"`
+	Granted uint64 `json:"granted"`
+	// Live is false if its session has ended, or if it waits for the place itself.
+	Live bool `json:"live"`
+}
+
+// Registration is one socket in a [Registry].
+type Registration struct {
+	registry *Registry
+	client   Client
+	serial   uint64
+	user     string
+	// options has its Meta as a json.RawMessage, or none.
+	options RegisterOptions
+	ctx     context.Context
+	cancel  context.CancelFunc
+
+	// err is the cause of the end, and nil while the registration is open.
+	err   error
+	owner *Owner
+	// granted says whether the current session has the connection. since is the latest grant.
+	granted bool
+	since   uint64
+	// served says whether the application may have confirmed the connection to its client.
+	served bool
+	// unsent is the register operation, until a batch takes it.
+	unsent      *list.Element
+	outbox      outbox
+	memberships map[string]*membership
+	calls       map[string]*openCall
+	waiters     map[*waiter]struct{}
+	// awaitsLease says that a queued write was fenced, and that the client does not know yet.
+	awaitsLease bool
+}
+
+// waiter waits for a change of a registration, its topics or the lease. isDone runs after each, and
+// must return true once the registration has ended.
+type waiter struct{ isDone func() bool }
+
+// Register registers the user of a new socket in the background. Call [Registration.Unregister]
+// when the socket closes. The error is [ErrClosed], or an [*Error] for an invalid argument.
+func (r *Registry) Register(user string, client Client, options RegisterOptions) (*Registration, error) {
+	// The cluster refuses a whole batch for one malformed operation.
+	failure := firstError(checkName("user", user, userBytesMax), options.check(), options.encodeMeta())
+	if failure != nil {
+		return nil, failure
+	}
+	if client == nil {
+		return nil, errorf(CodeBadRequest, "client: nil")
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.phase == phaseClosing {
+		return nil, ErrClosed
+	}
+	r.start()
+	r.lastSerial++
+	g := &Registration{registry: r, client: client, serial: r.lastSerial, user: user, options: options}
+	g.ctx, g.cancel = context.WithCancel(context.Background())
+	r.registrations[g.serial] = g
+	g.unsent = r.session.unsent.PushBack(g)
+	r.syncChanges()
+	return g, nil
+}
+
+func (o *RegisterOptions) check() *Error {
+	if !contains([]Policy{"", Multi, NewestWins, OldestWins}, o.Policy) {
+		return errorf(CodeBadRequest, "Policy: none of multi, newest_wins, oldest_wins")
+	}
+	if !contains([]Scope{"", PerUser, PerDevice}, o.Per) {
+		return errorf(CodeBadRequest, "Per: neither user nor device")
+	}
+	return firstError(
+		checkOptionalName("Device", o.Device, nameBytesMax),
+		checkOptionalName("Remote", o.Remote, remoteBytesMax),
+	)
+}
+
+// encodeMeta replaces Meta with its JSON, because the application may change the value later.
+func (o *RegisterOptions) encodeMeta() *Error {
+	meta, err := marshal(o.Meta)
+	switch {
+	case err != nil:
+		return errorf(CodeBadRequest, "Meta: %v", err)
+	case string(meta) == "null":
+		o.Meta = nil
+	case meta[0] != '{' || len(meta) > textBytesMax:
+		return errorf(CodeBadRequest, "Meta: not a JSON object of at most %d bytes", textBytesMax)
+	default:
+		o.Meta = meta
+	}
+	return nil
+}
+
+// Unregister takes a closed socket out of the directory and out of its topics. It can be repeated.
+func (g *Registration) Unregister() {
+	g.registry.mu.Lock()
+	defer g.registry.mu.Unlock()
+	g.end(ErrClosed)
+	g.registry.syncChanges()
+}
+
+// MayServe waits until the user is registered, so that every later push finds the socket, and this
+// server may serve the user. Call it before you greet a client, and before you handle each message.
+// It returns false if the registration or the context ends first.
+//
+// If the cluster decides nothing for 3 s, a user with the policy [Multi] is served unregistered,
+// and the client gets Missed after its registration.
+func (g *Registration) MayServe(ctx context.Context) bool { return g.wait(ctx, g.beginServing) }
+
+// Registered waits like MayServe, but through any outage: it returns true only for a registered
+// user.
+func (g *Registration) Registered(ctx context.Context) bool { return g.wait(ctx, g.isRegistered) }
+
+// Send puts a message of your server into the write queue of the socket, from which Client.Push
+// gets it. It returns false if the registration has ended, or if the socket must not be served now.
+func (g *Registration) Send(message Message) bool {
+	g.registry.mu.Lock()
+	defer g.registry.mu.Unlock()
+	return g.obstacle() == "" && g.enqueue(&write{registration: g, message: &message, bytes: message.size()})
+}
+
+// Connection returns the ID of the connection, and "" while the directory does not have it. A new
+// session gives the socket a new ID.
+func (g *Registration) Connection() string {
+	g.registry.mu.Lock()
+	defer g.registry.mu.Unlock()
+	if !g.granted {
+		return ""
+	}
+	return "c-" + strings.TrimPrefix(g.registry.session.id, "s-") + "-" + strconv.FormatUint(g.serial, 10)
+}
+
+// Since returns the revision of the latest grant, which is higher for each new owner of a user.
+func (g *Registration) Since() uint64 {
+	g.registry.mu.Lock()
+	defer g.registry.mu.Unlock()
+	return g.since
+}
+
+// Owner returns the connection that has the place after a refusal with conflict, and otherwise nil.
+func (g *Registration) Owner() *Owner {
+	g.registry.mu.Lock()
+	defer g.registry.mu.Unlock()
+	return g.owner
+}
+
+// Done returns a channel that closes when the registration ends.
+func (g *Registration) Done() <-chan struct{} { return g.ctx.Done() }
+
+// Err returns nil while the registration is open, an [*Error] if the cluster has refused it, and
+// otherwise [ErrClosed].
+func (g *Registration) Err() error {
+	g.registry.mu.Lock()
+	defer g.registry.mu.Unlock()
+	return g.err
+}
+
+// wait takes the lock. It returns false if the registration or the context ends first.
+func (g *Registration) wait(ctx context.Context, holds func() bool) bool {
+	g.registry.mu.Lock()
+	defer g.registry.mu.Unlock()
+	for g.err == nil && !holds() {
+		woken := make(chan struct{})
+		w := g.await(func() bool {
+			if g.err == nil && !holds() {
+				return false
+			}
+			close(woken)
+			return true
+		})
+		if w == nil {
+			continue
+		}
+		g.registry.mu.Unlock()
+		err := waitFor(ctx, woken)
+		g.registry.mu.Lock()
+		if err != nil {
+			delete(g.waiters, w)
+			return false
+		}
+	}
+	return g.err == nil
+}
+
+// await runs isDone now, and after each change until it returns true. It returns nil if it is done.
+func (g *Registration) await(isDone func() bool) *waiter {
+	if isDone() {
+		return nil
+	}
+	w := &waiter{isDone}
+	g.keep(w)
+	return w
+}
+
+func (g *Registration) keep(w *waiter) {
+	if g.waiters == nil {
+		g.waiters = map[*waiter]struct{}{}
+	}
+	g.waiters[w] = struct{}{}
+	g.registry.waiting[g] = struct{}{}
+}
+
+// wake runs the waiters. It takes them out first, because one of them may end the registration.
+func (g *Registration) wake() {
+	waiters := g.waiters
+	g.waiters = nil
+	delete(g.registry.waiting, g)
+	for w := range waiters {
+		if !w.isDone() {
+			g.keep(w)
+		}
+	}
+}
+
+func (r *Registry) wakeAll() {
+	waiting := r.waiting
+	r.waiting = map[*Registration]struct{}{}
+	for g := range waiting {
+		g.wake()
+	}
+	r.announceChange()
+}
+
+func (g *Registration) isRegistered() bool { return g.granted && g.registry.hasLease() }
+
+// obstacle returns the status of a write that must not begin now, and otherwise "". A registration
+// can be nil.
+func (g *Registration) obstacle() status {
+	switch {
+	case g == nil || g.err != nil:
+		return statusGone
+	case orDefault(g.options.Policy, Multi) != Multi && !g.isRegistered():
+		return statusFenced
+	}
+	return ""
+}
+
+// beginServing reports whether the application may serve the socket, and notes that it does.
+func (g *Registration) beginServing() bool {
+	if g.obstacle() != "" || !(g.served || g.registry.session.isOutage) {
+		return false
+	}
+	g.served = true
+	return true
+}
+
+// enqueue closes a socket whose queue is full, and then returns false.
+func (g *Registration) enqueue(j job) bool {
+	if g.err != nil {
+		return false
+	}
+	if !g.registry.enqueue(&g.outbox, j) {
+		g.registry.logRarely("slow", "closing a socket of %q, because it reads too slowly", g.user)
+		g.evict(ErrClosed, closeTryAgain, "slow_consumer")
+		return false
+	}
+	return true
+}
+
+// missedNotice is the job that calls Client.Missed.
+type missedNotice struct{ registration *Registration }
+
+func (missedNotice) size() int     { return 0 }
+func (n missedNotice) begin() bool { return n.registration.err == nil }
+func (n missedNotice) run() error  { n.registration.client.Missed(); return nil }
+func (missedNotice) end(error)     {}
+
+func (g *Registration) tellMissed() {
+	if jobs := g.outbox.jobs; len(jobs) > 0 {
+		if _, isQueued := jobs[len(jobs)-1].(missedNotice); isQueued {
+			return
+		}
+	}
+	g.enqueue(missedNotice{g})
+}
+
+// tellMissedWithLease tells the client when it may be served again.
+func (g *Registration) tellMissedWithLease() {
+	if g.awaitsLease {
+		return
+	}
+	g.awaitsLease = true
+	g.await(func() bool {
+		if g.awaitsLease = g.obstacle() == statusFenced; !g.awaitsLease {
+			g.tellMissed()
+		}
+		return !g.awaitsLease
+	})
+}
+
+// evict stops serving a socket, and then closes it.
+func (g *Registration) evict(cause error, code int, reason string) {
+	if g.err == nil {
+		g.end(cause)
+		g.registry.spawn(func() { g.client.Close(code, truncate(reason, closeReasonBytesMax)) })
+		g.registry.syncSoon()
+	}
+}
+
+func (g *Registration) end(cause error) {
+	if g.err != nil {
+		return
+	}
+	r := g.registry
+	g.err, g.granted = cause, false
+	g.cancel()
+	delete(r.registrations, g.serial)
+	delete(r.session.pending, g)
+	// A socket that comes and goes during an outage leaves nothing in the queue.
+	if g.unsent != nil {
+		r.session.unsent.Remove(g.unsent)
+		g.unsent = nil
+	} else {
+		r.session.unsent.PushBack(departure(g.serial))
+	}
+	for _, m := range g.memberships {
+		m.end(ErrClosed)
+	}
+	// Each job finds the registration ended, and reports that nothing was written.
+	for len(g.outbox.jobs) > 0 {
+		g.outbox.pop().begin()
+	}
+	g.disconnectCalls()
+	g.wake()
+}
+
+// find returns the socket with this connection ID, or nil.
+func (r *Registry) find(connection string) *Registration {
+	epoch, serialText, _ := strings.Cut(strings.TrimPrefix(connection, "c-"), "-")
+	serial, err := strconv.ParseUint(serialText, 10, 64)
+	if err != nil || epoch != strings.TrimPrefix(r.session.id, "s-") {
+		return nil
+	}
+	return r.registrations[serial]
+}

@@ -1,0 +1,265 @@
+// Writes of pushes to sockets: once, and with a result within the time of the push.
+
+package switchboard
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"hash/maphash"
+	"strings"
+	"time"
+)
+
+const (
+	// keyedPrefix starts the ID of a push that its sender may repeat.
+	keyedPrefix = "m-k-"
+	// rememberedMax is the number of remembered writes, as in the gateways of Switchboard.
+	rememberedMax = 65536
+)
+
+var fingerprintSeed = maphash.MakeSeed()
+
+// status is the result of a push or a call for one connection.
+type status string
+
+const (
+	statusAcked   status = "acked"
+	statusWritten status = "written"
+	statusGone    status = "gone"
+	statusFenced  status = "fenced"
+	statusSlow    status = "slow"
+	statusRefused status = "refused"
+	statusTimeout status = "timeout"
+)
+
+type receipt struct {
+	Connection string          `json:"connection"`
+	Status     status          `json:"status"`
+	Reply      json.RawMessage `json:"reply,omitempty"`
+	ReplyError string          `json:"reply_error,omitempty"`
+}
+
+// write is the job that passes one message to one socket.
+type write struct {
+	registration *Registration
+	message      *Message
+	bytes        int
+	// ackDeadline is zero unless the sender waits for an acknowledgement, and the client has Ask.
+	ackDeadline time.Time
+	ackContext  context.Context
+	cancelAck   context.CancelFunc
+
+	key         writeKey
+	fingerprint uint64
+	// receipt has no status until the write is settled.
+	receipt receipt
+	// listeners are the deliveries that wait for the receipt: the first, and its repetitions.
+	listeners []listener
+}
+
+// writeKey has the serial 0 for a push to the process itself.
+type writeKey struct {
+	id     string
+	serial uint64
+}
+
+type listener struct {
+	tally *tally
+	index int
+}
+
+// tally collects the receipts of one delivery.
+type tally struct {
+	receipts []receipt
+	open     int
+	timer    *timer
+	// done is nil after it has run.
+	done func([]receipt)
+}
+
+// writeAll queues a push for sockets. done gets a receipt for each, at the timeout at the latest.
+func (r *Registry) writeAll(d *delivery, targets []target, done func([]receipt)) {
+	// One open receipt stands for this function, so that the tally does not end before the loop.
+	t := &tally{receipts: make([]receipt, len(targets)), open: len(targets) + 1, done: done}
+	waitsForSockets := d.Ack != AckNone && d.RatePerS == 0
+	for index, one := range targets {
+		t.receipts[index].Status = statusTimeout
+		if w, known := r.writeOnce(d, one); w == nil {
+			t.note(index, known)
+		} else if !waitsForSockets {
+			t.note(index, receipt{Status: statusWritten})
+		} else {
+			w.listeners = append(w.listeners, listener{t, index})
+		}
+	}
+	if t.open--; t.open == 0 {
+		t.finish()
+	} else {
+		t.timer = r.after(d.timeout(), t.finish)
+	}
+}
+
+// writeOnce returns a write without a result yet, or else the receipt.
+func (r *Registry) writeOnce(d *delivery, to target) (*write, receipt) {
+	g := to.registration
+	if obstacle := g.obstacle(); obstacle != "" {
+		return nil, receipt{Status: obstacle}
+	}
+	key := writeKey{d.ID, g.serial}
+	switch earlier := r.recent.byKey[key]; {
+	case earlier == nil:
+	case earlier.fingerprint != d.fingerprint:
+		return nil, receipt{Status: statusRefused}
+	case earlier.receipt.Status != "":
+		return nil, earlier.receipt
+	default:
+		return earlier, receipt{}
+	}
+	w := &write{registration: g, message: to.message, bytes: to.message.size(), key: key, fingerprint: d.fingerprint}
+	if _, canAsk := g.client.(Asker); canAsk && d.Ack == AckClient {
+		w.ackDeadline = time.Now().Add(d.timeout())
+	}
+	if !g.enqueue(w) {
+		return nil, receipt{Status: statusSlow}
+	}
+	if d.isKeyed() {
+		r.recent.remember(w)
+	}
+	return w, receipt{}
+}
+
+func (t *tally) note(index int, result receipt) {
+	if t.done == nil {
+		return
+	}
+	t.receipts[index] = result
+	if t.open--; t.open == 0 {
+		t.finish()
+	}
+}
+
+func (t *tally) finish() {
+	t.timer.stop()
+	done, receipts := t.done, t.receipts
+	t.done, t.receipts = nil, nil
+	done(receipts)
+}
+
+func (w *write) size() int { return w.bytes }
+
+// begin checks the lease once more, because the write may have waited in the queue.
+func (w *write) begin() bool {
+	g := w.registration
+	if obstacle := g.obstacle(); obstacle != "" {
+		g.registry.recent.forget(w)
+		w.settle(receipt{Status: obstacle})
+		w.release()
+		if obstacle == statusFenced {
+			g.tellMissedWithLease()
+		}
+		return false
+	}
+	if !w.ackDeadline.IsZero() {
+		w.ackContext, w.cancelAck = context.WithDeadline(g.ctx, w.ackDeadline)
+	}
+	return true
+}
+
+func (w *write) run() error {
+	g := w.registration
+	if w.ackDeadline.IsZero() {
+		return g.client.Push(g.ctx, *w.message)
+	}
+	return g.client.(Asker).Ask(w.ackContext, *w.message, func(reply any) {
+		result := receipt{Status: statusAcked}
+		if text, err := marshal(reply); err != nil {
+			result.ReplyError = "invalid"
+		} else if reply != nil {
+			result.Reply = text
+		}
+		g.registry.mu.Lock()
+		defer g.registry.mu.Unlock()
+		w.settle(result)
+	})
+}
+
+func (w *write) end(err error) {
+	g := w.registration
+	w.release()
+	switch {
+	case err != nil:
+		w.settle(receipt{Status: statusGone})
+	case w.ackDeadline.IsZero():
+		w.settle(receipt{Status: statusWritten})
+	default:
+		g.await(func() bool {
+			if g.err != nil {
+				w.settle(receipt{Status: statusGone})
+			}
+			return w.ackContext.Err() != nil
+		})
+	}
+}
+
+// release keeps a remembered write from holding its payload and its socket.
+func (w *write) release() { w.registration, w.message = nil, nil }
+
+func (w *write) settle(result receipt) {
+	if w.receipt.Status != "" {
+		return
+	}
+	w.receipt = result
+	if w.cancelAck != nil {
+		w.cancelAck()
+	}
+	for _, l := range w.listeners {
+		l.tally.note(l.index, result)
+	}
+	w.listeners = nil
+}
+
+// recentWrites remembers the newest writes of pushes that may come again.
+type recentWrites struct {
+	byKey map[writeKey]*write
+	// ring has the writes in order, from oldest on.
+	ring   []*write
+	oldest int
+}
+
+func (r *recentWrites) remember(w *write) {
+	if r.byKey == nil {
+		r.byKey = map[writeKey]*write{}
+	}
+	if len(r.ring) < rememberedMax {
+		r.ring = append(r.ring, w)
+	} else {
+		r.forget(r.ring[r.oldest])
+		r.ring[r.oldest], r.oldest = w, (r.oldest+1)%rememberedMax
+	}
+	r.byKey[w.key] = w
+}
+
+func (r *recentWrites) forget(w *write) {
+	if r.byKey[w.key] == w {
+		delete(r.byKey, w.key)
+	}
+}
+
+func (d *delivery) isKeyed() bool { return strings.HasPrefix(d.ID, keyedPrefix) }
+
+// fingerprintOf hashes the event and the payload, without the spaces of its JSON.
+func fingerprintOf(message *Message) uint64 {
+	data := []byte(message.Data)
+	var compact bytes.Buffer
+	if bytes.ContainsAny(data, " \t\r\n") && json.Compact(&compact, data) == nil {
+		data = compact.Bytes()
+	}
+	var hash maphash.Hash
+	hash.SetSeed(fingerprintSeed)
+	// Neither an event nor JSON has a zero byte.
+	for _, part := range [][]byte{[]byte(message.Event), {0}, data, {0}, message.Binary} {
+		hash.Write(part)
+	}
+	return hash.Sum64()
+}
