@@ -1,0 +1,23 @@
+# shellcheck shell=bash
+# Environment of the scripts for Go: offline, with Debian's packages, and with caches in target/tmp.
+# The go command locks its cache, so several scripts can run at once.
+
+root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
+work=$(cd "$root" && realpath -m "${CARGO_TARGET_TMPDIR:-${CARGO_TARGET_DIR:-target}/tmp}/go")
+mkdir -p "$work"
+
+if ! command -v go >/dev/null || [[ ! -d /usr/share/gocode/src/github.com/gorilla/websocket ]]; then
+    echo "The Debian packages golang-go and golang-github-gorilla-websocket-dev are needed." >&2
+    exit 1
+fi
+
+export GOWORK=$root/clients/go/debian.work GOCACHE=$work/cache GOPATH=$work/path
+export GOENV=off GOPROXY=off GOTOOLCHAIN=local GO111MODULE=on GOFLAGS=-buildvcs=false CGO_ENABLED=0
+
+# build NAME FOLDER: builds the program in FOLDER as $work/NAME. A running copy keeps its file.
+build() {
+    {
+        flock 9
+        (cd "$root/$2" && go build -o "$work/$1" .)
+    } 9>"$work/build.lock"
+}

@@ -1,0 +1,311 @@
+// Vocabulary of the tests: the cluster, registries, waits and comparisons.
+
+package switchboard
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net/http"
+	"os"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// patience is the deadline of each wait. A passing test never waits for it.
+const patience = time.Minute
+
+// scene is one test with the shared cluster.
+type scene struct {
+	*testing.T
+	ctx     context.Context
+	apis    []string
+	service *Service
+}
+
+// alone begins a test that no other test runs beside.
+func alone(t *testing.T) *scene {
+	if os.Getenv("SWITCHBOARD_APIS") == "" {
+		t.Skip("needs a cluster; run clients/go/test")
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 2*patience)
+	t.Cleanup(cancel)
+	s := &scene{T: t, ctx: ctx, apis: strings.Split(os.Getenv("SWITCHBOARD_APIS"), ",")}
+	s.service = s.serviceAt(s.apis...)
+	return s
+}
+
+func begin(t *testing.T) *scene {
+	t.Parallel()
+	return alone(t)
+}
+
+// patient has times that a stalled machine does not exceed.
+func patient(apis ...string) Settings {
+	return Settings{APIs: apis, Deadline: patience, Attempt: patience / 2}
+}
+
+func (s *scene) serviceAt(apis ...string) *Service { return s.serviceWith(patient(apis...)) }
+
+func (s *scene) serviceWith(settings Settings) *Service {
+	service := must(NewService(settings))
+	s.Cleanup(service.Close)
+	return service
+}
+
+// server is a registry with its log.
+type server struct {
+	*Registry
+	log *logBuffer
+}
+
+// server starts a registry. By default it uses the shared cluster, with the longest lease.
+func (s *scene) server(settings RegistrySettings) server {
+	if settings.APIs == nil {
+		settings.Settings = patient(s.relayTo(s.apis[0]).url)
+	}
+	lines := &logBuffer{}
+	settings.Lease, settings.ErrorLog = orDefault(settings.Lease, time.Minute), log.New(lines, "", log.Lmicroseconds)
+	registry := must(NewRegistry(settings))
+	s.Cleanup(func() {
+		// Some tests end without a way to the cluster.
+		ctx, cancel := context.WithTimeout(context.Background(), 200*time.Millisecond)
+		defer cancel()
+		_ = registry.Close(ctx)
+		if s.Failed() {
+			s.Logf("log of %s:\n%s", registry.Name(), lines)
+		}
+	})
+	return server{registry, lines}
+}
+
+// connect registers a socket of a new user, and joins topics.
+func (s *scene) connect(on server, options RegisterOptions, topics ...string) *socket {
+	s.Helper()
+	c := newSocket(unique("user"))
+	s.register(on, c, c, options, topics...)
+	return c
+}
+
+// register waits until the directory has the socket and its topics, even in an outage.
+func (s *scene) register(on server, c *socket, client Client, options RegisterOptions, topics ...string) {
+	s.Helper()
+	c.Registration = must(on.Register(c.user, client, options))
+	for _, topic := range topics {
+		s.ok(c.Join(s.ctx, topic))
+	}
+	s.equal(c.Registered(s.ctx), true)
+	s.settled(on)
+}
+
+// settled waits until the directory has confirmed all changes.
+func (s *scene) settled(on server) {
+	s.Helper()
+	s.eventually("all changes are confirmed", func() bool { return on.backlog() == 0 })
+}
+
+// backlog counts the operations without a result.
+func (s server) backlog() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.session.unsent.Len() + len(s.session.taken)
+}
+
+// pusher is a Service or a Registry.
+type pusher interface {
+	Push(context.Context, Receiver, Push) (PushResult, error)
+}
+
+// deliver pushes until the outcome is delivered, which on a stalled machine takes repetitions.
+func (s *scene) deliver(from pusher, to Receiver, push Push) (result PushResult) {
+	s.Helper()
+	push.Timeout, push.IdempotencyKey = patience/2, orDefault(push.IdempotencyKey, unique("key"))
+	s.eventually(fmt.Sprint("a push is delivered to ", to), func() bool {
+		var err error
+		if result, err = from.Push(s.ctx, to, push); result.Outcome != OutcomeDelivered {
+			s.Logf("push: %+v, %v", result, err)
+		}
+		return result.Outcome == OutcomeDelivered
+	})
+	return result
+}
+
+// call repeats a call that a stalled machine keeps from being sent.
+func (s *scene) call(from *Service, to Receiver, call Call) (result CallResult, err error) {
+	s.Helper()
+	s.eventually("a call is decided", func() bool {
+		result, err = from.Call(s.ctx, to, call)
+		return !contains([]string{"stalled", "unreachable", "no_majority"}, result.Reason)
+	})
+	return result, err
+}
+
+// http sends a request that the library does not have, and returns the JSON of a success.
+func (s *scene) http(method, path string, body any) (answer map[string]any) {
+	s.Helper()
+	s.eventually(method+" "+path+" succeeds", func() bool {
+		var content io.Reader
+		if body != nil {
+			content = bytes.NewReader(mustMarshal(body))
+		}
+		request := must(http.NewRequestWithContext(s.ctx, method, s.apis[0]+path, content))
+		response := must(s.service.cluster.transport.RoundTrip(request))
+		defer response.Body.Close()
+		text := must(io.ReadAll(response.Body))
+		if response.StatusCode/100 == 4 {
+			s.Fatalf("%s %s: %s", method, path, text)
+		}
+		return response.StatusCode/100 == 2 && json.Unmarshal(text, &answer) == nil
+	})
+	return answer
+}
+
+func (s *scene) eventually(what string, holds func() bool) {
+	s.Helper()
+	ctx, cancel := context.WithTimeout(s.ctx, patience)
+	defer cancel()
+	for interval := time.Millisecond; !holds(); interval = shorter(2*interval, 200*time.Millisecond) {
+		if !pause(ctx, interval) {
+			s.Fatalf("not within %v: %s", patience, what)
+		}
+	}
+}
+
+func (s *scene) equal(got, want any) {
+	s.Helper()
+	if !reflect.DeepEqual(got, want) {
+		s.Fatalf("got %.500s, want %.500s", fmt.Sprintf("%#v", got), fmt.Sprintf("%#v", want))
+	}
+}
+
+func (s *scene) ok(err error) {
+	s.Helper()
+	if err != nil {
+		s.Fatal(err)
+	}
+}
+
+// fails checks the code of an error, and a word of its message.
+func (s *scene) fails(err error, code, word string) {
+	s.Helper()
+	var failure *Error
+	if !errors.As(err, &failure) || failure.Code != code || !strings.Contains(failure.Message, word) {
+		s.Fatalf("got the error %v, want %s with %q", err, code, word)
+	}
+}
+
+func receive[T any](s *scene, from <-chan T) (item T) {
+	s.Helper()
+	select {
+	case item = <-from:
+	case <-s.ctx.Done():
+		s.Fatalf("no %T has come", item)
+	}
+	return item
+}
+
+func must[T any](value T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return value
+}
+
+func unique(prefix string) string { return prefix + "-" + randomHex(4) }
+
+type logBuffer struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (b *logBuffer) Write(line []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(line)
+}
+
+func (b *logBuffer) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
+}
+
+// logs waits for a line with these words.
+func (s *scene) logs(on server, words string) {
+	s.Helper()
+	s.eventually("the log says "+words, func() bool { return strings.Contains(on.log.String(), words) })
+}
+
+// socket is a client that hands the test all that it gets.
+type socket struct {
+	*Registration
+	user     string
+	messages chan Message
+	missed   chan struct{}
+	closes   chan string
+	// before runs at the start of each write, if set.
+	before func(Message)
+}
+
+func newSocket(user string) *socket {
+	return &socket{
+		user: user, messages: make(chan Message, 2000), missed: make(chan struct{}, 100), closes: make(chan string, 2),
+	}
+}
+
+func (c *socket) Push(_ context.Context, message Message) error {
+	if c.before != nil {
+		c.before(message)
+	}
+	c.messages <- message
+	return nil
+}
+
+func (c *socket) Missed() {
+	select {
+	case c.missed <- struct{}{}:
+	default:
+	}
+}
+
+func (c *socket) Close(code int, reason string) { c.closes <- fmt.Sprint(code, " ", reason) }
+
+// gets checks the events of the next messages of a socket.
+func (s *scene) gets(c *socket, events ...string) (last Message) {
+	s.Helper()
+	for _, event := range events {
+		last = receive(s, c.messages)
+		s.equal(last.Event, event)
+	}
+	return last
+}
+
+// agent is a socket that takes calls.
+type agent struct {
+	*socket
+	calls chan receivedCall
+}
+
+type receivedCall struct {
+	*IncomingCall
+	done <-chan struct{}
+}
+
+func (a agent) Call(ctx context.Context, call *IncomingCall) error {
+	a.calls <- receivedCall{call, ctx.Done()}
+	return nil
+}
+
+func (s *scene) connectAgent(on server) agent {
+	s.Helper()
+	a := agent{newSocket(unique("agent")), make(chan receivedCall, 1000)}
+	s.register(on, a.socket, a, RegisterOptions{})
+	return a
+}
