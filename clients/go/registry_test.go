@@ -148,6 +148,32 @@ func TestAClientLearnsOfSubscriptionsByServices(t *testing.T) {
 	s.equal(change("unsubscribe", own, "other"), fmt.Sprint([]string{own}, false))
 }
 
+func TestAClientOfAGatewaySeesSocketsComeAndGo(t *testing.T) {
+	s := begin(t)
+	gateway, _ := s.ownCluster(s.TempDir())
+	on := s.server(RegistrySettings{Settings: patient("http://" + gateway.API)})
+	first := s.connect(on, RegisterOptions{Meta: map[string]string{"name": "Alice"}}, "room")
+	observer := s.open("ws://"+gateway.Clients+"/ws", "user=observer")
+	sees := func(text string) {
+		for frame := []byte(nil); !strings.Contains(string(frame), text); {
+			var err error
+			_, frame, err = observer.ReadMessage()
+			s.ok(err)
+		}
+	}
+	sees("welcome")
+	s.ok(observer.WriteJSON(map[string]any{"type": "subscribe", "id": 1, "topics": []string{"room"}, "presence": true}))
+	sees(`{"name":"Alice"}`)
+	s.eventually("the gateway waits for a change", func() bool {
+		on.mu.Lock()
+		defer on.mu.Unlock()
+		return len(on.topics.watchers["room"]) > 0
+	})
+	sees(s.connect(on, RegisterOptions{}, "room").user)
+	first.Leave("room")
+	sees(`"leaves":{"` + first.Connection())
+}
+
 func TestMoreSocketsThanABatchAndAPageHold(t *testing.T) {
 	s := begin(t)
 	on, room := s.server(RegistrySettings{}), unique("room")
