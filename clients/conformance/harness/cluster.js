@@ -10,6 +10,7 @@ import { LEASE_MS, eventually, scaled } from './time.js';
 export const PUSH_BYTES_MAX = 65_536;
 
 const PORTS = { api: 7100, peer: 7200, clients: 8000 };
+const LEASE_MAX_MS = 60_000;
 const NUMBERS = [1, 2, 3];
 
 /** @typedef {{ process: Process, api: string }} Member */
@@ -47,7 +48,8 @@ export class Cluster {
         id: `gw-${number}`,
         directory: NUMBERS.map(peer).join(),
         'listen-clients': `${network}.${100 + number}:${PORTS.clients}`,
-        lease: `${LEASE_MS}ms`,
+        // No case waits for this lease, so it can outlast longer stalls than that of a worker.
+        lease: `${Math.min(2 * LEASE_MS, LEASE_MAX_MS)}ms`,
         // This leaves the open files to calls.
         'connections-max': 100,
       }),

@@ -13,7 +13,7 @@ import { eventually, show } from './time.js';
 const INTERVAL_MS = 100;
 
 /** Pushes of a lane without an outcome. At this number the lane waits. */
-const OPEN_MAX = 10;
+const OPEN_MAX = 5;
 
 /** Time after which the cluster may take a worker for stalled, less a margin. */
 const STALL_MS = 450;

@@ -8,7 +8,7 @@ if (!(SLOWNESS >= 1 && SLOWNESS <= 20)) throw new RangeError('SWITCHBOARD_TEST_S
 /** Deadline of each wait. It is generous, because only a failing case waits for all of it. */
 export const PATIENCE_MS = scaled(30_000);
 
-/** Lease of gateways and workers. It outlasts the 2.5 s in which a frozen carrier is noticed. */
+/** Lease of a worker. It outlasts the 2.5 s in which a frozen carrier is noticed. */
 export const LEASE_MS = Math.max(6000, scaled(3000));
 
 /** Shortest and longest pause between two checks of a condition. */
