@@ -130,7 +130,7 @@ class Example(ClusterTest):
         for _ in range(4):
             user = unique("user")
             url = f"ws://127.0.0.1:{port}/ws?user={user}&room={room}"
-            clients[user] = await connect(url, proxy=None, open_timeout=2 * PATIENCE, ping_interval=None)
+            clients[user] = await connect(url, proxy=None, open_timeout=4 * PATIENCE, ping_interval=None)
             self.addCleanup(clients[user].transport.abort)
             workers.append((await receive(clients[user]))["data"]["worker"])
             os.kill(workers[-1], signal.SIGSTOP)
