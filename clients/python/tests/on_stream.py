@@ -123,9 +123,16 @@ class Pushes(ClusterTest):
 
         registry, client = self.registry(), Stalled()
         await self.connect(registry, client)
+        unawaited = await registry.push_to_user(client.user, 0, ack="none", **PATIENT)
+        self.assertIn(unawaited.outcome, ("accepted", "delivered"))
 
         async def is_closed() -> bool:
-            await asyncio.gather(*(registry.push_to_user(client.user, n, timeout=0.3) for n in range(600)))
+            await asyncio.gather(
+                *(
+                    registry.push_to_user(client.user, n, ack="none" if n % 2 else "written", timeout=0.3)
+                    for n in range(600)
+                )
+            )
             return bool(client.closes)
 
         await eventually(is_closed)

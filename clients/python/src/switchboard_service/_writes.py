@@ -32,6 +32,9 @@ Write = asyncio.Task[Json] | Json
 Target = tuple[Registration | None, str | None]
 """Socket, unless it is gone, and the topic under which it gets the message."""
 
+Started = Sequence[tuple[Registration | None, Write]]
+"""Writes of one push, each with its socket."""
+
 Summary = Callable[[list[Json]], Json]
 """Answer to a push, from the receipts of its targets."""
 
@@ -57,12 +60,19 @@ class Writes:
             key = push["id"], registration.serial
             return self._once(key, fingerprint, lambda: self._write(registration, own, push, within))
 
-        return _await([(registration, start(registration, topic)) for registration, topic in targets], within, answer)
+        writes = [(registration, start(registration, topic)) for registration, topic in targets]
+        return (self._queued if push.get("ack") == "none" else _await)(writes, within, answer)
 
     def to_process(self, push: Json, handle: Callable[[Message], Coroutine[Any, Any, Json]]) -> bool:
         """Starts the handler of a message to the process. False: the ID is that of other data."""
         message, fingerprint = _content(push)
         return isinstance(self._once((push["id"], PROCESS), fingerprint, lambda: handle(message)), asyncio.Task)
+
+    async def _queued(self, writes: Started, within: float, answer: Summary) -> Json:
+        """Answer for a sender that waits for no socket. Overdue writes are still counted."""
+        if slow := [(one, write) for one, write in writes if isinstance(write, asyncio.Task) and not write.done()]:
+            self._session.background.start(_await(slow, within, answer=lambda _: {}))
+        return answer([_receipt(write) or {"status": "written"} for _, write in writes])
 
     def _refusal(self, registration: Registration) -> Json | None:
         if not self._session.is_open(registration):
@@ -105,21 +115,23 @@ def _content(push: Json) -> tuple[Message, bytes | None]:
     return message, hashlib.sha256(ascii(message).encode()).digest() if push["id"].startswith(KEYED_PREFIX) else None
 
 
-async def _await(writes: list[tuple[Registration | None, Write]], within: float, answer: Summary) -> Json:
+async def _await(writes: Started, within: float, answer: Summary) -> Json:
     # Most writes are done in their first step, which precedes this one.
     if tasks := [write for _, write in writes if isinstance(write, asyncio.Task) and not write.done()]:
         await asyncio.wait(tasks, timeout=within)
-    return answer([_receipt(registration, write) for registration, write in writes])
+    for registration, write in writes:
+        if registration and isinstance(write, asyncio.Task) and not write.done():
+            _count_overdue(registration, write)
+    return answer([_receipt(write) or {"status": "timeout"} for _, write in writes])
 
 
-def _receipt(registration: Registration | None, write: Write) -> Json:
+def _receipt(write: Write) -> Json | None:
+    """Receipt of a write, unless the write is still on its way."""
     if not isinstance(write, asyncio.Task):
         return write
-    if write.done():
-        return {"status": "gone"} if write.cancelled() or write.exception() else write.result()
-    if registration:
-        _count_overdue(registration, write)
-    return {"status": "timeout"}
+    if not write.done():
+        return None
+    return {"status": "gone"} if write.cancelled() or write.exception() else write.result()
 
 
 def _count_overdue(registration: Registration, write: asyncio.Task[Json]) -> None:
