@@ -16,6 +16,9 @@ use switchboard_wire::http::{DeliverAnswer, DeliverResult};
 use switchboard_wire::peer::{Ack, MissedPushes, ReplyError, TargetStatus};
 use switchboard_wire::tagged::is_default;
 
+/// Timeout that the libraries assume for a push that names none, in ms.
+const USUAL_TIMEOUT_MS: u32 = 2000;
+
 /// Push to connections, to topics, to all clients, or to the process.
 #[derive(Default, Serialize)]
 pub(crate) struct PushBody<'a> {
@@ -49,7 +52,7 @@ pub(crate) struct PushBody<'a> {
     /// Present if the sender waits for the acknowledgements of clients.
     #[serde(skip_serializing_if = "is_default")]
     ack: Option<Ack>,
-    /// Time for these, without the way back.
+    /// Time for the answer, without its way back.
     #[serde(skip_serializing_if = "is_default")]
     timeout_ms: Option<u32>,
 }
@@ -78,6 +81,17 @@ impl<'a> PushBody<'a> {
         }
     }
 
+    /// Adds the terms that a `deliver_url` gets only with `ack` `client`, unless they are the usual
+    /// ones. A process can then answer in time for the others when one client is slow.
+    pub(crate) fn with_terms(self, message: &Message) -> Self {
+        let timeout_ms = (message.timeout_ms != USUAL_TIMEOUT_MS).then(|| answer_ms(message.timeout_ms));
+        Self {
+            ack: Some(message.ack).filter(|ack| *ack != Ack::Written),
+            timeout_ms: self.timeout_ms.or(timeout_ms),
+            ..self
+        }
+    }
+
     fn content(Message { id, event, data, ack, timeout_ms, .. }: &'a Message) -> Self {
         // The data was read from JSON, so this can't fail. If it did, no data is better than wrong
         // data.
@@ -86,9 +100,14 @@ impl<'a> PushBody<'a> {
             Payload::Base64(base64) => (None, str::from_utf8(base64).ok()),
         };
         let ack = Some(*ack).filter(|ack| *ack == Ack::Client);
-        let timeout_ms = ack.map(|_| timeout_ms - (timeout_ms / 10).min(100));
+        let timeout_ms = ack.map(|_| answer_ms(*timeout_ms));
         Self { id, event: event.as_deref(), data, data_b64, ack, timeout_ms, ..Self::default() }
     }
+}
+
+/// Time for an answer, without its way back.
+fn answer_ms(timeout_ms: u32) -> u32 {
+    timeout_ms - (timeout_ms / 10).min(100)
 }
 
 pub(crate) fn ids(connections: &[ConnectionId]) -> Vec<String> {

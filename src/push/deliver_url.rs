@@ -11,7 +11,7 @@ use serde_json::value::RawValue;
 use smallvec::smallvec;
 use switchboard_deadline::Deadline;
 use switchboard_directory::Epoch;
-use switchboard_runtime::net::http::{Client, ClientError, has_header, without_secrets};
+use switchboard_runtime::net::http::{Client, ClientError, without_secrets};
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
 
 use crate::custom_bodies::{PushBody, result_of};
@@ -67,7 +67,7 @@ pub(super) struct Posts<'a> {
 impl Posts<'_> {
     /// Posts messages, and returns one result for each.
     pub(super) async fn deliver(&self, deliveries: &[Delivery]) -> Batch<DeliveryResult> {
-        match deliveries.len() > 1 && has_header(self.to.1, TAKES_BATCHES) {
+        match deliveries.len() > 1 && self.http.has_header(self.to.1, TAKES_BATCHES) {
             true => self.deliver_together(deliveries).await,
             false => self.deliver_each(deliveries).await,
         }

@@ -7,6 +7,7 @@ use switchboard_wire::delivery::{Batch, BroadcastTotals, Message, Receipt};
 use switchboard_wire::peer::{Ack, Who};
 use switchboard_wire::stored::{Position, StoreError};
 use switchboard_wire::trace::Trace;
+use tokio::sync::Notify;
 
 use crate::view::{Endpoint, FreshnessError};
 
@@ -33,6 +34,8 @@ pub struct PushRequest {
     pub trace: Option<Arc<Trace>>,
     /// Use of the store.
     pub storage: Storage,
+    /// Notified when the batch that begins with this push is resolved, and leaves for its gateways.
+    pub departure: Option<Arc<Notify>>,
 }
 
 /// Use of the store by a push.
@@ -60,6 +63,7 @@ impl PushRequest {
             is_cached: false,
             trace: None,
             storage: Storage::default(),
+            departure: None,
         }
     }
 

@@ -19,6 +19,7 @@ use switchboard_wire::call::{Call, CallOutcome, Obstacle};
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::trace::Trace;
+use tokio::sync::Notify;
 
 use crate::call_links::CallLinks;
 use crate::carrier::Carrier;
@@ -118,6 +119,7 @@ pub(super) struct Terms<'a> {
     pub(super) trace: Option<&'a Arc<Trace>>,
     /// End of all waits that the timeouts of the messages do not limit.
     pub(super) deadline: Deadline,
+    pub(super) departure: Option<&'a Notify>,
 }
 
 impl<V: View, L: Local> Router<V, L> {
@@ -168,7 +170,7 @@ impl<V: View, L: Local> Router<V, L> {
             return Batch::new();
         };
         let deadline = Deadline::after(Duration::from_millis(timeout_ms.into()) + RESOLVE_WITHIN);
-        let terms = Terms { trace: requests[0].trace.as_ref(), deadline };
+        let terms = Terms { trace: requests[0].trace.as_ref(), deadline, departure: requests[0].departure.as_deref() };
         let is_stale = !self.freshen(requests).await;
         if !requests.iter().any(|request| request.needs_store(&*self.view)) {
             return self.route(requests, terms, is_stale).await;
@@ -228,6 +230,7 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Sends each gateway its part, and waits for all results. No gateway waits for another one.
     pub(super) async fn send_all(&self, batches: &mut [GatewayBatch], terms: Terms<'_>) {
+        terms.departure.into_iter().for_each(Notify::notify_one);
         match batches {
             [batch] => self.send(batch, terms).await,
             _ => drop(Box::pin(join_all(batches.iter_mut().map(|batch| self.send(batch, terms)))).await),
@@ -235,7 +238,7 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Sends a gateway its part by whichever way it has.
-    pub(super) async fn send(&self, batch: &mut GatewayBatch, Terms { trace, deadline }: Terms<'_>) {
+    pub(super) async fn send(&self, batch: &mut GatewayBatch, terms @ Terms { trace, deadline, .. }: Terms<'_>) {
         let GatewayBatch { epoch, session, deliveries, results, .. } = batch;
         let all = |failure: DeliveryFailure| smallvec![failure.into(); deliveries.len()];
         let unanswered = |_| all(DeliveryFailure::NoAnswer);
@@ -253,7 +256,7 @@ impl<V: View, L: Local> Router<V, L> {
                 deadline.limit(self.links.deliver((&to, None), deliveries, trace)).await.unwrap_or_else(unanswered);
         } else if session.attachment.is_some() {
             hops::sending(trace, deliveries, &session.gateway, "stream");
-            *results = Box::pin(self.send_to_stream((*epoch, session), deliveries, Terms { trace, deadline })).await;
+            *results = Box::pin(self.send_to_stream((*epoch, session), deliveries, terms)).await;
         } else if let Some(url) = &session.addresses.deliver_url {
             hops::sending(trace, deliveries, &session.gateway, "deliver_url");
             let (http, notices, trace) = (&self.http, &self.notices, trace.map(Arc::as_ref));

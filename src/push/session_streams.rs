@@ -30,7 +30,7 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         (epoch, session): (Epoch, &Session),
         deliveries: &[Delivery],
-        Terms { trace, deadline }: Terms<'_>,
+        Terms { trace, deadline, .. }: Terms<'_>,
     ) -> Batch<DeliveryResult> {
         let sending = async {
             if let Some(wait) = self.reattachments.ongoing(epoch) {

@@ -316,7 +316,11 @@ impl Bench {
     }
 
     async fn reach_detached(&self, request: &PushRequest, result: PushResult) -> PushResult {
-        let terms = router::Terms { trace: None, deadline: switchboard_deadline::Deadline::after(Duration::MAX) };
+        let terms = router::Terms {
+            trace: None,
+            departure: None,
+            deadline: switchboard_deadline::Deadline::after(Duration::MAX),
+        };
         self.router.reach_detached(request, result, terms).await
     }
 

@@ -64,6 +64,7 @@ mod sdk;
 mod security;
 mod service_libraries;
 mod services;
+mod session_streams;
 mod settings;
 mod soak;
 mod sse;

@@ -50,7 +50,7 @@ pub(super) async fn warn<T>(view: &dyn View, epoch: Epoch, answer: T) -> Warned<
         let others = others.join(", ");
         tracing::warn!(epoch, others, "a new session has the deliver_url of another live one");
         format!(
-            "deliver_url: {others} has the same one, so pushes may reach the wrong process; give each process its \
+            "deliver_url: it is also that of {others}, so pushes may reach the wrong process; give each process its \
              own, or use a session stream"
         )
     });

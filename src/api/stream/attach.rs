@@ -8,6 +8,7 @@ use serde::Deserialize;
 use serde_json::json;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{Attachment, AttachmentCommand, AttachmentId, Epoch, Revision};
+use switchboard_peer::lease::LEASES;
 use switchboard_push::carrier::{Frame, StreamPlace};
 use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Applied, ErrorCode, OpenSessionBody, SyncAnswer};
@@ -83,8 +84,9 @@ async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>,
         url: sessions::client_url(url.as_deref())?,
     });
     let process = (request::name("gateway", &gateway)?, request::name("nonce", &nonce)?);
+    let lease = Duration::from_millis(lease_ms.into()).min(*LEASES.end());
     let mut attached = match session.map(|id| request::session("session", &id)).transpose()? {
-        Some(epoch) => propose(peer, epoch, &process, &attachment).await?,
+        Some(epoch) => propose(peer, epoch, &process, (&attachment, lease)).await?,
         None => None,
     };
     if attached.is_none() {
@@ -92,7 +94,7 @@ async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>,
         let open =
             OpenSessionBody { gateway, nonce: Some(nonce), url: None, deliver_url: None, lease_ms, attempt: number };
         let (epoch, _) = sessions::open_new(&peer.api, open).await?.map_err(sessions::not_opened)?;
-        attached = propose(peer, epoch, &process, &attachment).await?;
+        attached = propose(peer, epoch, &process, (&attachment, lease)).await?;
     }
     let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
     let (place, revision) = attached.ok_or_else(over)?;
@@ -105,13 +107,15 @@ async fn propose(
     peer: &Peer,
     epoch: Epoch,
     (gateway, nonce): &(Arc<str>, Arc<str>),
-    attachment: &Arc<Attachment>,
+    (attachment, lease): (&Arc<Attachment>, Duration),
 ) -> Result<Option<(StreamPlace, Revision)>, Error> {
     let fenced = |why: &str| Error::new(ErrorCode::Fenced, why).applied(Applied::No);
     // The stream has its place before any sender knows of it.
     let id = AttachmentId { epoch, number: attachment.number };
-    let place =
-        peer.carrier.add(id, attachment.app.clone()).ok_or_else(|| fenced("attachment: the number is in use"))?;
+    let place = peer
+        .carrier
+        .add(id, attachment.app.clone(), lease)
+        .ok_or_else(|| fenced("attachment: the number is in use"))?;
     let (gateway, nonce, attachment) = (Arc::clone(gateway), Arc::clone(nonce), Arc::clone(attachment));
     let command = AttachmentCommand::Attach { epoch, gateway, nonce, attachment };
     match peer.api.ask(DirectoryRequest::Attachment(command)).await? {

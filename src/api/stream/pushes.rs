@@ -1,17 +1,19 @@
 //! Pushes of the process behind a session stream, in the order of their frames.
 //!
 //! Pushes that wait form a batch, whose order the router keeps. The next batch starts when this one
-//! has its results, or after [`HOLD_MAX`]. By then the messages are in the links and outboxes of
-//! their receivers, so a slow receiver holds up nobody, and is not overtaken either.
+//! has its results, or [`HOLD_MAX`] after it has left for its gateways. Links and outboxes keep the
+//! order from there, so a slow receiver holds up nobody, and is not overtaken either.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::response::Response;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
@@ -37,7 +39,7 @@ pub(super) const PUSHES_MAX: usize = 1024;
 /// Most bytes of their payloads.
 const BYTES_MAX: usize = 64 << 20;
 
-/// Longest time for which a batch holds the next one back.
+/// Longest time for which a batch that has left holds the next one back. It covers a retry.
 const HOLD_MAX: Duration = Duration::from_millis(50);
 
 /// Push with the id of its frame.
@@ -57,6 +59,27 @@ struct State {
     /// Pushes without a response, and the bytes of their payloads.
     open: usize,
     bytes: usize,
+}
+
+/// Hold of the newest batch on the pushes after it.
+#[derive(Debug)]
+enum Hold {
+    None,
+    UntilDeparture(Arc<Notify>),
+    Until(Deadline),
+}
+
+impl Hold {
+    /// Waits for the next state. The time passes only while it `matters`.
+    async fn next(&self, matters: bool) -> Self {
+        match self {
+            Self::UntilDeparture(departure) => {
+                departure.notified().map(|()| Self::Until(Deadline::after(HOLD_MAX))).await
+            }
+            Self::Until(deadline) if matters => deadline.passed().map(|()| Self::None).await,
+            Self::Until(_) | Self::None => pending().await,
+        }
+    }
 }
 
 impl<'a> Pushes<'a> {
@@ -133,23 +156,23 @@ impl<'a> Pushes<'a> {
 
     /// Carries out the pushes that are added.
     pub(super) async fn run(&self) -> Infallible {
-        let (mut running, mut newest, mut hold) = (FuturesUnordered::new(), 0_u64, None::<Deadline>);
+        let (mut running, mut newest, mut hold) = (FuturesUnordered::new(), 0_u64, Hold::None);
         loop {
-            if hold.is_none()
+            if matches!(hold, Hold::None)
                 && let Some(batch) = self.take_batch()
             {
-                (newest, hold) = (newest + 1, Some(Deadline::after(HOLD_MAX)));
-                running.push(async move {
-                    self.carry_out(batch).await;
-                    newest
-                });
+                let departure = Arc::new(Notify::new());
+                (newest, hold) = (newest + 1, Hold::UntilDeparture(Arc::clone(&departure)));
+                running.push(self.carry_out(batch, departure).map(move |()| newest));
             }
-            // The timer is needed only if a push waits behind the batch.
-            let is_holding = hold.is_some() && !self.state.lock().waiting.is_empty();
+            // A timer is needed only if a push waits behind the batch.
+            let is_holding = !matches!(hold, Hold::None) && !self.state.lock().waiting.is_empty();
             tokio::select! {
                 biased;
-                Some(number) = running.next() => hold = hold.filter(|_| number != newest),
-                () = async { hold.expect("a batch holds the others").passed().await }, if is_holding => hold = None,
+                Some(number) = running.next() => if number == newest {
+                    hold = Hold::None;
+                },
+                next = hold.next(is_holding) => hold = next,
                 () = self.added.notified(), if !is_holding => {}
             }
         }
@@ -164,7 +187,7 @@ impl<'a> Pushes<'a> {
         Some(waiting.drain(..count).collect())
     }
 
-    async fn carry_out(&self, batch: Vec<Numbered>) {
+    async fn carry_out(&self, batch: Vec<Numbered>, departure: Arc<Notify>) {
         let Peer { api, caller, .. } = self.peer;
         let (mut ids, mut requests) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
         for (id, request) in batch {
@@ -176,6 +199,7 @@ impl<'a> Pushes<'a> {
                 Err(refused) => self.conclude(id, &request, Err(refused)),
             }
         }
+        requests.first_mut().into_iter().for_each(|first| first.departure = Some(Arc::clone(&departure)));
         for ((id, request), result) in ids.into_iter().zip(&requests).zip(send(api, "stream", &requests).await) {
             self.conclude(id, request, result.map(|report| answers::single((request, &report))).map_err(Error::from));
         }

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use switchboard_directory::limits::USER_BYTES_MAX;
 use switchboard_directory::scope::{Membership, scoped};
 use switchboard_directory::{
-    ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, AuditRecord, Batch, Command, ConnectionId,
-    DeadLetter, Directory, Entry, Failing, FeedPlace, Handover, KeyHash, MessageRule, MessageRules, Op, Per, Policy,
-    Reason, ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange, RuleCommand, Secret,
+    ApiKey, App, AppChange, AppCommand, AppEvent, AppSettings, AppWebhook, Attachment, AttachmentCommand, AttachmentId,
+    AuditRecord, Batch, Command, ConnectionId, DeadLetter, Directory, Entry, Event, Failing, FeedPlace,
+    GatewayAddresses, Handover, KeyHash, MessageRule, MessageRules, Op, OpenSession, Per, Policy, Reason,
+    ReceiverProgress, ReceiverReport, Register, Retention, Revocation, Role, RuleChange, RuleCommand, Secret,
     StoreChoice, StreamKind, UrlOwner, WebhookReport,
 };
 use switchboard_wire::http::{FailingGateway, PushCounts, PushStats};
@@ -17,7 +18,7 @@ use switchboard_wire::later::{
 };
 use switchboard_wire::peer::{
     Ack, Answer, CachedEvent, ClientState, Delivered, Delivery, GatewayAnswer, GatewayAsk, Message, Missed, Payload,
-    Request, RequestBody, TargetStatus, TopicDecision, TopicDecisions,
+    Request, RequestBody, TargetStatus, TopicDecision, TopicDecisions, WatchFrame,
 };
 use switchboard_wire::request::{DirectoryRequest, RuleRequest};
 use switchboard_wire::store_copy::{PlannedStop, StoreAnswer};
@@ -230,6 +231,31 @@ fn form_10_keeps_its_form_and_leaves_earlier_entries_their_outcome() {
     };
     assert_eq!(serials(&applied(entries[..4].iter().map(|entry| entry.commands.clone()).collect()).1), [1]);
     assert_eq!(serials(&check_form(10, &entries, &[3, 6, 3, 3, 10, 3, 3], &directory)), [3]);
+}
+
+#[test]
+fn form_11_keeps_its_form_and_is_written_only_where_it_is_needed() {
+    let (app, url) = (Some("shop".into()), Some("wss://chat.example/".into()));
+    let attachment = Arc::new(Attachment { number: 2, carrier: "gw-1".into(), peer: "gw-1:7200".into(), app, url });
+    let process = |name| OpenSession { addresses: GatewayAddresses::default(), ..open(name) };
+    let attach = |epoch, name| {
+        let OpenSession { gateway, nonce, .. } = open(name);
+        AttachmentCommand::Attach { epoch, gateway, nonce, attachment: Arc::clone(&attachment) }
+    };
+    let lose = AttachmentCommand::Lose(AttachmentId { epoch: 2, number: 2 });
+    let (entries, directory) = applied(vec![
+        vec![Command::OpenSession(process("chat-1"))],
+        vec![Command::OpenSession(process("chat-2"))],
+        [attach(1, "chat-1"), attach(2, "chat-2")].map(Command::Attachment).into(),
+        vec![Command::Attachment(lose.clone())],
+    ]);
+    let read = check_form(11, &entries, &[3, 3, 11, 11], &directory);
+    assert_eq!(read.attachments().collect::<Vec<_>>(), [(1, &attachment)]);
+
+    let events = vec![Event::Attached { epoch: 1, attachment: Arc::clone(&attachment) }];
+    let snapshot = WatchFrame::SnapshotAttachments(vec![(1, Arc::clone(&attachment))]);
+    let frames = [WatchFrame::Events { revision: 3, at_ms: 4, events }, snapshot];
+    check("attachments-14.hex", &[([attach(1, "chat-1"), lose].map(DirectoryRequest::Attachment), frames)]);
 }
 
 #[test]

@@ -54,7 +54,7 @@ impl CarriedStream {
     /// Puts messages into the stream, in this order.
     pub fn enter(&self, deliveries: &[Delivery], trace: Option<&Trace>) -> EnteredDeliveries {
         let send = |delivery: &Delivery| {
-            let mut body = PushBody::new(self.id.epoch, delivery);
+            let mut body = PushBody::new(self.id.epoch, delivery).with_terms(&delivery.message);
             let payload = body.data_b64.take().map(|text| STANDARD.decode(text).unwrap_or_default());
             let within = Duration::from_millis(delivery.message.timeout_ms.into());
             let mut request = Request::new((DELIVER, &body), trace, within, OnStall::Send);

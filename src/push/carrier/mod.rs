@@ -11,6 +11,7 @@ mod stream;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use switchboard_directory::{AttachmentId, Event};
 use switchboard_runtime::lock::ReadMostly;
@@ -51,13 +52,14 @@ impl Carrier {
         Self { name, peer, is_draining, tasks, streams: ReadMostly::default() }
     }
 
-    /// Adds a stream of this app. `None` if another one has the same id.
-    pub fn add(self: &Arc<Self>, id: AttachmentId, app: Option<Arc<str>>) -> Option<StreamPlace> {
+    /// Adds a stream of this app, whose session has this lease.
+    /// `None` if another one has the same id.
+    pub fn add(self: &Arc<Self>, id: AttachmentId, app: Option<Arc<str>>, lease: Duration) -> Option<StreamPlace> {
         let streams = &mut *self.streams.write();
         if streams.contains_key(&id) {
             return None;
         }
-        let stream = Arc::new(CarriedStream::new(id, app));
+        let stream = Arc::new(CarriedStream::new(id, app, lease));
         streams.insert(id, Arc::clone(&stream));
         Some(StreamPlace { carrier: Arc::clone(self), stream })
     }

@@ -19,9 +19,12 @@ use tokio::sync::{Notify, oneshot};
 /// Interval between two ticks.
 pub const TICK: Duration = Duration::from_millis(100);
 
-/// Ticks without an acknowledgement after which a process is stalled. A pause of the carrier counts
-/// as one tick, so it is not taken for one of the process.
-const STALL_TICKS: u32 = 5;
+/// A process that acknowledges nothing for this part of its lease is stalled, but no sooner than
+/// after [`STALL_TICKS_MIN`]. The lease says how long the process expects its own pauses to be.
+const STALLS_IN_LEASE: u32 = 20;
+
+/// A pause of the carrier counts as one tick, so it is not taken for one of the process.
+const STALL_TICKS_MIN: u32 = 5;
 
 /// Credit: most frames, and most bytes, that the process has not acknowledged. The largest batch of
 /// pushes fits twice.
@@ -172,6 +175,8 @@ struct State {
     unacknowledged_bytes: usize,
     /// Ticks with such frames since the last acknowledgement.
     silent_ticks: u32,
+    /// Most such ticks of a process that is not stalled.
+    silent_ticks_max: u32,
     open: BTreeMap<u64, OpenFrame>,
     open_bytes: usize,
     is_closed: bool,
@@ -179,7 +184,7 @@ struct State {
 
 impl State {
     fn is_stalled(&self) -> bool {
-        self.silent_ticks > STALL_TICKS
+        self.silent_ticks > self.silent_ticks_max
     }
 
     fn needs_ticks(&self) -> bool {
@@ -220,8 +225,10 @@ impl State {
 }
 
 impl CarriedStream {
-    pub(super) fn new(id: AttachmentId, app: Option<Arc<str>>) -> Self {
-        Self { id, app, state: Lock::default(), unwritten: Notify::new(), busy: Notify::new() }
+    pub(super) fn new(id: AttachmentId, app: Option<Arc<str>>, lease: Duration) -> Self {
+        let ticks = u32::try_from(lease.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX);
+        let state = State { silent_ticks_max: (ticks / STALLS_IN_LEASE).max(STALL_TICKS_MIN), ..State::default() };
+        Self { id, app, state: Lock::new(state), unwritten: Notify::new(), busy: Notify::new() }
     }
 
     /// Numbers a frame, and queues it for the socket.
@@ -336,7 +343,7 @@ mod tests {
     use super::*;
 
     fn stream() -> CarriedStream {
-        CarriedStream::new(AttachmentId { epoch: 1, number: 1 }, None)
+        CarriedStream::new(AttachmentId { epoch: 1, number: 1 }, None, Duration::from_secs(3))
     }
 
     fn request(on_stall: OnStall) -> Request {
@@ -348,7 +355,7 @@ mod tests {
         let stream = stream();
         let [push, query, call] = [OnStall::Send, OnStall::Refuse, OnStall::Persist];
         let [sent, asked, called] = [push, query, call].map(|on_stall| stream.send(&request(on_stall)).unwrap());
-        assert!((0..STALL_TICKS).all(|_| !stream.tick()));
+        assert!((0..STALL_TICKS_MIN).all(|_| !stream.tick()));
         assert!(stream.tick());
         assert_eq!([sent.result().await, asked.result().await], [Err(NoResult::Late), Err(NoResult::Late)]);
         let refusals = [push, query, call].map(|on_stall| stream.send(&request(on_stall)).unwrap_err());

@@ -15,7 +15,7 @@ use crate::harness::{in_time, patience};
 /// Builds the package in a copy, because `npm pack` writes declarations beside the sources.
 const INSTALL_NODE: &str = r#"mkdir build && tar -C "$source" --exclude=node_modules -cf - . | tar -C build -xf - &&
     ln -s "$source/node_modules" build && (cd build && npm pack --silent --pack-destination ..) && rm -r build &&
-    echo '{"type":"module"}' >package.json && npm install --offline --no-audit --no-fund ./*.tgz &&
+    echo '{"type":"module"}' >package.json && npm install --prefer-offline --no-audit --no-fund ./*.tgz &&
     cp "$source"/test/* ."#;
 
 /// The wheel itself has to name its dependencies; the constraints only fix their versions.

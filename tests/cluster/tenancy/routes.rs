@@ -41,7 +41,7 @@ impl Visit<'_> {
     async fn send(&mut self, route: &str, body: Value, status: u16) -> Value {
         self.tried.insert(route.split('?').next().unwrap().to_owned());
         let request = route.replace("{user}", "alice").replace("{topic}", "live:%2F%2F1").replace("{id}", &self.id);
-        let request = request.replace("{name}", "own");
+        let request = request.replace("{name}", "own").replace("{session}", "s-0");
         println!("{} at {}: {request}", self.tenant.app, self.api);
         expect(status, call(&self.tenant.http, self.api, &request, body).await)
     }
@@ -118,6 +118,7 @@ impl Visit<'_> {
             ("/v1/connections/{id}/push", data.clone(), None),
             ("/v1/topics/{topic}/push", data.clone(), Some("live://1")),
             ("/v1/broadcast", data, None),
+            ("/v1/topics:push", json!({ "topics": ["none", "live://1"], "data": app }), Some("live://1")),
             ("/v1/users:push", json!({ "users": ["alice"], "data": app }), None),
             ("/v1/push:batch", json!({ "items": [{ "user": "alice", "data": app }] }), None),
         ] {
@@ -125,6 +126,9 @@ impl Visit<'_> {
             let frame = self.tenant.alice.frame("push").await;
             assert_eq!((frame["data"].as_str(), frame["topic"].as_str()), (Some(app), topic));
         }
+        // `session_streams` has apps with streams.
+        self.send("POST /v1/sessions/{session}/push", json!({ "data": app }), 404).await;
+        self.send("GET /v1/sessions:stream", Value::Null, 400).await;
     }
 
     async fn calls(&mut self) {
@@ -242,7 +246,7 @@ impl Visit<'_> {
             let route = format!("{method} {path}");
             let query = if OPEN.iter().any(|start| path.starts_with(start)) {
                 continue;
-            } else if OF_CLUSTER.iter().any(|start| path.starts_with(start)) {
+            } else if !self.tried.contains(&route) && OF_CLUSTER.iter().any(|start| path.starts_with(start)) {
                 ""
             } else {
                 assert!(self.tried.contains(&route), "{route} is not classified");

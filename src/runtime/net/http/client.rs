@@ -225,6 +225,11 @@ impl Client {
         self
     }
 
+    /// Whether the credentials of a URL, which may be encrypted, list this header.
+    pub fn has_header(&self, url: &str, name: &str) -> bool {
+        credentials::open_url(self.secrets.as_deref(), url).is_some_and(|plain| credentials::has_header(&plain, name))
+    }
+
     /// Sends a request and reads the complete answer, both in the time `within`.
     pub async fn request(
         &self,

@@ -38,7 +38,7 @@ pub(super) fn sign(headers: &mut HeaderMap, body: &[u8]) {
 }
 
 /// Whether the plain credentials of a URL list this header.
-pub fn has_header(url: &str, name: &str) -> bool {
+pub(super) fn has_header(url: &str, name: &str) -> bool {
     split(url).and_then(|(_, credentials, _)| listed(credentials)).is_some_and(|headers| headers.contains_key(name))
 }
 

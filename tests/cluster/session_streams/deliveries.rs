@@ -1,0 +1,95 @@
+//! Pushes, calls and releases to a process, and its own pushes.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Value, json};
+use tokio_tungstenite::tungstenite::Message;
+
+use super::LONG_MS;
+use super::process::Stream;
+use crate::harness::Cluster;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn binary_payloads_pass_as_they_are_in_both_directions() {
+    let cluster = Cluster::start(1, 2).await;
+    let (mut sender, mut receiver) =
+        (Stream::start(&cluster, "gw-1", "a").await, Stream::start(&cluster, "gw-2", "b").await);
+    receiver.register(&["ann"], &[]).await;
+    let mut native = cluster.connect("gw-2", "ann").await;
+    for payload in [(0..=255).collect::<Vec<u8>>(), Vec::new()] {
+        let json = json!({ "type": "push", "id": 99, "body": { "user": "ann", "timeout_ms": LONG_MS } }).to_string();
+        let length = u32::try_from(json.len()).unwrap().to_be_bytes();
+        sender.send(Message::binary([&length[..], json.as_bytes(), &payload].concat())).await;
+        let body = receiver.take().await;
+        assert_eq!((&body["bytes"], body.get("data_b64"), body.get("data")), (&json!(payload), None, None));
+        assert_eq!(native.frame("push").await["data_b64"], STANDARD.encode(&payload));
+        assert_eq!(sender.frame("response").await["body"]["delivered"], 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pushes_of_a_stream_keep_their_order_beside_a_stalled_receiver_which_is_told() {
+    let cluster = Cluster::start(1, 2).await;
+    let mut sender = Stream::start(&cluster, "gw-1", "a").await;
+    let (mut reader, mut stalled) =
+        (Stream::start(&cluster, "gw-2", "b").await, Stream::start(&cluster, "gw-2", "c").await);
+    reader.register(&["ann"], &["room"]).await;
+    let bob = stalled.register(&["bob"], &[]).await;
+    for n in 0..900 {
+        let mut push =
+            [json!({ "user": "bob" }), json!({ "user": "ann" }), json!({ "topic": "room" })][n / 10 % 3].clone();
+        (push["data"], push["timeout_ms"]) = (json!(n), json!(LONG_MS));
+        sender.begin("push", push).await;
+    }
+    for n in (0..900).filter(|n| n / 10 % 3 != 0) {
+        assert_eq!(reader.take().await["data"], n);
+    }
+    // The stall ends these pushes long before their timeout.
+    let mut timed_out = 0;
+    for _ in 0..900 {
+        timed_out += u32::from(sender.frame("response").await["status"] == 504);
+    }
+    assert_eq!(timed_out, 300);
+    let call = json!({ "event": "run", "timeout_ms": LONG_MS });
+    let refused = cluster.http.post(&cluster.node(1).api(), "/v1/users/bob/call", call).await.body;
+    assert_eq!((&refused["reason"], &refused["error"]["applied"]), (&json!("stalled"), &json!("no")));
+    for n in (0..900).filter(|n| n / 10 % 3 == 0) {
+        assert_eq!(stalled.take().await["data"], n);
+    }
+    assert_eq!(stalled.take().await["missed"]["connections"], json!(bob));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_process_gets_messages_of_its_own_cancellations_and_releases() {
+    let mut cluster = Cluster::start(1, 0).await;
+    // A partial replica does not hold the users of its streams.
+    cluster.start_gateway_with("gw-1", &["--replica", "lru:1"]).await;
+    cluster.wait_ready().await;
+    let (api, mut stream) = (cluster.node(1).api(), Stream::start(&cluster, "gw-1", "chat").await);
+    let ann = stream.register(&["ann"], &[]).await;
+    let note = json!({ "event": "note", "data": 1, "timeout_ms": LONG_MS });
+    let push = cluster.begin(&api, &format!("/v1/sessions/{}/push", stream.session), note.clone());
+    let body = stream.take().await;
+    assert_eq!(
+        body,
+        json!({ "id": body["id"], "session": stream.session, "event": "note", "data": 1, "timeout_ms": 59_900 })
+    );
+    assert_eq!(push.body().await["delivered"], 1);
+    let gateways = cluster.http.get(&api, "/v1/gateways").await.body;
+    for (session, status) in [(format!("s-{}", gateways["gateways"][1]["epoch"]), 409), (String::from("s-999"), 404)] {
+        assert_eq!(cluster.http.post(&api, &format!("/v1/sessions/{session}/push"), note.clone()).await.status, status);
+    }
+
+    let call = cluster.begin(&api, "/v1/users/ann/call", json!({ "event": "run", "timeout_ms": LONG_MS }));
+    let frame = stream.frame("deliver").await;
+    assert!(frame["body"]["call"]["connection"] == ann[0] && frame["body"]["call"]["granted"].as_u64() > Some(0));
+    drop(call);
+    assert_eq!(stream.frame("cancel").await["re"], frame["seq"]);
+
+    let _kick = cluster.begin(&api, "/v1/users/ann/disconnect", json!({ "code": 4500, "reason": "bye" }));
+    assert_eq!(stream.take().await, json!({ "type": "release", "connection": ann[0], "code": 4500, "reason": "bye" }));
+    assert_eq!(cluster.http.get(&api, "/v1/cluster/pushes").await.body["without_deliver_url"], json!([]));
+    assert_eq!(cluster.http.post(&api, "/v1/gateways/chat/drain", json!({})).await.body["error"], Value::Null);
+    cluster.user(&cluster.gateway("gw-1").api(), "ann").await;
+    assert_eq!(stream.sync(json!({})).await["draining"], true);
+}

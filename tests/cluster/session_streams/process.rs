@@ -1,0 +1,179 @@
+//! Process that speaks the protocol frame by frame. Its lease is too long to need a renewal.
+
+use std::collections::VecDeque;
+
+use futures_util::{SinkExt, StreamExt};
+use serde_json::{Value, json};
+use tokio::net::TcpStream;
+use tokio_tungstenite::tungstenite::client::IntoClientRequest;
+use tokio_tungstenite::tungstenite::{Error, Message};
+use tokio_tungstenite::{WebSocketStream, client_async};
+
+use crate::harness::{Cluster, in_time};
+
+/// One stream of a process.
+pub struct Stream {
+    socket: WebSocketStream<TcpStream>,
+    /// Frames that came before the response to a request.
+    unread: VecDeque<Value>,
+    last_id: u64,
+    /// Session of the response to `attach`.
+    pub session: String,
+}
+
+impl Stream {
+    /// Opens a stream, and reads the greeting. The error is the status and the body of a refusal.
+    pub async fn try_open(api: &str, key: Option<&str>) -> Result<Self, (u16, String)> {
+        let address = api.trim_start_matches("http://");
+        let mut request = format!("ws://{address}/v1/sessions:stream").into_client_request().unwrap();
+        if let Some(key) = key {
+            request.headers_mut().insert("authorization", format!("Bearer {key}").parse().unwrap());
+        }
+        let socket =
+            match in_time("an upgrade", client_async(request, TcpStream::connect(address).await.unwrap())).await {
+                Ok((socket, _)) => socket,
+                Err(Error::Http(refusal)) => {
+                    let body = String::from_utf8_lossy(refusal.body().as_deref().unwrap_or_default()).into_owned();
+                    return Err((refusal.status().as_u16(), body));
+                }
+                Err(error) => panic!("{error}"),
+            };
+        let mut stream = Self { socket, unread: VecDeque::new(), last_id: 0, session: String::new() };
+        stream.frame("hello").await;
+        Ok(stream)
+    }
+
+    pub async fn open(cluster: &Cluster, gateway: &str) -> Self {
+        Self::try_open(&cluster.gateway(gateway).api(), cluster.http.key()).await.unwrap()
+    }
+
+    /// Opens a stream, and attaches a new session of the process `name`.
+    pub async fn start(cluster: &Cluster, gateway: &str, name: &str) -> Self {
+        Self::open(cluster, gateway).await.attached(name, 1, None).await
+    }
+
+    /// Attaches the session of this stream of the process `name` at a gateway.
+    pub async fn moved(&self, cluster: &Cluster, gateway: &str, (name, number): (&str, u64)) -> Self {
+        let next = Self::open(cluster, gateway).await.attached(name, number, Some(&self.session)).await;
+        assert_eq!(next.session, self.session);
+        next
+    }
+
+    pub async fn attached(mut self, name: &str, number: u64, session: Option<&str>) -> Self {
+        let (status, body) = self.attach(name, number, session).await;
+        assert_eq!(status, 200, "{body}");
+        self.session = body["session"].as_str().unwrap().to_owned();
+        self.sync(json!({})).await;
+        self
+    }
+
+    pub async fn attach(&mut self, name: &str, number: u64, session: Option<&str>) -> (u64, Value) {
+        let url = format!("wss://{name}.example/");
+        let body = json!({ "gateway": name, "nonce": name, "attachment": number, "session": session, "lease_ms": 60_000, "url": url });
+        self.request("attach", body).await
+    }
+
+    /// Sends a `sync` until it has results, and returns its response.
+    pub async fn sync(&mut self, body: Value) -> Value {
+        let synced = async {
+            loop {
+                let (status, answer) = self.request("sync", body.clone()).await;
+                assert_eq!(status, 200, "{answer}");
+                if answer["error"]["temporary"] != true {
+                    return answer;
+                }
+            }
+        };
+        in_time("results", synced).await
+    }
+
+    /// Registers users from the serial 1 on, and joins topics, as the first batch of the session.
+    pub async fn register(&mut self, users: &[&str], topics: &[&str]) -> Vec<Value> {
+        let register = |(serial, user)| json!({ "op": "register", "serial": serial, "user": user });
+        let joins = topics.iter().map(|topic| json!({ "op": "join", "topics": [topic] }));
+        let ops: Vec<_> = (1..).zip(users).map(register).chain(joins).collect();
+        let answer = self.sync(json!({ "seq": 1, "ops": ops })).await;
+        let results = answer["results"].as_array().unwrap();
+        assert!(results.iter().all(|result| result["ok"] == true), "{answer}");
+        results[..users.len()].iter().map(|result| result["connection"].clone()).collect()
+    }
+
+    /// Sends a request, and returns its id.
+    pub async fn begin(&mut self, kind: &str, body: Value) -> u64 {
+        self.last_id += 1;
+        self.send(Message::text(json!({ "type": kind, "id": self.last_id, "body": body }).to_string())).await;
+        self.last_id
+    }
+
+    /// Sends a request, and returns the status and the body of its response.
+    pub async fn request(&mut self, kind: &str, body: Value) -> (u64, Value) {
+        let id = self.begin(kind, body).await;
+        loop {
+            let mut frame = self.read().await.unwrap_or_else(|code| panic!("closed with {code:?}"));
+            if frame["type"] == "response" && frame["re"] == id {
+                return (frame["status"].as_u64().unwrap(), frame["body"].take());
+            }
+            self.unread.push_back(frame);
+        }
+    }
+
+    pub async fn send(&mut self, message: Message) {
+        self.socket.send(message).await.unwrap();
+    }
+
+    /// Next frame other than a heartbeat, which must have this type.
+    pub async fn frame(&mut self, kind: &str) -> Value {
+        let frame = match self.unread.pop_front() {
+            Some(frame) => frame,
+            None => self.read().await.unwrap_or_else(|code| panic!("closed with {code:?} instead of a {kind}")),
+        };
+        assert_eq!(frame["type"], kind, "{frame}");
+        frame
+    }
+
+    pub async fn answer(&mut self, frame: &Value, body: Value) {
+        self.send(Message::text(json!({ "type": "result", "re": frame["seq"], "body": body }).to_string())).await;
+    }
+
+    /// Reads the next delivery, reports it as written, and returns its body.
+    pub async fn take(&mut self) -> Value {
+        let mut frame = self.frame("deliver").await;
+        let connections = frame["body"]["connections"].as_array().into_iter().flatten();
+        let results: Vec<_> = connections.map(|id| json!({ "connection": id, "status": "written" })).collect();
+        self.answer(&frame, json!({ "results": results, "delivered": 1 })).await;
+        frame["body"].take()
+    }
+
+    /// Reads up to the close frame, and returns its code.
+    pub async fn closed(&mut self) -> Option<u16> {
+        loop {
+            if let Err(code) = self.read().await {
+                return code;
+            }
+        }
+    }
+
+    /// Next frame, or the close code. A binary payload is the field `bytes` of the body.
+    async fn read(&mut self) -> Result<Value, Option<u16>> {
+        let next = async {
+            loop {
+                let frame: Value = match self.socket.next().await {
+                    Some(Ok(Message::Text(text))) => serde_json::from_str(&text).unwrap(),
+                    Some(Ok(Message::Binary(bytes))) => {
+                        let (length, rest) = bytes.split_first_chunk().unwrap();
+                        let (json, payload) = rest.split_at(u32::from_be_bytes(*length) as usize);
+                        let mut frame: Value = serde_json::from_slice(json).unwrap();
+                        frame["body"]["bytes"] = json!(payload);
+                        frame
+                    }
+                    Some(Ok(Message::Close(frame))) => return Err(frame.map(|frame| frame.code.into())),
+                    _ => return Err(None),
+                };
+                if frame["type"] != "heartbeat" {
+                    return Ok(frame);
+                }
+            }
+        };
+        in_time("a frame", next).await
+    }
+}

@@ -1,0 +1,62 @@
+//! Frames and requests that a carrier refuses.
+
+use serde_json::json;
+use tokio_tungstenite::tungstenite::Message;
+
+use super::LONG_MS;
+use super::process::Stream;
+use crate::harness::Cluster;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_wrong_request_fails_alone_and_names_its_cause() {
+    let cluster = Cluster::start(1, 1).await;
+    let Err((status, why)) = Stream::try_open(&cluster.node(1).api(), None).await else {
+        panic!("a node has accepted")
+    };
+    assert!(status == 503 && (why.is_empty() || why.contains("API of a gateway")), "{status} {why}");
+    let (mut stream, mut receiver) =
+        (Stream::start(&cluster, "gw-1", "a").await, Stream::start(&cluster, "gw-1", "b").await);
+    for (kind, body, status, cause) in [
+        ("push", json!({ "data": 1 }), 400, "exactly one"),
+        ("push", json!({ "user": "ann", "topic": "room", "data": 1 }), 400, "exactly one"),
+        ("push", json!({ "user": "ann", "data": 1, "device": "web" }), 400, "devices"),
+        ("push", json!({ "topic": "x".repeat(129), "data": 1 }), 400, "topic"),
+        ("push", json!({ "user": "ann", "data": "x".repeat(1 << 20) }), 413, "data"),
+        ("push", json!({ "session": receiver.session, "data": 1, "ack": "client" }), 400, "ack"),
+        ("push", json!({ "user": "ann", "data": 1 }), 404, "offline"),
+        ("sync", json!({ "ops": [{ "op": "jump" }] }), 400, "jump"),
+        ("attach", json!({}), 400, "attach"),
+    ] {
+        let (got, answer) = stream.request(kind, body).await;
+        assert!(got == status && answer.to_string().contains(cause), "{kind} {cause}: {got} {answer}");
+    }
+
+    receiver.register(&["ann"], &[]).await;
+    let push = json!({ "user": "ann", "data": 1, "ack": "client", "timeout_ms": LONG_MS });
+    for _ in 0..1024 {
+        stream.begin("push", push.clone()).await;
+    }
+    for _ in 0..1024 {
+        let seq = receiver.frame("deliver").await["seq"].take();
+        receiver.send(Message::text(json!({ "type": "ack", "seq": seq }).to_string())).await;
+    }
+    assert_eq!(stream.request("push", push).await.0, 429);
+    stream.sync(json!({})).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_malformed_frame_closes_its_stream_and_leaves_the_session() {
+    let cluster = Cluster::start(1, 1).await;
+    let mut stream = Stream::start(&cluster, "gw-1", "chat").await;
+    let frames = [Message::text("{"), Message::text(r#"{"type":"result"}"#), Message::binary(vec![0, 0, 0, 9, 1])];
+    for (number, frame) in (2..).zip(frames) {
+        stream.send(frame).await;
+        assert_eq!(stream.closed().await, Some(1008));
+        stream = stream.moved(&cluster, "gw-1", ("chat", number)).await;
+    }
+    let mut early = Stream::open(&cluster, "gw-1").await;
+    early.begin("sync", json!({})).await;
+    assert_eq!(early.closed().await, Some(1008));
+    let mut unnumbered = Stream::open(&cluster, "gw-1").await;
+    assert_eq!(unnumbered.attach("other", 0, None).await.0, 400);
+}
