@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// Time at one address: for the WebSocket, and for the attach.
+	// Time at one address in the first round: for the WebSocket, and for the attach.
 	dialTime   = time.Second
 	attachTime = 2 * time.Second
 	// refusedKeyPause is the pause after a round in which each address has refused the key.
@@ -155,11 +155,25 @@ func (r *Registry) reportRound(failed *failures) (isKeyRefused bool) {
 	return keyRefusals == len(failed.endpoints)
 }
 
+// stretched doubles a time with each round, up to the lease. Otherwise a slow cluster would finish
+// no attempt.
+func (r *Registry) stretched(first time.Duration) time.Duration {
+	stretched := first
+	for round := 1; round < r.carrier.rounds && stretched < r.settings.Lease; round++ {
+		stretched *= 2
+	}
+	if stretched > first && stretched > r.settings.Lease {
+		return r.settings.Lease
+	}
+	return stretched
+}
+
 // attach makes one attempt at one address. It releases the lock while it waits.
 func (r *Registry) attach(one *endpoint) *Error {
 	c := &r.carrier
+	dialWithin, attachWithin := r.stretched(dialTime), r.stretched(attachTime)
 	r.mu.Unlock()
-	s, failure := r.dial(one)
+	s, failure := r.dial(one, dialWithin)
 	r.mu.Lock()
 	if failure != nil {
 		return failure
@@ -186,10 +200,10 @@ func (r *Registry) attach(one *endpoint) *Error {
 		isAnswered = true
 		r.announceChange()
 	})
-	ctx, cancel := context.WithTimeout(r.ctx, attachTime)
+	ctx, cancel := context.WithTimeout(r.ctx, attachWithin)
 	defer cancel()
 	if !r.waitUntil(ctx, func() bool { return isAnswered }) {
-		s.close(0, fmt.Errorf("no response to the attach within %v", attachTime))
+		s.close(0, fmt.Errorf("no response to the attach within %v", attachWithin))
 	}
 	return failure
 }

@@ -74,8 +74,8 @@ func (r response) failure(changes bool) *Error {
 }
 
 // dial opens a stream, and reads its hello. It runs without the lock.
-func (r *Registry) dial(one *endpoint) (*stream, *Error) {
-	ctx, cancel := context.WithTimeout(r.ctx, dialTime)
+func (r *Registry) dial(one *endpoint, within time.Duration) (*stream, *Error) {
+	ctx, cancel := context.WithTimeout(r.ctx, within)
 	defer cancel()
 	dialer := websocket.Dialer{TLSClientConfig: one.transport.TLSClientConfig, ReadBufferSize: readBufferBytes}
 	address := "ws" + strings.TrimPrefix(one.base, "http") + "/v1/sessions:stream"
@@ -93,16 +93,16 @@ func (r *Registry) dial(one *endpoint) (*stream, *Error) {
 		registry: r, endpoint: one, socket: socket, wakeWriter: make(chan struct{}, 1),
 		requests: map[uint64]func(response){}, cancels: map[uint64]func(){},
 	}
-	if err := s.readHello(); err != nil {
+	if err := s.readHello(within); err != nil {
 		socket.Close()
 		return nil, unsettled(false, fmt.Errorf("no hello of a carrier: %w", err))
 	}
 	return s, nil
 }
 
-func (s *stream) readHello() error {
+func (s *stream) readHello(within time.Duration) error {
 	s.socket.SetReadLimit(readBytesMax)
-	if err := s.socket.SetReadDeadline(time.Now().Add(dialTime)); err != nil {
+	if err := s.socket.SetReadDeadline(time.Now().Add(within)); err != nil {
 		return err
 	}
 	if err := s.socket.ReadJSON(&s.hello); err != nil {

@@ -21,7 +21,10 @@ import { StreamPushes } from './stream-pushes.js';
  * @import { StreamHandlers } from './stream.js'
  */
 
-/** Time for an `attach`, and at the end for the open pushes and for the `end`. */
+/** Time for the WebSocket and the first frame, in the first round. */
+const OPEN_MS = 1000;
+
+/** Time for an `attach` in the first round, and at the end for the open pushes and the `end`. */
 const REQUEST_MS = 2000;
 
 /** Close codes of a carrier with which the session is over. */
@@ -110,7 +113,7 @@ export class StreamLink {
     this.#endPause();
     this.#current = undefined;
     this.#cancelTimer();
-    if (stream) await ask(stream, 'end', { fenced: true }).catch(this.#log.error);
+    if (stream) await ask(stream, 'end', { fenced: true }, REQUEST_MS).catch(this.#log.error);
     for (const stream of this.#streams) stream.close();
   }
 
@@ -153,19 +156,29 @@ export class StreamLink {
     if (this.#needsCarrier) this.#log.fault(...summary(failures));
   }
 
+  /**
+   * Time that doubles with each round, up to the lease. Otherwise a slow cluster would finish no
+   * attempt.
+   * @param {number} ms
+   */
+  #stretched(ms) {
+    return Math.max(ms, Math.min(ms * 2 ** (this.#rounds - 1), this.#identity.lease_ms));
+  }
+
   /** @param {Endpoint} endpoint */
   async #attach(endpoint) {
     // A program that uses no stream does not load the package, and a bundle of it needs no shim.
     const { default: WebSocket } = await import('ws');
     if (!this.#needsCarrier) return;
-    const stream = new Stream(new WebSocket(endpoint.urlOf('/v1/sessions:stream'), this.#options), this.#handlers);
+    const socket = new WebSocket(endpoint.urlOf('/v1/sessions:stream'), this.#options);
+    const stream = new Stream(socket, this.#handlers, this.#stretched(OPEN_MS));
     this.#streams.add(stream);
     try {
       await stream.opened;
       if (!this.#needsCarrier) return stream.close();
       const body = { ...this.#identity, attachment: ++this.#attachment, session: this.#session.id };
       const sentAt = performance.now();
-      await ask(stream, 'attach', body, (answer) => this.#adopt(stream, answer, sentAt));
+      await ask(stream, 'attach', body, this.#stretched(REQUEST_MS), (answer) => this.#adopt(stream, answer, sentAt));
     } catch (error) {
       stream.close();
       throw error;
@@ -267,13 +280,14 @@ export class StreamLink {
  * @param {Stream} stream
  * @param {'attach' | 'end'} type
  * @param {object} body
+ * @param {number} withinMs
  * @param {(answer: any) => void} [onSuccess] runs before the next frame is read
  * @returns {Promise<void>}
  */
-function ask(stream, type, body, onSuccess) {
+function ask(stream, type, body, withinMs, onSuccess) {
   return new Promise((resolve, reject) => {
     const fail = (/** @type {string} */ why) => reject(new SwitchboardError('unavailable', `${type}: ${why}`));
-    const cancel = afterPatience(REQUEST_MS, () => fail(`no response within ${REQUEST_MS} ms`));
+    const cancel = afterPatience(withinMs, () => fail(`no response within ${withinMs} ms`));
     stream.request(type, JSON.stringify(body), (status, answer) => {
       cancel();
       if (status === 0) fail('the stream was closed');

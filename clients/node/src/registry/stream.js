@@ -8,9 +8,6 @@ import { afterPatience } from './patience.js';
  * @import { Socket } from 'node:net'
  */
 
-/** Time for the WebSocket and the first frame. */
-const OPEN_MS = 1000;
-
 /** Checks for silence in each heartbeat, and the number of failed ones that make 2.5 heartbeats. */
 const [CHECKS_PER_HEARTBEAT, SILENT_CHECKS] = [4, 10];
 
@@ -65,11 +62,12 @@ export class Stream {
    * @param {unknown} socket WebSocket of `ws` that is connecting. The declarations name no type of
    *   that package, so that users need no `@types/ws`
    * @param {StreamHandlers} handlers
+   * @param {number} openMs time for the WebSocket and the first frame
    */
-  constructor(socket, handlers) {
+  constructor(socket, handlers, openMs) {
     this.#socket = /** @type {import('ws').WebSocket} */ (socket);
     this.#handlers = handlers;
-    const cancel = afterPatience(OPEN_MS, () => this.#fail(unavailable(`no stream within ${OPEN_MS} ms`)));
+    const cancel = afterPatience(openMs, () => this.#fail(unavailable(`no stream within ${openMs} ms`)));
     this.opened = new Promise((resolve, reject) => {
       this.#settleOpening = (error) => (cancel(), error ? reject(error) : resolve());
     });

@@ -19,9 +19,6 @@ from ._trouble import log
 from ._waiting import GRACE, in_time
 from ._websocket import WebSocket
 
-OPENING = 1.0
-"""Time for the WebSocket and the `hello`, in seconds."""
-
 ACK_DELAY = 0.03
 """Time after which a frame without a result is acknowledged, in seconds."""
 
@@ -59,12 +56,12 @@ class Stream:
         self._is_ack_due = False
         self._silence_timer: asyncio.TimerHandle | None = None
 
-    async def open(self, tls: ssl.SSLContext) -> None:
+    async def open(self, tls: ssl.SSLContext, seconds: float) -> None:
         """Waits for the `hello`. Raises the reason why there is none."""
         connecting = asyncio.create_task(self._socket.connect(tls))
         try:
-            if not await in_time(self._opened, OPENING):
-                self.close(f"no WebSocket within {OPENING:g} s")
+            if not await in_time(self._opened, seconds):
+                self.close(f"no WebSocket within {seconds:g} s")
         finally:
             connecting.cancel()
         if self.end:

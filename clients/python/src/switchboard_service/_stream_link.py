@@ -24,8 +24,11 @@ from ._transport import AsyncTransport
 from ._trouble import cause_of
 from ._waiting import in_time, pause
 
-ATTACHING, ENDING = 2.0, 2.0
-"""Time for an `attach`, and for each step of the end of a session, in seconds."""
+OPENING, ATTACHING = 1.0, 2.0
+"""Time in the first round for the WebSocket with its `hello`, and for an `attach`, in seconds."""
+
+ENDING = 2.0
+"""Time for each step of the end of a session, in seconds."""
 
 PAUSE_FIRST, PAUSE_MAX = 0.1, 2.0
 """First and longest pause after all addresses have failed, in seconds."""
@@ -176,7 +179,7 @@ class StreamLink:
             if self._needs_carrier.is_set():
                 self._attempts += 1
                 endpoint = cluster.preferred
-                if failure := await self._attempt(endpoint):
+                if failure := await self._attempt(endpoint, rounds):
                     failures[endpoint.url] = failure
                     cluster.avoid(endpoint)
                 else:
@@ -192,13 +195,18 @@ class StreamLink:
         text = f"no gateway takes the session stream{f' ({hint})' if hint else ''}: {reasons}"
         self._session.trouble.report(cause_of(telling) if telling else "unavailable", text)
 
-    async def _attempt(self, endpoint: Endpoint) -> SwitchboardError | None:
+    def _stretched(self, seconds: float, rounds: int) -> float:
+        """Time that doubles with each round. Otherwise a slow cluster would finish no attempt."""
+        lease: float = self._identity["lease_ms"] / 1000
+        return max(seconds, min(seconds * (1 << min(rounds, 16)), lease))
+
+    async def _attempt(self, endpoint: Endpoint, rounds: int) -> SwitchboardError | None:
         stream = Stream(endpoint, Listener(self._start, self._changed))
         self._streams.add(stream)
         try:
-            await stream.open(self._transport.pools.tls())
+            await stream.open(self._transport.pools.tls(), self._stretched(OPENING, rounds))
             if self._needs_carrier.is_set():
-                await self._attach(stream)
+                await self._attach(stream, self._stretched(ATTACHING, rounds))
         except SwitchboardError as error:
             return error
         finally:
@@ -206,7 +214,7 @@ class StreamLink:
                 stream.close("the attempt is over")
         return None
 
-    async def _attach(self, stream: Stream) -> None:
+    async def _attach(self, stream: Stream, seconds: float) -> None:
         request = present({**self._identity, "attachment": next(self._attachments), "session": self._session.id})
         sent, refusals = time.monotonic(), list[SwitchboardError]()
 
@@ -218,7 +226,7 @@ class StreamLink:
                 refusals.append(response)
             return True
 
-        await in_time(_request(stream, "attach", request, settle), ATTACHING)
+        await in_time(_request(stream, "attach", request, settle), seconds)
         if stream is not self._current:
             # The request may have taken effect, and the close of its stream would end the session.
             self._needs_carrier.set()
