@@ -17,7 +17,7 @@ export RUSTC_WORKSPACE_WRAPPER=clippy-driver
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 scratch=$(mktemp -d)
-touch "$scratch/summary"
+touch "$scratch/summary" "$scratch/panics"
 
 # shellcheck source=.ci/machine.sh
 source .ci/machine.sh
@@ -92,6 +92,7 @@ stage() {
         grep -aoE 'SKIPPED .*|^test .* FAILED$' "$log" | sort -u | sed 's/^/    /' || true
         awk '/^---- .* stdout ----$/ { left = 40 } left-- > 0 && NF { print "        " substr($0, 1, 400) }' "$log" | head -n 120 || true
     } >>"$scratch/summary"
+    [[ $status -eq 0 ]] || sed -n '/^failures:$/,$p' "$log" | grep -a -A 3 ' panicked at ' | cut -c 1-700 | head -n 12 >>"$scratch/panics" || true
 }
 
 # beside NICENESS FUNCTION: runs the stages of FUNCTION in the background, until `rejoin`.
@@ -105,12 +106,14 @@ rejoin() {
     cat "$scratch/beside"
 }
 
-# finish: prints the summary, and fails if a stage failed.
+# finish: prints the summary, and fails if a stage failed. Panics come last, because CI may show
+# only the end of the output.
 finish() {
     echo
     cat "$scratch/summary"
     echo "together      $SECONDS s"
     if grep -q '^[a-z].* FAILED: ' "$scratch/summary"; then
+        cat "$scratch/panics"
         echo FAILED
         exit 1
     fi

@@ -56,17 +56,22 @@ function follow(Client: typeof Switchboard, report: Report, { urls, options, roo
 
 /**
  * Returns the `Report` of a page. DevTools may lose the last lines of a page that goes away, so
- * lines have numbers, and the next page repeats them.
+ * lines have numbers, and the next page repeats them. On a busy machine it may be seconds behind.
  */
 function reportInPage(): Report {
+  const linesMax = 3000;
   const lines = JSON.parse(sessionStorage.getItem('lines') ?? '[]') as { number: number }[];
   for (const line of lines) console.log(JSON.stringify(line));
-  addEventListener('pagehide', () => {
+  let isLeaving = false;
+  const save = (): void => {
+    isLeaving = true;
     sessionStorage.setItem('lines', JSON.stringify(lines));
-  });
+  };
+  addEventListener('pagehide', save);
   return (fields) => {
     const line = { ...fields, number: (lines.at(-1)?.number ?? 0) + 1 };
-    if (lines.push(line) > 200) lines.shift();
+    if (lines.push(line) > linesMax) lines.shift();
+    if (isLeaving) save();
     console.log(JSON.stringify(line));
   };
 }
@@ -96,10 +101,13 @@ async function servePage(settings: Settings): Promise<string> {
 /** Starts a client in a page, and returns the commands for it. */
 async function followInPage(executablePath: string, settings: Settings): Promise<Commands> {
   let printed = 0;
+  /** Lines that came before an earlier one. */
+  const early = new Map<number, string>();
   const { send, close } = await openPage(executablePath, (line) => {
     const { number } = JSON.parse(line) as { number?: number };
-    if (number === undefined || number > printed) console.log(line);
-    printed = Math.max(printed, number ?? 0);
+    if (number === undefined) console.log(line);
+    else if (number > printed) early.set(number, line);
+    for (; early.has(printed + 1); early.delete(++printed)) console.log(early.get(printed + 1));
   });
   await send('Page.navigate', { url: await servePage(settings) });
   const connect = (offline: boolean) =>
