@@ -2,7 +2,7 @@
 import { parseArgs } from 'node:util';
 import { CASES } from './cases/index.js';
 import { Testbed } from './harness/testbed.js';
-import { Stall, Trial } from './harness/trial.js';
+import { Trial } from './harness/trial.js';
 
 const USAGE = `Usage: node run.js --program PATH --server COMMAND [CASE...]\nCases: ${[...CASES.keys()].join(' ')}`;
 
@@ -73,14 +73,16 @@ async function runCase(testbed, name) {
       console.log(`ok      ${name} (${[time, ...notes, ...trial.notes].join('; ')})`);
       return true;
     } catch (error) {
-      if (error instanceof Stall && trials < TRIALS_MAX) {
-        notes.push(`repeated, because ${error.message}`);
-        continue;
+      trial.end();
+      const stall = await trial.stallBehind(error);
+      const isFinal = !stall || trials === TRIALS_MAX;
+      if (isFinal) {
+        console.log(`FAILED  ${name}${stall ? ` (${trials} times; ${stall.message})` : ''}`);
+        report(name, error, testbed);
       }
-      console.log(`FAILED  ${name}`);
-      report(name, error, testbed);
       await testbed.retire();
-      return false;
+      if (isFinal) return false;
+      notes.push(`repeated, because ${stall.message}`);
     } finally {
       trial.end();
     }

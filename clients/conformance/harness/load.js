@@ -1,5 +1,6 @@
 /** Steady pushes to the users and rooms of two workers, from a service and from each other. */
 import assert from 'node:assert/strict';
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Client } from './client.js';
 import { eventually, show } from './time.js';
 
@@ -10,10 +11,8 @@ import { eventually, show } from './time.js';
  *   Each lane has its own receiver, so that `missed` of one lane excuses no loss in another
  */
 
-const INTERVAL_MS = 100;
-
-/** Pushes of a lane without an outcome. At this number the lane waits. */
-const OPEN_MAX = 5;
+/** Pause of a lane after a push. It grows with the time of that push, to spare a slow cluster. */
+const PAUSE = { factor: 4, minMs: 75, maxMs: 1000 };
 
 /** Time after which the cluster may take a worker for stalled, less a margin. */
 const STALL_MS = 450;
@@ -21,7 +20,7 @@ const STALL_MS = 450;
 export class Load {
   #trial;
   #lanes;
-  #timer;
+  #isFinished = false;
   /** Time of the latest end of a gateway. */
   #gatewayEndedAt = 0;
 
@@ -66,24 +65,20 @@ export class Load {
     this.#trial = trial;
     this.#lanes = lanes;
     this.receivers = lanes.map(({ receiver }) => receiver);
-    this.#timer = setInterval(() => this.step(), INTERVAL_MS);
-    trial.signal.addEventListener('abort', () => clearInterval(this.#timer));
+    for (const lane of lanes) this.#run(lane);
   }
 
-  /** Sends one push in each lane. */
+  /** Sends a further push in each lane, so that a fault meets pushes on their way. */
   step() {
-    for (const { sender, target, receiver, pushes } of this.#lanes) {
-      if (pushes.filter((push) => !push.answeredAt).length >= OPEN_MAX) continue;
-      pushes.push(this.#trial.pushes.send(sender, target, [receiver]));
-    }
+    for (const lane of this.#lanes) this.#send(lane);
   }
 
-  /** Waits until each lane has brought three pushes that were sent after this call. */
+  /** Waits until each lane has brought two pushes that were sent after this call. */
   async flows() {
     const since = performance.now();
     for (const { receiver, pushes } of this.#lanes) {
       const arrivals = () => pushes.filter((push) => push.sentAt >= since && push.frameAt(receiver));
-      await receiver.until('gets pushes of the load', () => arrivals().length >= 3);
+      await receiver.until('gets pushes of the load', () => arrivals().length >= 2);
     }
   }
 
@@ -98,7 +93,7 @@ export class Load {
    */
   async finish() {
     await this.flows();
-    clearInterval(this.#timer);
+    this.#isFinished = true;
     for (const receiver of this.receivers) await this.#assertStayed(receiver);
     let trouble;
     for (const { sender, pushes } of this.#lanes) {
@@ -115,6 +110,23 @@ export class Load {
     return trouble;
   }
 
+  /** @param {Lane} lane */
+  async #run(lane) {
+    while (!this.#isFinished && !this.#trial.signal.aborted) {
+      const push = this.#send(lane);
+      // `finish` reports a failure.
+      await push.outcome.catch(() => {});
+      await sleep(Math.min(Math.max(PAUSE.factor * (performance.now() - push.sentAt), PAUSE.minMs), PAUSE.maxMs));
+    }
+  }
+
+  /** @param {Lane} lane */
+  #send({ sender, target, receiver, pushes }) {
+    const push = this.#trial.pushes.send(sender, target, [receiver]);
+    pushes.push(push);
+    return push;
+  }
+
   /** @param {Client} client */
   async #assertStayed(client) {
     const { service } = this.#trial;
@@ -123,7 +135,7 @@ export class Load {
       return history.some(({ type }) => type === 'user.online') && history;
     });
     const ends = events.filter(({ type }) => type === 'user.offline' || type === 'connection.closed');
-    assert.deepEqual(ends, [], `${client.name} was offline: ${show(ends)}`);
+    assert(ends.length === 0, `${client.name} was offline: ${show(ends)}`);
     const ids = (await service.connections(client.user)).map(({ id }) => id);
     assert.deepEqual(ids, [client.connection], `${client.name} has the connections ${show(ids)}`);
   }

@@ -2,8 +2,9 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { inspect, isDeepStrictEqual } from 'node:util';
 
-const SLOWNESS = Number(process.env.SWITCHBOARD_TEST_SLOWNESS || 3);
-if (!(SLOWNESS >= 1 && SLOWNESS <= 20)) throw new RangeError('SWITCHBOARD_TEST_SLOWNESS: not a number from 1 to 20');
+/** Factor for all times. Beyond 20, the lease would exceed its maximum. */
+const SLOWNESS = Math.min(Math.max(Number(process.env.SWITCHBOARD_TEST_SLOWNESS || 3), 1), 20);
+if (Number.isNaN(SLOWNESS)) throw new TypeError('SWITCHBOARD_TEST_SLOWNESS: not a number');
 
 /** Deadline of each wait. It is generous, because only a failing case waits for all of it. */
 export const PATIENCE_MS = scaled(30_000);

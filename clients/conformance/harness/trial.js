@@ -1,4 +1,5 @@
 /** One run of one case: its clients, its pushes, and names that no other run has. */
+import { setTimeout as sleep } from 'node:timers/promises';
 import { Client } from './client.js';
 import { Pushes } from './pushes.js';
 import { eventually } from './time.js';
@@ -16,6 +17,12 @@ export class Stall extends Error {}
 /** Sockets that are opened at once to find a worker. A busy worker leaves some to the others. */
 const BURST = 3;
 
+/**
+ * Interval of the reads that measure the cluster, and the time from which a read shows a stall. An
+ * attach takes as long as several reads, and a library gives it up after 2 s.
+ */
+const PROBE = { intervalMs: 500, stallMs: 400 };
+
 let names = 0;
 
 export class Trial {
@@ -25,6 +32,7 @@ export class Trial {
   /** @type {Client[]} */
   #clients = [];
   #ending = new AbortController();
+  #slowestReadMs = 0;
 
   /** @param {Testbed} testbed */
   constructor(testbed) {
@@ -33,6 +41,7 @@ export class Trial {
     this.service = testbed.cluster.service;
     /** Aborts at the end of the trial. */
     this.signal = this.#ending.signal;
+    this.#probe();
   }
 
   /** @param {string} stem */
@@ -90,8 +99,33 @@ export class Trial {
     for (const client of this.#clients) this.pushes.audit(client);
   }
 
+  /**
+   * Finds the stall behind a failure. A cluster that stalls can't keep a session, however correct
+   * the library is, and no case holds without its sessions.
+   * @param {unknown} error
+   */
+  async stallBehind(error) {
+    if (error instanceof Stall) return error;
+    if (this.#slowestReadMs < PROBE.stallMs) return undefined;
+    /** @type {{ gateways: { epoch: number }[] }} */
+    const { gateways } = await this.service.get('/v1/gateways').catch(() => ({ gateways: [] }));
+    const sessions = gateways.map(({ epoch }) => `s-${epoch}`);
+    const ended = this.#clients.find(({ session }) => session && !sessions.includes(session));
+    return ended && new Stall(`${ended.session} ended while a read took up to ${Math.round(this.#slowestReadMs)} ms`);
+  }
+
   end() {
     this.#ending.abort();
     for (const client of this.#clients) client.drop();
+  }
+
+  async #probe() {
+    while (!this.signal.aborted) {
+      const began = performance.now();
+      await this.service.attempt('GET', '/v1/users/nobody');
+      const isComplete = this.cluster.nodes.every(({ process }) => process.exit === undefined);
+      if (isComplete) this.#slowestReadMs = Math.max(this.#slowestReadMs, performance.now() - began);
+      await sleep(PROBE.intervalMs);
+    }
   }
 }
