@@ -50,12 +50,13 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 25] = [
+const PARTS: [(&str, Part); 26] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("fleet", |table| Box::pin(fleet::run(table))),
     ("peers", |table| Box::pin(peers::run(table))),
     ("instructions", |table| Box::pin(peers::instructions::run(table))),
     ("calls", |table| Box::pin(peers::calls::run(table))),
+    ("own-servers", |table| Box::pin(peers::own_servers::run(table))),
     ("registrations", |table| Box::pin(registrations::run(table))),
     ("push", |table| Box::pin(push::run(table))),
     ("arrivals", |table| Box::pin(gateways::arrivals(table))),

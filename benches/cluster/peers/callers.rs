@@ -14,6 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::clients::{Clients, MARK, UNANSWERED, reply, string_after};
+use super::own_servers::commands::Load;
 use super::{CLIENTS, System};
 use crate::floors::connect;
 use crate::push::{CALLERS, post};
@@ -87,6 +88,8 @@ pub(super) enum Callers {
     Paced { address: String, protocol: Protocol },
     /// 64 concurrent calls of `pushToUser`.
     NodeLibrary(Box<NodeLibrary>),
+    /// The servers themselves.
+    OwnServers(Load),
 }
 
 /// Payload of 100 bytes.
@@ -164,6 +167,7 @@ impl Callers {
             Self::Single { address, protocol, exchange } => send_singles(address, *protocol, *exchange, time).await,
             Self::Paced { address, protocol } => keep_pace(address, *protocol, time, clients).await,
             Self::NodeLibrary(library) => library.call(time, usize::MAX).await,
+            Self::OwnServers(load) => load.run(time).await,
         }
     }
 }

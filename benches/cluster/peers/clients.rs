@@ -1,10 +1,12 @@
 //! WebSocket clients of any of the servers, which count the messages that they receive, and answer
 //! calls.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
+use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
@@ -13,6 +15,7 @@ use tokio::time::{sleep, timeout};
 use super::CLIENTS;
 use crate::crowd::{PATIENCE, frame, masked, upgrade_to};
 use crate::floors::connect;
+use crate::table::Times;
 
 /// First byte of each payload, and of nothing else that servers send.
 pub(super) const MARK: u8 = b'~';
@@ -22,6 +25,9 @@ pub(super) const UNANSWERED: &str = "unanswered";
 
 /// Size of a read, which has room for about 100 messages.
 const READ_BYTES: usize = 16 << 10;
+
+/// Clients that connect to several servers at the same time.
+const AT_ONCE: usize = 50;
 
 /// Answer of a client to a call: the payload, with the client's name over its first 8 bytes.
 pub(super) fn reply(user: &str, data: &str) -> String {
@@ -41,13 +47,15 @@ pub(super) enum Dialect {
     Plain,
     Nats,
     SocketIo,
+    /// The server sends a welcome, and its payloads start with `~@NANOSECONDS@SENDER@`.
+    OwnServer,
 }
 
 impl Dialect {
     fn target(self, user: &str) -> String {
         match self {
             Self::Switchboard => format!("/ws?user={user}&calls=true"),
-            Self::Plain => format!("/ws?user={user}"),
+            Self::Plain | Self::OwnServer => format!("/ws?user={user}"),
             Self::Nats => String::from("/"),
             Self::SocketIo => format!("/socket.io/?EIO=4&transport=websocket&user={user}"),
         }
@@ -59,7 +67,7 @@ impl Dialect {
         match self {
             Self::Switchboard if payload.starts_with(br#"{"type":"ping""#) => answer(r#"{"type":"pong"}"#),
             Self::Switchboard if payload.starts_with(br#"{"type":"call""#) => (answer_call(user, payload), false),
-            Self::Switchboard => (None, payload.starts_with(br#"{"type":"welcome""#)),
+            Self::Switchboard | Self::OwnServer => (None, payload.starts_with(br#"{"type":"welcome""#)),
             Self::Plain => (None, false),
             Self::Nats if payload.starts_with(b"INFO") => {
                 answer(&format!("CONNECT {{\"verbose\":false}}\r\nSUB {user} 1\r\nPING\r\n"))
@@ -107,12 +115,22 @@ fn answer_nats(user: &str, frame: &[u8]) -> Option<String> {
     (!answers.is_empty()).then_some(answers)
 }
 
+/// Age of a push of [`Dialect::OwnServer`], unless it is from this server. Node's `hrtime` reads
+/// the same clock.
+fn latency(server: &str, frame: &[u8]) -> Option<Duration> {
+    let mut fields = str::from_utf8(frame).ok()?.split('@').skip(1);
+    let (sent, sender) = (Duration::from_nanos(fields.next()?.parse().ok()?), fields.next()?);
+    let now = clock_gettime(ClockId::Monotonic);
+    (sender != server).then(|| Duration::new(now.tv_sec as u64, now.tv_nsec as u32) - sent)
+}
+
 /// Totals of all clients.
 #[derive(Default)]
 struct Counts {
     messages: AtomicU64,
     /// Reads of a socket that completed at least one message.
     reads: AtomicU64,
+    latencies: Mutex<Times>,
 }
 
 /// Clients with the names `u0` and following. Dropping them closes their sockets.
@@ -123,16 +141,29 @@ pub(super) struct Clients {
 
 impl Clients {
     pub(super) async fn connect(address: &str, dialect: Dialect) -> Self {
+        Self::gather(&[address.to_owned()], dialect, 1).await
+    }
+
+    /// Connects the client `uN` to the server `N % addresses.len()`.
+    pub(super) async fn spread(addresses: &[String], dialect: Dialect) -> Self {
+        Self::gather(addresses, dialect, AT_ONCE).await
+    }
+
+    async fn gather(addresses: &[String], dialect: Dialect, at_once: usize) -> Self {
         let (counts, mut tasks) = (Arc::<Counts>::default(), JoinSet::new());
-        for n in 0..CLIENTS {
-            let mut client = Client::upgrade(address, dialect, format!("u{n}")).await;
+        let arrive = async |n: usize| {
+            let mut client = Client::upgrade(&addresses[n % addresses.len()], dialect, format!("u{n}")).await;
             let confirmed =
                 async { while dialect != Dialect::Plain && !client.read(&counts).await.expect("it is open") {} };
             timeout(PATIENCE, confirmed).await.expect("the server confirms its client");
+            client
+        };
+        let mut arrivals = stream::iter(0..CLIENTS).map(arrive).buffer_unordered(at_once);
+        while let Some(mut client) = arrivals.next().await {
             let counts = Arc::clone(&counts);
             tasks.spawn(async move { while client.read(&counts).await.is_some() {} });
         }
-        Self { counts, _tasks: tasks }
+        Self { counts: Arc::clone(&counts), _tasks: tasks }
     }
 
     pub(super) fn received(&self) -> u64 {
@@ -141,6 +172,11 @@ impl Clients {
 
     pub(super) fn reads(&self) -> u64 {
         self.counts.reads.load(Ordering::Relaxed)
+    }
+
+    /// Latencies of the pushes between servers since the last call, with [`Dialect::OwnServer`].
+    pub(super) fn take_latencies(&self) -> Times {
+        std::mem::take(&mut *self.counts.latencies.lock().expect("no client panics"))
     }
 
     /// Waits until no more messages arrive, and returns their number.
@@ -158,6 +194,8 @@ impl Clients {
 struct Client {
     stream: TcpStream,
     dialect: Dialect,
+    /// Address of the server.
+    server: String,
     user: String,
     held: Vec<u8>,
     /// Whether the latest read is in [`Counts::reads`].
@@ -173,7 +211,7 @@ impl Client {
             if let Some(head) = held.windows(4).position(|four| four == b"\r\n\r\n") {
                 assert!(held.starts_with(b"HTTP/1.1 101"), "{}", String::from_utf8_lossy(&held));
                 held.drain(..head + 4);
-                return Self { stream, dialect, user, held, is_read_counted: false };
+                return Self { stream, dialect, server: address.to_owned(), user, held, is_read_counted: false };
             }
         }
     }
@@ -193,6 +231,11 @@ impl Client {
             counts.reads.fetch_add(1, Ordering::Relaxed);
         }
         counts.messages.fetch_add(messages, Ordering::Relaxed);
+        if self.dialect == Dialect::OwnServer
+            && let Some(latency) = latency(&self.server, payload)
+        {
+            counts.latencies.lock().expect("no client panics").push(latency);
+        }
         let (answer, is_confirmed) = self.dialect.react(&self.user, payload);
         self.held.drain(..header + length);
         if let Some(answer) = answer {

@@ -6,6 +6,7 @@ mod callers;
 pub(crate) mod calls;
 mod clients;
 pub(crate) mod instructions;
+pub(crate) mod own_servers;
 mod profile;
 pub(crate) mod servers;
 

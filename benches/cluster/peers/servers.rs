@@ -1,7 +1,7 @@
 //! Other servers, with their default settings where the comparison needs no others. A server that
 //! is not installed is left out.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -126,6 +126,19 @@ pub(super) async fn nchan_with_redis(cluster: &Cluster) -> Option<System> {
     Some(of_http(NCHAN_WITH_REDIS, programs, [&a, &b], Dialect::Plain).await)
 }
 
+/// Installs the packages of a folder of the project, and of the libraries that it imports by their
+/// paths. Returns the copy of the folder.
+pub(super) fn packages(folder: &str, libraries: &[&str]) -> Option<PathBuf> {
+    let scratch = Path::new(env!("CARGO_TARGET_TMPDIR"));
+    let mut install = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/packages"));
+    install.args(libraries).arg(folder).env("CARGO_TARGET_TMPDIR", scratch);
+    if !install.output().is_ok_and(|output| output.status.success()) {
+        skip(&format!("{folder}: its packages can't be installed"));
+        return None;
+    }
+    Some(scratch.join("packages").join(folder))
+}
+
 /// Adapter of the package `@socket.io/redis-adapter`.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum RedisAdapter {
@@ -134,19 +147,13 @@ pub(super) enum RedisAdapter {
 }
 
 pub(super) async fn socket_io(cluster: &Cluster, adapter: RedisAdapter) -> Option<System> {
-    const FOLDER: &str = "benches/cluster/peers/socket-io";
     let (name, adapter, [redis_host, hosts @ ..]) = match adapter {
         RedisAdapter::Sharded => ("two Socket.IO with Redis", "sharded", [95, 96, 97]),
         RedisAdapter::Classic => ("two Socket.IO with Redis, classic adapter", "classic", [82, 83, 84]),
     };
-    let (node, scratch) = (installed_as(&["node"])?, Path::new(env!("CARGO_TARGET_TMPDIR")));
-    let mut install = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join(".ci/packages"));
-    if !install.arg(FOLDER).env("CARGO_TARGET_TMPDIR", scratch).output().is_ok_and(|output| output.status.success()) {
-        skip("Socket.IO: its packages can't be installed");
-        return None;
-    }
+    let (node, script) =
+        (installed_as(&["node"])?, packages("benches/cluster/peers/socket-io", &[])?.join("server.js"));
     let ((redis, store), hosts) = (redis(cluster, redis_host).await?, hosts.map(|n| cluster.host(n)));
-    let script = scratch.join("packages").join(FOLDER).join("server.js");
     let start = |host: &String| Program::run(Command::new(&node).arg(&script).args([host, "8000", &store, adapter]));
     let (programs, [a, b]) =
         (vec![redis, start(&hosts[0]), start(&hosts[1])], hosts.map(|host| format!("{host}:8000")));

@@ -1,0 +1,113 @@
+//! One WebSocket server on `ws` with three routers for its pushes: Switchboard's `Registry` on a
+//! session stream, a registry in Redis, and Redis pub-sub to all servers. The method is in
+//! `benches/README.md`.
+
+pub(super) mod commands;
+mod fleet;
+mod idle_streams;
+
+use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::sleep;
+
+use super::callers::Callers;
+use super::{Contender, Plan, in_turns, servers};
+use crate::processes::Cluster;
+use crate::push::RATE;
+use crate::table::{Table, Target, median};
+use commands::Load;
+use fleet::{Fleet, Router};
+
+/// Numbers of servers. The target beside pub-sub and the killed servers apply to the larger one.
+const FEW: usize = 2;
+const MANY: usize = 10;
+
+/// Servers that are killed, at even distances within a period of the renewals in Redis.
+const VICTIMS: u32 = 3;
+
+pub(crate) async fn run(table: &mut Table) {
+    let Some(folder) = servers::packages("benches/cluster/peers/ws-server", &["clients/node"]) else { return };
+    let is_quick = std::env::args().any(|argument| argument == "--quick");
+    let (rounds, turn_ms, ttl_s, streams) = if is_quick { (1, 250, 3, 50) } else { (5, 1500, 30, 500) };
+    let plan = Plan { rounds, turn: Duration::from_millis(turn_ms), has_extras: false };
+    for count in [FEW, MANY] {
+        compare(plan, &folder.join("server.js"), count, Duration::from_secs(ttl_s), table).await;
+    }
+    idle_streams::run(streams, table).await;
+}
+
+/// Runs this number of servers with each router. `ttl` is that of the entries in Redis.
+async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: &mut Table) {
+    let (cluster, mut fleets) = (Cluster::start().await, Vec::new());
+    for router in [Router::Switchboard, Router::Registry, Router::PubSub] {
+        fleets.extend(Fleet::start(&cluster, script, router, count, ttl).await);
+    }
+    // Node compiles its hot functions in the first turn.
+    for fleet in &fleets {
+        Load::saturating(&fleet.addresses).run(plan.turn).await;
+        fleet.system.clients.settled().await;
+    }
+    cpu(plan, &format!("{count} servers, saturated"), &fleets, Load::saturating, table).await;
+    for fleet in &fleets {
+        fleet.system.clients.take_latencies();
+    }
+    let paced = format!("{count} servers, {RATE} pushes/s");
+    cpu(plan, &paced, &fleets, Load::paced, table).await;
+    latency(&paced, &fleets, table);
+    for fleet in &fleets {
+        let what = format!("read by an uninvolved server for each push, {count} servers, {}", fleet.system.name);
+        table.line(&what, "bytes", Target::None, fleet.uninvolved_bytes(plan.turn).await, None);
+    }
+    if count == MANY {
+        killed_servers(&fleets, ttl, table).await;
+    }
+}
+
+async fn cpu(plan: Plan, what: &str, fleets: &[Fleet], load: fn(&[String]) -> Load, table: &mut Table) {
+    let contender = |fleet: &Fleet| Contender {
+        system: Rc::clone(&fleet.system),
+        callers: Callers::OwnServers(load(&fleet.addresses)),
+    };
+    let costs = in_turns(plan, what, fleets.iter().map(contender).collect()).await;
+    for (fleet, cost) in fleets.iter().zip(&costs).skip(1) {
+        let target = match (fleet.router, fleet.addresses.len()) {
+            (Router::Registry, _) => Target::RatioAtMost(1.5),
+            (Router::PubSub, MANY) => Target::RatioAtMost(1.0),
+            _ => Target::None,
+        };
+        let beside = Some((cost.name, cost.cpu_us));
+        table.line(&format!("CPU time of a push, {what}"), "us", target, costs[0].cpu_us, beside);
+    }
+}
+
+/// Adds the latencies that the clients have noted.
+fn latency(what: &str, fleets: &[Fleet], table: &mut Table) {
+    let mut times: Vec<_> = fleets.iter().map(|fleet| fleet.system.clients.take_latencies()).collect();
+    for (percentile, share) in [("p50", 0.5), ("p99", 0.99)] {
+        let us: Vec<_> = times.iter_mut().map(|times| times.percentile_ms(share) * 1e3).collect();
+        let what = format!("latency of a push to another server, {what}, {percentile}");
+        for (fleet, other) in fleets.iter().zip(&us).skip(1) {
+            table.line(&what, "us", Target::None, us[0], Some((fleet.system.name, *other)));
+        }
+    }
+}
+
+/// Measures the time until the users of a killed server are offline. Pub-sub can't say who is.
+async fn killed_servers(fleets: &[Fleet], ttl: Duration, table: &mut Table) {
+    let measure = async |fleet: &Fleet| {
+        let kill = async |victim: u32| {
+            // The servers renew their entries three times in a `ttl`.
+            sleep(ttl / 3 * victim / VICTIMS).await;
+            fleet.ms_until_offline(MANY - 1 - victim as usize).await
+        };
+        let times = join_all((0..VICTIMS).map(kill)).await;
+        println!("  servers killed, {}: users offline after {times:.0?} ms", fleet.system.name);
+        (fleet.system.name, median(&times).0)
+    };
+    let medians = join_all(fleets.iter().filter(|fleet| fleet.router != Router::PubSub).map(measure)).await;
+    let what = "server killed, until its users are offline";
+    table.line(what, "ms", Target::AtMost(500.0), medians[0].1, medians.get(1).copied());
+}

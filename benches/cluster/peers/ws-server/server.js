@@ -1,0 +1,50 @@
+// WebSocket server on `ws`, with one of three routers for pushes to the users of other servers.
+// Clients connect to `/ws?user=NAME`, and the benchmark posts its commands to the same port.
+// Usage: node server.js HOST PORT switchboard|registry|pub-sub BACKEND_ADDRESS TTL_MS
+
+import { createServer } from 'node:http';
+import { json } from 'node:stream/consumers';
+
+import { WebSocketServer } from 'ws';
+
+import { commands } from './commands.js';
+import { pubSub, redisRegistry } from './redis.js';
+import { switchboard } from './switchboard.js';
+
+/**
+ * Way from a user's name to the sockets of that user, at whichever server they are.
+ * @typedef {object} Router
+ * @property {(user: string, socket: import('ws').WebSocket) => Promise<void>} add resolves when
+ *   every later push finds the socket. The router removes the socket when it closes
+ * @property {(user: string, data: string) => Promise<void>} push rejects for a known failure
+ * @property {(users: string[]) => Promise<boolean>} [isAnyOnline]
+ */
+
+const [host = '', port = '', kind = '', backend = '', ttlMs = ''] = process.argv.slice(2);
+
+/** @type {Record<string, () => Promise<Router>>} */
+const routers = {
+  switchboard: async () => switchboard(backend),
+  registry: () => redisRegistry(backend, Number(ttlMs)),
+  'pub-sub': () => pubSub(backend),
+};
+const router = await routers[kind]?.();
+if (!router) throw new Error(`there is no router ${kind}`);
+
+const server = createServer(async (request, response) => {
+  try {
+    const command = commands[request.url?.slice(1) ?? ''];
+    if (!command) throw new Error(`there is no command ${request.url}`);
+    response.end(String(await command(router, await json(request))));
+  } catch (error) {
+    response.statusCode = 500;
+    response.end(String(error));
+  }
+});
+
+new WebSocketServer({ server, path: '/ws' }).on('connection', async (socket, request) => {
+  socket.on('error', () => socket.terminate());
+  await router.add(new URL(request.url ?? '', 'http://localhost').searchParams.get('user') ?? '', socket);
+  socket.send(JSON.stringify({ type: 'welcome' }));
+});
+server.listen(Number(port), host);
