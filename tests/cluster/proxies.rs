@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{Cluster, Socket, eventually};
 use crate::javascript::program::{Client, built};
+use crate::session_streams::process::Stream;
 use programs::Proxy;
 
 /// Clients of `clients/js/test/crowd.cluster.ts`: stock ones, and our library on each transport.
@@ -136,7 +137,8 @@ impl Site {
     }
 }
 
-/// Checks that a proxy names the address of a client, and leaves an encoded slash as it is.
+/// Checks that a proxy names the address of a client, leaves an encoded slash as it is, and passes
+/// a session stream.
 async fn check_requests(cluster: &Cluster, proxy: &Proxy) {
     let (name, user) = (proxy.name, format!("a%2F{}", proxy.name));
     let mut socket = eventually(&format!("a client gets through {name}"), async || {
@@ -152,6 +154,8 @@ async fn check_requests(cluster: &Cluster, proxy: &Proxy) {
     assert_eq!(found.body["user"], format!("a/{name}"));
     assert_eq!(found.body["connections"][0]["remote"], if name == "tcp" { "127.0.0.1" } else { "127.0.0.9" }, "{name}");
     assert_eq!(cluster.http.get(&proxy.api, &format!("/v1/users/{user}/history")).await.status, 200, "{name}");
+    let stream = Stream::try_open(&proxy.api, None).await.unwrap_or_else(|refusal| panic!("{name}: {refusal:?}"));
+    stream.attached(&format!("behind-{name}"), 1, None).await.register(&[&format!("own.{name}")], &[]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -4,7 +4,7 @@ mod attachments;
 mod deliver_url;
 mod deliveries;
 mod libraries;
-mod process;
+pub mod process;
 mod refusals;
 mod topics;
 
