@@ -5,6 +5,11 @@
 debian_programs="apache2 caddy chromium curl fish git g++ haproxy ip:iproute2 iptables kill:procps make man:man-db mandoc
     mkfs.ext4:e2fsprogs nginx:nginx-light redis-server shellcheck strace xz:xz-utils zsh"
 
+# Toolchains, libraries and linters of clients/go and clients/java, whose scripts use Debian's paths.
+debian_packages="golang-go golang-github-gorilla-websocket-dev go-staticcheck openjdk-17-jdk-headless maven checkstyle
+    libjackson2-databind-java libtomcat10-embed-java libtomcat10-java libmaven-compiler-plugin-java
+    libmaven-jar-plugin-java libmaven-resources-plugin-java"
+
 cargo_deny_version=0.19.0
 node_version_min=20.19
 
@@ -99,6 +104,9 @@ install_debian_programs() {
     local entry packages=()
     for entry in $debian_programs; do
         has "${entry%:*}" || packages+=("${entry#*:}")
+    done
+    for entry in $debian_packages; do
+        [[ $(dpkg-query --show --showformat '${db:Status-Status}' "$entry" 2>/dev/null) == installed ]] || packages+=("$entry")
     done
     python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     [[ ${#packages[@]} -gt 0 ]] || return 0
