@@ -51,7 +51,8 @@ final class RegistryTests extends Fixture {
         Inbox late = connect(registry, unique("late"), new Inbox());
         equal(1, await(registry.pushToUser(late.registration.user(), patient(2))).delivered());
         registry.pushToUser(blocked.get(0).registration.user(), patient(3));
-        await(registry.pushToUser(late.registration.user(), patient(4)));
+        registry.pushToUser(late.registration.user(), patient(4));
+        equal(List.of("2", "4"), List.of(late.next(), late.next()));
         equal(null, blocked.get(0).messages.peek());
         gate.complete(null);
         equal("3", blocked.get(0).next());

@@ -13,8 +13,10 @@ import java.util.stream.Collectors;
 
 /** Streams of a session: the current one, the search for the next one, and those that retire. */
 final class Carriers implements Stream.Listener {
+    /** Times for the WebSocket and for the {@code attach} in the first round. */
     private static final long OPEN_MS = 1000;
     private static final long ATTACH_MS = 2000;
+
     private static final long PAUSE_MS_FIRST = 100;
 
     /** Pause after a round in which every address has refused the key. */
@@ -39,6 +41,7 @@ final class Carriers implements Stream.Listener {
     private final Reactor reactor;
     private final Log log;
     private final Cluster cluster;
+    private final long leaseMs;
     private final Owner owner;
     private final Reactor.Timer pause;
     private final Reactor.Timer patience;
@@ -56,10 +59,11 @@ final class Carriers implements Stream.Listener {
     /** Attempts since the last good sync. A carrier that attaches and then fails counts, too. */
     private int attempts;
 
-    Carriers(Reactor reactor, Log log, Cluster cluster, Owner owner) {
+    Carriers(Reactor reactor, Log log, Cluster cluster, long leaseMs, Owner owner) {
         this.reactor = reactor;
         this.log = log;
         this.cluster = cluster;
+        this.leaseMs = leaseMs;
         this.owner = owner;
         this.pause = reactor.timer();
         this.patience = reactor.timer();
@@ -132,12 +136,19 @@ final class Carriers implements Stream.Listener {
         candidate = stream;
         isAttaching = false;
         open.add(stream);
+        long withinMs = stretched(OPEN_MS);
         try {
-            stream.open(cluster.http);
+            stream.open(cluster.http, withinMs);
         } finally {
             // The time starts here, because the first opening loads many classes.
-            patience.expect(OPEN_MS, () -> stream.close(0, "no WebSocket within " + OPEN_MS + " ms"));
+            patience.expect(withinMs, () -> stream.close(0, "no WebSocket within " + withinMs + " ms"));
         }
+    }
+
+    /** Time that doubles with each round. Otherwise a slow cluster would finish no attempt. */
+    private long stretched(long ms) {
+        int round = Math.max(0, attempts - 1) / cluster.endpoints.size();
+        return Math.min(ms << Math.min(round, Integer.SIZE), leaseMs);
     }
 
     @Override
@@ -152,7 +163,8 @@ final class Carriers implements Stream.Listener {
                 stream.close(status, Stream.describe(status, body));
             }
         });
-        patience.expect(ATTACH_MS, () -> stream.close(0, "no response to the attach within " + ATTACH_MS + " ms"));
+        long withinMs = stretched(ATTACH_MS);
+        patience.expect(withinMs, () -> stream.close(0, "no response to the attach within " + withinMs + " ms"));
     }
 
     private void adopt(Stream stream) {

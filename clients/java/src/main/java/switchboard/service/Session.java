@@ -73,7 +73,7 @@ final class Session implements Carriers.Owner {
         // A key can select an app, so only the cluster knows whether the lower limit applies.
         boolean mayHaveApp = settings.app != null || settings.key != null;
         topics = new Topics(sockets, changes, log, mayHaveApp ? Names.APP_TOPIC_BYTES_MAX : Names.NAME_BYTES_MAX);
-        carriers = new Carriers(reactor, log, cluster, this);
+        carriers = new Carriers(reactor, log, cluster, leaseMs, this);
         outbox = new Outbox(reactor, log, carriers::current);
         deliveries = new Deliveries(reactor, sockets, topics, settings.onMessage);
         calls = new OpenCalls(reactor, sockets, settings.callsMax);

@@ -20,8 +20,8 @@ final class Stream {
     /** Delay of an acknowledgement, within which a result usually takes its place. */
     private static final long ACK_MS = 20;
 
-    /** Time after which the HTTP client ends a handshake that nobody waits for any more. */
-    private static final Duration HANDSHAKE_MAX = Duration.ofSeconds(3);
+    /** Time after the owner has given up a handshake at which the HTTP client ends it. */
+    private static final long HANDSHAKE_GRACE_MS = 2000;
 
     /** Limits that a carrier names in its first frame. */
     record Limits(long heartbeatMs, int frameBytesMax, int pushesMax, int pushBytesMax) { }
@@ -77,8 +77,9 @@ final class Stream {
         this.ack = reactor.timer();
     }
 
-    void open(HttpClient http) {
-        WebSocket.Builder builder = http.newWebSocketBuilder().connectTimeout(HANDSHAKE_MAX);
+    void open(HttpClient http, long withinMs) {
+        WebSocket.Builder builder =
+                http.newWebSocketBuilder().connectTimeout(Duration.ofMillis(withinMs + HANDSHAKE_GRACE_MS));
         endpoint.headers().forEach(builder::header);
         builder.buildAsync(endpoint.stream(), frames).exceptionally(error -> {
             reactor.execute(() -> refused(Cluster.unwrap(error)));
