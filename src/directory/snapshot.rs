@@ -9,7 +9,7 @@
 //! 2. gateways by name, bans by user, revocations by user, drains by gateway
 //! 3. webhooks by number, then their delays
 //! 4. the latest first keys, keys by name, audit records by position, apps by id
-//! 5. live sessions by epoch, each followed by its attachment and the outcomes of its latest batches
+//! 5. live sessions by epoch, each with its attachment and the outcomes of its latest batches
 //! 6. ended sessions by epoch, connections by id
 //! 7. contests by user, then the connections in them by id
 //! 8. topics, memberships, outboxes by app

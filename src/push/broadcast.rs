@@ -206,7 +206,7 @@ impl Gateway {
     }
 }
 
-/// Result of two copies of a message at one gateway. Only if neither was sent may both be sent again.
+/// Result of two copies of a message at one gateway. They may be repeated only if neither was sent.
 fn merge(mut one: DeliveryResult, other: DeliveryResult) -> DeliveryResult {
     if one.failure != other.failure {
         one.failure = Some(DeliveryFailure::NoAnswer);

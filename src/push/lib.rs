@@ -9,8 +9,8 @@
 //! - `call` asks one connection, at most once, and waits for its answer
 //! - `recovery` sees to clients and custom gateways that have missed a message
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
-//! - `deliver_url` reaches custom gateways by HTTP, and `session_streams` through their [`carrier`];
-//!   both send `custom_bodies`
+//! - `deliver_url` reaches custom gateways by HTTP, and `session_streams` through their
+//!   [`carrier`]; both send `custom_bodies`
 //! - [`listeners`] of the cluster, which `deliver_url` must not reach
 //! - [`store`] numbers and keeps messages, in the form of [`stored`]; `storing` appends pushes
 //! - [`message_backup`] is the file with all stored messages

@@ -324,7 +324,7 @@ const PUSH_ARROWS: [(&str, &[&str]); 25] = [
     ("custom_bodies", &[]),
     ("reattachments", &[]),
     ("carrier", &["custom_bodies", "trace"]),
-    ("deliver_url", &["custom_bodies", "trace"]),
+    ("deliver_url", &["custom_bodies", "links", "trace", "view"]),
     ("gateway_search", &["links", "request", "view"]),
     (
         "router",

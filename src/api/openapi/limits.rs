@@ -36,6 +36,10 @@ fn limits_of_requests(schema: &str, limits: &ApiLimits) -> Vec<(&'static str, Va
             let of_push = limits_of_pushes(limits).into_iter().filter(|(field, _)| *field != "rate_per_s");
             of_push.chain([users(limits.push_users_max)]).collect()
         }
+        "TopicsPushBody" => {
+            let of_push = limits_of_pushes(limits).into_iter().filter(|(field, _)| *field != "rate_per_s");
+            of_push.chain([("topics", json!({"items": topic(), "minItems": 1, "maxItems": OP_TOPICS_MAX}))]).collect()
+        }
         "PushBatch" => ["items", "independent"].map(|list| (list, json!({"maxItems": limits.push_items_max}))).into(),
         "UsersQuery" => vec![users(limits.lookup_users_max)],
         "DisconnectBody" => vec![

@@ -79,8 +79,10 @@ fn deliveries_and_queries_read_back() {
     round_trips(|values| LinkAnswer::Tagged(values.value()));
     for version in [9, 13, 14] {
         round_trips(|values| match values.value() {
-            // No call is sent to a gateway that reads only the positional form.
-            GatewayAsk::Call(_) if version < 14 => QueryRequest::new(version, 1, GatewayAsk::CancelCall(1)),
+            // A gateway that reads only the positional form gets no call, and carries no stream.
+            GatewayAsk::Call(_) | GatewayAsk::Carried(..) if version < 14 => {
+                QueryRequest::new(version, 1, GatewayAsk::CancelCall(1))
+            }
             ask => QueryRequest::new(version, values.value::<u64>().max(1), ask),
         });
         round_trips(|values| match values.value() {

@@ -37,7 +37,7 @@ pub struct ErrorDetail {
 
 /// Owner of an exclusive connection.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transform = with_url))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct OwnerBody {
     /// Id of the connection.
     pub connection: String,
@@ -50,15 +50,6 @@ pub struct OwnerBody {
     /// Whether lookups show the connection. If not, its claim will soon be released, or go to a
     /// connection that already waits for it.
     pub live: bool,
-}
-
-/// Adds the field `url` of the answer, which [`OwnerBody`] can't get without breaking its users.
-#[cfg(feature = "schema")]
-fn with_url(schema: &mut schemars::Schema) {
-    let description = "URL at which clients connect to its gateway, if the session has one.";
-    if let Some(Value::Object(properties)) = schema.get_mut("properties") {
-        properties.insert("url".to_owned(), serde_json::json!({ "description": description, "type": "string" }));
-    }
 }
 
 /// Error codes for programs.
