@@ -1,4 +1,5 @@
-//! Command line with the verbs `test`, `pauses`, `check`, `runs`, `simulate`, `mutants` and `list`.
+//! Command line with the verbs `test`, `pauses`, `check`, `runs`, `simulate`, `mutants` and `list`,
+//! and with `serve` for the harness itself.
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
@@ -16,7 +17,7 @@ use crate::run::workload::WORKLOADS;
 use crate::run::workload::definition::Workload;
 use crate::run::{self, Results, Settings, pauses};
 use crate::verdict::Verdict;
-use crate::{mutants, simulation};
+use crate::{mutants, server, simulation};
 
 /// Exit code for a failure of the harness, which is no verdict.
 const FAILED: u8 = 3;
@@ -64,6 +65,9 @@ enum Verb {
     },
     /// Lists workloads and faults.
     List,
+    /// Runs one server of a test.
+    #[command(hide = true)]
+    Serve(server::Arguments),
 }
 
 #[derive(Debug, clap::Args)]
@@ -101,6 +105,10 @@ struct Test {
     /// Number of gateways.
     #[arg(long, default_value_t = 3)]
     gateways: u64,
+    /// Number of servers with session streams. Default: chosen by the workload, and 0 with
+    /// `--previous`.
+    #[arg(long, conflicts_with = "previous")]
+    servers: Option<u64>,
     /// Switchboard program. Default: the one beside this program, after a build with cargo.
     #[arg(long)]
     binary: Option<PathBuf>,
@@ -165,6 +173,7 @@ pub fn run() -> ExitCode {
         Verb::Simulate(arguments) => return simulation::run(&arguments),
         Verb::Mutants { list: true, .. } => return exit(mutants::list().map(|()| 0)),
         Verb::Mutants { only, .. } => return exit(try_mutants(&only)),
+        Verb::Serve(arguments) => runtime().and_then(|runtime| Err(runtime.block_on(server::run(arguments)).into())),
         Verb::List => {
             list();
             return ExitCode::SUCCESS;
@@ -185,7 +194,11 @@ fn exit(done: Result<u8, HarnessError>) -> ExitCode {
 
 /// Runs the workloads one after the other and returns the worst verdict.
 fn test_all(arguments: &Test) -> Result<Verdict, HarnessError> {
-    let (workloads, faults) = (workloads(&arguments.workload)?, faults(arguments, None)?);
+    let (mut workloads, faults) = (workloads(&arguments.workload)?, faults(arguments, None)?);
+    if arguments.workload == "all" && arguments.previous.is_some() {
+        // Earlier releases carry no session streams.
+        workloads.retain(|workload| workload.name != "streams");
+    }
     if arguments.store.is_some() && workloads.len() > 1 {
         return Err(HarnessError("--store is the folder of one run, and several workloads are asked for".to_owned()));
     }
@@ -219,6 +232,7 @@ fn test(arguments: &Test, workload: Workload, binary: PathBuf) -> Result<Results
         ..Plan::of(binary)
     };
     (workload.plan)(&mut plan);
+    plan.servers = arguments.servers.unwrap_or(if arguments.previous.is_some() { 0 } else { plan.servers });
     let shrinking = if arguments.previous.is_some() { Shrinking::Usual } else { Shrinking::Drawn };
     plan.limits = Limits::draw(seed, arguments.limits.unwrap_or(shrinking), plan.tolerance);
     if let Some(age) = arguments.age.filter(|age| *age != plan.age) {

@@ -12,7 +12,8 @@
 //! | [`check`] | checkers: pure functions from a history to a [`verdict`] |
 //! | [`report`] | folder with the verdict, charts and a timeline |
 //! | [`simulation`] | the whole cluster in one thread on simulated time |
-//! | `calls`, `sockets` | clients for both kinds of runs |
+//! | `calls`, `residents`, `sockets` | clients for both kinds of runs |
+//! | `server` | WebSocket server with a session stream, for both kinds of runs |
 //! | [`mutants`] | patches that each break one promise, to test the tests |
 //!
 //! Invariants of the harness:
@@ -31,7 +32,9 @@ pub mod history;
 pub mod limits;
 pub mod mutants;
 pub mod report;
+mod residents;
 pub mod run;
+mod server;
 pub mod simulation;
 mod sockets;
 pub mod verdict;

@@ -18,9 +18,14 @@ pub(crate) type Socket = WebSocketStream<net::Stream>;
 
 /// Opens a WebSocket at a gateway; `None` after a timeout or a refusal.
 pub(crate) async fn open(gateway: &str, query: &str) -> Option<Socket> {
+    upgrade(gateway, &format!("/ws?{query}")).await
+}
+
+/// Opens a WebSocket at any path; `None` after a timeout or a refusal.
+pub(crate) async fn upgrade(address: &str, path: &str) -> Option<Socket> {
     let opening = async {
-        let stream = net::connect(gateway).await.ok()?;
-        let url = format!("ws://{gateway}/ws?{query}");
+        let stream = net::connect(address).await.ok()?;
+        let url = format!("ws://{address}{path}");
         tokio_tungstenite::client_async(url, stream).await.ok().map(|(socket, _)| socket)
     };
     timeout(UPGRADE_WITHIN, opening).await.ok().flatten()

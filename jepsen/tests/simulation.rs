@@ -36,6 +36,17 @@ fn simulation_of_some_seeds_finds_nothing() {
     }
 }
 
+/// The run kills a server, and takes the carrier from another one.
+#[test]
+fn simulation_of_servers_with_session_streams_finds_nothing() {
+    let (seeds, faults) = effort((1, "16s"), (6, "60s"));
+    let (valid, text) = simulate(&["--servers", "2", "--seeds", &format!("1..{}", seeds + 1), "--faults", faults]);
+    assert!(valid, "{text}");
+    for count in ["servers crashed", "carriers lost", "stream sessions", "pushes that arrived at residents"] {
+        assert!(text.contains(count) && !text.contains(&format!("{count} 0,")), "{text}");
+    }
+}
+
 /// A gateway that reaches a majority through any node is served, and no single failure ends a
 /// session.
 #[test]

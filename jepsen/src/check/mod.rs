@@ -26,6 +26,7 @@ pub mod presence;
 pub mod processes;
 pub mod push;
 pub mod reachable;
+pub mod residents;
 pub mod resume;
 pub mod silent_loss;
 #[cfg(test)]

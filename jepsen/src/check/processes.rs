@@ -1,5 +1,6 @@
 //! Behaviour of the processes: none may panic, end by itself, fail to recover from a fault, lose
-//! acknowledged entries, or receive a frame that it can't decode.
+//! acknowledged entries, or receive a frame that it can't decode. No server may report a broken
+//! promise.
 
 use std::path::Path;
 
@@ -7,6 +8,7 @@ use serde_json::Value;
 
 use crate::history::History;
 use crate::run::nemesis::{OLD_COPY, VIOLATION};
+use crate::server::BROKEN_PROMISE;
 use crate::verdict::{Anomaly, CheckResult};
 
 /// Text of a panic message.
@@ -25,7 +27,7 @@ pub fn check(history: &History, folder: &Path) -> CheckResult {
         let what = event.value.as_str().map_or_else(|| event.value.to_string(), str::to_owned);
         anomalies.push(Anomaly { name: "misbehaved process".to_owned(), what, events: vec![event.index] });
     }
-    let mut signs = vec![(PANIC, "panic"), (UNDECODABLE, "undecodable frame")];
+    let mut signs = vec![(PANIC, "panic"), (UNDECODABLE, "undecodable frame"), (BROKEN_PROMISE, BROKEN_PROMISE)];
     // A node on an old copy has lost entries, and its leader is right to say so.
     if history.faults().iter().all(|fault| fault.f() != OLD_COPY) {
         signs.push((LOST_ENTRIES, "lost entries"));

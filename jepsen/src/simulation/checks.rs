@@ -2,13 +2,15 @@
 
 use std::time::Duration;
 
-use switchboard::directory::{ConnectionId, Reason};
+use switchboard::directory::{ConnectionId, Policy, Reason};
+use switchboard::gateway::probe::ServedConnection;
 use switchboard::node::probe::Probe;
 use switchboard::view::View;
 
 use super::availability::Availability;
 use super::book::TraceState;
 use super::cluster::{Cluster, LEASE};
+use super::stream_checks::StreamChecks;
 
 /// Number of steps between two checks of the gateways, if no entry was applied.
 const LOOK_EVERY_MS: u64 = 10;
@@ -16,9 +18,9 @@ const LOOK_EVERY_MS: u64 = 10;
 /// Number of steps between two comparisons of a whole state, each with one node and one replica.
 const COMPARE_EVERY_MS: u64 = 40;
 
-/// Slack for the removal of a silent session, because a proposal takes time on slow disks. It comes
-/// on top of the lease and 0.5 s.
-const CLEAN_UP_SLACK: Duration = Duration::from_millis(1500);
+/// Maximum life of a silent session: the lease and 0.5 s, and 1.5 s more, because a proposal takes
+/// time on slow disks.
+pub(super) const GONE_WITHIN: Duration = Duration::from_millis(LEASE.as_millis() as u64 + 500 + 1500);
 
 /// State of the checks.
 #[derive(Debug, Default)]
@@ -33,6 +35,7 @@ pub(super) struct Checks {
     pub(super) calm: bool,
     /// Check of availability, in runs that break single links.
     pub(super) availability: Option<Availability>,
+    streams: StreamChecks,
 }
 
 impl Checks {
@@ -40,11 +43,15 @@ impl Checks {
     pub(super) fn look(&mut self, cluster: &Cluster, now: Duration) {
         self.steps += 1;
         self.look_at_leaders(cluster, now);
+        if !cluster.servers.is_empty() && self.steps.is_multiple_of(LOOK_EVERY_MS) {
+            let promoted = self.leader.map_or(now, |(_, _, promoted)| promoted);
+            self.streams.look(cluster, self.disturbed.max(promoted), now);
+        }
         self.look_at_endings(cluster, now);
         let revision = cluster.book.pages().newest().map_or(0, switchboard::directory::Directory::revision);
         if revision != self.revision || self.steps.is_multiple_of(LOOK_EVERY_MS) {
             self.revision = revision;
-            look_at_owners(cluster);
+            look_at_owners(cluster, now);
         }
         if self.steps.is_multiple_of(LOOK_EVERY_MS)
             && let Some(availability) = &mut self.availability
@@ -76,6 +83,7 @@ impl Checks {
     fn look_at_endings(&self, cluster: &Cluster, now: Duration) {
         let ended = std::mem::take(&mut cluster.book.pages().ended);
         for ended in ended {
+            self.streams.look_at_ending(cluster, &ended, now);
             if let Some(availability) = &self.availability
                 && matches!(ended.reason, Reason::Expired | Reason::Died)
             {
@@ -110,7 +118,7 @@ impl Checks {
             let since = silent.max(promoted).max(self.disturbed);
             let name = seat.machine.name.trim_start_matches("gateway ");
             if let Some(live) = state.session_of(name)
-                && now > since + LEASE + Duration::from_millis(500) + CLEAN_UP_SLACK
+                && now > since + GONE_WITHIN
             {
                 found =
                     Some(format!("s-{} of {name} lives {:?} after its gateway fell silent", live.epoch, now - silent));
@@ -123,27 +131,35 @@ impl Checks {
     }
 }
 
-/// I2 and I5: if a gateway serves an exclusive connection, no other connection was granted the
-/// place.
-fn look_at_owners(cluster: &Cluster) {
+/// I2 and I5: if a gateway or a server serves an exclusive connection, no other connection was
+/// granted the place. A dead server counts until the end of its lease, because the cluster can't
+/// tell it from one that has only lost its stream.
+fn look_at_owners(cluster: &Cluster, now: Duration) {
+    for (at, seat) in cluster.gateways.iter().enumerate().filter(|(_, seat)| !seat.machine.frozen) {
+        let served = seat.probe().and_then(|probe| seat.machine.look(|| probe.served()));
+        look_at_places(cluster, &seat.machine.name, cluster.shape.policy(at), &served.unwrap_or_default());
+    }
+    for (at, seat) in cluster.servers.iter().enumerate().filter(|(_, seat)| !seat.machine.frozen) {
+        let served = seat.probe().and_then(|server| seat.machine.look(|| server.served()));
+        look_at_places(cluster, &seat.machine.name, cluster.server_policy(at), &served.unwrap_or_default());
+    }
+    for dead in cluster.dead_servers.iter().filter(|dead| now < dead.serves_until) {
+        look_at_places(cluster, &dead.name, dead.policy, &dead.served);
+    }
+}
+
+fn look_at_places(cluster: &Cluster, name: &str, policy: Policy, served: &[ServedConnection]) {
     let mut found = None;
     let pages = cluster.book.pages();
-    let Some(state) = pages.newest() else { return };
-    for (at, seat) in cluster.gateways.iter().enumerate().filter(|(_, seat)| !seat.machine.frozen) {
-        let Some(probe) = seat.probe() else { continue };
-        let policy = cluster.shape.policies[at % cluster.shape.policies.len()];
-        let Some(per) = policy.claim() else { continue };
-        for served in seat.machine.look(|| probe.served()).unwrap_or_default() {
-            for live in state.connections_of(&served.user) {
-                let Some(claim) = live.connection.claim.filter(|_| live.id != served.id) else { continue };
-                if TraceState::overlap((per, &served.device), (claim, &live.connection.device)) {
-                    let name = &seat.machine.name;
-                    let what = format!(
-                        "{name} serves {} of {} granted {}, which {} was granted at {}",
-                        served.id, served.user, served.granted, live.id, live.connection.granted
-                    );
-                    found = Some(what);
-                }
+    let Some((state, per)) = pages.newest().zip(policy.claim()) else { return };
+    for served in served {
+        for live in state.connections_of(&served.user) {
+            let Some(claim) = live.connection.claim.filter(|_| live.id != served.id) else { continue };
+            if TraceState::overlap((per, &served.device), (claim, &live.connection.device)) {
+                found = Some(format!(
+                    "{name} serves {} of {} granted {}, which {} was granted at {}",
+                    served.id, served.user, served.granted, live.id, live.connection.granted
+                ));
             }
         }
     }

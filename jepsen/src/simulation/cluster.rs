@@ -19,13 +19,15 @@ use super::book::Trace;
 use super::machine::Machine;
 use super::network::{Host, LinkDelays, Network};
 use super::planted::PlantedBug;
+use super::servers::DeadServer;
 use crate::age::Past;
 use crate::limits::Limits;
+use crate::server::Server;
 
 /// Name of the simulated cluster.
 pub(super) const CLUSTER: &str = "simulated";
 
-/// Lease of the gateways.
+/// Lease of the gateways and servers.
 pub(super) const LEASE: Duration = Duration::from_secs(3);
 
 /// Random settings of a run.
@@ -33,6 +35,7 @@ pub(super) const LEASE: Duration = Duration::from_secs(3);
 pub(super) struct Shape {
     pub(super) nodes: usize,
     pub(super) gateways: usize,
+    pub(super) servers: usize,
     pub(super) users: usize,
     pub(super) policies: Vec<Policy>,
     pub(super) snapshot_every: u64,
@@ -43,7 +46,7 @@ pub(super) struct Shape {
 }
 
 impl Shape {
-    pub(super) fn draw(rng: &mut Rng, limits: Limits) -> Self {
+    pub(super) fn draw(rng: &mut Rng, limits: Limits, servers: usize) -> Self {
         let per = if rng.bool() { Per::User } else { Per::Device };
         let wait = |per| Policy::NewestWins { per, handover: Handover::Wait };
         let gateways = rng.usize(2..=4);
@@ -56,6 +59,7 @@ impl Shape {
         Self {
             nodes: if rng.u32(0..4) == 0 { 5 } else { 3 },
             gateways,
+            servers,
             users: rng.usize(3..=8),
             policies,
             snapshot_every: rng.u64(40..400),
@@ -71,7 +75,12 @@ impl Shape {
     }
 
     pub(super) fn machines(&self) -> usize {
-        self.nodes + self.gateways + 1
+        self.nodes + self.gateways + self.servers + 1
+    }
+
+    /// Policy of a gateway.
+    pub(super) fn policy(&self, at: usize) -> Policy {
+        self.policies[at % self.policies.len()]
     }
 }
 
@@ -104,13 +113,13 @@ pub(super) fn address(host: Host, port: u16) -> SocketAddr {
 const PEER: u16 = 7001;
 /// Port of directory nodes for the HTTP API.
 const API: u16 = 7000;
-/// Port of gateways for clients.
-const CLIENTS: u16 = 8001;
+/// Port of gateways and servers for clients.
+pub(super) const CLIENTS: u16 = 8001;
 /// Port of gateways for the HTTP API.
 const GATEWAY_API: u16 = 8101;
 
 /// Probe of a running process.
-type Slot<P> = Arc<Mutex<Option<P>>>;
+pub(super) type Slot<P> = Arc<Mutex<Option<P>>>;
 
 /// A process of the cluster, and its machine.
 pub(super) struct SimulatedProcess<P> {
@@ -132,6 +141,16 @@ impl<P: Clone> SimulatedProcess<P> {
         self.probe.lock().expect("nothing panics while it holds a probe").clone()
     }
 
+    /// Starts the process. `run` gets the place for its probe, and its signal to shut down.
+    pub(super) fn start<F>(&mut self, now: Duration, run: impl FnOnce(Slot<P>, CancellationToken) -> F)
+    where
+        F: Future<Output = Result<(), String>> + Send + 'static,
+    {
+        (self.silent_since, self.stop) = (None, CancellationToken::new());
+        let running = run(Arc::clone(&self.probe), self.stop.clone());
+        self.task = Some(self.machine.start(now, |runtime| runtime.spawn(running)));
+    }
+
     /// Result of the process, if it has ended.
     fn ended(&mut self) -> Option<Result<(), String>> {
         if !self.task.as_ref()?.is_finished() {
@@ -142,7 +161,7 @@ impl<P: Clone> SimulatedProcess<P> {
         Some(ended.unwrap_or_else(|error| Err(format!("it panicked: {error}"))))
     }
 
-    fn forget(&mut self) {
+    pub(super) fn forget(&mut self) {
         self.probe.lock().expect("nothing panics while it holds a probe").take();
         self.task = None;
         self.machine.crash();
@@ -152,6 +171,10 @@ impl<P: Clone> SimulatedProcess<P> {
     pub(super) fn ask_to_stop(&self) {
         self.stop.cancel();
     }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.stop.is_cancelled()
+    }
 }
 
 /// Simulated cluster.
@@ -159,6 +182,8 @@ pub(super) struct Cluster {
     pub(super) shape: Shape,
     pub(super) nodes: Vec<SimulatedProcess<node::probe::Probe>>,
     pub(super) gateways: Vec<SimulatedProcess<gateway::probe::Probe>>,
+    pub(super) servers: Vec<SimulatedProcess<Server>>,
+    pub(super) dead_servers: Vec<DeadServer>,
     pub(super) network: Network,
     pub(super) book: Trace,
     dir: PathBuf,
@@ -188,8 +213,13 @@ impl Cluster {
         if let Some(drift_ppm) = planted.drift_ppm() {
             gateways.iter_mut().for_each(|seat| seat.machine.drift_ppm = drift_ppm);
         }
+        let servers = (0..shape.servers).map(|at| {
+            let host = shape.nodes + shape.gateways + at;
+            SimulatedProcess::new(Machine::new(host, format!("server srv-{}", at + 1), &mut rng))
+        });
+        let (servers, dead_servers) = (servers.collect(), Vec::new());
         let (unwell, is_stormy) = (BTreeSet::new(), false);
-        Self { shape, nodes, gateways, network, book, dir, rng, planted, unwell, is_stormy }
+        Self { shape, nodes, gateways, servers, dead_servers, network, book, dir, rng, planted, unwell, is_stormy }
     }
 
     fn data_dir(&self, at: usize) -> PathBuf {
@@ -205,7 +235,13 @@ impl Cluster {
         (0..self.shape.nodes).map(|at| address(at, PEER).to_string()).collect()
     }
 
+    /// Addresses of the gateways and servers for clients.
     pub(super) fn client_addresses(&self) -> Vec<String> {
+        [self.gateway_addresses(), self.server_addresses()].concat()
+    }
+
+    /// Addresses of the gateways for clients.
+    pub(super) fn gateway_addresses(&self) -> Vec<String> {
         (0..self.shape.gateways).map(|at| address(self.shape.nodes + at, CLIENTS).to_string()).collect()
     }
 
@@ -266,17 +302,11 @@ impl Cluster {
         let settings = self.node_settings(at);
         self.book.note(format!("node {} starts", at + 1));
         self.network.start(at);
-        let seat = &mut self.nodes[at];
-        let slot = Arc::clone(&seat.probe);
-        seat.silent_since = None;
-        seat.stop = CancellationToken::new();
-        let stop = seat.stop.clone();
-        let run = async move {
+        self.nodes[at].start(now, |slot, stop| async move {
             let node = Node::start(settings, stop).await.map_err(|error| format!("it could not start: {error}"))?;
             *slot.lock().expect("nothing panics while it holds a probe") = Some(node.probe.clone());
             node.wait().await
-        };
-        seat.task = Some(seat.machine.start(now, |runtime| runtime.spawn(run)));
+        });
     }
 
     pub(super) fn start_gateway(&mut self, at: usize, now: Duration) {
@@ -288,25 +318,19 @@ impl Cluster {
             listen_clients: address(host, CLIENTS).to_string(),
             listen_api: address(host, GATEWAY_API).to_string(),
             listen_peer: address(host, 8201).to_string(),
-            policy: self.shape.policies[at % self.shape.policies.len()],
+            policy: self.shape.policy(at),
             lease: LEASE,
             ..gateway::Settings::default()
         };
         shrink(&mut settings, &self.shape.limits, at);
         self.book.note(format!("gateway gw-{} starts", at + 1));
         self.network.start(host);
-        let seat = &mut self.gateways[at];
-        let slot = Arc::clone(&seat.probe);
-        seat.silent_since = None;
-        seat.stop = CancellationToken::new();
-        let stop = seat.stop.clone();
-        let run = async move {
+        self.gateways[at].start(now, |slot, stop| async move {
             let started = Gateway::start(settings, stop, CancellationToken::new()).await;
             let running = started.map_err(|error| format!("it could not start: {error}"))?;
             *slot.lock().expect("nothing panics while it holds a probe") = Some(running.probe.clone());
             running.wait().await.map_err(|error| error.to_string())
-        };
-        seat.task = Some(seat.machine.start(now, |runtime| runtime.spawn(run)));
+        });
     }
 
     /// Ends the process of a node. Without power, some of its unsynced writes are lost, too.
@@ -343,6 +367,7 @@ impl Cluster {
                 Some(at) => self.gateways[at].machine.step(now),
             }
         }
+        self.servers.iter_mut().for_each(|seat| seat.machine.step(now));
     }
 
     /// Processes that have ended by themselves, with their results.
@@ -361,6 +386,9 @@ impl Cluster {
                 ended.push((self.nodes.len() + at, how));
                 self.crash_gateway(at, now, true);
             }
+        }
+        if let Some(how) = self.servers.iter_mut().find_map(SimulatedProcess::ended) {
+            panic!("a server of the test has ended: {how:?}");
         }
         ended
     }

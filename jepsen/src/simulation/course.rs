@@ -16,6 +16,7 @@ use super::machine::Machine;
 use super::network::Network;
 use super::planted::PlantedBug;
 use super::prober::Prober;
+use super::residents::Residents;
 use super::resumers::Resumer;
 use super::world::SimulatedSystem;
 use super::{randomness, warnings};
@@ -53,6 +54,8 @@ pub(super) struct Plan {
     pub(super) partial: bool,
     /// Whether the first fault leaves the leader alone with a gateway.
     pub(super) strands_leader: bool,
+    /// Number of servers with session streams.
+    pub(super) servers: usize,
 }
 
 /// Result of a run.
@@ -72,6 +75,8 @@ struct SimulationRun {
     checks: Checks,
     /// `None` until the clients have started.
     calls: Option<Calls>,
+    /// `None` until the clients have started, and without servers.
+    residents: Option<Residents>,
     book: Trace,
     now: Duration,
 }
@@ -85,7 +90,7 @@ pub(super) fn run(plan: &Plan) -> Verdict {
     let past = plan.age.past(plan.seed);
     book.pages().past = past;
     switchboard::simulation::shrink(&plan.limits.variable());
-    let shape = Shape::draw(&mut rng, plan.limits.clone());
+    let shape = Shape::draw(&mut rng, plan.limits.clone(), plan.servers);
     let addresses: Vec<_> = (0..shape.machines()).map(|host| address(host, 0)).collect();
     let network = Network::new(rng.u64(..), &addresses, shape.weather.clone());
     switchboard::simulation::enter(Arc::new(SimulatedSystem {
@@ -103,11 +108,13 @@ pub(super) fn run(plan: &Plan) -> Verdict {
     let host = cluster.shape.machines() - 1;
     let clients = Machine::new(host, String::from("the clients"), &mut rng);
     let seats = cluster.nodes.iter().map(|seat| &seat.machine).chain(cluster.gateways.iter().map(|seat| &seat.machine));
+    let seats = seats.chain(cluster.servers.iter().map(|seat| &seat.machine));
     book.pages().names = seats.map(|machine| machine.name.clone()).collect();
-    let faults = Faults::new(rng.fork(), plan.strands_leader);
+    let faults = Faults::new(rng.fork(), plan.strands_leader, plan.servers > 0);
     let mut checks = Checks::default();
     checks.availability = plan.partial.then(Availability::default);
-    let mut course = SimulationRun { cluster, clients, faults, checks, calls: None, book, now: Duration::ZERO };
+    let mut course =
+        SimulationRun { cluster, clients, faults, checks, calls: None, residents: None, book, now: Duration::ZERO };
     course.start(&mut rng);
     course.go_wrong(plan.faults);
     course.recover();
@@ -130,6 +137,9 @@ impl SimulationRun {
         for at in 0..self.cluster.gateways.len() {
             self.cluster.start_gateway(at, self.now);
         }
+        for at in 0..self.cluster.servers.len() {
+            self.cluster.start_server(at, self.now);
+        }
         self.cluster.network.start(self.clients.host);
         let gateways = self.cluster.client_addresses();
         let names: Vec<String> = (0..self.cluster.shape.users).map(|at| format!("user-{at}")).collect();
@@ -145,7 +155,7 @@ impl SimulationRun {
         let prober = Prober { gateways: gateways.clone(), apis: apis.clone(), book: book.clone(), rng: rng.fork() };
         self.clients.start(self.now, |runtime| {
             for resumer in (0..RESUMERS).map(|at| Resumer::new(format!("resumer-{at}"), book.clone())) {
-                runtime.spawn(resumer.clone().come_and_go(gateways.clone(), rng.fork()));
+                runtime.spawn(resumer.clone().come_and_go(self.cluster.gateway_addresses(), rng.fork()));
                 runtime.spawn(resumer.push(apis.clone(), rng.fork()));
             }
             runtime.spawn(prober.run());
@@ -156,6 +166,7 @@ impl SimulationRun {
                 runtime.spawn(reader.run());
             }
             self.calls = Some(Calls::start(runtime, &Targets { gateways, apis }, book.clone(), rng));
+            self.residents = (!self.cluster.servers.is_empty()).then(|| Residents::start(runtime, &self.cluster, rng));
         });
     }
 
@@ -176,6 +187,9 @@ impl SimulationRun {
         }
         self.checks.look(&self.cluster, self.now);
         self.calls.iter_mut().for_each(Calls::follow);
+        if let Some(residents) = &mut self.residents {
+            residents.follow(&self.cluster, &self.clients);
+        }
     }
 
     /// Handles a process that ended by itself. A gateway may have to end; a node may end only if
@@ -220,6 +234,7 @@ impl SimulationRun {
             self.checks.calm = self.now + RECOVERY / 3 > until;
             if self.now + RECOVERY > until + LAST_CALLS {
                 self.calls.iter_mut().for_each(Calls::stop_callers);
+                self.residents.iter().for_each(Residents::stop_pushes);
             }
         }
         if self.is_over() {
@@ -236,7 +251,7 @@ impl SimulationRun {
         }
     }
 
-    /// Checks that every gateway accepts a new client, and that every node answers a read.
+    /// Checks that every gateway and server accepts a new client, and every node answers a read.
     fn serve(&mut self) {
         if self.is_over() {
             return;
@@ -253,7 +268,7 @@ impl SimulationRun {
                         None => false,
                     };
                     if !is_welcome {
-                        book.violate("the cluster serves", format!("a newcomer is not welcome at gateway {}", at + 1));
+                        book.violate("the cluster serves", format!("a newcomer is not welcome at {gateway}"));
                     }
                 }
                 for node in 0..reader.nodes() {
@@ -293,7 +308,11 @@ impl SimulationRun {
 
     fn end(mut self) -> Verdict {
         self.calls.iter().for_each(Calls::end);
+        self.residents.iter().for_each(Residents::end);
         self.clients.crash();
+        for at in 0..self.cluster.servers.len() {
+            self.cluster.crash_server(at, self.now, false);
+        }
         for at in 0..self.cluster.gateways.len() {
             self.cluster.crash_gateway(at, self.now, false);
         }

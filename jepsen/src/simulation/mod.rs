@@ -10,8 +10,10 @@
 //! | `runs` | command-line verb: one seed, or many seeds in separate processes |
 //! | `course` | one run: start, faults, recovery, final checks |
 //! | `book` | trace of all events, and the state that follows from the log |
-//! | `checks`, `availability`, `warnings` | invariants checked after each step, and in the logs |
-//! | `cluster`, `clients`, `prober`, `resumers`, `calls` | processes, users and services |
+//! | `checks`, `availability`, `stream_checks` | invariants checked after each step |
+//! | `warnings` | invariants checked in the logs |
+//! | `cluster`, `servers` | processes |
+//! | `clients`, `prober`, `resumers`, `calls`, `residents` | users and services |
 //! | `faults`, `planted` | random faults, and bugs planted on purpose |
 //! | `machine`, `network`, `pipes` | simulated clocks, links and sockets |
 //! | `randomness`, `world` | random numbers, and the interface to the product |
@@ -30,8 +32,11 @@ mod pipes;
 mod planted;
 mod prober;
 mod randomness;
+mod residents;
 mod resumers;
 mod runs;
+mod servers;
+mod stream_checks;
 mod warnings;
 mod world;
 

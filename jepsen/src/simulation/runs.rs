@@ -50,6 +50,9 @@ pub struct Arguments {
     /// Begin with a partition that leaves the leader alone with one gateway.
     #[arg(long)]
     strand_leader: bool,
+    /// Number of servers with session streams, which take clients beside the gateways.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    servers: usize,
     /// Plant a bug, to test the checks.
     #[arg(long, value_name = "BUG", value_enum, default_value = "nothing")]
     plant: PlantedBug,
@@ -70,9 +73,9 @@ pub fn run(arguments: &Arguments) -> ExitCode {
 
 fn run_one(arguments: &Arguments, seed: u64) -> ExitCode {
     let age = arguments.age.unwrap_or_else(|| Age::of_seed(seed));
-    let Arguments { faults, plant: planted, partial, strand_leader: strands_leader, .. } = *arguments;
+    let Arguments { faults, plant: planted, partial, strand_leader: strands_leader, servers, .. } = *arguments;
     let limits = Limits::draw(seed, arguments.limits, Tolerance::Visible);
-    let plan = Plan { seed, age, limits, faults, planted, partial, strands_leader };
+    let plan = Plan { seed, age, limits, faults, planted, partial, strands_leader, servers };
     // A separate thread, because the main thread may have drawn random numbers already.
     let verdict = std::thread::scope(|scope| scope.spawn(|| course::run(&plan)).join());
     let Ok(verdict) = verdict else {
@@ -133,6 +136,9 @@ fn told(arguments: &Arguments) -> String {
     }
     if arguments.strand_leader {
         told += " --strand-leader";
+    }
+    if arguments.servers > 0 {
+        told += &format!(" --servers {}", arguments.servers);
     }
     if arguments.plant != PlantedBug::Nothing {
         told += &format!(" --plant {}", name_of(arguments.plant));
@@ -213,6 +219,7 @@ fn begin(arguments: &Arguments, seed: u64) -> std::io::Result<std::process::Chil
         .args(arguments.strand_leader.then_some("--strand-leader"))
         .args(arguments.age.map(|age| format!("--age={age}")))
         .arg(format!("--limits={}", arguments.limits))
+        .arg(format!("--servers={}", arguments.servers))
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

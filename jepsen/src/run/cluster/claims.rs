@@ -24,6 +24,11 @@ impl Claims {
         self.held.entry(family).or_default().extend(names);
     }
 
+    /// Records the end of a process that no fault holds.
+    pub fn note_harm(&mut self, name: &str) {
+        self.lately.insert(name.to_owned());
+    }
+
     /// Whether a fault affects the process itself, and not only its links.
     pub fn is_harmed(&self, name: &str) -> bool {
         self.held.iter().any(|(family, names)| *family != PARTITIONS && names.contains(name))

@@ -86,6 +86,12 @@ impl Cluster {
         names.filter(|name| !self.claims.holds(name)).cloned().collect()
     }
 
+    /// Gateways and servers that are under no fault.
+    pub fn free_gateways_and_servers(&self) -> Vec<String> {
+        let names = self.addresses.for_clients().into_iter().map(|place| &place.name);
+        names.filter(|name| !self.claims.holds(name)).cloned().collect()
+    }
+
     /// Number of members that may still fail without a loss of the majority.
     pub fn spare(&self) -> usize {
         self.claims.spare(self.group.members.keys())
@@ -152,6 +158,7 @@ impl Cluster {
     async fn discard(&mut self, name: &str, id: u64) -> Result<(), String> {
         let mut process = self.processes.remove(name).ok_or("a member has no process")?;
         process.kill().await.map_err(|error| error.0)?;
+        self.claims.note_harm(name);
         let _ = std::fs::remove_dir_all(self.data_dir_of(name, id));
         Ok(())
     }

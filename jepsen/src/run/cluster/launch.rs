@@ -51,11 +51,35 @@ impl Cluster {
 
     fn launch(&mut self, host: &Host) -> Result<Launch, HarnessError> {
         let name = host.name.as_str();
+        if name.starts_with("srv-") {
+            return self.launch_server(host);
+        }
         let (arguments, peer) = match name.starts_with("node-") {
             true => (self.node_arguments(host), format!("node/{}", self.group.id(name))),
             false => (self.gateway_arguments(host), format!("gateway/{name}")),
         };
         self.launch_with(host, arguments, &peer)
+    }
+
+    /// Describes a server: this program, with the policy and the lease of the gateways.
+    fn launch_server(&self, Host { name, clients, .. }: &Host) -> Result<Launch, HarnessError> {
+        let carriers: Vec<&str> = self.addresses.gateways.iter().map(Host::api_address).collect();
+        let mut arguments = vec![
+            "serve".to_owned(),
+            format!("--name={name}"),
+            format!("--listen={clients}"),
+            format!("--carriers={}", carriers.join(",")),
+            format!("--lease={}ms", self.plan.lease.as_millis()),
+            format!("--used-serials={}", self.plan.past().map_or(0, |past| past.serial)),
+        ];
+        arguments.extend(self.plan.gateway_flags.iter().skip_while(|flag| *flag != "--policy").take(2).cloned());
+        Ok(Launch {
+            prefix: self.namespaces.as_ref().map(|made| made.inside(name)).unwrap_or_default(),
+            program: std::env::current_exe()?,
+            arguments,
+            environment: vec![(sweep::OWNER.to_owned(), std::process::id().to_string())],
+            log: self.folder.join(format!("{name}.log")),
+        })
     }
 
     /// Completes the arguments of a process, whose certificate names it as `peer`.

@@ -64,6 +64,9 @@ pub const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Offset of the last byte of a gateway's address.
 const GATEWAYS: u64 = 100;
 
+/// Offset of the last byte of a server's address.
+const FIRST_SERVER: u64 = 130;
+
 /// Last bytes of the addresses of gateways that come and go.
 const PASSING: std::ops::Range<u64> = 150..250;
 
@@ -76,6 +79,8 @@ pub struct Plan {
     pub autopilot: bool,
     /// Number of gateways.
     pub gateways: u64,
+    /// Number of servers with session streams.
+    pub servers: u64,
     /// Additional flags of every directory node.
     pub node_flags: Vec<String>,
     /// Additional flags of every gateway.
@@ -119,6 +124,7 @@ impl Plan {
             nodes: 3,
             autopilot: false,
             gateways: 3,
+            servers: 0,
             node_flags: Vec::new(),
             gateway_flags: Vec::new(),
             binary,
@@ -148,7 +154,8 @@ impl Plan {
     fn refused(&self) -> Option<String> {
         let namespaces = (self.network == Network::Namespaces).then(network::missing).flatten();
         let images = || (self.disks == Disks::Images).then(disk::missing).flatten();
-        namespaces.or_else(images)
+        let servers = || (self.servers > 0 && self.security.is_some()).then(|| "servers speak no TLS".to_owned());
+        namespaces.or_else(images).or_else(servers)
     }
 }
 
@@ -157,14 +164,14 @@ impl Plan {
 pub struct Host {
     /// IP address.
     pub ip: String,
-    /// `node-1`, `gw-1`. A directory node with a new id takes over the name and the addresses of
-    /// the node that it replaces.
+    /// `node-1`, `gw-1`, `srv-1`. A directory node with a new id takes over the name and the
+    /// addresses of the node that it replaces.
     pub name: String,
     /// `http://host:port`, or `https://…` in a secured cluster.
     pub api: String,
     /// `host:port` for peers.
     pub peer: String,
-    /// `host:port` for WebSockets; only gateways listen there.
+    /// `host:port` for WebSockets; only gateways and servers listen there.
     pub clients: String,
 }
 
@@ -178,6 +185,11 @@ impl Host {
             name,
         }
     }
+
+    /// `host:port` of the HTTP API.
+    pub fn api_address(&self) -> &str {
+        self.api.split_once("://").expect("addresses are made here").1
+    }
 }
 
 /// Hosts of a cluster, which stay the same for the whole run.
@@ -189,6 +201,8 @@ pub struct Addresses {
     pub spares: Vec<Host>,
     /// Gateways.
     pub gateways: Vec<Host>,
+    /// Servers with session streams. They take clients, and have no API.
+    pub servers: Vec<Host>,
 }
 
 impl Addresses {
@@ -200,6 +214,7 @@ impl Addresses {
             nodes: nodes(1..=plan.nodes),
             spares: nodes(plan.nodes + 1..=plan.nodes + plan.spares),
             gateways: (1..=plan.gateways).map(|nth| place(format!("gw-{nth}"), GATEWAYS + nth)).collect(),
+            servers: (1..=plan.servers).map(|nth| place(format!("srv-{nth}"), FIRST_SERVER + nth)).collect(),
         }
     }
 
@@ -216,9 +231,14 @@ impl Addresses {
         self.nodes.iter().chain(&self.gateways).map(|place| place.api.clone()).collect()
     }
 
+    /// Hosts that take clients: gateways and servers.
+    pub fn for_clients(&self) -> Vec<&Host> {
+        self.gateways.iter().chain(&self.servers).collect()
+    }
+
     /// All hosts, including unused ones.
     pub fn all(&self) -> impl Iterator<Item = &Host> {
-        self.nodes.iter().chain(&self.spares).chain(&self.gateways)
+        self.nodes.iter().chain(&self.spares).chain(self.for_clients())
     }
 
     /// Returns the host with this name.
@@ -292,6 +312,9 @@ impl Cluster {
             cluster.start_process(&name).await?;
         }
         cluster.wait_ready(READY_WITHIN).await?;
+        for server in cluster.addresses.servers.clone() {
+            cluster.start_process(&server.name).await?;
+        }
         if plan.store.is_some() {
             cluster.open_store().await?;
         }
@@ -417,7 +440,7 @@ impl Cluster {
 
     /// Names of all nodes and gateways, running or not.
     pub fn names(&self) -> Vec<String> {
-        self.processes.keys().cloned().collect()
+        self.processes.keys().filter(|name| !name.starts_with("srv-")).cloned().collect()
     }
 
     /// Returns the process with this name.
@@ -540,13 +563,13 @@ impl Cluster {
         reach::served(&self.members(), &up, &deaf)
     }
 
-    /// Waits until every process is ready.
+    /// Waits until every node and gateway is ready.
     ///
     /// # Errors
     /// When a process is not ready in time.
     pub async fn wait_ready(&self, within: Duration) -> Result<(), HarnessError> {
         let give_up = Instant::now() + within;
-        for name in self.processes.keys() {
+        for name in &self.names() {
             let left = give_up.saturating_duration_since(Instant::now());
             let ready = self.http.wait_ready(&self.addresses.place(name).api, left).await;
             ready.map_err(|why| HarnessError(format!("{name}: {why}")))?;

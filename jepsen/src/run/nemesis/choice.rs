@@ -5,13 +5,13 @@ use fastrand::Rng;
 use super::FaultError;
 use crate::run::cluster::Cluster;
 
-/// Selects a random minority of the nodes and any number of gateways, at least one process in
-/// total.
+/// Selects a random minority of the nodes and any number of gateways and servers, at least one
+/// process in total.
 pub(super) fn some(cluster: &Cluster, rng: &mut Rng) -> Result<Vec<String>, FaultError> {
     let mut names = cluster.free_members();
     rng.shuffle(&mut names);
     names.truncate(rng.usize(0..=cluster.spare()));
-    let mut gateways = cluster.free_gateways();
+    let mut gateways = cluster.free_gateways_and_servers();
     rng.shuffle(&mut gateways);
     let least = usize::from(names.is_empty()).min(gateways.len());
     gateways.truncate(rng.usize(least..=gateways.len()));

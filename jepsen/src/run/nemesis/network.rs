@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use serde_json::{Value, json};
 
 use super::{Fault, FaultError, Need, Start, choice, pairs};
-use crate::run::cluster::{BlockedLinks, Cluster, HarnessError, PARTITIONS};
+use crate::run::cluster::{BlockedLinks, Cluster, HarnessError, Host, PARTITIONS};
 
 const FAMILY: &str = PARTITIONS;
 
@@ -22,7 +22,7 @@ pub(super) const PARTITION: Fault =
 /// Two halves.
 pub(super) const HALF: Fault = fault(
     "partition-half",
-    "cuts a minority of the nodes off from the others; each gateway reaches one side",
+    "cuts a minority of the nodes off from the others; each gateway and server reaches one side",
     |cluster, rng| Box::pin(half(cluster, rng)),
 );
 
@@ -59,13 +59,16 @@ pub(super) const GATEWAY_DIRECTORY: Fault =
 
 /// Gateways without each other.
 pub(super) const GATEWAYS: Fault =
-    fault("partition-gateways", "cuts all gateways off from each other", |cluster, _| Box::pin(gateways(cluster)));
+    fault("partition-gateways", "cuts all gateways and servers off from each other", |cluster, _| {
+        Box::pin(gateways(cluster))
+    });
 
 /// A link that is down.
-pub(super) const LINK: Fault =
-    fault("link-down", "takes the link of a node or gateway down; clients don't reach it either", |cluster, rng| {
-        Box::pin(link(cluster, rng))
-    });
+pub(super) const LINK: Fault = fault(
+    "link-down",
+    "takes the link of a node, gateway or server down; clients don't reach it either",
+    |cluster, rng| Box::pin(link(cluster, rng)),
+);
 
 fn stop(cluster: &mut Cluster) -> BoxFuture<'_, Result<(), HarnessError>> {
     Box::pin(async {
@@ -96,8 +99,8 @@ pub(super) fn apart(these: &[String], those: &[String]) -> BlockedLinks {
     deaf(these, those).into_iter().chain(deaf(those, these)).collect()
 }
 
-fn names(places: &[crate::run::cluster::Host]) -> Vec<String> {
-    places.iter().map(|place| place.name.clone()).collect()
+fn names<'a>(places: impl IntoIterator<Item = &'a Host>) -> Vec<String> {
+    places.into_iter().map(|place| place.name.clone()).collect()
 }
 
 /// Breaks these directions of links, and claims the processes `out` for the fault.
@@ -119,8 +122,8 @@ async fn half(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError>
     let mut those = cluster.members();
     those.retain(|name| !minority.contains(name));
     let mut these = minority.clone();
-    for gateway in names(&cluster.addresses().gateways) {
-        if rng.bool() { these.push(gateway) } else { those.push(gateway) }
+    for name in names(cluster.addresses().for_clients()) {
+        if rng.bool() { these.push(name) } else { those.push(name) }
     }
     cut(cluster, &apart(&these, &those), &minority)?;
     Ok(json!([these, those]))
@@ -194,7 +197,7 @@ async fn gateway_from_directory(cluster: &mut Cluster, rng: &mut Rng) -> Result<
 }
 
 async fn gateways(cluster: &mut Cluster) -> Result<Value, FaultError> {
-    let gateways = names(&cluster.addresses().gateways);
+    let gateways = names(cluster.addresses().for_clients());
     if gateways.len() < 2 {
         return Err(FaultError::Skipped("there are fewer than two gateways".to_owned()));
     }
@@ -204,7 +207,7 @@ async fn gateways(cluster: &mut Cluster) -> Result<Value, FaultError> {
 
 async fn link(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
     let node = if rng.bool() { choice::node(cluster, rng).await.ok() } else { None };
-    let name = node.or_else(|| rng.choice(cluster.free_gateways())).ok_or_else(choice::enough)?;
+    let name = node.or_else(|| rng.choice(cluster.free_gateways_and_servers())).ok_or_else(choice::enough)?;
     cluster.claims.take(FAMILY, BTreeSet::from([name.clone()]));
     cluster.network()?.plug(&name, false)?;
     Ok(json!(name))

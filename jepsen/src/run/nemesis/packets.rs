@@ -58,7 +58,7 @@ async fn packets(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultErr
 }
 
 fn some(cluster: &Cluster, rng: &mut Rng) -> Result<Vec<String>, FaultError> {
-    let places = cluster.addresses().nodes.iter().chain(&cluster.addresses().gateways);
+    let places = cluster.addresses().nodes.iter().chain(cluster.addresses().for_clients());
     choice::any(places.map(|place| place.name.clone()).collect(), rng)
 }
 

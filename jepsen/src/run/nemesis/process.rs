@@ -11,7 +11,7 @@ use crate::run::cluster::{Cluster, HarnessError, READY_WITHIN};
 /// SIGKILL, then a restart.
 pub(super) const KILL: Fault = Fault {
     name: "kill",
-    about: "kills some nodes and gateways, never a majority of the nodes, and starts them again",
+    about: "kills some nodes, gateways and servers, never a majority of the nodes, and starts them again",
     colour: "#E9A4A0",
     family: "kill",
     needs: &[],
@@ -65,7 +65,7 @@ const fn kill_of(name: &'static str, about: &'static str, start: Start) -> Fault
 /// SIGSTOP, then SIGCONT.
 pub(super) const PAUSE: Fault = Fault {
     name: "pause",
-    about: "freezes some nodes and gateways, never a majority of the nodes, and thaws them",
+    about: "freezes some nodes, gateways and servers, never a majority of the nodes, and thaws them",
     colour: "#A0B1E9",
     family: "pause",
     needs: &[],
@@ -76,7 +76,7 @@ pub(super) const PAUSE: Fault = Fault {
 /// SIGSTOP for longer than a lease.
 pub(super) const PAUSE_LEASE: Fault = Fault {
     name: "pause-lease",
-    about: "freezes some gateways for longer than their lease, and thaws them",
+    about: "freezes some gateways and servers for longer than their lease, and thaws them",
     colour: "#8091D9",
     family: "pause",
     needs: &[],
@@ -180,7 +180,7 @@ async fn pause_followed(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, F
 }
 
 async fn pause_past_the_lease(cluster: &mut Cluster, rng: &mut Rng) -> Result<Value, FaultError> {
-    let names = choice::any(cluster.free_gateways(), rng)?;
+    let names = choice::any(cluster.free_gateways_and_servers(), rng)?;
     freeze(cluster, &names).await?;
     tokio::time::sleep(cluster.plan().lease + PAST).await;
     Ok(json!(names))

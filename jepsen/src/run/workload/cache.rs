@@ -34,7 +34,7 @@ pub(super) const CACHE: Workload = Workload {
 };
 
 const WRITERS: usize = 3;
-const READERS: usize = 6;
+const READERS: u64 = 6;
 
 /// A small number of users, so that an outdated answer is also a wrong one.
 const STYLE: WriterSettings = WriterSettings { users: 20, topics: 0, every: Duration::from_millis(60) };
@@ -51,17 +51,23 @@ async fn act(context: Context) {
         clients.spawn(Writer::new(&context, &format!("writer-{nth}"), STYLE).write());
     }
     spawn_watchers(&mut clients, &context, 2, 0);
-    let newest = Arc::new(AtomicU64::new(0));
-    for nth in 0..READERS as u64 {
-        clients.spawn(read(context.clone(), nth, Arc::clone(&newest)));
-    }
+    let users: Vec<String> = (0..STYLE.users).map(|user| format!("user-{user}")).collect();
+    spawn_readers(&mut clients, &context, READERS, &users);
     while let Some(ended) = clients.join_next().await {
         ended.expect("no client panics");
     }
 }
 
+/// Starts `count` readers of these users.
+pub(super) fn spawn_readers(clients: &mut JoinSet<()>, context: &Context, count: u64, users: &[String]) {
+    let newest = Arc::new(AtomicU64::new(0));
+    for nth in 0..count {
+        clients.spawn(read(context.clone(), nth, users.to_vec(), Arc::clone(&newest)));
+    }
+}
+
 /// Reads random users. All readers share the newest revision that any of them has seen.
-async fn read(context: Context, nth: u64, newest: Arc<AtomicU64>) {
+async fn read(context: Context, nth: u64, users: Vec<String>, newest: Arc<AtomicU64>) {
     let (mut client, mut rng) = (context.recorder.client(), Rng::with_seed(context.seed ^ nth));
     let places: Vec<Host> = context.addresses.nodes.iter().chain(&context.addresses.gateways).cloned().collect();
     while pause(Duration::from_millis(rng.u64(10..60)), &context.stop).await {
@@ -78,10 +84,10 @@ async fn read(context: Context, nth: u64, newest: Arc<AtomicU64>) {
             asked["min_revision"] = json!(least);
             query += &format!("&min_revision={least}");
         }
-        let user = format!("user-{}", rng.u64(..STYLE.users));
+        let user = &users[rng.usize(..users.len())];
         let url = format!("{}/v1/users/{user}?{query}", place.api);
         let reading = look(&context, &url);
-        if let Outcome::Ok(answer) = client.perform(("read", &user), asked, ANSWER_WITHIN * 2, reading).await {
+        if let Outcome::Ok(answer) = client.perform(("read", user), asked, ANSWER_WITHIN * 2, reading).await {
             newest.fetch_max(answer["revision"].as_u64().unwrap_or(0), Ordering::Relaxed);
         }
     }

@@ -36,9 +36,9 @@ fn plan(plan: &mut Plan) {
 
 async fn act(mut context: Context) {
     let addresses = &context.addresses;
-    let api = |host: &Host| host.api.trim_start_matches("http://").to_owned();
+    let api = |host: &Host| host.api_address().to_owned();
     let targets = Targets {
-        gateways: addresses.gateways.iter().map(|host| host.clients.clone()).collect(),
+        gateways: addresses.for_clients().iter().map(|host| host.clients.clone()).collect(),
         apis: addresses.nodes.iter().chain(&addresses.gateways).map(api).collect(),
     };
     let clients = CallClients::new(USERS, &targets, &context.recorder, &mut Rng::with_seed(context.seed));

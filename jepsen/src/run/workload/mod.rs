@@ -20,6 +20,7 @@ mod pushers;
 mod reachable;
 mod register;
 mod resume;
+mod streams;
 mod topics;
 mod upgrade;
 mod users;
@@ -42,6 +43,7 @@ pub const WORKLOADS: &[Workload] = &[
     reachable::REACHABLE,
     resume::RESUME,
     calls::CALLS,
+    streams::STREAMS,
     messages::EMBEDDED,
     messages::REDIS,
     topics::TOPICS,

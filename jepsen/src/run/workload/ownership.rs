@@ -125,8 +125,8 @@ async fn come_and_go(common: &SharedState, user: usize, mut rng: Rng, long_in: u
     let user_name = name(user);
     while pause(Duration::from_millis(rng.u64(AWAY_MS)), &common.context.stop).await {
         let number = common.sockets.fetch_add(1, Ordering::Relaxed);
-        let gateways = &common.context.addresses.gateways;
-        let gateway = &gateways[rng.usize(..gateways.len())];
+        let gateways = common.context.addresses.for_clients();
+        let gateway = gateways[rng.usize(..gateways.len())];
         let mut opened = None;
         let asked = json!({ "socket": number, "gateway": gateway.name });
         let doing = connect(&gateway.clients, &user_name, number, &mut opened);

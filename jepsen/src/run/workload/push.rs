@@ -58,7 +58,11 @@ pub(super) fn spawn(clients: &mut JoinSet<()>, context: &Context) {
         clients.spawn(User::new(context, &format!("p{user}"), device, sockets, &recent).come_and_go());
     }
     for caller in 0..PUSHERS {
-        let users = (0..SINGLE + DOUBLE).map(|user| format!("p{user}")).collect();
-        clients.spawn(Pusher::new(context, caller, users, EVERY, &recent).push());
+        clients.spawn(Pusher::new(context, caller, users(), EVERY, &recent).push());
     }
+}
+
+/// Names of all users.
+pub(super) fn users() -> Vec<String> {
+    (0..SINGLE + DOUBLE).map(|user| format!("p{user}")).collect()
 }

@@ -67,7 +67,7 @@ async fn probe(context: &Context, name: &str, rng: &mut Rng) -> Option<Value> {
 }
 
 async fn connect(context: &Context, query: &str, rng: &mut Rng) -> Option<(Socket, Value)> {
-    let gateway = rng.choice(&context.addresses.gateways)?;
+    let gateway = rng.choice(context.addresses.for_clients())?;
     let mut socket = Socket::open(&gateway.clients, &format!("/ws?{query}"), STEP_WITHIN).await.ok()?;
     let welcome = frame(&mut socket, "welcome").await?;
     Some((socket, welcome))

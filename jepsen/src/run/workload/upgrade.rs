@@ -29,7 +29,8 @@ const WRITERS: usize = 2;
 
 const STYLE: WriterSettings = WriterSettings { users: 60, topics: 6, every: Duration::from_millis(100) };
 
-async fn act(context: Context) {
+/// Runs the writers, the watchers, the users and their services.
+pub(super) async fn act(context: Context) {
     let mut clients = JoinSet::new();
     for nth in 1..=WRITERS {
         clients.spawn(Writer::new(&context, &format!("writer-{nth}"), STYLE).write());

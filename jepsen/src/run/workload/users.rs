@@ -83,8 +83,8 @@ impl User {
     }
 
     async fn come(&mut self) -> Option<OpenSocket> {
-        let gateways = &self.context.addresses.gateways;
-        let gateway = &gateways[self.rng.usize(..gateways.len())];
+        let gateways = self.context.addresses.for_clients();
+        let gateway = gateways[self.rng.usize(..gateways.len())];
         self.socket += 1;
         let number = self.socket;
         let path = format!("/ws?user={}&device=d{}", self.name, self.device);

@@ -1,12 +1,16 @@
 //! Faults of a simulation, drawn from the seed and undone after a while.
 
+mod servers;
+
 use std::time::Duration;
 
 use fastrand::Rng;
 
+use super::book::Trace;
 use super::checks::Checks;
-use super::cluster::Cluster;
+use super::cluster::{Cluster, SimulatedProcess};
 use super::network::LinkDelays;
+use servers::Opening;
 
 /// Duration of broken links, in ms.
 const CUT_MS: (u64, u64) = (200, 9000);
@@ -19,8 +23,10 @@ const ALONE: Duration = Duration::from_secs(7);
 enum Undo {
     StartNode(usize),
     StartGateway(usize),
+    StartServer(usize),
     ThawNode(usize),
     ThawGateway(usize),
+    ThawServer(usize),
     /// Links to restore.
     Mend(Vec<(usize, usize)>),
     Disk(usize),
@@ -38,13 +44,17 @@ pub(super) struct Faults {
     pause: (u64, u64),
     /// Whether the next fault leaves the leader alone with a gateway.
     strands_leader: bool,
+    /// Next fault, at the start of a run with servers.
+    opening: Option<Opening>,
 }
 
 impl Faults {
-    pub(super) fn new(mut rng: Rng, strands_leader: bool) -> Self {
+    pub(super) fn new(mut rng: Rng, strands_leader: bool, has_servers: bool) -> Self {
         let slow = rng.bool();
         let pause = if slow { (800, 5000) } else { (100, 2000) };
-        Self { rng, next: Duration::from_secs(4), undoing: Vec::new(), pause, strands_leader }
+        let opening = (has_servers && !strands_leader).then_some(Opening::KilledServer);
+        let next = if opening.is_some() { servers::FIRST } else { Duration::from_secs(4) };
+        Self { rng, next, undoing: Vec::new(), pause, strands_leader, opening }
     }
 
     fn soon(&mut self, (least, most): (u64, u64)) -> Duration {
@@ -57,7 +67,9 @@ impl Faults {
         if now < self.next {
             return;
         }
-        if !self.strands_leader {
+        if let Some(opening) = self.opening.take() {
+            self.open(opening, cluster, now);
+        } else if !self.strands_leader {
             self.next = now + self.soon(self.pause);
             self.strike(cluster, checks, now);
         } else if let Some((leader, _)) = cluster.leader() {
@@ -95,6 +107,9 @@ impl Faults {
     }
 
     fn strike(&mut self, cluster: &mut Cluster, checks: &mut Checks, now: Duration) {
+        if !cluster.servers.is_empty() && self.rng.bool() {
+            return self.strike_server(cluster, checks, now);
+        }
         let node = self.rng.usize(0..cluster.nodes.len());
         let gateway = self.rng.usize(0..cluster.gateways.len());
         // The leader is hit more often, because its failure has the largest effect.
@@ -173,8 +188,8 @@ impl Faults {
         self.undoing.push((until, Undo::ThawGateway(at)));
     }
 
-    /// Splits the nodes into two sides, half of the time with the gateways, or breaks all links
-    /// from one node.
+    /// Splits the nodes into two sides, half of the time with the gateways and servers, or breaks
+    /// all links from one node.
     fn partition(&mut self, cluster: &mut Cluster, checks: &mut Checks, now: Duration) {
         let nodes = cluster.nodes.len();
         let mut links = Vec::new();
@@ -183,7 +198,7 @@ impl Faults {
             let from = self.rng.usize(0..nodes);
             links.extend((0..nodes).filter(|to| *to != from).map(|to| (from, to)));
         } else {
-            let gateways = if self.rng.bool() { cluster.gateways.len() } else { 0 };
+            let gateways = if self.rng.bool() { cluster.gateways.len() + cluster.servers.len() } else { 0 };
             let side: Vec<bool> = (0..nodes + gateways).map(|_| self.rng.bool()).collect();
             for from in 0..side.len() {
                 links.extend((0..side.len()).filter(|to| side[from] != side[*to]).map(|to| (from, to)));
@@ -356,6 +371,14 @@ impl Faults {
     }
 }
 
+fn thaw<P>(seat: &mut SimulatedProcess<P>, book: &Trace, now: Duration) {
+    if seat.machine.frozen {
+        book.note(format!("{} goes on", seat.machine.name));
+        seat.silent_since = None;
+        seat.machine.thaw(now);
+    }
+}
+
 fn undo_one(cluster: &mut Cluster, checks: &mut Checks, undo: &Undo, now: Duration) {
     match undo {
         Undo::StartNode(at) if !cluster.nodes[*at].machine.runs() => {
@@ -364,6 +387,7 @@ fn undo_one(cluster: &mut Cluster, checks: &mut Checks, undo: &Undo, now: Durati
         }
         Undo::StartGateway(at) if !cluster.gateways[*at].machine.runs() => cluster.start_gateway(*at, now),
         Undo::StartNode(_) | Undo::StartGateway(_) => {}
+        Undo::StartServer(at) => cluster.start_server(*at, now),
         Undo::ThawNode(at) => {
             let seat = &mut cluster.nodes[*at];
             if seat.machine.frozen {
@@ -372,14 +396,8 @@ fn undo_one(cluster: &mut Cluster, checks: &mut Checks, undo: &Undo, now: Durati
                 checks.disturbed = now;
             }
         }
-        Undo::ThawGateway(at) => {
-            let seat = &mut cluster.gateways[*at];
-            if seat.machine.frozen {
-                cluster.book.note(format!("gateway gw-{} goes on", at + 1));
-                seat.silent_since = None;
-                seat.machine.thaw(now);
-            }
-        }
+        Undo::ThawGateway(at) => thaw(&mut cluster.gateways[*at], &cluster.book, now),
+        Undo::ThawServer(at) => thaw(&mut cluster.servers[*at], &cluster.book, now),
         Undo::Mend(links) => {
             for (from, to) in links {
                 cluster.network.set_cut(*from, *to, false);
