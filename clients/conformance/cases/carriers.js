@@ -8,6 +8,20 @@ import { eventually } from '../harness/time.js';
  * @import { Trial } from '../harness/trial.js'
  */
 
+/** Delay above the first timeouts of a WebSocket and of an `attach`. */
+const DELAY_MS = 2200;
+
+/** @param {Trial} trial */
+export async function slowCarrier(trial) {
+  const { relay } = trial.testbed;
+  // After a success, the library is back at its first timeouts.
+  await trial.connect('tenant');
+  relay.slow(DELAY_MS);
+  // Only a `sync` on a new stream can register this client.
+  await trial.connect('tenant');
+  await trial.testbed.retire(['tenant']);
+}
+
 /** @param {Trial} trial */
 export async function rollingRestart(trial) {
   const load = await Load.start(trial);

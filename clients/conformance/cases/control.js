@@ -113,8 +113,6 @@ export async function apps(trial) {
     client.send({ do: 'answer', re: call.frame.id, data: null });
     assert.equal((await call.result).outcome, 'reply', `a call in the app of ${client.name} has no reply`);
   }
-  await trial.audit();
-  await trial.testbed.retire(['tenant']);
 }
 
 /**

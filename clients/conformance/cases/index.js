@@ -34,6 +34,7 @@ export const CASES = new Map([
   ['wrong-key', mistakes.wrongKey],
   ['unreachable', mistakes.unreachableCluster],
   ['apps', control.apps],
+  ['slow-carrier', carriers.slowCarrier],
   ['rolling-restart', carriers.rollingRestart],
   ['killed-carrier', carriers.killedCarrier],
   ['frozen-carrier', carriers.frozenCarrier],

@@ -1,7 +1,8 @@
-/** Loopback addresses of one run, and a link that can be cut. */
+/** Loopback addresses of one run, and a link that can be cut or slowed. */
 import { randomInt } from 'node:crypto';
 import { once } from 'node:events';
 import { connect, createServer } from 'node:net';
+import { setTimeout as sleep } from 'node:timers/promises';
 
 /** @import { Socket } from 'node:net' */
 
@@ -29,6 +30,8 @@ export class Relay {
   /** Connections that were reset at their start. */
   refusals = 0;
   isCut = false;
+  /** Delay of all bytes from the API. */
+  #delayMs = 0;
   /** @type {Set<Socket>} */
   #sockets = new Set();
   #target;
@@ -49,8 +52,18 @@ export class Relay {
     for (const socket of this.#sockets) socket.destroy();
   }
 
+  /**
+   * Breaks the open connections, and delays the responses on new ones.
+   * @param {number} delayMs
+   */
+  slow(delayMs) {
+    this.#delayMs = delayMs;
+    for (const socket of this.#sockets) socket.destroy();
+  }
+
   mend() {
     this.isCut = false;
+    this.#delayMs = 0;
   }
 
   /** @param {Socket} socket */
@@ -62,17 +75,23 @@ export class Relay {
       return;
     }
     const onward = connect({ host: this.#target.hostname, port: Number(this.#target.port), noDelay: true });
-    this.#forward(socket, onward);
-    this.#forward(onward, socket);
+    this.#forward(socket, onward, () => 0);
+    this.#forward(onward, socket, () => this.#delayMs);
   }
 
   /**
    * @param {Socket} from
    * @param {Socket} to
+   * @param {() => number} delayMs
    */
-  #forward(from, to) {
+  #forward(from, to, delayMs) {
     this.#sockets.add(from);
     from.on('error', () => to.destroy()).on('close', () => this.#sockets.delete(from));
-    from.pipe(to);
+    /** @type {Promise<unknown>} */
+    let previous = Promise.resolve();
+    const inTurn = (/** @type {() => void} */ step) => {
+      previous = Promise.all([previous, delayMs() > 0 && sleep(delayMs())]).then(step);
+    };
+    from.on('data', (bytes) => inTurn(() => to.write(bytes))).on('end', () => inTurn(() => to.end()));
   }
 }
