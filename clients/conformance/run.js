@@ -9,9 +9,6 @@ const USAGE = `Usage: node run.js --program PATH --server COMMAND [CASE...]\nCas
 /** Failed cases after which the run ends, because each may wait for a whole deadline. */
 const FAILURES_MAX = 3;
 
-/** Trials of a case that stalls void. */
-const TRIALS_MAX = 3;
-
 const { program, server, names } = readArguments();
 const testbed = await Testbed.create(program, server);
 const hasPassed = await runAll(testbed, names).catch((error) => report('the cluster', error, testbed));
@@ -62,30 +59,23 @@ async function runAll(testbed, names) {
  */
 async function runCase(testbed, name) {
   const began = performance.now();
-  const notes = [];
-  for (let trials = 1; ; trials++) {
-    await testbed.reset();
-    const trial = new Trial(testbed);
-    try {
-      await CASES.get(name)?.(trial);
-      await trial.audit();
-      const time = `${((performance.now() - began) / 1000).toFixed(1)} s`;
-      console.log(`ok      ${name} (${[time, ...notes, ...trial.notes].join('; ')})`);
-      return true;
-    } catch (error) {
-      trial.end();
-      const stall = await trial.stallBehind(error);
-      const isFinal = !stall || trials === TRIALS_MAX;
-      if (isFinal) {
-        console.log(`FAILED  ${name}${stall ? ` (${trials} times; ${stall.message})` : ''}`);
-        report(name, error, testbed);
-      }
-      await testbed.retire();
-      if (isFinal) return false;
-      notes.push(`repeated, because ${stall.message}`);
-    } finally {
-      trial.end();
-    }
+  await testbed.reset();
+  const trial = new Trial(testbed);
+  try {
+    await CASES.get(name)?.(trial);
+    await trial.audit();
+    const time = `${((performance.now() - began) / 1000).toFixed(1)} s`;
+    console.log(`ok      ${name} (${[time, ...trial.notes].join('; ')})`);
+    return true;
+  } catch (error) {
+    trial.end();
+    const stall = await trial.stallBehind(error);
+    console.log(`FAILED  ${name}${stall ? ` (the machine may be too busy: ${stall.message})` : ''}`);
+    report(name, error, testbed);
+    await testbed.retire();
+    return false;
+  } finally {
+    trial.end();
   }
 }
 

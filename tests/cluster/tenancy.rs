@@ -109,8 +109,8 @@ async fn only_an_admin_of_the_default_app_selects_another_one() {
     let api = cluster.gateway("gw-1").api();
     expect(201, admin.post(&api, "/v1/apps", json!({ "id": "off", "enabled": false })).await);
     expect(403, admin.get(&api, "/v1/stats?app=off").await);
-    for (app, role, status) in [("none", "read", 404), ("shop", "gateway", 400), ("off", "read", 201)] {
-        expect(status, admin.post(&api, "/v1/keys", json!({ "name": "k", "roles": [role], "app": app })).await);
+    for (app, role, status) in [("none", "read", 404), ("shop", "gateway", 201), ("off", "read", 201)] {
+        expect(status, admin.post(&api, "/v1/keys", json!({ "name": role, "roles": [role], "app": app })).await);
     }
     let limited = json!({ "name": "k", "roles": ["read"], "users": ["a*"] });
     let limited = admin.with_key(admin.post(&api, "/v1/keys?app=shop", limited).await.body["key"].as_str().unwrap());

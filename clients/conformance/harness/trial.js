@@ -11,7 +11,7 @@ import { eventually } from './time.js';
  * @typedef {(trial: Trial) => Promise<void>} Case
  */
 
-/** Stall of the machine that voids a trial, so that its case has to run again. */
+/** Stall of the machine that makes a trial fail whatever the library does. */
 export class Stall extends Error {}
 
 /** Sockets that are opened at once to find a worker. A busy worker leaves some to the others. */

@@ -1,5 +1,6 @@
 //! Start of a session stream: the greeting, and the request that attaches a session to it.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,9 +15,10 @@ use switchboard_runtime::clock::millis;
 use switchboard_wire::http::{Applied, ErrorCode, OpenSessionBody, SyncAnswer};
 use switchboard_wire::peer::{Answer, FRAME_BYTES_MAX};
 use switchboard_wire::request::DirectoryRequest;
+use tokio::time::sleep;
 
 use super::Peer;
-use super::attached::{AttachedStream, HEARTBEAT};
+use super::attached::{AttachedStream, HEARTBEAT, HEARTBEAT_FRAME};
 use super::frames::{self, End, Socket};
 use super::pushes::PUSHES_MAX;
 use crate::extract::request;
@@ -56,14 +58,23 @@ pub(super) async fn attach<'a>(socket: &mut Socket, peer: &'a Peer) -> Result<At
         return Err(End::Violation("the first frame must be `attach`".into()));
     }
     let (id, body) = (head.id()?, head.body());
-    let result = tokio::select! {
-        result = async { carry_out(peer, body?).await } => result,
-        early = frames::next(socket) => return early.and(Err(End::Violation("wait for the response to `attach`".into()))),
-        () = peer.stop.cancelled() => return Err(End::Stopping),
-    };
+    let result = await_with_heartbeats(socket, peer, async { carry_out(peer, body?).await }).await?;
     let response = result.as_ref().map(|(_, answer)| answer::json(StatusCode::OK, answer)).map_err(Clone::clone);
     frames::write(socket, [Frame::Text(frames::response(&peer.api, id, response))]).await?;
     result.map(|(attached, _)| attached).map_err(|_| End::Detached)
+}
+
+/// Awaits the result of an `attach`. Without heartbeats, a slow one would look like a lost carrier.
+async fn await_with_heartbeats<T>(socket: &mut Socket, peer: &Peer, work: impl Future<Output = T>) -> Result<T, End> {
+    let mut work = pin!(work);
+    loop {
+        tokio::select! {
+            result = &mut work => return Ok(result),
+            early = frames::next(socket) => return early.and(Err(End::Violation("wait for the response to `attach`".into()))),
+            () = sleep(HEARTBEAT) => frames::write(socket, [Frame::Text(HEARTBEAT_FRAME.into())]).await?,
+            () = peer.stop.cancelled() => return Err(End::Stopping),
+        }
+    }
 }
 
 /// Attaches the session of the process, or a new one if that is over.

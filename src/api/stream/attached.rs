@@ -31,6 +31,8 @@ use crate::routes::{sessions, sync};
 /// Interval between heartbeats.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(1);
 
+pub(super) const HEARTBEAT_FRAME: &[u8] = br#"{"type":"heartbeat"}"#;
+
 /// Time from the loss of a stream to the end of its session, in which its process may attach again.
 const REATTACH_WITHIN: Duration = Duration::from_millis(250);
 
@@ -230,7 +232,7 @@ impl<'a> AttachedStream<'a> {
             tokio::select! {
                 // A gateway that stops waits for its streams.
                 () = sleep(if is_draining { TICK } else { HEARTBEAT }) => {
-                    self.stream().tell(br#"{"type":"heartbeat"}"#.into());
+                    self.stream().tell(HEARTBEAT_FRAME.into());
                 }
                 Ok(()) = draining.changed() => {}
             }

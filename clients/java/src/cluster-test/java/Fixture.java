@@ -172,9 +172,7 @@ abstract class Fixture {
     }
 
     static <T> T await(Future<T> future) throws Exception {
-        T result = future.get(WAIT.toSeconds(), TimeUnit.SECONDS);
-        Stall.check(result);
-        return result;
+        return future.get(WAIT.toSeconds(), TimeUnit.SECONDS);
     }
 
     static <T> T next(BlockingQueue<T> queue) throws InterruptedException {

@@ -11,9 +11,6 @@ public final class Tests {
             List.of(ServiceTests.class, TokenTests.class, RegistryTests.class, TopicTests.class, OutageTests.class,
                     ExampleTests.class);
 
-    /** Runs of a test that a {@link Stall} has ended. Any other failure counts at once. */
-    private static final int ATTEMPTS_MAX = 3;
-
     private Tests() { }
 
     public static void main(String[] wanted) throws ReflectiveOperationException {
@@ -28,7 +25,7 @@ public final class Tests {
                 String name = type.getName() + "." + method.getName();
                 boolean isTest = (method.getModifiers() & (Modifier.PRIVATE | Modifier.STATIC)) == 0;
                 if (isTest && (wanted.length == 0 || Arrays.stream(wanted).anyMatch(name::contains))) {
-                    boolean passes = run(name, type, method, 1);
+                    boolean passes = run(name, type, method);
                     passed += passes ? 1 : 0;
                     failed += passes ? 0 : 1;
                 }
@@ -38,7 +35,7 @@ public final class Tests {
         System.exit(passed > 0 && failed == 0 ? 0 : 1);
     }
 
-    private static boolean run(String name, Class<? extends Fixture> type, Method method, int attempt)
+    private static boolean run(String name, Class<? extends Fixture> type, Method method)
             throws ReflectiveOperationException {
         Fixture fixture = type.getDeclaredConstructor().newInstance();
         long start = System.nanoTime();
@@ -48,16 +45,12 @@ public final class Tests {
             return true;
         } catch (InvocationTargetException failure) {
             Throwable error = failure.getCause();
-            boolean isFinal = !(error instanceof Stall || error.getCause() instanceof Stall) || attempt == ATTEMPTS_MAX;
-            System.out.println((isFinal ? "FAILED " : "stalled ") + name);
+            System.out.println("FAILED " + name);
             error.printStackTrace(System.out);
             fixture.log.forEach(line -> System.out.println("    log: " + line));
-            if (isFinal) {
-                return false;
-            }
+            return false;
         } finally {
             fixture.end();
         }
-        return run(name, type, method, attempt + 1);
     }
 }
