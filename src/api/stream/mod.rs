@@ -60,7 +60,8 @@ async fn upgrade(State(api): State<Api>, caller: Caller, mut request: Request) -
         return Err(unavailable("this gateway is draining; use another one"));
     }
     let permit = api.watches.try_take(caller.tenant.app(), 1).ok_or_else(|| {
-        let why = "too many watches and session streams are open on this process (--watches-max)";
+        let why = "this gateway has as many watches and session streams as --watches-max and its limit of open \
+                   files allow; use another one";
         Error::new(ErrorCode::RateLimited, why).beyond("watches_max")
     })?;
     let (stop, tasks) = (ListenerInfo::stop_of(request.extensions()), Arc::clone(&carrier.tasks));

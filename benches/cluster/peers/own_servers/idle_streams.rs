@@ -27,7 +27,9 @@ const SETTLING: Duration = Duration::from_secs(3);
 
 pub(super) async fn run(count: usize, table: &mut Table) {
     let cluster = Cluster::start().await;
-    let (carrier, mut streams, mut resident) = (cluster.gateway(1, "3s").await, JoinSet::new(), Vec::new());
+    // A low limit of open files would otherwise go to clients.
+    let carrier = cluster.gateway_with(1, "3s", &["--connections-max", "100"]).await;
+    let (mut streams, mut resident) = (JoinSet::new(), Vec::new());
     for numbers in [0..FIRST, FIRST..FIRST + count] {
         let mut attached = stream::iter(numbers).map(|n| attach(&carrier.api, n)).buffer_unordered(AT_ONCE);
         while let Some(socket) = attached.next().await {
