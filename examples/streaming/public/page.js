@@ -7,9 +7,14 @@ import { Switchboard } from 'switchboard-client';
 /** Number of stored pieces that a new page begins with: more than the longest answer. */
 const PIECES = 12_000;
 
+/** Time for which pieces are collected. A layout for each would make a slow device fall behind. */
+const RENDER_MS = 50;
+
 const element = (/** @type {string} */ id) => /** @type {HTMLElement} */ (document.getElementById(id));
 const chosen = /** @type {Transport | null} */ (new URLSearchParams(location.search).get('transport'));
 let shown = 0;
+/** Pieces that wait for `render`. @type {Piece[]} */
+const pending = [];
 
 const client = new Switchboard(await get('urls'), {
   getToken: () => get('token'),
@@ -38,12 +43,20 @@ element('start').removeAttribute('disabled');
  * Appends a piece. A newer answer replaces the text.
  * @param {Piece} piece
  */
-function add({ answer, text, done }) {
-  if (answer < shown) return;
-  if (answer > shown) element('answer').replaceChildren();
-  shown = answer;
-  element('answer').append(text);
-  element('answer').ariaBusy = String(!done);
+function add(piece) {
+  if (pending.push(piece) === 1) setTimeout(render, RENDER_MS);
+}
+
+function render() {
+  for (const { answer, text, done } of pending.splice(0)) {
+    if (answer < shown) continue;
+    if (answer > shown) element('answer').replaceChildren();
+    shown = answer;
+    element('answer').append(text);
+    element('answer').ariaBusy = String(!done);
+  }
+  // One text node is much quicker to lay out than thousands.
+  element('answer').normalize();
 }
 
 /** @param {string} text */
