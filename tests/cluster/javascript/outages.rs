@@ -1,4 +1,4 @@
-//! Table of outages: a page in Chromium gets three streams, each with a push every 20 ms.
+//! Table of outages: a page in Chromium gets three streams, each with pushes at a steady pace.
 //!
 //! No push may arrive twice or out of order, and the page or the sender must be told of each loss.
 //! Within the resume window, a topic and pushes with `ttl_ms` lose nothing. The long form has the
@@ -19,7 +19,11 @@ use super::program::{Client, built};
 use crate::harness::packages::chromium;
 use crate::harness::{Answer, Cluster, Http, effort, in_time, pause};
 
-const PACE: Duration = Duration::from_millis(20);
+/// Interval of a stream. Beside other tests, Chromium can't report 150 pushes a second: the page
+/// would fall behind by more than its replay buffer.
+fn pace() -> Duration {
+    Duration::from_millis(effort(100, 20))
+}
 
 /// Pushes of each stream before and after an outage.
 const MARGIN: u64 = 10;
@@ -44,7 +48,7 @@ impl Stream {
 
     /// Pushes numbers, each after the answer to the one before, and publishes the last one.
     async fn push(self, api: String, progress: watch::Sender<Progress>) {
-        let (http, mut pace) = (Http::default(), interval(PACE));
+        let (http, mut pace) = (Http::default(), interval(pace()));
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let path = if self == Self::Topic { "/v1/topics/answer/push" } else { "/v1/users/pia/push" };
         for number in 1.. {
