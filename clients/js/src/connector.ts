@@ -57,6 +57,8 @@ export function createConnector(
   /** Connection in use, if its gateway does not answer. An attempt looks for another gateway. */
   let suspect: Link | undefined;
   let suspectedAt = 0;
+  /** Connection whose `welcome` may be older than a change of the network. */
+  let doubted: Link | undefined;
   /** URL that the next attempt skips. */
   let silentUrl = '';
   /** Number of stops. A listener of the application may stop the client at any event. */
@@ -231,6 +233,7 @@ export function createConnector(
     welcomedAt = Date.now();
     credentials._isUsed = true;
     scheduleRefresh();
+    if (link === doubted) link._probe();
     owner._welcomed(link, frame);
   };
 
@@ -333,6 +336,7 @@ export function createConnector(
     },
     _refresh: refresh,
     _probe() {
+      doubted = attempt?._greeting && attempt._link;
       if (connector._link) {
         connector._link._probe();
       } else if (!attempt || Date.now() - attempt._since > limits.STALE_ATTEMPT_MS) {

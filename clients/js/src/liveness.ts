@@ -50,6 +50,8 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
   let askedAt = 0;
   /** Whether the connection ends if the probe stays unanswered. */
   let isDecisive = false;
+  /** Whether the answer to the open probe may be older than a change of the network. */
+  let isOutdated = false;
   let phase: 'listening' | 'probing' | 'suspect' = 'listening';
   /** Ends the wait for the next frame, or for the answer to a probe. */
   let stopWait = nothing;
@@ -119,7 +121,8 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
       if (askedAt && 're' in frame && frame.re === 0) {
         measure(network, now - askedAt);
         askedAt = streak = 0;
-        isDecisive = false;
+        isDecisive = isOutdated;
+        isOutdated = false;
         stopVerdict();
       }
       if (phase === 'suspect') owner._suspect(false);
@@ -131,7 +134,10 @@ export function watchLiveness(welcome: WelcomeFrame, network: Network, owner: Li
         awaitFrame();
       }
     },
-    _probe: probe,
+    _probe() {
+      isOutdated = !!askedAt;
+      probe();
+    },
     _stop() {
       clearInterval(watch);
       stopWait();

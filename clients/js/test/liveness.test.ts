@@ -76,6 +76,23 @@ test('events of the browser check the connection, also in a hidden tab', async (
   assert.deepEqual(probes, [0, 1, 2, 3]);
 });
 
+test('an answer that was on its way when the network changed proves nothing', async () => {
+  const [client] = await start();
+  await latest().welcome();
+  client.probe();
+  client.probe();
+  await latest().receive(ANSWER);
+  assert.ok((await untilReconnect()) < 4);
+});
+
+test('a welcome that was on its way when the network changed proves nothing', async () => {
+  const [client] = await start();
+  await latest().receive({ type: 'hello', frame_bytes_max: 65_536 });
+  client.probe();
+  await latest().receive({ type: 'welcome', user: 'alice', heartbeat_ms: 25_000, timeout_ms: 10_000 });
+  assert.ok((await untilReconnect()) < 4);
+});
+
 test('a client leaves a gateway whose stream stops, each time within 4.5 s', async () => {
   const [, events] = await start({}, URLS);
   await latest().welcome();
