@@ -70,7 +70,9 @@ impl Load {
     }
 
     /// Stops pushing, waits for the last number, and checks all that arrived.
-    async fn check(self, client: &Client) {
+    async fn check(mut self, client: &Client) {
+        // Earlier numbers may be lost with a gateway, and the one in flight is in doubt.
+        self.pass(2).await;
         drop(self.progress);
         let accepted = self.pusher.join_all().await.remove(0);
         let last = accepted.last().unwrap();
