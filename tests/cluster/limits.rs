@@ -1,7 +1,5 @@
 //! Limits: each has a documented answer, and a client that exceeds one does not affect others.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use serde_json::{Value, json};
@@ -163,52 +161,45 @@ async fn misbehave(address: &str, nth: usize) -> Option<tokio::net::TcpStream> {
     Some(stream)
 }
 
+/// Opens 150 faulty connections, of which 60 stay silent and keep their places.
+async fn wave(address: &str) -> Vec<tokio::net::TcpStream> {
+    let mut held = Vec::new();
+    for nth in 0..150 {
+        held.extend(misbehave(address, nth).await);
+    }
+    held
+}
+
+/// Each client comes after one wave and during the next. A flood without an end would outrun a
+/// gateway that is built for debugging, and take the machine from all other tests.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_from_one_address_keeps_nobody_out_and_delays_no_push() {
     let mut cluster = Cluster::start(1, 0).await;
-    cluster.start_gateway_with("gw-1", &["--handshakes-max", "200", "--handshake-timeout", "1s"]).await;
+    cluster.start_gateway_with("gw-1", &["--handshakes-max", "40"]).await;
     cluster.wait_ready().await;
     let mut bystander = cluster.connect("gw-1", "bystander").await;
     // The node opens its link now: that has a fixed time limit, which a busy machine can exceed.
     let api = cluster.node(1).api();
     cluster.http.post(&api, "/v1/users/bystander/push", json!({ "data": "before" })).await;
     assert_eq!(bystander.expect_push().await, "before");
-    let address = cluster.gateway("gw-1").address("clients").to_owned();
-    let over = Arc::new(AtomicBool::new(false));
-    let flood: Vec<_> = (0..2)
-        .map(|of| {
-            let (address, over) = (address.clone(), Arc::clone(&over));
-            tokio::spawn(async move {
-                let mut held = std::collections::VecDeque::new();
-                let mut count = 0;
-                while !over.load(Ordering::Relaxed) {
-                    held.extend(misbehave(&address, of + count).await);
-                    if held.len() > 100 {
-                        held.pop_front();
-                    }
-                    count += 1;
-                }
-                count
-            })
-        })
-        .collect();
-    let gateway_api = cluster.gateway("gw-1").api();
-    eventually("the flood fills the places of its address", async || {
-        (cluster.exceeded(&gateway_api, "handshakes_max").await > 0.0).then_some(())
-    })
-    .await;
+    let (address, gateway_api) = (cluster.gateway("gw-1").address("clients"), cluster.gateway("gw-1").api());
+    let mut _held = wave(address).await;
     for nth in 0..20 {
-        let mut client = cluster.connect("gw-1", &format!("client-{nth}")).await;
-        for user in [format!("client-{nth}"), "bystander".to_owned()] {
-            let push = json!({ "data": nth, "timeout_ms": 10_000 });
-            let pushed = cluster.http.post(&api, &format!("/v1/users/{user}/push"), push).await;
-            assert_eq!((pushed.status, &pushed.body["delivered"]), (200, &json!(1)), "{}", pushed.body);
-        }
-        assert_eq!((client.expect_push().await, bystander.expect_push().await), (json!(nth), json!(nth)));
-    }
-    over.store(true, Ordering::Relaxed);
-    for task in flood {
-        assert!(in_time("the end of the flood", task).await.unwrap() > 20);
+        let refused = cluster.exceeded(&gateway_api, "handshakes_max").await;
+        let served = async {
+            let mut client = cluster.connect("gw-1", &format!("client-{nth}")).await;
+            for user in [format!("client-{nth}"), "bystander".to_owned()] {
+                let push = json!({ "data": nth, "timeout_ms": 10_000 });
+                let pushed = cluster.http.post(&api, &format!("/v1/users/{user}/push"), push).await;
+                assert_eq!((pushed.status, &pushed.body["delivered"]), (200, &json!(1)), "{}", pushed.body);
+            }
+            assert_eq!((client.expect_push().await, bystander.expect_push().await), (json!(nth), json!(nth)));
+        };
+        (_held, ()) = tokio::join!(wave(address), served);
+        eventually("the wave exceeds the places of its address", async || {
+            (cluster.exceeded(&gateway_api, "handshakes_max").await > refused).then_some(())
+        })
+        .await;
     }
 }
 
