@@ -7,13 +7,16 @@
 
 use std::time::Duration;
 
+use axum::http::Method;
 use axum::{Json, Router};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 use tokio::process::Command;
+use tokio::task::JoinSet;
+use tokio::time::interval;
 
 use crate::harness::packages::{NODE_LIBRARIES, PYTHON_LIBRARIES, project_file, run, run_program};
-use crate::harness::{Cluster, Follower};
+use crate::harness::{Cluster, Follower, Http};
 
 /// Environment variable with the number of requests to each API. 10,000 take some minutes.
 const CASES: &str = "SWITCHBOARD_OPENAPI_CASES";
@@ -69,17 +72,29 @@ async fn receiver() -> String {
 }
 
 /// Opens a session of a custom gateway with a connection of alice, so that look-ups find something.
-async fn register(cluster: &Cluster, receiver: &str) {
-    let api = &cluster.apis()[0];
+/// The result renews it, because Python can take longer than the longest lease.
+async fn register(cluster: &Cluster, receiver: &str) -> JoinSet<()> {
+    let api = cluster.apis().remove(0);
     let open = json!({ "gateway": "gw-9", "lease_ms": 60_000, "deliver_url": format!("http://{receiver}/") });
-    let session = cluster.http.post(api, "/v1/sessions", open).await.body;
+    let session = cluster.http.post(&api, "/v1/sessions", open).await.body;
     let ops = json!([
         { "op": "register", "serial": 1, "user": "alice", "device": "web", "meta": { "page": 1 } },
         { "op": "join", "topics": ["room:7"] },
     ]);
-    let batch = format!("/v1/sessions/{}/batch", session["session"].as_str().unwrap());
-    let registered = cluster.http.post(api, &batch, json!({ "seq": 1, "ops": ops })).await;
+    let [batch, renew] =
+        ["batch", "renew"].map(|verb| format!("/v1/sessions/{}/{verb}", session["session"].as_str().unwrap()));
+    let registered = cluster.http.post(&api, &batch, json!({ "seq": 1, "ops": ops })).await;
     assert_eq!(registered.body["results"][0]["ok"], true, "{}", registered.body);
+    let mut renewer = JoinSet::new();
+    renewer.spawn(async move {
+        let (http, mut turns) = (Http::default(), interval(Duration::from_secs(5)));
+        loop {
+            turns.tick().await;
+            // A generated request may have ended the session.
+            let _ = http.send(Method::PUT, &api, &renew, &[], None).await;
+        }
+    });
+    renewer
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -91,7 +106,7 @@ async fn every_response_is_in_the_description() {
     cluster.start_all(&only_to_the_test, 0).await;
     cluster.start_gateway_with("gw-1", &only_to_the_test).await;
     cluster.wait_ready().await;
-    register(&cluster, &receiver).await;
+    let _renewer = register(&cluster, &receiver).await;
     let client = Follower::start("alice", vec![cluster.gateway("gw-1").address("clients").to_owned()]);
     client.welcomed().await;
 
@@ -150,8 +165,7 @@ async fn a_generated_client_for_python_calls_the_cluster() {
         command.args(arguments.split(' ')).current_dir(cluster.file(""));
         run_program(&mut command, Duration::from_secs(60)).await.unwrap_or_else(|why| panic!("{program}: {why}"));
     };
+    let _renewer = register(&cluster, &receiver().await).await;
     run("openapi-python-client", format!("generate {flags}")).await;
-    // Only now, because the generator can take longer than the lease.
-    register(&cluster, &receiver().await).await;
     run("python", format!("calls.py {api}")).await;
 }
