@@ -1,5 +1,5 @@
-# The machine of .ci/run and .ci/full: its toolchain, its speed, and the programs that stages need.
-# shellcheck shell=bash disable=SC2154 # stages.sh sets `target` and `scratch`
+# The machine of .ci/run and .ci/full: its toolchain, and the programs that stages need.
+# shellcheck shell=bash disable=SC2154 # stages.sh sets `target`
 
 # PROGRAM:PACKAGE, or one word if Debian's package has the name of the program.
 debian_programs="apache2 caddy chromium curl fish git g++ haproxy ip:iproute2 iptables kill:procps make man:man-db mandoc
@@ -16,9 +16,6 @@ node_version_min=20.19
 # Programs that Debian lacks are installed below target/.
 tools=$target/tools
 PATH=$tools/node/bin:$tools/deny/bin:$PATH:/usr/sbin:/sbin
-
-# Microseconds that `compile_time` takes on a slow machine. The fastest ones take 330,000.
-compile_time_slow=850000
 
 has() {
     type -P "$1" >/dev/null
@@ -50,31 +47,6 @@ check_toolchain() {
         cargo "$component" --version >/dev/null 2>&1 || rustup component add "${component/#fmt/rustfmt}" ||
             missing "cargo $component"
     done
-}
-
-# Microseconds that the compiler takes for a small library, on every core at once; median of three.
-compile_time() {
-    local began round core
-    for round in {1..200}; do
-        echo "#[derive(Clone, Debug, PartialEq, PartialOrd)] pub struct S$round { a: Vec<u64>, b: Option<String>, c: f64 }"
-    done >"$scratch/work.rs"
-    for round in 1 2 3; do
-        began=${EPOCHREALTIME/[.,]/}
-        for ((core = 0; core < $(nproc); core++)); do
-            timeout 5 rustc --edition 2024 --crate-type rlib -C opt-level=1 --out-dir "$scratch/$core" "$scratch/work.rs" &
-        done
-        wait
-        echo $((${EPOCHREALTIME/[.,]/} - began))
-    done | sort -n | sed -n 2p
-}
-
-# Most tests wait most of the time, so a core runs four at once, or three if it is slow.
-choose_test_threads() {
-    [[ -z ${RUST_TEST_THREADS:-} ]] || return 0
-    local took
-    took=$(compile_time)
-    RUST_TEST_THREADS=$(($(nproc) * (took < compile_time_slow ? 4 : 3)))
-    echo "== $RUST_TEST_THREADS tests at once; a small library compiles in $((took / 1000)) ms"
 }
 
 has_namespaces() {

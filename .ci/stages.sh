@@ -46,7 +46,8 @@ begin() {
         exit 2
     done
     check_toolchain
-    choose_test_threads
+    # Three tests keep a core busy. More only make each of them wait longer for it.
+    export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$(($(nproc) * 3))}
     if [[ -n ${CI:-} ]]; then
         # Nothing is built a second time. Optimized code is copied into every unit that uses it, so
         # few units are less work.
@@ -92,7 +93,13 @@ stage() {
         grep -aoE 'SKIPPED .*|^test .* FAILED$' "$log" | sort -u | sed 's/^/    /' || true
         awk '/^---- .* stdout ----$/ { left = 40 } left-- > 0 && NF { print "        " substr($0, 1, 400) }' "$log" | head -n 120 || true
     } >>"$scratch/summary"
-    [[ $status -eq 0 ]] || sed -n '/^failures:$/,$p' "$log" | grep -a -A 3 ' panicked at ' | cut -c 1-700 | head -n 12 >>"$scratch/panics" || true
+    [[ $status -eq 0 ]] || panics "$log" >>"$scratch/panics" || true
+}
+
+# panics LOG: the first lines of each panic, without backtraces.
+panics() {
+    sed -n '/^failures:$/,$p' "$1" | grep -avE '^ +([0-9]+: |at )|^stack backtrace:|^note: ' |
+        grep -a -A 11 ' panicked at ' | cut -c 1-400 | head -n 26
 }
 
 # beside NICENESS FUNCTION: runs the stages of FUNCTION in the background, until `rejoin`.
