@@ -37,11 +37,12 @@ func TestTwoCopiesOfTheExampleShareARoom(t *testing.T) {
 	room := unique("lobby")
 	var programs []*exec.Cmd
 	var sockets []*websocket.Conn
+	var address string
 	users := []string{unique("alice"), unique("bob")}
 	for _, user := range users {
 		program := exec.Command(os.Getenv("SWITCHBOARD_EXAMPLE"))
 		program.Env = []string{"SWITCHBOARD_APIS=" + strings.Join(s.apis, ","), "LISTEN=127.0.0.1:0"}
-		address := s.run(program, "ws://")
+		address = s.run(program, "ws://")
 		socket := s.open(address, "user="+user+"&room="+room)
 		s.equal(must(nextMessage(socket)), Message{Event: "welcome", Topic: "room:" + room})
 		programs, sockets = append(programs, program), append(sockets, socket)
@@ -50,6 +51,11 @@ func TestTwoCopiesOfTheExampleShareARoom(t *testing.T) {
 			s.equal(websocket.IsCloseError(err, websocket.ClosePolicyViolation), true)
 		}
 	}
+
+	banned := unique("banned")
+	s.http("PUT", "/v1/bans/"+banned, map[string]any{})
+	_, refusal := nextMessage(s.open(address, "user="+banned+"&room="+room), "welcome")
+	s.equal(websocket.IsCloseError(refusal, closeSuperseded), true)
 
 	// On a stalled machine, a line can get lost.
 	chatting, stop := context.WithCancel(s.ctx)

@@ -7,6 +7,7 @@ import (
 	"context"
 	"strconv"
 	"strings"
+	"time"
 )
 
 const (
@@ -16,6 +17,9 @@ const (
 
 	closeReasonBytesMax = 123
 	remoteBytesMax      = 255
+
+	// closeWait is the longest wait for the Close of a refused client.
+	closeWait = time.Second
 )
 
 // Policy limits the connections of a user in the whole cluster.
@@ -76,6 +80,8 @@ type Registration struct {
 	// err is the cause of the end, and nil while the registration is open.
 	err   error
 	owner *Owner
+	// closed is set if the registry has ended the registration, and closes after Client.Close.
+	closed chan struct{}
 	// granted says whether the current session has the connection. since is the latest grant.
 	granted bool
 	since   uint64
@@ -216,6 +222,7 @@ func (g *Registration) Err() error {
 
 // wait takes the lock. It returns false if the registration or the context ends first.
 func (g *Registration) wait(ctx context.Context, holds func() bool) bool {
+	defer g.awaitClose(ctx)
 	g.registry.mu.Lock()
 	defer g.registry.mu.Unlock()
 	for g.err == nil && !holds() {
@@ -239,6 +246,19 @@ func (g *Registration) wait(ctx context.Context, holds func() bool) bool {
 		}
 	}
 	return g.err == nil
+}
+
+// awaitClose takes the lock. It lets a client get its close code before the caller gives the socket
+// up.
+func (g *Registration) awaitClose(ctx context.Context) {
+	g.registry.mu.Lock()
+	closed := g.closed
+	g.registry.mu.Unlock()
+	if closed != nil {
+		ctx, cancel := context.WithTimeout(ctx, closeWait)
+		defer cancel()
+		_ = waitFor(ctx, closed)
+	}
 }
 
 // await runs isDone now, and after each change until it returns true. It returns nil if it is done.
@@ -351,7 +371,12 @@ func (g *Registration) tellMissedWithLease() {
 func (g *Registration) evict(cause error, code int, reason string) {
 	if g.err == nil {
 		g.end(cause)
-		g.registry.spawn(func() { g.client.Close(code, truncate(reason, closeReasonBytesMax)) })
+		closed := make(chan struct{})
+		g.closed = closed
+		g.registry.spawn(func() {
+			defer close(closed)
+			g.client.Close(code, truncate(reason, closeReasonBytesMax))
+		})
 		g.registry.syncSoon()
 	}
 }

@@ -76,6 +76,7 @@ func (p *PendingJoin) finish(err error) *PendingJoin {
 // The error is [ErrClosed], [ErrLeft], an [*Error] for an invalid or refused topic, or that of the
 // context. After the last one the join goes on.
 func (g *Registration) Join(ctx context.Context, topic string) error {
+	defer g.awaitClose(ctx)
 	return g.StartJoin(topic).Wait(ctx)
 }
 

@@ -157,6 +157,12 @@ class Example(ClusterTest):
             for member in clients.values():
                 expected = {"event": "chat", "topic": f"room:{room}", "data": {"from": user, "text": "hi"}}
                 self.assertEqual(await receive(member), expected)
+        banned = unique("banned")
+        await self.ban(banned)
+        for query, code in {f"user={banned}": 4004, "user=": 1008, f"user=ann&room={'r' * 200}": 1008}.items():
+            async with connect(f"ws://127.0.0.1:{port}/ws?{query}", proxy=None, open_timeout=PATIENCE) as refused:
+                await asyncio.wait_for(refused.wait_closed(), PATIENCE)
+                self.assertEqual(refused.close_code, code)
 
 
 async def receive(client: ClientConnection) -> Any:

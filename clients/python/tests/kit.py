@@ -175,6 +175,10 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
         async with httpx.AsyncClient(timeout=PATIENCE, trust_env=False) as http:
             return (await http.get(APIS[0] + path)).raise_for_status().json()
 
+    async def ban(self, user: str) -> None:
+        async with httpx.AsyncClient(timeout=PATIENCE, trust_env=False) as http:
+            (await http.put(f"{APIS[0]}/v1/bans/{user}", json={})).raise_for_status()
+
     async def post(self, path: str, body: bytes) -> int:
         async with httpx.AsyncClient(timeout=PATIENCE, trust_env=False) as http:
             return (await http.post(APIS[0] + path, content=body)).status_code

@@ -3,7 +3,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log"
 	"net"
@@ -51,12 +50,12 @@ func serve(registry *switchboard.Registry, w http.ResponseWriter, r *http.Reques
 	}
 	defer registration.Unregister()
 	// After Join, every push to the user or to the room finds this socket.
-	if err := registration.Join(ctx, room); err == nil {
-		registration.Send(switchboard.Message{Event: "welcome", Topic: room})
-	} else if !errors.Is(err, switchboard.ErrClosed) {
+	if registration.Join(ctx, room) != nil {
+		// A refused client has its close code from the registry by now.
 		c.Close(websocket.ClosePolicyViolation, "invalid room")
 		return
 	}
+	registration.Send(switchboard.Message{Event: "welcome", Topic: room})
 	for {
 		_, text, err := socket.ReadMessage()
 		if err != nil {

@@ -61,14 +61,13 @@ class Background:
         task.add_done_callback(self._finished)
         return task
 
-    def tell(self, client: Client, method: str, *arguments: object) -> None:
+    def tell(self, client: Client, method: str, *arguments: object) -> asyncio.Task[None] | None:
         """Calls a method of a client, if the client has it."""
 
         async def call() -> None:
             await getattr(client, method)(*arguments)
 
-        if hasattr(client, method):
-            self.start(call())
+        return self.start(call()) if hasattr(client, method) else None
 
     def _finished(self, task: asyncio.Task[Any]) -> None:
         self._tasks.discard(task)

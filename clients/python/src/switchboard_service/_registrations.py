@@ -1,5 +1,6 @@
 """Registered socket, and the check of its fields."""
 
+import asyncio
 import json
 from dataclasses import dataclass, field
 
@@ -41,6 +42,8 @@ class Registration:
     """Whether the application may have confirmed the connection to its client."""
     _topics: set[str] = field(default_factory=set, repr=False)
     _overdue_writes: int = field(default=0, repr=False)
+    _closing: asyncio.Task[None] | None = field(default=None, repr=False)
+    """Call of `close`, if the registry has ended the registration."""
 
     def _operation(self) -> Json:
         # With `since`, a later session does not take the user from a newer socket.

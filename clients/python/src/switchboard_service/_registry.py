@@ -23,11 +23,14 @@ from ._session import Session
 from ._stream_link import StreamLink
 from ._topics import APP_TOPIC_BYTES_MAX, TOPIC_BYTES_MAX, check_topic
 from ._transport import AsyncTransport
-from ._waiting import running_loop
+from ._waiting import in_time, running_loop
 from ._webhooks import Headers, WebhookVerifier
 
 STREAM_LEASE, HTTP_LEASE = 10.0, 3.0
 """Default lease in seconds. A closed stream shows a death at once, so its lease can be longer."""
+
+CLOSE_WAIT = 1.0
+"""Longest wait for the `close` of a refused client, in seconds."""
 
 CALLS_MAX = 10_000
 """Default maximum of open calls to all sockets."""
@@ -160,7 +163,10 @@ class Registry:
             if runtime:
                 runtime.session.trouble.note("topic", f"a socket can't join its {error}")
             raise
-        return runtime is not None and await runtime.in_loop(runtime.session.join(registration, topic))
+        if runtime and await runtime.in_loop(runtime.session.join(registration, topic)):
+            return True
+        await self._await_close(registration)
+        return False
 
     def leave(self, registration: Registration, topic: str) -> None:
         """Ends a subscription at once. Can be repeated."""
@@ -284,7 +290,14 @@ class Registry:
             if holds(session, registration):
                 return True
             await runtime.in_loop(session.until(partial(_is_settled, session, registration, holds)))
+        await self._await_close(registration)
         return False
+
+    async def _await_close(self, registration: Registration) -> None:
+        """Lets a client get its close code before the caller gives the socket up."""
+        closing, runtime = registration._closing, self._started()
+        if closing and not closing.done() and runtime and closing.get_loop() is runtime.session.loop:
+            await runtime.in_loop(in_time(closing, CLOSE_WAIT))
 
     async def _push(self, receiver: Json, data: object, options: RegistryPushOptions) -> PushResult:
         check(options, RegistryPushOptions)

@@ -94,7 +94,7 @@ class Session:
         """Stops serving a socket, and then closes it."""
         self.unregister(registration)
         text = reason.encode()[:REASON_BYTES_MAX].decode(errors="ignore")
-        self.background.tell(registration._client, "close", code, text)
+        registration._closing = self.background.tell(registration._client, "close", code, text)
 
     def release(self, request: Json) -> None:
         if registration := self.find(request["connection"]):
