@@ -66,7 +66,8 @@ pub(super) async fn drain(args: &DrainArgs) -> Result<(), CommandError> {
     let sentence = match left {
         Some(0) => format!("{name} is drained: all clients have left"),
         Some(left) => {
-            let why = "see its log; its lease may be over, or it can't reach the directory";
+            let why = "see its log; its lease may be over, it can't reach the directory, or it is a server of your \
+                       own that closes no sockets at a drain";
             return Err(CommandError::new(
                 Exit::Failed,
                 format!("{name} still has {left} clients after the deadline: {why}"),

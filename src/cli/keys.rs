@@ -137,7 +137,7 @@ async fn create(args: &CreateArgs) -> Result<(), CommandError> {
         print::line(key.as_bytes())?;
         let until = details.expires.map_or_else(String::new, |until| format!(" until {until}"));
         let roles = details.roles.join(", ");
-        print::note(&format!("{} may {roles}{until}. The key is not shown again", details.name));
+        print::note(&format!("{} has the roles {roles}{until}. The key is not shown again", details.name));
     }
     Ok(())
 }

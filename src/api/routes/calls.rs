@@ -200,7 +200,8 @@ fn explain_obstacle(obstacle: Obstacle) -> &'static str {
         Obstacle::Fenced => "the gateway has no lease, and must not serve it; try again",
         Obstacle::Unreachable => "the gateway can't be reached; try again",
         Obstacle::UnsupportedClient => {
-            "the client takes no calls; it has to connect with calls=true, by a protocol that can answer"
+            "the client takes no calls; it has to connect with calls=true, by a protocol that can answer, or on a \
+             server of your own have the method that answers calls"
         }
         Obstacle::UnsupportedGateway => "the gateway takes no calls; upgrade it, or let its deliver_url answer them",
         Obstacle::Busy => "it has too many open calls or unwritten messages; try again",
