@@ -41,7 +41,7 @@ function commandsOf(name) {
  */
 async function terminal(t, command, awaited) {
   const npm = { npm_config_prefer_offline: 'true', npm_config_audit: 'false', npm_config_update_notifier: 'false' };
-  const own = { SWITCHBOARD_API: `${apis}`, HOST: '127.0.0.1', PORT: '0', WORKERS: '2', npm_config_omit: 'dev' };
+  const own = { SWITCHBOARD_APIS: `${apis}`, HOST: '127.0.0.1', PORT: '0', WORKERS: '2', npm_config_omit: 'dev' };
   const env = { ...process.env, ...npm, ...own };
   const shell = spawn('sh', ['-c', `${command}`], { cwd: checkout, env, detached: true, stdio: ['ignore', 'pipe', 2] });
   t.after(() => shell.exitCode === null && process.kill(-Number(shell.pid), 'SIGKILL'));

@@ -3,7 +3,7 @@ import cluster from 'node:cluster';
 import { Registry } from 'switchboard-service';
 import { WebSocketServer } from 'ws';
 
-const { SWITCHBOARD_API = 'http://127.0.0.1:8101,http://127.0.0.1:8102', SWITCHBOARD_KEY } = process.env;
+const { SWITCHBOARD_APIS = 'http://127.0.0.1:8101,http://127.0.0.1:8102', SWITCHBOARD_KEY } = process.env;
 const { HOST = '127.0.0.1', PORT = '8000', WORKERS = '4' } = process.env;
 
 if (cluster.isPrimary) {
@@ -12,7 +12,7 @@ if (cluster.isPrimary) {
 } else {
   const server = new WebSocketServer({ host: HOST, port: Number(PORT), maxPayload: 65_536 });
   const onDrain = () => server.clients.forEach((socket) => socket.close(1012));
-  const registry = new Registry({ apis: SWITCHBOARD_API, key: SWITCHBOARD_KEY, onDrain });
+  const registry = new Registry({ apis: SWITCHBOARD_APIS, key: SWITCHBOARD_KEY, onDrain });
   process.once('SIGTERM', () => registry.close().then(() => process.exit()));
 
   server.on('connection', (socket, request) => {

@@ -2,7 +2,7 @@
 import ocpp from 'ocpp-rpc';
 import { HandlerError, Registry } from 'switchboard-service';
 
-const { SWITCHBOARD_API = 'http://127.0.0.1:8101,http://127.0.0.1:8102', SWITCHBOARD_KEY } = process.env;
+const { SWITCHBOARD_APIS = 'http://127.0.0.1:8101,http://127.0.0.1:8102', SWITCHBOARD_KEY } = process.env;
 const { HOST = '127.0.0.1', PORT = '9000' } = process.env;
 
 /** @typedef {import('ocpp-rpc').RPCClient} Charger */
@@ -10,7 +10,7 @@ const { HOST = '127.0.0.1', PORT = '9000' } = process.env;
 /** Connected chargers, each with the function that sends it away. @type {Set<() => void>} */
 const dismissals = new Set();
 const onDrain = () => dismissals.forEach((dismiss) => dismiss());
-const registry = new Registry({ apis: SWITCHBOARD_API, key: SWITCHBOARD_KEY, onDrain });
+const registry = new Registry({ apis: SWITCHBOARD_APIS, key: SWITCHBOARD_KEY, onDrain });
 const server = new ocpp.RPCServer({ protocols: ['ocpp1.6'] });
 
 server.auth((accept, reject, { identity }) => {
