@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, mkdtempSync, readFileSync, rmSync } from 'node:fs';
+import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { createRequire } from 'node:module';
 import { tmpdir } from 'node:os';
 import { basename, join } from 'node:path';
@@ -83,6 +83,21 @@ test('a room spans the workers of the chat server', LIMIT, async (t) => {
   assert.deepEqual(stranger.of('said'), []);
   for (const query of ['', `?user=a&room=${'x'.repeat(200)}`])
     assert.equal((await once(new WebSocket(`${url}/${query}`), 'close'))[0], 1008);
+});
+
+test('the excerpt in the guide runs, and outlives bad clients', LIMIT, async (t) => {
+  const excerpt = `${/```js\n([^]*?)```/.exec(readFileSync(`${process.env.GUIDE}`, 'utf8'))?.[1]}`;
+  const listener = "({ host: '127.0.0.1', port: 0 }, function () { console.log(`ws://127.0.0.1:${this.address().port}`); })";
+  const program = excerpt.replace(/apis: '.*'/, `apis: '${apis}'`).replace('({ port: 8000 })', () => listener);
+  assert.doesNotMatch(program, /:\s?8[01]0[012]\b/);
+  writeFileSync(join(checkout, 'examples/own-servers/node/excerpt.js'), program);
+  const url = await terminal(t, commandsOf('node')[0]?.replace('npm start', 'node --preserve-symlinks excerpt.js'), /ws:\S+(?=\n)/);
+  const [ida, rude] = [await openSocket(`${url}/?user=ida`), await openSocket(`${url}/?user=rude`)];
+  rude.socket.send(Buffer.from([255]), { binary: false });
+  await once(rude.socket, 'close');
+  assert.equal((await once(new WebSocket(`${url}/?user=${'x'.repeat(256)}`), 'close'))[0], 1008);
+  await untilOutcome('delivered', () => service.pushToTopic('lobby', { event: 'news', data: 1 }));
+  await eventually(() => assert.ok(ida.of('news').length));
 });
 
 /**
