@@ -28,6 +28,10 @@ const MANY: usize = 10;
 /// Servers that are killed, at even distances within a period of the renewals in Redis.
 const VICTIMS: u32 = 3;
 
+/// Pushes of each server before the first measured one. Until then Node's compiler takes a large
+/// part of the CPU time.
+const WARM_UP_PUSHES: u64 = 20_000;
+
 pub(crate) async fn run(table: &mut Table) {
     let Some(folder) = servers::packages("benches/cluster/peers/ws-server", &["clients/node"]) else { return };
     let is_quick = std::env::args().any(|argument| argument == "--quick");
@@ -45,10 +49,13 @@ async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: 
     for router in [Router::Switchboard, Router::Registry, Router::PubSub] {
         fleets.extend(Fleet::start(&cluster, script, router, count, ttl).await);
     }
-    // Node compiles its hot functions in the first turn.
+    let warm_up = if plan.rounds == 1 { 1 } else { WARM_UP_PUSHES * count as u64 };
     for fleet in &fleets {
-        Load::saturating(&fleet.addresses).run(plan.turn).await;
-        fleet.system.clients.settled().await;
+        let mut pushes = 0;
+        while pushes < warm_up {
+            pushes += Load::saturating(&fleet.addresses).run(plan.turn).await;
+            fleet.system.clients.settled().await;
+        }
     }
     cpu(plan, &format!("{count} servers, saturated"), &fleets, Load::saturating, table).await;
     for fleet in &fleets {
