@@ -113,7 +113,7 @@ export async function openRelay(t) {
       socket.on('error', () => {}).on('close', () => (sockets.delete(socket), near.destroy(), far.destroy()));
     }
     const receiver = new /** @type {any} */ (ws).Receiver({ isServer: true }).on('error', () => {});
-    receiver.on('message', (/** @type {Buffer} */ text) => relay.frames.push(JSON.parse(`${text}`)));
+    receiver.on('message', (/** @type {Buffer} */ text) => relay.frames.push(...[JSON.parse(`${text}`)].flat()));
     // Frames follow the response to the handshake. The receiver unmasks them in place.
     far.once('data', () => near.on('data', (data) => receiver.write(Buffer.from(data))));
     near.pipe(far);

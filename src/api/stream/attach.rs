@@ -38,6 +38,8 @@ struct AttachBody {
     url: Option<String>,
     #[serde(default = "default_lease_ms")]
     lease_ms: u32,
+    #[serde(default)]
+    arrays: bool,
 }
 
 /// Greets the process, and answers its `attach`.
@@ -53,10 +55,9 @@ pub(super) async fn attach<'a>(socket: &mut Socket, peer: &'a Peer) -> Result<At
     frames::write(socket, [Frame::Text(hello.to_string().into())]).await?;
     let first = Deadline::after(ATTACH_WITHIN).limit(frames::next(socket)).await;
     let first = first.map_err(|_| End::Violation("no `attach` within 10 s".into()))??;
-    let head = first.head()?;
-    if head.kind != "attach" {
-        return Err(End::Violation("the first frame must be `attach`".into()));
-    }
+    let mut heads = first.heads()?;
+    let head = heads.next().filter(|head| head.kind == "attach" && heads.next().is_none());
+    let head = head.ok_or_else(|| End::Violation("the first frame must be `attach`, alone in its message".into()))?;
     let (id, body) = (head.id()?, head.body());
     let result = await_with_heartbeats(socket, peer, async { carry_out(peer, body?).await }).await?;
     let response = result.as_ref().map(|(_, answer)| answer::json(StatusCode::OK, answer)).map_err(Clone::clone);
@@ -79,7 +80,7 @@ async fn await_with_heartbeats<T>(socket: &mut Socket, peer: &Peer, work: impl F
 
 /// Attaches the session of the process, or a new one if that is over.
 async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>, SyncAnswer), Error> {
-    let AttachBody { gateway, nonce, attachment: number, session, url, lease_ms } = body;
+    let AttachBody { gateway, nonce, attachment: number, session, url, lease_ms, arrays } = body;
     if number == 0 {
         return Err(Error::bad_request("attachment: 0; the first one is 1"));
     }
@@ -110,7 +111,7 @@ async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>,
     let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
     let (place, revision) = attached.ok_or_else(over)?;
     let answer = sync::first_answer(&peer.api, place.stream.id.epoch).await?;
-    Ok((AttachedStream::new(peer, place, process.0, revision), answer))
+    Ok((AttachedStream::new(peer, place, process.0, revision, arrays), answer))
 }
 
 /// Records an attachment in the directory. `None` if the process has no such session.

@@ -22,7 +22,7 @@ use tokio::time::sleep;
 use tokio_tungstenite::tungstenite::Message;
 
 use super::Peer;
-use super::frames::{self, CLOSE_WITHIN, End, Incoming, Socket};
+use super::frames::{self, CLOSE_WITHIN, End, Head, Incoming, Socket};
 use super::pushes::Pushes;
 use crate::Error;
 use crate::middleware::access;
@@ -68,6 +68,8 @@ pub(super) struct AttachedStream<'a> {
     name: Arc<str>,
     /// Revision of the attachment.
     revision: Revision,
+    /// Whether the process takes arrays of frames.
+    arrays: bool,
     requests: Semaphore,
     /// Whether the process has used the stream. A process that gives an `attach` up closes its
     /// stream, which then says nothing about its life.
@@ -75,8 +77,9 @@ pub(super) struct AttachedStream<'a> {
 }
 
 impl<'a> AttachedStream<'a> {
-    pub(super) fn new(peer: &'a Peer, place: StreamPlace, name: Arc<str>, revision: Revision) -> Self {
-        Self { peer, place, name, revision, requests: Semaphore::new(REQUESTS_MAX), is_confirmed: false.into() }
+    pub(super) fn new(peer: &'a Peer, place: StreamPlace, name: Arc<str>, revision: Revision, arrays: bool) -> Self {
+        let requests = Semaphore::new(REQUESTS_MAX);
+        Self { peer, place, name, revision, arrays, requests, is_confirmed: false.into() }
     }
 
     fn stream(&self) -> &CarriedStream {
@@ -127,20 +130,22 @@ impl<'a> AttachedStream<'a> {
     async fn read(&self, source: &mut SplitStream<Socket>, pushes: &Pushes<'_>) -> End {
         let mut requests = FuturesUnordered::new();
         loop {
-            tokio::select! {
-                Some(()) = requests.next() => {}
-                frame = frames::next(source) => match frame.and_then(|frame| self.take(&frame, pushes)) {
-                    Ok(request) => requests.extend(request),
-                    Err(end) => return end,
-                },
+            let message = tokio::select! {
+                Some(()) = requests.next() => continue,
+                message = frames::next(source) => message,
+            };
+            let taken = message.and_then(|message| {
+                self.is_confirmed.store(true, Ordering::Relaxed);
+                message.heads()?.try_for_each(|head| self.take(&head, &message, pushes).map(|it| requests.extend(it)))
+            });
+            if let Err(end) = taken {
+                return end;
             }
         }
     }
 
     /// Handles a frame, and returns the rest of the work for a request.
-    fn take(&self, frame: &Incoming, pushes: &Pushes<'_>) -> Result<Option<BoxFuture<'_, ()>>, End> {
-        self.is_confirmed.store(true, Ordering::Relaxed);
-        let head = frame.head()?;
+    fn take(&self, head: &Head<'_>, frame: &Incoming, pushes: &Pushes<'_>) -> Result<Option<BoxFuture<'_, ()>>, End> {
         match &*head.kind {
             "result" => {
                 let body = head.body_text().map(|text| frame.json.slice_ref(text.as_bytes()));
@@ -148,7 +153,7 @@ impl<'a> AttachedStream<'a> {
             }
             "ack" => self.stream().acknowledge(head.seq()?),
             _ if self.stream().is_overrun() => return Err(End::Violation("the process reads no responses".into())),
-            "push" => pushes.add(head.id()?, &head, frame),
+            "push" => pushes.add(head.id()?, head, frame),
             "sync" => return Ok(Some(self.respond(head.id()?, self.sync(head.body())))),
             "end" => return Ok(Some(self.respond(head.id()?, self.end(head.body())))),
             kind => {
@@ -196,7 +201,12 @@ impl<'a> AttachedStream<'a> {
     async fn write(&self, sink: &mut SplitSink<Socket, Message>) -> End {
         loop {
             self.stream().queued().await;
-            if let Err(end) = frames::write(sink, self.stream().take_unwritten()).await {
+            let unwritten = self.stream().take_unwritten();
+            let written = match self.arrays {
+                true => frames::write(sink, frames::in_arrays(unwritten)).await,
+                false => frames::write(sink, unwritten).await,
+            };
+            if let Err(end) = written {
                 return end;
             }
         }

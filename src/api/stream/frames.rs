@@ -24,6 +24,9 @@ use crate::{Api, Error, telemetry};
 /// Size of the buffers of a socket, in bytes. Every idle process keeps them.
 const BUFFER_BYTES: usize = 8 << 10;
 
+/// Most bytes of a message with an array of frames. Each open push keeps its whole message.
+const ARRAY_BYTES_MAX: usize = 64 << 10;
+
 /// Longest wait for the last frames to leave.
 pub(super) const CLOSE_WITHIN: Duration = Duration::from_secs(1);
 
@@ -71,7 +74,7 @@ pub(super) async fn socket(upgraded: Upgraded) -> Socket {
     WebSocketStream::from_raw_socket(TokioIo::new(upgraded), Role::Server, Some(config)).await
 }
 
-/// Frame of the process.
+/// Message of the process: a frame, or an array of frames.
 #[derive(Debug)]
 pub(super) struct Incoming {
     pub(super) json: Bytes,
@@ -98,8 +101,19 @@ impl Incoming {
         Ok(Self { json: bytes.split_to(length), payload: Some(bytes) })
     }
 
-    pub(super) fn head(&self) -> Result<Head<'_>, End> {
-        serde_json::from_slice(&self.json).map_err(|error| End::Violation(format!("malformed frame: {error}")))
+    /// Frames of the message, in their order.
+    pub(super) fn heads(&self) -> Result<impl Iterator<Item = Head<'_>>, End> {
+        // Serde checks each part of bytes for UTF-8, but trusts a text.
+        let text = str::from_utf8(&self.json).map_err(|_| End::Violation("a frame is not UTF-8".into()))?;
+        let parsed = if !text.trim_ascii_start().starts_with('[') {
+            serde_json::from_str(text).map(|head| (Some(head), Vec::new()))
+        } else if self.payload.is_none() && text.len() <= ARRAY_BYTES_MAX {
+            serde_json::from_str(text).map(|heads| (None, heads))
+        } else {
+            return Err(End::Violation(format!("an array is a text message of at most {ARRAY_BYTES_MAX} bytes")));
+        };
+        let (lone, many) = parsed.map_err(|error| End::Violation(format!("malformed frame: {error}")))?;
+        Ok(lone.into_iter().chain(many))
     }
 }
 
@@ -131,7 +145,7 @@ impl<'a> Head<'a> {
     }
 }
 
-/// Reads the next frame. Cancel-safe.
+/// Reads the next message. Cancel-safe.
 pub(super) async fn next(
     socket: &mut (impl Stream<Item = tungstenite::Result<Message>> + Unpin),
 ) -> Result<Incoming, End> {
@@ -145,6 +159,27 @@ pub(super) async fn next(
             Some(Ok(Message::Close(_)) | Err(_)) | None => Err(End::Lost),
         };
     }
+}
+
+/// Joins neighbouring text frames into arrays.
+pub(super) fn in_arrays(frames: Vec<Frame>) -> impl Iterator<Item = Frame> {
+    let mut frames = frames.into_iter().peekable();
+    std::iter::from_fn(move || {
+        let mut message = frames.next()?;
+        let Frame::Text(json) = &mut message else { return Some(message) };
+        let first_bytes = json.len();
+        // The brackets and a comma take three bytes.
+        let fits = |next: &Frame, bytes| matches!(next, Frame::Text(next) if bytes + next.len() + 3 <= ARRAY_BYTES_MAX);
+        while let Some(Frame::Text(next)) = frames.next_if(|next| fits(next, json.len())) {
+            json.push(b',');
+            json.extend_from_slice(&next);
+        }
+        if json.len() > first_bytes {
+            json.insert(0, b'[');
+            json.push(b']');
+        }
+        Some(message)
+    })
 }
 
 /// Writes frames with as few system calls as the buffer allows.

@@ -28,6 +28,41 @@ async fn binary_payloads_pass_as_they_are_in_both_directions() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn frames_share_messages_in_their_order_and_only_for_a_process_that_asks() {
+    let cluster = Cluster::start(1, 1).await;
+    let (mut plain, mut asking) = (Stream::start(&cluster, "gw-1", "a").await, Stream::open(&cluster, "gw-1").await);
+    asking.arrays = Some(Vec::new());
+    asking = asking.attached("b", 1, None).await;
+    asking.register(&["ann"], &[]).await;
+    // The deliveries are larger than their pushes, and don't fit into one array.
+    let push = |n: u64| {
+        let (name, data) = if n == 9 { ("data_b64", json!("AAE=")) } else { ("data", json!(n)) };
+        json!({ "type": "push", "id": n, "body": { "user": "ann", name: data, "timeout_ms": LONG_MS } })
+    };
+    let mut pushes: Vec<_> = (0..700).map(push).collect();
+    pushes.push(json!({ "type": "push", "id": 700, "body": { "user": 7 } }));
+    plain.send(Message::text(json!(pushes).to_string())).await;
+    assert_eq!(plain.frame("response").await["status"], 400, "a wrong push concerns no other one");
+    let mut results = Vec::new();
+    for n in 0..700 {
+        let frame = asking.frame("deliver").await;
+        let (name, data) = if n == 9 { ("bytes", json!([0, 1])) } else { ("data", json!(n)) };
+        assert_eq!((&frame["seq"], &frame["body"][name]), (&json!(n + 1), &data));
+        let written = json!([{ "connection": frame["body"]["connections"][0], "status": "written" }]);
+        results.push(json!({ "type": "result", "re": n + 1, "body": { "results": written } }));
+        if results.len() == 20 {
+            asking.send(Message::text(json!(std::mem::take(&mut results)).to_string())).await;
+        }
+    }
+    for n in 0..700 {
+        let response = plain.frame("response").await;
+        assert_eq!((&response["re"], &response["body"]["delivered"]), (&json!(n), &json!(1)), "{response}");
+    }
+    let sizes = asking.arrays.unwrap();
+    assert!(sizes.len() > 1 && sizes.iter().all(|size| *size <= 65_536), "{sizes:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_of_a_stream_keep_their_order_beside_a_stalled_receiver_which_is_told() {
     let cluster = Cluster::start(1, 2).await;
     let mut sender = Stream::start(&cluster, "gw-1", "a").await;

@@ -16,6 +16,10 @@ pub struct Stream {
     socket: WebSocketStream<TcpStream>,
     /// Frames that came before the response to a request.
     unread: VecDeque<Value>,
+    /// Rest of the latest array.
+    rest: VecDeque<Value>,
+    /// Sizes in bytes of the arrays so far, if the process takes arrays.
+    pub arrays: Option<Vec<usize>>,
     last_id: u64,
     /// Session of the response to `attach`.
     pub session: String,
@@ -38,7 +42,8 @@ impl Stream {
                 }
                 Err(error) => panic!("{error}"),
             };
-        let mut stream = Self { socket, unread: VecDeque::new(), last_id: 0, session: String::new() };
+        let mut stream =
+            Self { socket, unread: [].into(), rest: [].into(), arrays: None, last_id: 0, session: String::new() };
         stream.frame("hello").await;
         Ok(stream)
     }
@@ -69,7 +74,10 @@ impl Stream {
 
     pub async fn attach(&mut self, name: &str, number: u64, session: Option<&str>) -> (u64, Value) {
         let url = format!("wss://{name}.example/");
-        let body = json!({ "gateway": name, "nonce": name, "attachment": number, "session": session, "lease_ms": 60_000, "url": url });
+        let mut body = json!({ "gateway": name, "nonce": name, "attachment": number, "session": session, "lease_ms": 60_000, "url": url });
+        if self.arrays.is_some() {
+            body["arrays"] = json!(true);
+        }
         self.request("attach", body).await
     }
 
@@ -157,21 +165,28 @@ impl Stream {
     async fn read(&mut self) -> Result<Value, Option<u16>> {
         let next = async {
             loop {
-                let frame: Value = match self.socket.next().await {
-                    Some(Ok(Message::Text(text))) => serde_json::from_str(&text).unwrap(),
+                if let Some(frame) = self.rest.pop_front() {
+                    if frame["type"] == "heartbeat" {
+                        continue;
+                    }
+                    return Ok(frame);
+                }
+                self.rest = match self.socket.next().await {
+                    Some(Ok(Message::Text(text))) if text.starts_with('[') => {
+                        self.arrays.as_mut().expect("the process takes arrays").push(text.len());
+                        serde_json::from_str(&text).unwrap()
+                    }
+                    Some(Ok(Message::Text(text))) => [serde_json::from_str(&text).unwrap()].into(),
                     Some(Ok(Message::Binary(bytes))) => {
                         let (length, rest) = bytes.split_first_chunk().unwrap();
                         let (json, payload) = rest.split_at(u32::from_be_bytes(*length) as usize);
                         let mut frame: Value = serde_json::from_slice(json).unwrap();
                         frame["body"]["bytes"] = json!(payload);
-                        frame
+                        [frame].into()
                     }
                     Some(Ok(Message::Close(frame))) => return Err(frame.map(|frame| frame.code.into())),
                     _ => return Err(None),
                 };
-                if frame["type"] != "heartbeat" {
-                    return Ok(frame);
-                }
             }
         };
         in_time("a frame", next).await

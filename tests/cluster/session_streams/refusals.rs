@@ -48,8 +48,10 @@ async fn a_wrong_request_fails_alone_and_names_its_cause() {
 async fn a_malformed_frame_closes_its_stream_and_leaves_the_session() {
     let cluster = Cluster::start(1, 1).await;
     let mut stream = Stream::start(&cluster, "gw-1", "chat").await;
-    let frames = [Message::text("{"), Message::text(r#"{"type":"result"}"#), Message::binary(vec![0, 0, 0, 9, 1])];
-    for (number, frame) in (2..).zip(frames) {
+    let too_long = json!(vec![json!({ "type": "ack", "seq": 0 }); 3000]).to_string();
+    let texts = ["{", r#"{"type":"result"}"#, "[1]", &too_long].map(Message::text);
+    let binaries = [&[0, 0, 0, 9, 1][..], b"\0\0\0\x02[]"].map(Message::binary);
+    for (number, frame) in (2..).zip(texts.into_iter().chain(binaries)) {
         stream.send(frame).await;
         assert_eq!(stream.closed().await, Some(1008));
         stream = stream.moved(&cluster, "gw-1", ("chat", number)).await;

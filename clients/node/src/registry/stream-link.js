@@ -176,7 +176,7 @@ export class StreamLink {
     try {
       await stream.opened;
       if (!this.#needsCarrier) return stream.close();
-      const body = { ...this.#identity, attachment: ++this.#attachment, session: this.#session.id };
+      const body = { ...this.#identity, attachment: ++this.#attachment, session: this.#session.id, arrays: true };
       const sentAt = performance.now();
       await ask(stream, 'attach', body, this.#stretched(REQUEST_MS), (answer) => this.#adopt(stream, answer, sentAt));
     } catch (error) {

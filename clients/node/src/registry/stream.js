@@ -14,6 +14,9 @@ const [CHECKS_PER_HEARTBEAT, SILENT_CHECKS] = [4, 10];
 /** Maximum size of the body of a refusal that is read. */
 const REFUSAL_BYTES_MAX = 16_384;
 
+/** Most characters in an array of frames. The carrier takes 64 KiB, and a character has up to 3. */
+const ARRAY_LENGTH_MAX = 21_000;
+
 /** Room for the fields of a frame around its body. */
 export const ENVELOPE_BYTES = 64;
 
@@ -54,6 +57,9 @@ export class Stream {
   #received = 0;
   #acknowledged = 0;
   #isCorked = false;
+  /** Frames for the next message, with commas between them. */
+  #gathered = '';
+  #isArray = false;
   #quietChecks = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #watchdog;
@@ -116,6 +122,7 @@ export class Stream {
     if (this.isClosed) return;
     this.isClosed = true;
     clearInterval(this.#watchdog);
+    this.#sendGathered();
     if (this.#isCorked) this.#tcp?.uncork();
     if (code === 1000 && this.#tcp) this.#socket.close(code);
     this.#socket.terminate();
@@ -133,7 +140,9 @@ export class Stream {
   #receive(data, isBinary) {
     if (this.isClosed) return;
     try {
-      this.#handle(decode(data, isBinary));
+      const message = isBinary ? decodeBinary(data) : JSON.parse(data.toString());
+      if (!Array.isArray(message)) return this.#handle(message);
+      for (const frame of message) if (!this.isClosed) this.#handle(frame);
     } catch (error) {
       // The sender of a delivery that is lost with its stream follows up with a notice.
       this.#handlers.error(error);
@@ -174,6 +183,8 @@ export class Stream {
   #serve({ type, seq, body }) {
     this.#received = seq;
     if (type !== 'deliver' && type !== 'query') return this.#answer(seq, {});
+    if (typeof body.data_b64 === 'string')
+      Object.assign(body, { data: Buffer.from(body.data_b64, 'base64'), data_b64: undefined });
     const caller = type === 'query' || body.call ? new AbortController() : undefined;
     const result =
       caller && type === 'query'
@@ -200,10 +211,19 @@ export class Stream {
     this.#send(`{"type":"result","re":${seq},"body":${fitted(body, this.hello.frame_bytes_max - ENVELOPE_BYTES)}}`);
   }
 
-  /** @param {string | Buffer} message */
-  #send(message) {
+  /** @param {string | Buffer} frame */
+  #send(frame) {
     this.#cork();
-    this.#socket.send(message);
+    const isText = typeof frame === 'string';
+    if (!isText || this.#gathered.length + frame.length > ARRAY_LENGTH_MAX) this.#sendGathered();
+    if (!isText) return this.#socket.send(frame);
+    this.#isArray = this.#gathered !== '';
+    this.#gathered = this.#isArray ? `${this.#gathered},${frame}` : frame;
+  }
+
+  #sendGathered() {
+    if (this.#gathered !== '') this.#socket.send(this.#isArray ? `[${this.#gathered}]` : this.#gathered);
+    this.#gathered = '';
   }
 
   /** Gathers the frames of one turn of the event loop into one write. */
@@ -216,27 +236,19 @@ export class Stream {
 
   #flush = () => {
     if (this.isClosed) return;
-    if (this.#received > this.#acknowledged) this.#socket.send(`{"type":"ack","seq":${this.#received}}`);
+    if (this.#received > this.#acknowledged) this.#send(`{"type":"ack","seq":${this.#received}}`);
     this.#acknowledged = this.#received;
+    this.#sendGathered();
     this.#isCorked = false;
     this.#tcp?.uncork();
   };
 }
 
-/**
- * @param {Buffer} data
- * @param {boolean} isBinary
- */
-function decode(data, isBinary) {
-  if (isBinary) {
-    const end = 4 + data.readUInt32BE(0);
-    const frame = JSON.parse(data.toString('utf8', 4, end));
-    if (frame.body) frame.body.data = data.subarray(end);
-    return frame;
-  }
-  const frame = JSON.parse(data.toString());
-  const text = frame.body?.data_b64;
-  if (typeof text === 'string') Object.assign(frame.body, { data: Buffer.from(text, 'base64'), data_b64: undefined });
+/** @param {Buffer} data */
+function decodeBinary(data) {
+  const end = 4 + data.readUInt32BE(0);
+  const frame = JSON.parse(data.toString('utf8', 4, end));
+  if (frame.body) frame.body.data = data.subarray(end);
   return frame;
 }
 
