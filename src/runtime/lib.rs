@@ -3,6 +3,7 @@
 //!
 //! - [`net`]: listeners, connections and HTTP
 //! - [`clock`], [`random`], [`threads`]: time, random numbers, threads
+//! - [`own_wakes`]: tasks whose parts wake each other without waking a thread
 //! - [`limit`]: sizes that tests can shrink
 //! - [`secrets`]: the shared secrets of a cluster
 //! - [`signature`] of requests to webhooks, upstream services and custom gateways
@@ -17,6 +18,7 @@ pub mod keyed_queue;
 pub mod limit;
 pub mod lock;
 pub mod net;
+pub mod own_wakes;
 pub mod random;
 pub mod secret_file;
 pub mod secrets;

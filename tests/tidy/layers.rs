@@ -22,13 +22,14 @@ const ARROWS: [(&str, &[&str]); 10] = [
 ];
 
 /// Parts of `src/runtime/` that each part may import.
-const RUNTIME_ARROWS: [(&str, &[&str]); 14] = [
+const RUNTIME_ARROWS: [(&str, &[&str]); 15] = [
     ("simulation", &[]),
     ("clock", &["simulation"]),
     ("threads", &["clock", "simulation"]),
     ("random", &[]),
     ("limit", &["simulation"]),
     ("lock", &[]),
+    ("own_wakes", &[]),
     ("task_set", &["lock"]),
     ("signature", &[]),
     ("expiring_map", &["random"]),

@@ -2,6 +2,7 @@
 //! heartbeats, and its end.
 
 use std::convert::Infallible;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -14,6 +15,7 @@ use serde::Deserialize;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{AttachmentCommand, AttachmentId, Revision, Serial};
 use switchboard_push::carrier::{CarriedStream, StreamPlace, TICK};
+use switchboard_runtime::own_wakes;
 use switchboard_wire::http::{Applied, EndSessionBody, ErrorCode, OpBody};
 use switchboard_wire::peer::Answer;
 use switchboard_wire::request::DirectoryRequest;
@@ -92,7 +94,7 @@ impl<'a> AttachedStream<'a> {
         tracing::info!(gateway = %self.name, epoch, attachment = number, "a session is attached to this gateway");
         let (mut sink, mut source) = socket.split();
         peer.api.metrics.session_streams.increment(1);
-        let end = self.run(&mut sink, &mut source).await;
+        let end = own_wakes::absorbing(pin!(self.run(&mut sink, &mut source))).await;
         peer.api.metrics.session_streams.decrement(1);
         tracing::info!(gateway = %self.name, epoch, attachment = number, ?end, "a session stream has ended");
         let (last, revision) = (self.stream().take_unwritten(), self.revision);

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::io::Write;
 use std::time::Duration;
 
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use bytes::{Buf, Bytes};
 use futures_util::{FutureExt, Sink, SinkExt, Stream, StreamExt};
@@ -214,12 +215,17 @@ pub(super) fn response(api: &Api, id: u64, response: Result<Response, Error>) ->
         telemetry::limit_exceeded(&api.process, limit);
     }
     let response = response.into_response();
-    let status = response.status().as_u16();
+    let status = response.status();
     let body = axum::body::to_bytes(response.into_body(), usize::MAX).now_or_never().and_then(Result::ok);
-    let body = body.expect("these bodies are in memory");
+    response_of(id, status, &body.expect("these bodies are in memory"))
+}
+
+/// Frame with this status and body.
+pub(super) fn response_of(id: u64, status: StatusCode, body: &[u8]) -> Vec<u8> {
+    let status = status.as_u16();
     let mut frame = Vec::with_capacity(body.len() + 80);
     write!(frame, r#"{{"type":"response","re":{id},"status":{status},"body":"#).expect("a vector takes all bytes");
-    frame.extend_from_slice(if body.is_empty() { b"null" } else { &body });
+    frame.extend_from_slice(if body.is_empty() { b"null" } else { body });
     frame.push(b'}');
     frame
 }

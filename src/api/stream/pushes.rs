@@ -10,7 +10,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::response::Response;
+use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures_util::FutureExt;
@@ -201,14 +201,21 @@ impl<'a> Pushes<'a> {
         }
         requests.first_mut().into_iter().for_each(|first| first.departure = Some(Arc::clone(&departure)));
         for ((id, request), result) in ids.into_iter().zip(&requests).zip(send(api, "stream", &requests).await) {
-            self.conclude(id, request, result.map(|report| answers::single((request, &report))).map_err(Error::from));
+            self.conclude(
+                id,
+                request,
+                result.map(|report| answers::single_body((request, &report))).map_err(Error::from),
+            );
         }
     }
 
-    fn conclude(&self, id: u64, request: &PushRequest, response: Result<Response, Error>) {
+    fn conclude(&self, id: u64, request: &PushRequest, response: Result<(StatusCode, Vec<u8>), Error>) {
         let mut state = self.state.lock();
         (state.open, state.bytes) = (state.open - 1, state.bytes - request.message.data.bytes());
         drop(state);
-        self.stream.tell(frames::response(&self.peer.api, id, response));
+        self.stream.tell(match response {
+            Ok((status, body)) => frames::response_of(id, status, &body),
+            Err(error) => frames::response(&self.peer.api, id, Err(error)),
+        });
     }
 }

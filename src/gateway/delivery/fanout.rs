@@ -16,6 +16,7 @@ use std::time::Duration;
 use switchboard_api::shares::{SharePermit, Shares};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Revision, Serial, scope};
+use switchboard_runtime::own_wakes;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::client::PushTail;
 use switchboard_wire::delivery::{
@@ -117,6 +118,7 @@ impl YieldCounter {
                 return Poll::Ready(());
             }
             is_queued = true;
+            own_wakes::must_yield();
             context.waker().wake_by_ref();
             Poll::Pending
         })

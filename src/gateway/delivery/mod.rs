@@ -16,6 +16,7 @@ use switchboard_push::carrier::Carrier;
 use switchboard_push::view::View;
 use switchboard_push::{self as push, Local};
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::own_wakes;
 use switchboard_runtime::random::Hashing;
 use switchboard_wire::call::{Call, CallOutcome};
 use switchboard_wire::client::PushTail;
@@ -132,6 +133,7 @@ impl EnteredBytes {
     pub(super) async fn yield_if_due(&mut self) {
         if self.is_due() {
             self.0 = 0;
+            own_wakes::must_yield();
             yield_now().await;
         }
     }

@@ -7,13 +7,16 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::io;
+use std::pin::pin;
 use std::sync::Arc;
 
+use futures_util::future::join;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_push::carrier::EnteredDeliveries;
 use switchboard_push::{Local, hops};
 use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
+use switchboard_runtime::own_wakes;
 use switchboard_runtime::random::Hashing;
 use switchboard_wire::delivery::{Delivery, DeliveryBatch};
 use switchboard_wire::frames::{LinkAnswer, LinkRequest};
@@ -122,7 +125,8 @@ pub(crate) async fn serve(
         }
         ended
     };
-    let (read, written) = tokio::join!(read, async move { framed::write_all(writer, &mut queue, WRITE_STALL).await });
+    let write = async move { framed::write_all(writer, &mut queue, WRITE_STALL).await };
+    let (read, written) = own_wakes::absorbing(pin!(join(read, write))).await;
     read.and(written)
 }
 

@@ -21,10 +21,16 @@ pub(crate) type Pushed<'a> = (&'a PushRequest, &'a PushReport);
 
 /// Answer to a single push.
 pub(crate) fn single(pushed: Pushed<'_>) -> Response {
+    let (status, body) = single_body(pushed);
+    RevisionHeaders::revision(pushed.1.revision).onto(answer::encoded(status, body))
+}
+
+/// Status and body of that answer.
+pub(crate) fn single_body(pushed: Pushed<'_>) -> (StatusCode, Vec<u8>) {
     let mut json = Json(Vec::with_capacity(ANSWER_BYTES_USUAL));
     let status = json.push(pushed);
     json.flag(",\"stale\":", &pushed.1.is_stale).raw("}");
-    RevisionHeaders::revision(pushed.1.revision).onto(answer::encoded(status, json.0))
+    (status, json.0)
 }
 
 /// Answer to a batch. An independent push has all that its own request would have told.
