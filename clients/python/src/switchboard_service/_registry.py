@@ -163,7 +163,7 @@ class Registry:
             if runtime:
                 runtime.session.trouble.note("topic", f"a socket can't join its {error}")
             raise
-        if runtime and await runtime.in_loop(runtime.session.join(registration, topic)):
+        if runtime is not None and await runtime.in_loop(runtime.session.join(registration, topic)):
             return True
         await self._await_close(registration)
         return False
