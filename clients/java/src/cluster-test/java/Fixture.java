@@ -143,11 +143,16 @@ abstract class Fixture {
 
     /** Starts a cluster with these flags, and returns the addresses of its only gateway. */
     final JsonNode ownCluster(String... flags) throws Exception {
+        return ownCluster(folder(), flags);
+    }
+
+    /** The same, with the folder of the cluster inside this one. */
+    final JsonNode ownCluster(Path parent, String... flags) throws Exception {
         ProcessBuilder command = new ProcessBuilder(System.getenv("SWITCHBOARD_PROGRAM"), "dev", "--ports", "auto",
                 "--directories", "1", "--gateways", "1", "--lease", "60s");
         command.command().addAll(List.of(flags));
         command.environment().keySet().removeIf(name -> name.startsWith("SWITCHBOARD_"));
-        command.environment().put("TMPDIR", folder().toString());
+        command.environment().put("TMPDIR", parent.toString());
         return json(lineOf(start(command), "{")).path("gateways").path(0);
     }
 
