@@ -1,6 +1,6 @@
 /** Writes of pushes to the sockets of a process: once, and within the time of the push. */
 import { setMaxListeners } from 'node:events';
-import { RecentWrites, fingerprintOf } from './recent-writes.js';
+import { RecentWrites, WRITTEN, fingerprintOf } from './recent-writes.js';
 
 /** @import { IncomingCall } from './open-calls.js' */
 
@@ -48,7 +48,7 @@ const TIMEOUT_MS = 1900;
  */
 
 /** @type {Record<'written' | 'gone' | 'timeout', Receipt>} */
-const RECEIPTS = { written: { status: 'written' }, gone: { status: 'gone' }, timeout: { status: 'timeout' } };
+const RECEIPTS = { written: WRITTEN, gone: { status: 'gone' }, timeout: { status: 'timeout' } };
 
 export class Deliveries {
   #recent = new RecentWrites();

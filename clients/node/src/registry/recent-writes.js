@@ -1,26 +1,52 @@
-/** Memory of the pushes that their senders may repeat, so that each is written once. */
-
-/** @import { Message, Outcome } from './deliveries.js' */
-
-/** Number of remembered writes, as in the gateways of Switchboard. */
-const WRITES_MAX = 65_536;
-
-/** @typedef {{ fingerprint: number, outcome: Outcome }} Write */
-
 /**
- * Writes of one push. Most pushes have one receiver, which needs no map.
- * @typedef {Write & { id: string, serial: number, others: Map<number, Write> | undefined,
- *   next: Writes | undefined }} Writes `next` is the next younger push
+ * Memory of the pushes that their senders may repeat, so that each is written once. It holds numbers
+ * only: an object for each push would cost the garbage collector more than the write costs.
  */
 
+/** @import { Message, Outcome, Receipt } from './deliveries.js' */
+
+/** Least number of remembered writes, as in the gateways of Switchboard. */
+const WRITES_MAX = 65_536;
+
+/** Places of a table, which is at most half full. */
+const PLACES = 2 * WRITES_MAX;
+
+/** Numbers in a place: the two halves of a key, and the fingerprint. */
+const WIDTH = 3;
+
+/** Usual outcome, which takes no further memory. @type {Receipt} */
+export const WRITTEN = { status: 'written' };
+
+/** Hash table with linear probing. A free place has the fingerprint 0. */
+class Table {
+  numbers = new Int32Array(PLACES * WIDTH);
+  /** Outcomes other than `WRITTEN`, by index. @type {Map<number, Outcome>} */
+  outcomes = new Map();
+  count = 0;
+  /** IDs of the first and the last push. */
+  firstId = '';
+  lastId = '';
+
+  /**
+   * Index of the place that has this key, or else of the free one for it.
+   * @param {number} high
+   * @param {number} low
+   */
+  find(high, low) {
+    for (let place = Math.imul(high ^ low, 0x9e3779b1) >>> 15; ; place++) {
+      const at = (place % PLACES) * WIDTH;
+      if (!this.numbers[at + 2] || (this.numbers[at] === high && this.numbers[at + 1] === low)) return at;
+    }
+  }
+}
+
 export class RecentWrites {
-  /** @type {Map<string, Writes>} */
-  #byId = new Map();
-  /** @type {Writes | undefined} */
-  #oldest;
-  /** @type {Writes | undefined} */
-  #newest;
-  #count = 0;
+  /** The newest first. @type {Table[]} */
+  #tables = [];
+  #id = '';
+  /** Hash of that ID in 64 bits. Two pushes with the same one would be refused, not lost. */
+  #high = 0;
+  #low = 0;
 
   /**
    * Writes a message to a socket, unless that has happened before.
@@ -31,49 +57,54 @@ export class RecentWrites {
    * @returns {Outcome}
    */
   once(id, fingerprint, serial, write) {
-    const writes = this.#byId.get(id);
-    const earlier = writes?.serial === serial ? writes : writes?.others?.get(serial);
-    if (earlier) return earlier.fingerprint === fingerprint ? earlier.outcome : { status: 'refused' };
-    const outcome = write();
-    this.#count++;
-    if (writes) (writes.others ??= new Map()).set(serial, { fingerprint, outcome });
-    else this.#append({ id, serial, fingerprint, outcome, others: undefined, next: undefined });
+    if (id !== this.#id) [this.#id, this.#high, this.#low] = [id, mix(1, id, 0x5bd1e995), mix(2, id, 0x2c1b3c6d)];
+    const [high, low] = [this.#high, this.#low ^ serial];
+    for (const table of this.#tables) {
+      const at = table.find(high, low);
+      const earlier = table.numbers[at + 2];
+      if (earlier) return earlier === fingerprint ? (table.outcomes.get(at) ?? WRITTEN) : { status: 'refused' };
+    }
+    const table = this.#tableWithRoom();
+    const [at, outcome] = [table.find(high, low), write()];
+    table.numbers[at] = high;
+    table.numbers[at + 1] = low;
+    table.numbers[at + 2] = fingerprint;
+    if (table.count++ === 0) table.firstId = id;
+    table.lastId = id;
+    if (outcome !== WRITTEN) table.outcomes.set(at, outcome);
     return outcome;
   }
 
-  /** @param {Writes} writes */
-  #append(writes) {
-    this.#byId.set(writes.id, writes);
-    if (this.#newest) this.#newest.next = writes;
-    this.#newest = writes;
-    let oldest = this.#oldest ?? writes;
-    for (; oldest.next && this.#count - countOf(oldest) >= WRITES_MAX; oldest = oldest.next) {
-      this.#byId.delete(oldest.id);
-      this.#count -= countOf(oldest);
-    }
-    this.#oldest = oldest;
+  #tableWithRoom() {
+    const [tables, newest] = [this.#tables, this.#tables[0]];
+    if (newest && newest.count < WRITES_MAX) return newest;
+    // A broadcast that began in older tables stays whole.
+    while (tables.length > 1 && tables.at(-1)?.lastId !== newest?.firstId) tables.pop();
+    const table = new Table();
+    tables.unshift(table);
+    return table;
   }
 }
 
-/** @param {Writes} writes */
-function countOf({ others }) {
-  return 1 + (others?.size ?? 0);
-}
-
 /**
- * Checksum (FNV-1a) that exposes a key which a sender has used for two messages by mistake.
+ * Checksum that exposes a key which a sender has used for two messages by mistake. It is never 0.
  * @param {Message} message
  */
 export function fingerprintOf({ event = '', data, data_b64 }) {
-  const payload = data instanceof Buffer ? data.toString('latin1') : (data_b64 ?? JSON.stringify(data) ?? '');
-  return mix(mix(0x811c9dc5, event) ^ 1, payload) >> 1;
+  const isText = typeof data === 'string';
+  const payload = data instanceof Buffer ? data.toString('latin1') : (data_b64 ?? (isText ? data : JSON.stringify(data)));
+  return mix(mix(Number(isText), event, 0x5bd1e995) ^ 1, payload ?? '', 0x5bd1e995) | 1;
 }
 
 /**
  * @param {number} sum
  * @param {string} text
+ * @param {number} factor odd
  */
-function mix(sum, text) {
-  for (let index = 0; index < text.length; index++) sum = Math.imul(sum ^ text.charCodeAt(index), 0x01000193);
+function mix(sum, text, factor) {
+  for (let index = 0; index < text.length; index++) {
+    sum = Math.imul(sum ^ text.charCodeAt(index), factor);
+    sum ^= sum >>> 15;
+  }
   return sum;
 }
