@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 
-use crate::harness::{Cluster, Http, Socket, eventually, pause};
+use crate::harness::{Cluster, Http, Socket, eventually, pause, scaled};
+
+/// Default timeout of a push, which is meant for a machine with a core for each process.
+const PUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Client of one user, and a service that pushes numbers to this user.
 pub struct Traffic {
@@ -138,15 +141,19 @@ impl Service {
                 break;
             }
             let is_starting = self.starting.lock().unwrap().as_ref() == Some(api);
-            match self.http.try_post(api, &self.path, &json!({ "data": number })).await {
+            let (push, began) =
+                (json!({ "data": number, "timeout_ms": scaled(PUSH_TIMEOUT).as_millis() }), Instant::now());
+            let answer = self.http.try_post(api, &self.path, &push).await;
+            let which = format!("{number} at {api}, after {:?}", began.elapsed());
+            match answer {
                 // A client that moves has two connections for a moment. One may be gone already.
                 Some(answer) if answer.body["delivered"].as_u64() > Some(0) => {
                     pushes.written.push(number);
                     self.acknowledged.fetch_add(1, Ordering::Relaxed);
                 }
                 Some(answer) if is_starting && answer.status == 503 => {}
-                Some(answer) => pushes.failures.push(format!("{number} at {api}: {} {}", answer.status, answer.body)),
-                None => pushes.failures.push(format!("{number} at {api}: no answer")),
+                Some(answer) => pushes.failures.push(format!("{which}: {} {}", answer.status, answer.body)),
+                None => pushes.failures.push(format!("{which}: no answer")),
             }
             pause().await;
         }
