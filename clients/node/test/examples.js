@@ -61,7 +61,7 @@ async function openSocket(url) {
   const of = (/** @type {string} */ event) => frames.filter((frame) => frame.event === event).map(({ data }) => data);
   socket.on('error', () => {});
   await eventually(() => assert.ok(of('welcome').length));
-  return { socket, of, worker: of('welcome')[0].worker };
+  return { socket, of, worker: of('welcome')[0]?.worker };
 }
 
 test('a room spans the workers of the chat server', LIMIT, async (t) => {
