@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use serde_json::json;
 use switchboard::net::framed;
@@ -10,6 +11,7 @@ use switchboard_test_kit::released_program;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::harness::{Cluster, PROGRAM, Process, Socket, eventually};
 
@@ -57,9 +59,18 @@ async fn a_released_cluster_that_has_gone_blind_is_upgraded_while_its_clients_st
     let mut alice = cluster.connect("gw-1", "alice").await;
     assert_pushed(&cluster, "gw-2", "alice", &mut alice).await;
     grow_old(&cluster).await;
-    // Each new watch of that release may echo a stamp before it fails.
+    // Each new watch of that release may echo a stamp before it fails, and one that began after
+    // the last election may last until the next.
     let status = async || cluster.http.get(&cluster.gateway("gw-2").api(), "/v1/users/alice").await.status;
-    eventually("the gateway is blind", async || (status().await == 503).then_some(())).await;
+    let mut elected = Instant::now();
+    eventually("the gateway is blind", async || {
+        if elected.elapsed() > Duration::from_secs(10) {
+            cluster.transfer_leader(cluster.follower().await).await;
+            elected = Instant::now();
+        }
+        (status().await == 503).then_some(())
+    })
+    .await;
 
     cluster.program = PROGRAM.into();
     cluster.start_gateway("gw-3").await;
