@@ -1,6 +1,6 @@
 //! Streams between the processes of a cluster, and the client of directory nodes on top of them.
 //!
-//! - [`streams`]: routes to other processes, the start of a stream, multiplexed requests
+//! - [`links`]: routes to other processes, the start of a link, multiplexed requests
 //! - [`Directory`] finds and follows the leader, and sends requests to it
 //! - [`Trouble`] lists the unreachable nodes with the reasons
 //! - [`WatchStream`] delivers every change, from any node
