@@ -1,6 +1,7 @@
 /** Command line of the suite. README.md has its options and the contract of the server. */
 import { parseArgs } from 'node:util';
 import { CASES } from './cases/index.js';
+import { cause, report } from './harness/report.js';
 import { Testbed } from './harness/testbed.js';
 import { Trial } from './harness/trial.js';
 
@@ -77,22 +78,4 @@ async function runCase(testbed, name) {
   } finally {
     trial.end();
   }
-}
-
-/**
- * Prints the cause of a failure, its place in the case, and the logs.
- * @param {string} name
- * @param {unknown} error
- * @param {Testbed} testbed
- */
-function report(name, error, testbed) {
-  const stack = error instanceof Error ? (error.stack ?? '') : '';
-  const places = stack.split('\n').filter((line) => /^ +at .*\/cases\//.test(line));
-  console.error([`${name}: ${cause(error)}`, ...places, ...testbed.logs(), ''].join('\n'));
-  return false;
-}
-
-/** @param {unknown} error */
-function cause(error) {
-  return error instanceof Error ? error.message : String(error);
 }

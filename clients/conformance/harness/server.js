@@ -4,7 +4,15 @@ import { connect } from 'node:net';
 import { Process } from './process.js';
 import { LEASE_MS, PATIENCE_MS, eventually } from './time.js';
 
-/** @typedef {{ apis: string[], key: string, workers: number, app?: string }} ServerSettings */
+/**
+ * @typedef {Record<string, string>} Variables
+ * @typedef {object} ServerSettings
+ * @property {string[]} apis
+ * @property {string} key
+ * @property {number} workers
+ * @property {string} [app]
+ * @property {Variables} [variables] further ones for the command
+ */
 
 const PORT = 8000;
 
@@ -22,7 +30,7 @@ export class Server {
    * @param {ServerSettings} settings
    * @param {string} folder
    */
-  constructor(name, command, host, { apis, key, workers, app }, folder) {
+  constructor(name, command, host, { apis, key, workers, app, variables }, folder) {
     this.#host = host;
     this.address = `${host}:${PORT}`;
     this.workers = workers;
@@ -35,6 +43,7 @@ export class Server {
       LISTEN: this.address,
       LEASE_MS: String(LEASE_MS),
       WORKERS: String(workers),
+      ...variables,
     };
     this.process = new Process(name, ['sh', '-c', `exec ${command}`], environment, folder);
     this.listening = eventually(`${name} listens at ${this.address}`, () => this.#accepts(), START_MS);

@@ -144,7 +144,7 @@ export class Service {
 
   /**
    * Name of the gateway that carries the session of a client's worker.
-   * @param {Client} client
+   * @param {Pick<Client, 'name' | 'session'>} client
    * @returns {Promise<string>}
    */
   async carrier(client) {

@@ -27,6 +27,7 @@ const BYTES = { relay: 110, servers: 120 };
 const LOG_LINES = { server: 30, cluster: 8 };
 
 export class Testbed {
+  folder = temporaryFolder();
   /** Every server of the run, also the ended ones. @type {Server[]} */
   #servers = [];
   /** @type {Map<Role, Server>} */
@@ -34,7 +35,6 @@ export class Testbed {
   /** Lengths of the logs at the start of the current case. @type {Map<string, number>} */
   #marks = new Map();
   #serverKey = '';
-  #folder = temporaryFolder();
   #network;
   #command;
 
@@ -54,7 +54,7 @@ export class Testbed {
   constructor(program, command, network) {
     this.#network = network;
     this.#command = command;
-    this.cluster = new Cluster(program, network, this.#folder);
+    this.cluster = new Cluster(program, network, this.folder);
     this.relay = new Relay(`${network}.${BYTES.relay}`, this.cluster.gateway('gw-1').api);
   }
 
@@ -73,16 +73,24 @@ export class Testbed {
 
   /** @param {Role} role */
   async server(role) {
-    let server = this.#running.get(role);
-    if (!server) {
-      const number = this.#servers.length + 1;
-      const host = `${this.#network}.${BYTES.servers + number}`;
-      server = new Server(`server-${number}-${role}`, this.#command, host, this.#settings(role), this.#folder);
-      this.#servers.push(server);
-      this.#running.set(role, server);
-    }
+    const server = this.#running.get(role) ?? this.start(role, this.#command, this.settings(role));
+    this.#running.set(role, server);
     await server.listening;
     server.process.assertRuns();
+    return server;
+  }
+
+  /**
+   * Starts a command at an address of its own. It ends with the testbed at the latest.
+   * @param {string} label
+   * @param {string} command
+   * @param {ServerSettings} settings
+   */
+  start(label, command, settings) {
+    const number = this.#servers.length + 1;
+    const host = `${this.#network}.${BYTES.servers + number}`;
+    const server = new Server(`server-${number}-${label}`, command, host, settings, this.folder);
+    this.#servers.push(server);
     return server;
   }
 
@@ -117,14 +125,14 @@ export class Testbed {
 
   async close() {
     await Promise.all([...this.#servers, ...this.cluster.members].map(({ process }) => process.kill()));
-    rmSync(this.#folder, { recursive: true, force: true });
+    rmSync(this.folder, { recursive: true, force: true });
   }
 
   /**
    * @param {Role} role
    * @returns {ServerSettings}
    */
-  #settings(role) {
+  settings(role) {
     // A key for all apps leaves the choice of the app to the library.
     if (role === 'tenant') return { apis: [this.relay.url], key: this.cluster.key, workers: 1, app: APP };
     const apis = this.cluster.gateways.map(({ api }) => api);

@@ -1,0 +1,120 @@
+/** Faults that every adapter must survive. */
+import assert from 'node:assert/strict';
+import { existsSync, rmSync } from 'node:fs';
+import { join } from 'node:path';
+import { LEASE_MS, eventually } from '../../harness/time.js';
+import { Traffic, connect } from './traffic.js';
+
+/**
+ * @import { Server } from '../../harness/server.js'
+ * @import { Fleet } from './fleet.js'
+ */
+
+/** @type {Record<string, import('./framework.js').Check>} */
+export const FAULTS = {
+  'killed-server': killedServer,
+  'killed-carrier': killedCarrier,
+  'blocked-loop': blockedLoop,
+  'rolling-upgrade': rollingUpgrade,
+  'lost-majority': lostMajority,
+};
+
+/** Length of a fault that outlasts the lease. */
+const LONG_MS = 1.5 * LEASE_MS;
+
+/** @param {Fleet} fleet */
+async function killedServer(fleet) {
+  const traffic = await Traffic.start(fleet);
+  const [, victim] = fleet.servers;
+  await traffic.listed();
+  traffic.step();
+  await victim.process.kill();
+  await traffic.flows(victim);
+  await traffic.listed();
+  await traffic.finish('receiver');
+  await fleet.heal();
+  await (await Traffic.start(fleet)).finish('receiver');
+}
+
+/** @param {Fleet} fleet */
+async function killedCarrier(fleet) {
+  const traffic = await Traffic.start(fleet);
+  const connections = await traffic.listed();
+  for (const server of fleet.servers) {
+    const carrier = await carrierOf(fleet, server);
+    const { process } = fleet.cluster.gateway(await carrier());
+    traffic.step();
+    await process.kill();
+    await eventually(`${server.process.name} has left ${process.name}`, async () => (await carrier()) !== process.name);
+    await traffic.flows();
+    await fleet.cluster.heal();
+  }
+  await traffic.finish('either side');
+  assert.deepEqual(await traffic.listed(), connections, 'the users have not kept their connections');
+}
+
+/** @param {Fleet} fleet */
+async function blockedLoop(fleet) {
+  const traffic = await Traffic.start(fleet);
+  const { peer, server } = await connect(fleet, fleet.servers[1]);
+  for (const lengthMs of [0, LONG_MS]) {
+    const file = join(fleet.folder, fleet.name('block'));
+    peer.block(file);
+    await eventually(`${server.process.name} blocks its loop`, () => existsSync(file));
+    await flowFor(lengthMs, () => traffic.flows(server));
+    rmSync(file);
+    await traffic.flows();
+    await traffic.listed();
+  }
+  await traffic.finish('receiver');
+}
+
+/** @param {Fleet} fleet */
+async function rollingUpgrade(fleet) {
+  const traffic = await Traffic.start(fleet);
+  const connections = await traffic.listed();
+  for (const { process } of fleet.cluster.members) {
+    traffic.step();
+    await process.terminate();
+    await traffic.flows();
+    await fleet.cluster.heal();
+  }
+  await traffic.finish('either side');
+  assert.deepEqual(await traffic.listed(), connections, 'the users have not kept their connections');
+}
+
+/** @param {Fleet} fleet */
+async function lostMajority(fleet) {
+  const earlier = await Traffic.start(fleet);
+  await earlier.listed();
+  earlier.step();
+  await Promise.all(fleet.cluster.nodes.slice(1).map(({ process }) => process.kill()));
+  // The directory can't learn of these sockets and their rooms.
+  const newer = await Traffic.start(fleet);
+  await flowFor(LONG_MS, () => Promise.all([earlier.flows(), newer.flows()]));
+  await fleet.cluster.heal();
+  for (const traffic of [earlier, newer]) await traffic.listed();
+  for (const traffic of [earlier, newer]) await traffic.finish('either side');
+}
+
+/**
+ * Checks the traffic again and again, for the length of a fault.
+ * @param {number} lengthMs
+ * @param {() => Promise<unknown>} flows
+ */
+async function flowFor(lengthMs, flows) {
+  const end = performance.now() + lengthMs;
+  do await flows();
+  while (performance.now() < end);
+}
+
+/**
+ * Returns a function that names the gateway which carries the session of a server.
+ * @param {Fleet} fleet
+ * @param {Server} server
+ */
+async function carrierOf(fleet, server) {
+  const { user } = await connect(fleet, server);
+  const { epoch } = await eventually(`${user} is registered`, async () => (await fleet.service.connections(user))[0]);
+  return () => fleet.service.carrier({ name: server.process.name, session: `s-${epoch}` });
+}

@@ -1,0 +1,148 @@
+/** Three servers of a framework on one adapter, and what a case on them needs. */
+import { Process } from '../../harness/process.js';
+import { LEASE_MS, eventually } from '../../harness/time.js';
+
+/**
+ * @import { Server, Variables } from '../../harness/server.js'
+ * @import { Testbed } from '../../harness/testbed.js'
+ * @import { Framework } from './framework.js'
+ */
+
+/** Variant of the fleet that ours are compared with. */
+export const REFERENCE = 'redis';
+
+const SERVER_NAMES = /** @type {const} */ (['a', 'b', 'c']);
+
+const REDIS = `redis-server --bind "\${LISTEN%:*}" --port "\${LISTEN#*:}" --save '' --loglevel warning`;
+
+/** Text in the log of a server whose adapter has reported a loss to the sender. */
+const LOSS = 'LOSS';
+
+let runs = 0;
+
+export class Fleet {
+  /** Remarks for the line of the current case. @type {string[]} */
+  notes = [];
+  #testbed;
+  #redis;
+  #scope = '';
+  #names = 0;
+  /** @type {(() => unknown)[]} */
+  #cleanups = [];
+
+  /**
+   * @param {Testbed} testbed
+   * @param {Framework} framework
+   * @param {string} variant
+   */
+  static async start(testbed, framework, variant) {
+    const redis = variant === REFERENCE ? testbed.start('redis-server', REDIS, testbed.settings('single')) : undefined;
+    await redis?.listening;
+    const fleet = new Fleet(testbed, framework, variant, redis);
+    await Promise.all(fleet.servers.map((server) => server.listening));
+    return fleet;
+  }
+
+  /**
+   * @param {Testbed} testbed
+   * @param {Framework} framework
+   * @param {string} variant
+   * @param {Server | undefined} redis
+   */
+  constructor(testbed, framework, variant, redis) {
+    const { apis, key } = testbed.settings('single');
+    this.#testbed = testbed;
+    this.#redis = redis;
+    this.framework = framework;
+    this.variant = variant;
+    this.cluster = testbed.cluster;
+    this.service = testbed.cluster.service;
+    this.folder = testbed.folder;
+    /** @type {'redis' | 'switchboard'} */
+    this.adapter = redis ? 'redis' : 'switchboard';
+    /** @type {Variables} */
+    this.variables = {
+      ADAPTER: this.adapter,
+      SWITCHBOARD_APIS: apis.join(),
+      SWITCHBOARD_KEY: key,
+      LEASE_MS: String(LEASE_MS),
+      ...(redis ? { REDIS_URL: `redis://${redis.address}`, ...framework.reference } : framework.variants[variant]),
+    };
+    this.servers = /** @type {[Server, Server, Server]} */ (SERVER_NAMES.map((name) => this.#startServer(name)));
+  }
+
+  /**
+   * Prepares a case. Its names are the same in each fleet, whichever cases have run before.
+   * @param {string} scope
+   */
+  async begin(scope) {
+    [this.#scope, this.#names, this.notes] = [scope, 0, []];
+    await this.heal();
+  }
+
+  /**
+   * Name that no other case has.
+   * @param {string} stem
+   */
+  name(stem) {
+    return `${stem}-${this.#scope}-${++this.#names}`;
+  }
+
+  /** @param {() => unknown} cleanup runs at the end of the case */
+  defer(cleanup) {
+    this.#cleanups.push(cleanup);
+  }
+
+  async end() {
+    for (const cleanup of this.#cleanups.splice(0).reverse()) await cleanup();
+  }
+
+  /** Replaces the servers that have ended. */
+  async heal() {
+    for (const [index, name] of SERVER_NAMES.entries())
+      if (this.servers[index]?.process.exit !== undefined) this.servers[index] = this.#startServer(name);
+    await Promise.all(this.servers.map((server) => server.listening));
+  }
+
+  /**
+   * Number of losses that a server has logged.
+   * @param {Server} server
+   */
+  lossesAt(server) {
+    return server.process.log.split(LOSS).length - 1;
+  }
+
+  /**
+   * Runs a shell command with the variables of the fleet to its end, and returns its output.
+   * @param {string} command
+   * @param {Variables} [variables]
+   */
+  async run(command, variables) {
+    const environment = { ...process.env, SWITCHBOARD_APP: undefined, ...this.variables, ...variables };
+    const child = new Process(`command-${++runs}`, ['sh', '-c', command], environment, this.folder);
+    try {
+      await eventually(`${command} ends`, () => child.exit !== undefined);
+      if (child.exit !== 0) throw new Error(`${command} has ended with ${child.exit}:\n${child.log}`);
+      return child.log;
+    } finally {
+      await child.kill();
+    }
+  }
+
+  /** Kills the servers, and waits until the next fleet can't meet their sessions. */
+  async stop() {
+    await Promise.all([...this.servers, this.#redis].map((server) => server?.process.kill()));
+    await this.cluster.heal();
+    await eventually('the sessions of the fleet have ended', async () => {
+      /** @type {{ gateways: { carrier?: string }[] }} */
+      const { gateways } = await this.service.get('/v1/gateways');
+      return gateways.every(({ carrier }) => !carrier);
+    });
+  }
+
+  /** @param {string} name */
+  #startServer(name) {
+    const settings = { ...this.#testbed.settings('single'), variables: { ...this.variables, SERVER_NAME: name } };
+    return this.#testbed.start(`${this.variant}-${name}`, this.framework.command, settings);
+  }
+}

@@ -1,0 +1,81 @@
+/** Checks of what Redis can't do. */
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { PATIENCE_MS, becomes, eventually } from '../../harness/time.js';
+import { Stage } from './stage.js';
+
+/** @import { Check } from '../engine/framework.js' */
+
+/** @type {Check} */
+export async function users(fleet) {
+  const { service } = fleet;
+  const stage = await Stage.open(fleet);
+  const [user, { inbox }] = [`${stage.userPrefix}b1`, stage.client('b1')];
+  const count = async () => (await service.connections(user)).length;
+  await becomes(`the number of connections of ${user}`, count, 1);
+
+  await service.request('POST', `/v1/users/${user}/push`, { event: 'news', data: { number: 1 } });
+  await inbox.until('gets the push', (messages) => messages.length > 0);
+  const call = { event: 'question', data: 2, timeout_ms: Math.min(PATIENCE_MS, 300_000) };
+  assert.deepEqual((await service.request('POST', `/v1/users/${user}/call`, call)).reply, ['b1', 2]);
+  assert.deepEqual(await stage.settle('a push and a call', 'b'), {
+    b1: [
+      ['news', { number: 1 }],
+      ['question', 2],
+    ],
+  });
+
+  await service.request('POST', `/v1/users/${user}/disconnect`, {});
+  await inbox.until('is disconnected', () => inbox.hasEnded);
+  assert.deepEqual(
+    inbox.take().map(([event]) => event),
+    ['switchboard:close', 'disconnect'],
+  );
+  await becomes(`the number of connections of ${user}`, count, 0);
+}
+
+/** @type {Check} */
+export async function refusals(fleet) {
+  const stage = await Stage.open(fleet);
+  const oldest = { auth: { user: { user: fleet.name('owner'), policy: 'oldest_wins' } } };
+  await stage.connect('a3', oldest);
+  await assert.rejects(stage.connect('b3', oldest), (/** @type {any} */ error) => error.data?.code === 'conflict');
+
+  const newest = { auth: { user: { user: fleet.name('mover'), policy: 'newest_wins' } } };
+  const { inbox } = await stage.connect('a5', newest);
+  await stage.connect('b5', newest);
+  await inbox.until('is replaced', () => inbox.hasEnded);
+  assert.deepEqual(await stage.at('c', async ({ io, names }) => names(await io.fetchSockets())), stage.names);
+}
+
+/**
+ * A room is a topic, and its payloads pass a server without members, exactly if it is targeted.
+ * @type {Check}
+ */
+export async function targeting(fleet) {
+  const stage = await Stage.open(fleet);
+  const [room, bytes, isTargeted] = [fleet.name('t:room'), 1_000_000, Boolean(fleet.variables.TARGETED)];
+  await stage.join({ b1: [room], b2: [room] });
+  const io = `/proc/${fleet.servers[2].process.pid}/io`;
+  const bytesRead = () => Number(/^rchar: (\d+)/m.exec(readFileSync(io, 'utf8'))?.[1]);
+  // An adapter may send to all servers for a while after a join, or in an election.
+  await eventually(`the payload ${isTargeted ? 'passes' : 'reaches'} the server without members`, async () => {
+    const before = bytesRead();
+    const got = await stage.step(
+      'a',
+      ({ io }, room, bytes) => io.to(room).emit('large', 'x'.repeat(bytes)),
+      room,
+      bytes,
+    );
+    assert.deepEqual(Object.keys(got), ['b1', 'b2']);
+    return isTargeted ? bytesRead() - before < bytes / 50 : bytesRead() - before > bytes;
+  });
+  if (!isTargeted) return;
+  const path = `/v1/topics/${encodeURIComponent(room)}`;
+  const members = async () =>
+    (await fleet.service.get(`${path}/members`)).members.map((/** @type {any} */ { user }) => user);
+  await becomes(`the list of members of ${room}`, members, [`${stage.userPrefix}b1`]);
+  await fleet.service.request('POST', `${path}/push`, { event: 'news', data: 1 });
+  await stage.client('b2').inbox.until('gets the push', (messages) => messages.length > 0);
+  assert.deepEqual(await stage.settle('a push', 'b'), { b1: [['news', 1]], b2: [['news', 1]] });
+}

@@ -1,0 +1,44 @@
+/** Socket.IO 4 on our adapter and on `@socket.io/redis-adapter`. */
+import { node } from '../engine/commands.js';
+import * as broadcasts from './broadcasts.js';
+import * as directory from './directory.js';
+import * as faults from './faults.js';
+import * as joins from './joins.js';
+import { connect } from './peer.js';
+import * as questions from './questions.js';
+import { random } from './random.js';
+
+/** @type {import('../engine/framework.js').Framework} */
+export default {
+  command: node(new URL('server.js', import.meta.url)),
+  variants: { mixed: { TARGETED: 't:*' }, untargeted: { TARGETED: '' }, targeted: { TARGETED: '*' } },
+  scripts: {
+    barrier: broadcasts.barrier,
+    rooms: broadcasts.rooms,
+    'room-names': broadcasts.roomNames,
+    namespaces: broadcasts.namespaces,
+    payloads: broadcasts.payloads,
+    order: broadcasts.order,
+    flags: broadcasts.flags,
+    emitter: broadcasts.emitter,
+    acknowledgements: questions.acknowledgements,
+    'fetch-sockets': questions.fetchSockets,
+    'remote-sockets': questions.remoteSockets,
+    'server-side-emit': questions.serverSideEmit,
+    'sockets-join': joins.socketsJoin,
+    'disconnect-sockets': joins.disconnectSockets,
+    'join-and-cue': joins.joinAndCue,
+    'join-and-reply': joins.joinAndReply,
+    'join-at-connection': joins.joinAtConnection,
+    'remote-join-and-emit': joins.remoteJoinAndEmit,
+  },
+  random,
+  checks: { users: directory.users, refusals: directory.refusals, targeting: directory.targeting },
+  connect,
+  faultRooms: ['t:room', 'room'],
+  faults: {
+    'fetch-from-killed': faults.fetchFromKilled,
+    'fetch-from-frozen': faults.fetchFromFrozen,
+    burst: faults.burst,
+  },
+};
