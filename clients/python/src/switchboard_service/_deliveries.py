@@ -25,6 +25,8 @@ class Deliveries:
     def __init__(self, session: Session, on_message: MessageHandler | None) -> None:
         self._session, self._on_message = session, on_message
         self._writes = Writes(session)
+        self.on_envelope: Callable[[Json], Answer | Json] | None = None
+        """Receiver of all pushes to the session of a relay."""
 
     def start(self, body: Json) -> Answer:
         """Starts a delivery. Deliveries reach a socket in the order of these calls, provided that
@@ -62,7 +64,9 @@ class Deliveries:
         meant = [
             (one, topic)
             for one, topic in self._audience(push).items()
-            if (not devices or one._fields.get("device", "") in devices) and served_elsewhere.isdisjoint(one._topics)
+            if not (one._is_guest if push.get("all") else one._is_hidden)
+            and (not devices or one._fields.get("device", "") in devices)
+            and served_elsewhere.isdisjoint(one._topics)
         ]
         targets = [target for target in meant if target[0] not in excepted]
         return self._writes.start(push, targets, partial(_counted, len(meant) - len(targets)))

@@ -23,7 +23,7 @@ OPEN_BYTES = 8 << 20
 
 
 @dataclass(eq=False)
-class _Entry:
+class Entry:
     body: bytes
     payload: bytes | None
     """Binary payload. Any other one is in the body."""
@@ -33,12 +33,12 @@ class _Entry:
     sendings: int = 0
 
     @staticmethod
-    def of(fields: Json, data: object) -> "_Entry":
+    def of(fields: Json, data: object) -> "Entry":
         if isinstance(data, BINARY):
             payload = bytes(data)
-            return _Entry(encode(fields), payload, (len(payload) + 2) // 3 * 4)
+            return Entry(encode(fields), payload, (len(payload) + 2) // 3 * 4)
         text = encode(data)
-        return _Entry(b'%s,"data":%s}' % (encode(fields)[:-1], text), None, len(text))
+        return Entry(b'%s,"data":%s}' % (encode(fields)[:-1], text), None, len(text))
 
     @property
     def size(self) -> int:
@@ -61,26 +61,36 @@ class PushQueue:
         self._stream: Stream | None = None
         self._sender: Stream | None = None
         """Stream of all open pushes. A later stream gets none before these have their responses."""
-        self._waiting: OrderedDict[_Entry, None] = OrderedDict()
-        self._open: dict[_Entry, None] = {}
+        self._waiting: OrderedDict[Entry, None] = OrderedDict()
+        self._open: dict[Entry, None] = {}
         self._waiting_bytes = self._open_bytes = 0
 
     async def push(self, receiver: Json, data: object, options: RegistryPushOptions) -> PushResult:
         push = Push({"idempotency_key": options["idempotency_key"]} if "idempotency_key" in options else {})
-        entry = _Entry.of({**receiver, **terms(options), "idempotency_key": push.key}, data)
         deadline = options.get("deadline")
         within = (PUSH_DEADLINE if deadline is None else deadline) + (options.get("timeout") or 0)
-        self._admit(entry)
+        entry = self.submit({**receiver, **terms(options), "idempotency_key": push.key}, data)
         try:
             await in_time(entry.response, within)
         finally:
-            self._give_up(entry, f"within {within:g} s")
+            self.give_up(entry, f"within {within:g} s")
         response, lost = entry.response.result(), entry.sendings > 1
         try:
             return push.failed(response, lost) if isinstance(response, SwitchboardError) else push.sent(response, lost)
         except SwitchboardError as refusal:
             self._trouble.note(f"push {refusal.code}", f"a push is refused: {refusal}")
             raise
+
+    def submit(self, fields: Json, data: object) -> Entry:
+        """Queues a push without a deadline, which the caller keeps with `give_up`."""
+        entry = Entry.of(fields, data)
+        self._admit(entry)
+        return entry
+
+    def write_now(self) -> None:
+        """Writes the open pushes before the next turn of the loop."""
+        if self._sender:
+            self._sender.flush()
 
     def use(self, stream: Stream) -> None:
         self._stream = stream
@@ -109,9 +119,9 @@ class PushQueue:
 
     def close(self) -> None:
         for entry in [*self._open, *self._waiting]:
-            self._give_up(entry, "before the registry was closed")
+            self.give_up(entry, "before the registry was closed")
 
-    def _admit(self, entry: _Entry) -> None:
+    def _admit(self, entry: Entry) -> None:
         if self._refuse_excess(entry, self._stream.limits if self._stream else None):
             return
         if len(self._waiting) >= WAITING_MAX or self._waiting_bytes + entry.size > WAITING_BYTES_MAX:
@@ -122,12 +132,12 @@ class PushQueue:
         self._enqueue(entry)
         self.send()
 
-    def _refuse_excess(self, entry: _Entry, limits: Limits | None) -> bool:
+    def _refuse_excess(self, entry: Entry, limits: Limits | None) -> bool:
         if excess := entry.excess(limits):
             entry.response.set_result(excess if not entry.sendings else SwitchboardError("unknown", str(excess)))
         return excess is not None
 
-    def _settle(self, stream: Stream, entry: _Entry, response: Response) -> None:
+    def _settle(self, stream: Stream, entry: Entry, response: Response) -> None:
         if stream is not self._sender:
             return
         if response is None:
@@ -148,7 +158,7 @@ class PushQueue:
                 self._waiting.move_to_end(entry, last=False)
         self._sender, self._open, self._open_bytes = None, {}, 0
 
-    def _give_up(self, entry: _Entry, when: str) -> None:
+    def give_up(self, entry: Entry, when: str) -> None:
         """Ends the wait for a push. An open one keeps its place on the stream."""
         if entry.response.done():
             return
@@ -157,10 +167,10 @@ class PushQueue:
         code, what = ("unknown", "no response") if entry.sendings else ("unavailable", "no gateway took the push")
         entry.response.set_result(SwitchboardError(code, f"{what} {when}"))
 
-    def _enqueue(self, entry: _Entry) -> None:
+    def _enqueue(self, entry: Entry) -> None:
         self._waiting[entry] = None
         self._waiting_bytes += entry.size
 
-    def _dequeue(self, entry: _Entry) -> None:
+    def _dequeue(self, entry: Entry) -> None:
         del self._waiting[entry]
         self._waiting_bytes -= entry.size

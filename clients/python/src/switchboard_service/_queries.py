@@ -36,8 +36,8 @@ async def answer(session: Session, query: Json) -> Json:
 
 
 def _members(session: Session, query: Json) -> Json:
-    everybody, after = session.topics.members(query["topic"]), query.get("after") or 0
-    later = [one for one in everybody if one.serial > after]
+    everybody = [one for one in session.topics.members(query["topic"]) if not one._is_guest]
+    later = [one for one in everybody if one.serial > (query.get("after") or 0)]
     members, size = [], 0
     for registration in heapq.nsmallest(query["limit"], later, key=lambda one: one.serial):
         members.append(_member(registration))
@@ -55,7 +55,7 @@ def _member(registration: Registration) -> Json:
 
 def _largest_topics(session: Session, query: Json) -> Json:
     if query.get("connections") is None:
-        counts = {topic: len(room.members) for topic, room in session.topics.rooms.items()}
+        counts = {topic: room.sockets for topic, room in session.topics.rooms.items() if room.sockets}
     else:
         counts = Counter(topic for one in set(map(session.find, query["connections"])) if one for topic in one._topics)
     matches = (entry for entry in counts.items() if entry[0].startswith(query.get("prefix") or ""))

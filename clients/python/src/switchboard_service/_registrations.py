@@ -38,12 +38,21 @@ class Registration:
     """ID in the directory. It is `None` until the grant, and changes with the session."""
     owner: Owner | None = None
     """After a refusal with `conflict`: the connection that has the place."""
+    _is_guest: bool = field(default=False, repr=False)
+    """Whether it has no user. The directory knows only the topics of a guest."""
+    _is_hidden: bool = field(default=False, repr=False)
+    """Whether it is a guest that stands for no socket: it gets no pushes, and is not counted."""
     _served: bool = False
     """Whether the application may have confirmed the connection to its client."""
     _topics: set[str] = field(default_factory=set, repr=False)
     _overdue_writes: int = field(default=0, repr=False)
     _closing: asyncio.Task[None] | None = field(default=None, repr=False)
     """Call of `close`, if the registry has ended the registration."""
+
+    @property
+    def _is_found(self) -> bool:
+        """Whether pushes to its confirmed topics reach it."""
+        return self._is_guest or self.connection is not None
 
     def _operation(self) -> Json:
         # With `since`, a later session does not take the user from a newer socket.

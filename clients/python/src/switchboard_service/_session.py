@@ -78,6 +78,13 @@ class Session:
         self.in_loop(self.hurry)
         return registration
 
+    def add_guest(self, client: Client, is_hidden: bool) -> Registration:
+        with self._lock:
+            serial, fields = next(self._serials), {"policy": "multi"}
+            guest = Registration(serial, client, fields, _is_guest=True, _is_hidden=is_hidden, _served=True)
+            self.sockets[serial] = guest
+        return guest
+
     def unregister(self, registration: Registration) -> None:
         serial = registration.serial
         with self._lock:
@@ -85,7 +92,7 @@ class Session:
                 return
             del self.sockets[serial]
             # A socket that comes and goes during an outage leaves nothing in the queue.
-            if self._unsent.pop(serial, None) is None:
+            if self._unsent.pop(serial, None) is None and not registration._is_guest:
                 self._unsent[serial] = {"op": "unregister", "serial": serial}
         self.calls.disconnect(serial)
         self.in_loop(lambda: self._forget(registration))
@@ -152,13 +159,20 @@ class Session:
         return may_serve
 
     async def join(self, registration: Registration, topic: str) -> bool:
-        if not self.is_open(registration):
-            return False
-        room = self.enter(registration, topic)
+        return self.is_open(registration) and await self.joined(registration, topic, self.enter(registration, topic))
+
+    def is_confirmed(self, registration: Registration, topic: str) -> bool:
+        return topic in self.topics.confirmed and registration._is_found
+
+    def is_joining(self, topic: str) -> bool:
+        """Whether a `join` of the topic would wait."""
+        return topic in self.topics.rooms and not (topic in self.topics.confirmed or self._is_outage or self.is_closing)
+
+    async def joined(self, registration: Registration, topic: str, room: Room) -> bool:
+        """Waits for the confirmation of a topic that a socket has entered."""
 
         def is_found() -> bool:
-            is_confirmed = topic in self.topics.confirmed and registration.connection is not None
-            return (is_confirmed or self._is_outage) and self.may_serve(registration)
+            return (self.is_confirmed(registration, topic) or self._is_outage) and self.may_serve(registration)
 
         def is_member() -> bool:
             return registration.serial in room.members and self.is_open(registration)
@@ -250,7 +264,7 @@ class Session:
                     self._settle_socket(operation["serial"], result)
         for serial, granted in zip(pending, answer["granted"], strict=True):
             self._settle_socket(serial, {"granted": granted})
-        for registration in [one for one in self._missed if one.connection]:
+        for registration in [one for one in self._missed if one._is_found]:
             self._missed.remove(registration)
             self.background.tell(registration._client, "missed")
 
@@ -262,7 +276,7 @@ class Session:
         self._pending.clear()
         self.topics.restart()
         with self._lock:
-            self._unsent = {serial: registration._operation() for serial, registration in self.sockets.items()}
+            self._unsent = {serial: one._operation() for serial, one in self.sockets.items() if not one._is_guest}
             for registration in self.sockets.values():
                 registration.connection = None
         if not self.sockets:
@@ -302,7 +316,8 @@ class Session:
         for topic in list(registration._topics):
             self.topics.remove(registration, topic)
         self._resume_waiters()
-        self.hurry()
+        if not registration._is_guest or self.topics.unsent:
+            self.hurry()
 
     def _suspect_outage(self) -> None:
         # After a block of the loop, the results may be waiting in the socket.

@@ -30,8 +30,8 @@ Response = Json | SwitchboardError | None
 
 
 class Listener(NamedTuple):
-    start: Callable[[Json], Coroutine[Any, Any, Json]]
-    """Starts the work for a frame with a `seq`. The result is the body of its `result`."""
+    start: Callable[[Json], Coroutine[Any, Any, Json] | Json]
+    """Starts the work for a frame with a `seq`. Returns the body of its `result`, now or later."""
     changed: Callable[["Stream"], None]
     """Called when a stream closes, is asked to move, or begins or ends a silence."""
 
@@ -76,6 +76,9 @@ class Stream:
         self._requests[number] = done
         self._socket.send(_frames.request(kind, number, body, payload), is_binary=payload is not None)
 
+    def flush(self) -> None:
+        self._socket.flush()
+
     def close(self, reason: str) -> None:
         self._socket.close(reason)
 
@@ -113,7 +116,13 @@ class Stream:
 
     def _start(self, frame: Json) -> None:
         seq = self._newest = frame["seq"]
-        task = self._work[seq] = asyncio.create_task(self._listener.start(frame))
+        answer = self._listener.start(frame)
+        if isinstance(answer, dict):
+            self._acknowledged = seq
+            result = _frames.result(seq, answer, self.limits.frame_bytes_max)
+            self._socket.send(result, can_wait=frame["body"].get("ack") == "none")
+            return
+        task = self._work[seq] = asyncio.create_task(answer)
         task.add_done_callback(partial(self._finish, seq))
         if not self._is_ack_due:
             self._is_ack_due = True

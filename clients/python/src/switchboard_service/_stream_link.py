@@ -71,7 +71,7 @@ class StreamLink:
             async with asyncio.TaskGroup() as tasks:
                 loops = tasks.create_task(self._keep_attached()), tasks.create_task(self._keep_synced())
                 await self._session.until(lambda: False)
-                if self._is_usable():
+                if self.is_usable():
                     await self.pushes.flush(ENDING)
                 for task in loops:
                     task.cancel()
@@ -86,11 +86,11 @@ class StreamLink:
         for stream in list(self._streams):
             stream.drop()
 
-    def _is_usable(self) -> bool:
+    def is_usable(self) -> bool:
         return self._current is not None and not self._current.end and not self._current.is_silent
 
     async def _end(self) -> None:
-        if self._current and self._is_usable():
+        if self._current and self.is_usable():
             ended: asyncio.Future[Response] = asyncio.Future()
             self._current.request("end", b'{"fenced":true}', ended.set_result)
             if await in_time(ended, ENDING) and isinstance(ended.result(), dict):
@@ -259,12 +259,13 @@ class StreamLink:
             self._look_elsewhere()
         self.pushes.send()
 
-    def _start(self, frame: Json) -> Answer:
+    def _start(self, frame: Json) -> Answer | Json:
         if "unreadable" in frame:
             self._session.trouble.note("unreadable", f"Python can't read a push or a call: {frame['unreadable']}")
             return known({"results": []})
         if frame.get("type") == "deliver":
-            return self._deliveries.start(frame["body"])
+            body, on_envelope = frame["body"], self._deliveries.on_envelope
+            return on_envelope(body) if on_envelope and "session" in body else self._deliveries.start(body)
         if frame.get("type") == "query":
             return _queries.answer(self._session, frame["body"])
         return known({})

@@ -31,6 +31,8 @@ class Room:
     """Subscribers of one topic, from the first to the last."""
 
     members: dict[int, Registration] = field(default_factory=dict)
+    sockets: int = 0
+    """Members that are not hidden."""
     version: int = 0
     early: set[Registration] = field(default_factory=set)
     """Members whose `join` has returned in an outage, before the confirmation."""
@@ -56,7 +58,7 @@ class Topics:
         return list(room.members.values()) if room else []
 
     def count(self, topic: str) -> int:
-        return len(self.rooms[topic].members) if topic in self.rooms else 0
+        return self.rooms[topic].sockets if topic in self.rooms else 0
 
     def version(self, topic: str) -> int:
         return self.rooms[topic].version if topic in self.rooms else 0
@@ -66,6 +68,7 @@ class Topics:
         if topic not in registration._topics:
             registration._topics.add(topic)
             room.members[registration.serial] = registration
+            room.sockets += not registration._is_hidden
             self._changed(topic, room)
         return room
 
@@ -74,6 +77,7 @@ class Topics:
             registration._topics.remove(topic)
             room = self.rooms[topic]
             del room.members[registration.serial]
+            room.sockets -= not registration._is_hidden
             room.early.discard(registration)
             self._changed(topic, room)
 

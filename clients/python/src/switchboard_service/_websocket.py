@@ -26,6 +26,9 @@ from ._failover import Endpoint
 MESSAGE_BYTES_MAX = 32 << 20
 """Maximum size of an incoming message. The default of `websockets` is below that of a push."""
 
+WRITE_DELAY = 0.05
+"""Time for which a message that can wait stays in the buffer, in seconds."""
+
 # At the level DEBUG, `websockets` would log the key and all payloads.
 _logger = logging.getLogger("switchboard_service.websocket")
 _logger.setLevel(logging.INFO)
@@ -62,7 +65,7 @@ class WebSocket(asyncio.Protocol):
         self._loop = asyncio.get_running_loop()
         self._transport: asyncio.Transport | None = None
         self._fragments: list[Frame] = []
-        self._is_flush_due = False
+        self._is_flush_due = self._is_timer_set = False
 
     async def connect(self, tls: ssl.SSLContext) -> None:
         """Starts the handshake. Any failure goes to `on_close`."""
@@ -76,14 +79,17 @@ class WebSocket(asyncio.Protocol):
         except Exception as error:
             self._end(SwitchboardError("unavailable", f"{type(error).__name__}: {error}"))
 
-    def send(self, message: bytes, is_binary: bool = False) -> None:
+    def send(self, message: bytes, is_binary: bool = False, can_wait: bool = False) -> None:
         """Queues a message. The messages of one turn of the loop share a system call."""
         if self.is_closed or self._protocol.state is not State.OPEN:
             return
         (self._protocol.send_binary if is_binary else self._protocol.send_text)(message)
-        if not self._is_flush_due:
+        if can_wait and not self._is_timer_set:
+            self._is_timer_set = True
+            self._loop.call_later(WRITE_DELAY, self._flush_late)
+        elif not can_wait and not self._is_flush_due:
             self._is_flush_due = True
-            self._loop.call_soon(self._flush)
+            self._loop.call_soon(self.flush)
 
     def close(self, reason: str, code: int = CloseCode.NORMAL_CLOSURE) -> None:
         """Closes the socket without a wait for its peer, which may be frozen."""
@@ -109,7 +115,7 @@ class WebSocket(asyncio.Protocol):
             return
         self._transport = transport
         _sockets.add(self)
-        self._flush()
+        self.flush()
 
     def connection_lost(self, error: Exception | None) -> None:
         self._transport = None
@@ -140,14 +146,18 @@ class WebSocket(asyncio.Protocol):
             text = f"the gateway has closed the stream with {close.code}: {close.reason}"
             self._end(SwitchboardError("unavailable", text, status=close.code))
         elif frame.opcode is Opcode.PING:
-            self._flush()
+            self.flush()
         elif frame.opcode is not Opcode.PONG:
             self._fragments.append(frame)
             if frame.fin:
                 parts, self._fragments = self._fragments, []
                 self._on_message(b"".join(part.data for part in parts), parts[0].opcode is Opcode.BINARY)
 
-    def _flush(self) -> None:
+    def _flush_late(self) -> None:
+        self._is_timer_set = False
+        self.flush()
+
+    def flush(self) -> None:
         self._is_flush_due = False
         if self._transport and not self.is_closed and not self._transport.is_closing():
             self._transport.write(b"".join(self._protocol.data_to_send()))
@@ -155,7 +165,7 @@ class WebSocket(asyncio.Protocol):
     def _end(self, reason: SwitchboardError) -> None:
         if self.is_closed:
             return
-        self._flush()
+        self.flush()
         self.is_closed = True
         _sockets.discard(self)
         if self._transport:

@@ -1,0 +1,49 @@
+"""Reports of lost messages: all are counted, and at most one report goes out in a second."""
+
+import asyncio
+import inspect
+from collections.abc import Callable
+
+from .._errors import SwitchboardError
+from .._trouble import log
+
+INTERVAL = 1.0
+"""Minimum time between two reports, in seconds."""
+
+
+class Losses:
+    def __init__(self, on_error: Callable[[SwitchboardError], object] | None) -> None:
+        self._on_error = on_error
+        self._count = 0
+        self._cause: SwitchboardError | None = None
+        """Cause of the first loss since the latest report."""
+        self._timer: asyncio.TimerHandle | None = None
+        self._handlers: set[asyncio.Future[object]] = set()
+
+    def add(self, cause: SwitchboardError, messages: int) -> None:
+        self._count += messages
+        self._cause = self._cause or cause
+        if not self._timer:
+            self._tick()
+
+    def report(self) -> None:
+        """Reports the losses so far."""
+        cause, count, self._cause, self._count = self._cause, self._count, None, 0
+        if cause is None:
+            return
+        text = f"{count} message{'' if count == 1 else 's'} may be lost: {cause}"
+        if self._on_error is None:
+            log.warning("Switchboard: %s", text)
+            return
+        try:
+            result = self._on_error(SwitchboardError(cause.code, text, cause.status, body={"messages": count}))
+        except Exception:
+            log.exception("Switchboard: on_error has failed for: %s", text)
+            return
+        if inspect.isawaitable(result):
+            self._handlers.add(handler := asyncio.ensure_future(result))
+            handler.add_done_callback(self._handlers.discard)
+
+    def _tick(self) -> None:
+        self._timer = asyncio.get_running_loop().call_later(INTERVAL, self._tick) if self._cause else None
+        self.report()

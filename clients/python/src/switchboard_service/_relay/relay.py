@@ -1,0 +1,275 @@
+"""Session of an adapter: its messages to and from other processes, its topics, and its sockets."""
+
+import asyncio
+import contextvars
+import itertools
+import time
+import uuid
+from collections import OrderedDict
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import cast
+
+from .._clients import Client, Message
+from .._deliveries import Answer
+from .._encoding import Json
+from .._errors import SwitchboardError
+from .._failover import PUSH_DEADLINE
+from .._pools import this_process
+from .._push_queue import Entry
+from .._pushes import Offline
+from .._registrations import Registration
+from .._registry import Registry
+from .._stream_link import StreamLink
+from .._topics import Room
+from .._trouble import log
+from .._writes import KEYED_PREFIX, REMEMBERED_MAX
+from .envelopes import Reader
+from .outbox import Outbox, Parcel
+from .settings import RelaySettings
+from .users import Identity
+
+SWEEP = 1.0
+"""Interval at which deadlines are checked, in seconds."""
+
+PING = 0.2
+"""Time for the answer to a ping, in seconds."""
+
+TAKEN: Json = {"delivered": 1}
+
+
+class _Process:
+    """Client of the hidden guest that holds the topics of the process itself."""
+
+    def __init__(self, on_missed: Callable[[], object] | None) -> None:
+        self._on_missed = on_missed
+
+    async def push(self, message: Message) -> bool:
+        return False
+
+    async def close(self, code: int, reason: str) -> None:
+        pass
+
+    async def missed(self) -> None:
+        if self._on_missed:
+            self._on_missed()
+
+
+class Relay(Outbox):
+    """Relay in the running loop. Other threads may use its outbox, its properties and `serves`."""
+
+    def __init__(
+        self,
+        settings: RelaySettings,
+        on_message: Callable[[bytes], Awaitable[object] | None],
+        on_missed: Callable[[], object] | None = None,
+        name: str | None = None,
+    ) -> None:
+        """`on_message` gets the messages of other processes, in order. If it returns an awaitable,
+        the receipt of the sender waits for that. `on_missed` is for the topics of `hold`."""
+        super().__init__(settings)
+        self.name = name or uuid.uuid4().hex
+        self.registry = Registry(
+            settings.apis,
+            key=settings.key,
+            app=settings.app,
+            ca=settings.ca,
+            lease=settings.lease,
+            gateway=settings.gateway,
+        )
+        self._runtime = self.registry._start()
+        self._runtime.deliveries.on_envelope = self._receive
+        self._session, self._link = self._runtime.session, cast(StreamLink, self._runtime.link)
+        self._on_message = on_message
+        self._reader = Reader(lambda: self.lose("incomplete", "a large message has arrived only in part"))
+        self._received: OrderedDict[str, None] = OrderedDict()
+        """IDs of the latest pushes, which their senders may repeat."""
+        self._keys = map(f"{uuid.uuid4().hex}-{{}}".format, itertools.count())
+        self._in_flight: dict[Entry, float] = {}
+        """Pushes without a response, each with its deadline."""
+        self._join_wait: asyncio.Task[None] | None = None
+        self._process = self.guest(_Process(on_missed), hidden=True)
+        self._own_topics = [self.hold(settings.base), self.hold(settings.address(self.name))]
+        self._sweeper = asyncio.create_task(self._keep_sweeping(), context=contextvars.Context())
+
+    @property
+    def is_inherited(self) -> bool:
+        return self._runtime.process != this_process()
+
+    @property
+    def has_ended(self) -> bool:
+        return self.is_inherited or self._runtime.has_ended or self._session.is_closing
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether messages find this process, or an outage has ended the wait for that."""
+        return all(join is None or join.done() for join in self._own_topics)
+
+    @property
+    def is_attached(self) -> bool:
+        return self._link.is_usable()
+
+    @property
+    def session(self) -> str | None:
+        return self._session.id
+
+    async def new_session(self, known: str | None) -> str | None:
+        """Waits for another session than a known one, or for the end of the relay."""
+        await self._session.until(lambda: self._session.id != known)
+        return self._session.id
+
+    async def ready(self) -> None:
+        if not self.is_ready:
+            await asyncio.wait(filter(None, self._own_topics))
+
+    async def close(self) -> None:
+        """Sends the waiting messages, and ends the session."""
+        await self._flush()
+        self._sweeper.cancel()
+        self._shut()
+        await self.registry.close()
+        await asyncio.wait([self._sweeper])
+        self._losses.report()
+
+    async def is_gone(self, session: str) -> bool:
+        """Whether a session has certainly left the directory."""
+        if self.has_ended:
+            return False
+        try:
+            result = await self.registry.push_to_session(session, None, event=self.settings.event, timeout=PING)
+        except SwitchboardError:
+            return False
+        return isinstance(result, Offline)
+
+    # Sockets and topics
+
+    def guest(self, client: Client, hidden: bool = False) -> Registration:
+        """Adds a socket without a user. A hidden one gets only `missed`, and is not counted."""
+        return self._session.add_guest(client, hidden)
+
+    def register(self, identity: Identity, client: Client) -> Registration:
+        return self._session.register(client, identity)
+
+    def unregister(self, registration: Registration) -> None:
+        self._session.unregister(registration)
+
+    def replace(self, guest: Registration, registration: Registration) -> None:
+        """Passes the topics of a guest on, without a change of the directory."""
+        for topic in list(guest._topics):
+            self.enter(registration, topic)
+        self.unregister(guest)
+
+    def serves(self, registration: Registration) -> bool:
+        return self._session.serves(registration)
+
+    def enter(self, registration: Registration, topic: str) -> asyncio.Task[bool] | None:
+        """Joins a topic at once. Returns the wait for its confirmation, if that is needed."""
+        if not self._session.is_open(registration):
+            return None
+        room = self._session.enter(registration, topic)
+        if self._session.is_confirmed(registration, topic):
+            return None
+        return self._session.background.start(self._joined(registration, topic, room))
+
+    def leave(self, registration: Registration, topic: str) -> None:
+        self._session.leave(registration, topic)
+
+    def hold(self, topic: str) -> asyncio.Task[bool] | None:
+        """Joins a topic for the process itself, like `enter`."""
+        return self.enter(self._process, topic)
+
+    def release(self, topic: str) -> None:
+        self.leave(self._process, topic)
+
+    async def _joined(self, registration: Registration, topic: str, room: Room) -> bool:
+        try:
+            return await self._session.joined(registration, topic, room)
+        except SwitchboardError as refusal:
+            self._losses.add(refusal, 1)
+            return False
+
+    # Outgoing pushes
+
+    def _transmit(self) -> None:
+        deadline = time.monotonic() + PUSH_DEADLINE
+        for parcel in self._take():
+            fields = self._fields(parcel)
+            fields["idempotency_key"] = next(self._keys)
+            entry = self._link.pushes.submit(fields, b"".join(parcel.records))
+            self._in_flight[entry] = deadline
+            entry.response.add_done_callback(partial(self._responded, parcel, entry))
+        self._link.pushes.write_now()
+
+    def _may_send(self, parcel: Parcel) -> bool:
+        """Holds a message to a topic that this process is joining, so that a reply finds it."""
+        if self._join_wait:
+            return False
+        if joining := next(filter(self._session.is_joining, parcel.topics), None):
+            self._join_wait = self._session.background.start(self._feed_after(joining))
+        return not joining
+
+    async def _feed_after(self, topic: str) -> None:
+        await self._session.until(lambda: not self._session.is_joining(topic))
+        self._join_wait = None
+        self._feed_soon()
+
+    def _responded(self, parcel: Parcel, entry: Entry, response: asyncio.Future[Json | SwitchboardError]) -> None:
+        del self._in_flight[entry]
+        self._settle(parcel, response.result())
+
+    async def _keep_sweeping(self) -> None:
+        try:
+            while not self._runtime.has_ended:
+                await asyncio.sleep(SWEEP)
+                self._reader.expire()
+                self._expire_pushes()
+        finally:
+            # The end of the loop cancels this task.
+            self._shut()
+
+    def _expire_pushes(self) -> None:
+        # The extra interval lets a loop that was blocked read its responses first.
+        now, when = time.monotonic(), f"within {PUSH_DEADLINE:g} s"
+        overdue = [entry for entry, deadline in self._in_flight.items() if not deadline]
+        for entry in overdue:
+            self._link.pushes.give_up(entry, when)
+        if overdue:
+            self._drop_waiting(now - PUSH_DEADLINE, SwitchboardError("unavailable", f"no gateway took the push {when}"))
+        self._in_flight.update({entry: 0 for entry, deadline in self._in_flight.items() if deadline <= now})
+
+    # Incoming pushes
+
+    def _receive(self, push: Json) -> Answer | Json:
+        envelope = push.get("data")
+        if push.get("event") != self.settings.event or not isinstance(envelope, bytes) or self._is_repeated(push["id"]):
+            return TAKEN
+        waits = []
+        try:
+            for message in self._reader.messages(envelope):
+                if wait := self._pass_on(message):
+                    waits.append(wait)
+        except ValueError as error:
+            self.lose("invalid", f"an envelope is malformed: {error}")
+        return _taken_after(waits) if waits else TAKEN
+
+    def _pass_on(self, message: bytes) -> asyncio.Future[object] | None:
+        try:
+            wait = self._on_message(message)
+            return None if wait is None else asyncio.ensure_future(wait)
+        except Exception:
+            log.exception("Switchboard: a message of another process can't be handled")
+            return None
+
+    def _is_repeated(self, name: str) -> bool:
+        if name in self._received:
+            return True
+        if name.startswith(KEYED_PREFIX):
+            self._received[name] = None
+            if len(self._received) > REMEMBERED_MAX:
+                self._received.popitem(last=False)
+        return False
+
+
+async def _taken_after(waits: list[asyncio.Future[object]]) -> Json:
+    await asyncio.wait(waits)
+    return TAKEN

@@ -1,0 +1,107 @@
+"""Tests of the relay on which the adapters for frameworks build."""
+
+import asyncio
+import os
+from typing import Any
+
+from kit import APIS, PATIENCE, PATIENT, ClusterTest, Recorder, eventually, unique
+
+from switchboard_service import SwitchboardError
+from switchboard_service._relay import Identity, Relay, RelaySettings, Sender, identity_of, topic_of
+
+
+class Peer:
+    """Relay that records what it gets."""
+
+    def __init__(self, base: str, apis: Any) -> None:
+        self.messages: list[bytes] = []
+        self.errors: list[SwitchboardError] = []
+        self.settings = RelaySettings(base, apis, lease=60, on_error=self.errors.append)
+        self.relay = Relay(self.settings, self.messages.append)
+
+    @property
+    def lost(self) -> int:
+        return sum(error.body["messages"] for error in self.errors)
+
+
+async def held(relay: Relay, topic: str) -> None:
+    """Waits for the confirmation of a topic, through any outage."""
+    await eventually(lambda: relay.hold(topic) is None)
+
+
+class RelayTest(ClusterTest):
+    def setUp(self) -> None:
+        self.base = unique("$test")
+
+    async def peer(self, apis: Any = APIS) -> Peer:
+        peer = Peer(self.base, apis)
+        self.addAsyncCleanup(peer.relay.close)
+        await held(peer.relay, self.base)
+        return peer
+
+    async def test_a_burst_and_large_messages_arrive_in_order(self) -> None:
+        sender, receiver, room = await self.peer(), await self.peer(APIS[::-1]), unique("room")
+        await held(receiver.relay, room)
+        sent = [b"%d" % number for number in range(50_000)]
+        sent[100:100] = [b"", os.urandom(45_000), os.urandom(45_001), os.urandom(3_000_000)]
+        for index, message in enumerate(sent):
+            sender.relay.send(message, [room if index % 100 == 7 else self.base])
+        await eventually(lambda: len(receiver.messages) >= len(sent))
+        self.assertTrue(receiver.messages == sent)
+        self.assertEqual(sender.messages, [])
+
+    async def test_a_sender_without_a_session_reaches_only_the_holders_of_a_topic(self) -> None:
+        holder, other, room = await self.peer(), await self.peer(), unique("room")
+        await held(holder.relay, room)
+        sender, large = Sender(other.settings), os.urandom(200_000)
+        self.addAsyncCleanup(sender.close)
+        sender.send(large, [room])
+        await asyncio.wrap_future(sender.request(b"last", [room]))
+        nobody = await asyncio.wrap_future(sender.request(b"nobody", [unique("room")]))
+        self.assertEqual((nobody.sessions, nobody.error), ([], None))
+        sender.send(b"all", [self.base])
+        await eventually(lambda: other.messages and len(holder.messages) == 3)
+        self.assertEqual((holder.messages, other.messages), ([large, b"last", b"all"], [b"all"]))
+
+    async def test_messages_are_sent_again_and_taken_once_after_a_broken_stream(self) -> None:
+        wire = await self.relay()
+        sender, receiver = await self.peer(wire.url), await self.peer()
+        wire.downward.clear()
+        first = sender.relay.request(b"first", [self.base])
+        await eventually(lambda: receiver.messages)
+        wire.cut()
+        wire.resume()
+        sender.relay.send(b"second", [self.base])
+        self.assertEqual((await asyncio.wrap_future(first)).sessions, [receiver.relay.session])
+        await eventually(lambda: b"second" in receiver.messages)
+        self.assertEqual(receiver.messages, [b"first", b"second"])
+
+    async def test_every_message_beyond_the_outbox_is_counted(self) -> None:
+        sender, megabyte = await self.peer(), bytes(1 << 20)
+        sender.relay.send(bytes(65 << 20), [unique("room")])
+        self.assertEqual([error.code for error in sender.errors], ["too_large"])
+        receipts = [sender.relay.request(megabyte, [unique("room")]) for _ in range(70)]
+        self.assertEqual([receipt.done() for receipt in receipts], [False] * 63 + [True] * 7)
+        self.assertIsNotNone(sender.relay.congestion())
+        await eventually(lambda: sender.lost >= 8)
+        self.assertIn("7 messages may be lost: the outbox is full", str(sender.errors[1]))
+
+    async def test_guests_are_counted_and_get_pushes_but_are_no_members(self) -> None:
+        relay, room = (await self.peer()).relay, unique("room")
+        guest, hidden, user = Recorder(), Recorder(), Recorder()
+        registration = relay.register(identity_of(user.user) or Identity({}), user)
+        for one in relay.guest(guest), relay.guest(hidden, hidden=True), registration:
+            relay.enter(one, room)
+        await held(relay, room)
+        await asyncio.wait_for(relay.registry.registered(registration), PATIENCE)
+        await self.service.push_to_topic(room, 1, **PATIENT)
+        self.assertEqual((guest.data, hidden.data, user.data), ([1], [], [1]))
+        await self.becomes(lambda: self.service.topic(room), 2, lambda topic: topic.connections)
+        await self.becomes(lambda: self.service.members(room), [user.user], lambda all_: [m.user for m in all_.members])
+
+    async def test_any_name_has_a_topic(self) -> None:
+        relay = (await self.peer()).relay
+        topics = {topic_of(name) for name in ("", "$base", "x" * 129, "ü" * 65, "a\nb", "\ud800", "\ud801")}
+        self.assertEqual((len(topics), topic_of("room:7")), (7, "room:7"))
+        for topic in topics:
+            await held(relay, topic)
