@@ -158,7 +158,7 @@ impl TestBackend {
                 value.retain(|found| epochs.contains(&found.id.epoch));
                 AtRevision { value, revision }
             }
-            Target::All | Target::Topics(_) | Target::Session(_) => self.view.scan(None, 1000),
+            Target::All | Target::Topics(_) | Target::Session(_) | Target::Processes(_) => self.view.scan(None, 1000),
         };
         if value.is_empty() {
             return Err(PushRefused::Offline { as_of: revision, queued: 0, is_stale: false });

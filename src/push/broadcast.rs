@@ -65,9 +65,14 @@ impl<V: View, L: Local> Router<V, L> {
         answers.map(|((request, known), at)| known.conclude(request, at.revision, confirmed)).collect()
     }
 
-    /// Whether a broadcast to everybody would leave out a custom gateway without connections. The
-    /// first connection of a user is confirmed at once, so only a linearizable read allows that.
-    pub(super) fn skips_a_gateway(&self, requests: &[PushRequest]) -> bool {
+    /// Whether a broadcast would leave out a topic of its list, or one to everybody a custom gateway
+    /// without connections. The first subscriber of a topic and the first connection of a user are
+    /// confirmed at once, so only a linearizable read allows that.
+    pub(super) fn skips_a_receiver(&self, requests: &[PushRequest]) -> bool {
+        let mut listed = requests.iter().flat_map(|request| request.target.listed_topics());
+        if listed.any(|topic| self.view.subscribed(topic).value.is_empty()) {
+            return true;
+        }
         requests.iter().filter(|request| request.target == Target::All).any(|request| {
             let is_skipped = |session: &Session| session.addresses.peer.is_none() && session.serves(app_of(request));
             self.view.sessions().value.iter().any(|(_, session, count)| *count == 0 && is_skipped(session))

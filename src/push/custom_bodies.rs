@@ -122,9 +122,9 @@ fn topics_of<'a>(message: &'a Message, filter: &'a BroadcastFilter) -> impl Iter
 /// Clients that miss a delivery which fails.
 pub(crate) fn receivers(delivery: &Delivery) -> MissedPushes {
     match &delivery.to {
-        Recipients::Broadcast(filter) if !filter.is_for_process => {
+        Recipients::Broadcast(filter) => {
             let topics: BTreeSet<_> = topics_of(&delivery.message, filter).map(Into::into).collect();
-            MissedPushes { all: topics.is_empty(), topics, ..MissedPushes::default() }
+            MissedPushes { all: topics.is_empty() && !filter.is_for_process, topics, ..MissedPushes::default() }
         }
         _ => MissedPushes { connections: ids(delivery.connections()).into_iter().collect(), ..MissedPushes::default() },
     }

@@ -58,6 +58,9 @@ fn receivers<'a>(target: &'a Target, message: &'a Message, requests: usize) -> (
         Target::Topic(topic) => (scope::app_of(topic), format!("topic {}", scope::bare(topic))),
         Target::All => (message.topic.as_deref().and_then(scope::app_of), String::from("all")),
         Target::Topics(topics) => (topics.first().and_then(|of| scope::app_of(of)), format!("{} topics", topics.len())),
+        Target::Processes(of) => {
+            (of.topics.first().and_then(|of| scope::app_of(of)), format!("sessions of {} topics", of.topics.len()))
+        }
         Target::Session(epoch) => (message.topic.as_deref().and_then(scope::app_of), format!("session s-{epoch}")),
     }
 }

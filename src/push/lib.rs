@@ -6,6 +6,7 @@
 //! - [`Router`] takes the pushes of a request as a unit, and sends one frame to each gateway
 //! - `named` resolves users and connections, and retries once
 //! - `broadcast` sends broadcasts, for which each gateway knows its own connections
+//! - `processes` sends pushes to the processes behind topics; a [`Departure`] keeps their order
 //! - `call` asks one connection, at most once, and waits for its answer
 //! - `recovery` sees to clients and custom gateways that have missed a message
 //! - [`Links`] are the long-lived, multiplexed streams to gateways; [`QueryLinks`] carry queries
@@ -24,12 +25,14 @@ mod call_links;
 pub mod carrier;
 mod custom_bodies;
 mod deliver_url;
+mod departure;
 pub mod hops;
 pub mod key;
 mod links;
 pub mod listeners;
 pub mod message_backup;
 mod named;
+mod processes;
 mod reattachments;
 mod recovery;
 mod request;
@@ -46,8 +49,11 @@ pub mod view;
 
 pub use call::{CallFailure, CallReport, CallRequest, CallResult};
 pub use deliver_url::TAKES_BATCHES;
+pub use departure::Departure;
 pub use links::{GatewayPeer, Links, QueryLinks};
 pub use recovery::gateway_search::SearchResult;
-pub use request::{NotStored, PushRefused, PushReport, PushRequest, PushResult, Storage, StoredPush, Target};
+pub use request::{
+    NotStored, Processes, PushRefused, PushReport, PushRequest, PushResult, Storage, StoredPush, Target,
+};
 pub use router::{Local, Router};
 pub use tally::PushTally;

@@ -20,6 +20,7 @@ use switchboard_wire::tagged;
 use switchboard_wire::versions::SESSION_STREAMS;
 use tokio::time::Instant;
 
+use crate::departure::Departure;
 use crate::trace::{Trace, log_traced};
 
 /// Connections that one frame names, so that their receipts fit into the answer. A batch with more
@@ -141,6 +142,7 @@ impl Links {
         to: (&GatewayPeer, Option<AttachmentId>),
         mut deliveries: &[Delivery],
         trace: Option<&Arc<Trace>>,
+        departure: Option<&Departure>,
     ) -> Batch<DeliveryResult> {
         let mut results = Batch::with_capacity(deliveries.len());
         let (count, is_lost) = (deliveries.len(), |result: &DeliveryResult| {
@@ -150,7 +152,7 @@ impl Links {
         while !deliveries.is_empty() && !results.last().is_some_and(is_lost) {
             let (part, rest) = deliveries.split_at(fitting(deliveries));
             let end = results.len() + part.len();
-            self.deliver_part(to, part, trace, &mut results).await;
+            self.deliver_part(to, part, (trace, departure.filter(|_| rest.is_empty())), &mut results).await;
             results.resize(end, DeliveryFailure::NotSent.into());
             deliveries = rest;
         }
@@ -164,7 +166,7 @@ impl Links {
         &self,
         (to, stream): (&GatewayPeer, Option<AttachmentId>),
         deliveries: &[Delivery],
-        trace: Option<&Arc<Trace>>,
+        (trace, departure): (Option<&Arc<Trace>>, Option<&Departure>),
         results: &mut Batch<DeliveryResult>,
     ) {
         let timeout_ms = deliveries.iter().map(|delivery| delivery.message.timeout_ms).max().unwrap_or_default();
@@ -180,6 +182,7 @@ impl Links {
             let Ok(sent) = room_by.limit(link.send(frame)).await else { break };
             frames.push((part, sent));
         }
+        departure.into_iter().for_each(Departure::enter);
         let answer_by = Deadline::after(timeout + ANSWER_GRACE);
         for (part, sent) in frames {
             let end = results.len() + part.len();

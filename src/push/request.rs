@@ -7,8 +7,8 @@ use switchboard_wire::delivery::{Batch, BroadcastTotals, Message, Receipt};
 use switchboard_wire::peer::{Ack, Who};
 use switchboard_wire::stored::{Position, StoreError};
 use switchboard_wire::trace::Trace;
-use tokio::sync::Notify;
 
+use crate::departure::Departure;
 use crate::view::{Endpoint, FreshnessError};
 
 /// Request for a push.
@@ -34,8 +34,8 @@ pub struct PushRequest {
     pub trace: Option<Arc<Trace>>,
     /// Use of the store.
     pub storage: Storage,
-    /// Notified when the batch that begins with this push is resolved, and leaves for its gateways.
-    pub departure: Option<Arc<Notify>>,
+    /// Progress of the batch that begins with this push.
+    pub departure: Option<Arc<Departure>>,
 }
 
 /// Use of the store by a push.
@@ -104,6 +104,19 @@ pub enum Target {
     Topics(Arc<[Arc<str>]>),
     /// The process behind a session stream, if its app is that of a push to [`Self::All`].
     Session(Epoch),
+    /// The processes behind the session streams that have one of some topics, once each.
+    Processes(Arc<Processes>),
+}
+
+/// Processes behind topics.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Processes {
+    /// Different topics.
+    pub topics: Arc<[Arc<str>]>,
+    /// Further topic without a majority, when the latest joins can't be in the directory.
+    pub fallback: Option<Arc<str>>,
+    /// Session that gets no copy.
+    pub sender: Option<Epoch>,
 }
 
 impl Target {
@@ -112,12 +125,26 @@ impl Target {
         !matches!(self, Self::User(_) | Self::Connection(_))
     }
 
+    /// Whether the push goes to the processes behind topics.
+    pub fn is_for_processes(&self) -> bool {
+        matches!(self, Self::Processes(_))
+    }
+
+    /// Topics of a push to a list; none for other pushes.
+    pub(crate) fn listed_topics(&self) -> &[Arc<str>] {
+        match self {
+            Self::Topics(topics) => topics,
+            Self::Processes(processes) => &processes.topics,
+            _ => &[],
+        }
+    }
+
     /// User or connection of a push that is no broadcast.
     pub(crate) fn who(&self) -> Option<Who> {
         match self {
             Self::User(user) => Some(Who::User(Arc::clone(user))),
             Self::Connection(id) => Some(Who::Holder(*id)),
-            Self::Topic(_) | Self::All | Self::Topics(_) | Self::Session(_) => None,
+            Self::Topic(_) | Self::All | Self::Topics(_) | Self::Session(_) | Self::Processes(_) => None,
         }
     }
 }

@@ -19,11 +19,11 @@ use switchboard_wire::call::{Call, CallOutcome, Obstacle};
 use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk};
 use switchboard_wire::trace::Trace;
-use tokio::sync::Notify;
 
 use crate::call_links::CallLinks;
 use crate::carrier::Carrier;
 use crate::deliver_url::Posts;
+use crate::departure::Departure;
 use crate::hops;
 use crate::links::{GatewayPeer, Links};
 use crate::reattachments::Reattachments;
@@ -119,7 +119,7 @@ pub(super) struct Terms<'a> {
     pub(super) trace: Option<&'a Arc<Trace>>,
     /// End of all waits that the timeouts of the messages do not limit.
     pub(super) deadline: Deadline,
-    pub(super) departure: Option<&'a Notify>,
+    pub(super) departure: Option<&'a Departure>,
 }
 
 impl<V: View, L: Local> Router<V, L> {
@@ -181,7 +181,7 @@ impl<V: View, L: Local> Router<V, L> {
 
     pub(super) async fn route(&self, requests: &[PushRequest], terms: Terms<'_>, is_stale: bool) -> Batch<PushResult> {
         let mut results = match requests.iter().any(|request| request.target.is_many()) {
-            true => in_time(terms, requests.len(), self.route_in_runs(requests, terms)).await,
+            true => in_time(terms, requests.len(), self.route_in_runs(requests, terms, is_stale)).await,
             false => self.push_to_named(requests, terms).await,
         };
         for (request, report) in requests.iter().zip(&mut results) {
@@ -194,12 +194,14 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Routes a batch with broadcasts. A broadcast may reach any connection, so it waits for the
     /// pushes before it, and those after it wait for the broadcast.
-    async fn route_in_runs(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
+    async fn route_in_runs(&self, requests: &[PushRequest], terms: Terms<'_>, is_stale: bool) -> Batch<PushResult> {
         let mut results = Batch::with_capacity(requests.len());
-        for run in requests.chunk_by(|one, next| one.target.is_many() == next.target.is_many()) {
-            results.extend(match run[0].target.is_many() {
-                true => self.broadcast(run, terms).await,
-                false => Box::pin(self.push_to_named(run, terms)).await,
+        let kind = |request: &PushRequest| (request.target.is_many(), request.target.is_for_processes());
+        for run in requests.chunk_by(|one, next| kind(one) == kind(next)) {
+            results.extend(match kind(&run[0]) {
+                (_, true) => self.push_to_processes(run, terms, is_stale).await,
+                (true, _) => self.broadcast(run, terms).await,
+                (false, _) => Box::pin(self.push_to_named(run, terms)).await,
             });
         }
         results
@@ -208,7 +210,8 @@ impl<V: View, L: Local> Router<V, L> {
     /// Waits until the view shows every client that is confirmed by now. Returns `false` if no
     /// majority answers.
     pub(super) async fn freshen(&self, requests: &[PushRequest]) -> bool {
-        if requests.iter().all(|request| request.is_cached) || self.freshen_view(self.skips_a_gateway(requests)).await {
+        let takes_any_view = |request: &PushRequest| request.is_cached && !request.target.is_for_processes();
+        if requests.iter().all(takes_any_view) || self.freshen_view(self.skips_a_receiver(requests)).await {
             return true;
         }
         let labels = [("process", Arc::clone(&self.process))];
@@ -230,7 +233,7 @@ impl<V: View, L: Local> Router<V, L> {
 
     /// Sends each gateway its part, and waits for all results. No gateway waits for another one.
     pub(super) async fn send_all(&self, batches: &mut [GatewayBatch], terms: Terms<'_>) {
-        terms.departure.into_iter().for_each(Notify::notify_one);
+        terms.departure.into_iter().for_each(Departure::leave);
         match batches {
             [batch] => self.send(batch, terms).await,
             _ => drop(Box::pin(join_all(batches.iter_mut().map(|batch| self.send(batch, terms)))).await),
@@ -252,8 +255,10 @@ impl<V: View, L: Local> Router<V, L> {
             hops::handled(trace, None, deliveries, results);
         } else if let Some(to) = GatewayPeer::of(session) {
             hops::sending(trace, deliveries, &session.gateway, "link");
-            *results =
-                deadline.limit(self.links.deliver((&to, None), deliveries, trace)).await.unwrap_or_else(unanswered);
+            *results = deadline
+                .limit(self.links.deliver((&to, None), deliveries, trace, None))
+                .await
+                .unwrap_or_else(unanswered);
         } else if session.attachment.is_some() {
             hops::sending(trace, deliveries, &session.gateway, "stream");
             *results = Box::pin(self.send_to_stream((*epoch, session), deliveries, terms)).await;

@@ -14,6 +14,7 @@ use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResul
 use switchboard_wire::trace::Trace;
 
 use crate::deliver_url::Failure;
+use crate::departure::Departure;
 use crate::links::GatewayPeer;
 use crate::reattachments::Reattachment;
 use crate::recovery::backlog::Way;
@@ -30,13 +31,13 @@ impl<V: View, L: Local> Router<V, L> {
         &self,
         (epoch, session): (Epoch, &Session),
         deliveries: &[Delivery],
-        Terms { trace, deadline, .. }: Terms<'_>,
+        Terms { trace, deadline, departure }: Terms<'_>,
     ) -> Batch<DeliveryResult> {
         let sending = async {
             if let Some(wait) = self.reattachments.ongoing(epoch) {
                 return Box::pin(self.send_in_turn(wait, epoch, deliveries, trace)).await;
             }
-            let results = self.send_to_carrier(epoch, session, deliveries, trace).await;
+            let results = self.send_to_carrier((epoch, session), deliveries, trace, departure).await;
             if results.iter().any(|result| result.failure != Some(DeliveryFailure::NotSent)) {
                 return results;
             }
@@ -69,7 +70,7 @@ impl<V: View, L: Local> Router<V, L> {
             return smallvec![DeliveryFailure::NotSent.into(); deliveries.len()];
         };
         // With an open link, the first poll puts the messages on their way.
-        let mut sending = pin!(self.send_to_carrier(epoch, &session, deliveries, trace));
+        let mut sending = pin!(self.send_to_carrier((epoch, &session), deliveries, trace, None));
         let first = poll_fn(|context| Poll::Ready(sending.as_mut().poll(context))).await;
         drop(turn);
         drop(wait);
@@ -98,16 +99,18 @@ impl<V: View, L: Local> Router<V, L> {
 
     async fn send_to_carrier(
         &self,
-        epoch: Epoch,
-        session: &Session,
+        (epoch, session): (Epoch, &Session),
         deliveries: &[Delivery],
         trace: Option<&Arc<Trace>>,
+        departure: Option<&Departure>,
     ) -> Batch<DeliveryResult> {
         let id = id_of(epoch, session);
         if let Some(stream) = self.local.carrier().and_then(|carrier| carrier.stream(id)) {
-            return stream.enter(deliveries, trace.map(Arc::as_ref)).results(deliveries).await;
+            let entered = stream.enter(deliveries, trace.map(Arc::as_ref));
+            departure.into_iter().for_each(Departure::enter);
+            return entered.results(deliveries).await;
         }
         let carrier = GatewayPeer::carrier_of(session).expect("the session has an attachment");
-        self.links.deliver((&carrier, Some(id)), deliveries, trace).await
+        self.links.deliver((&carrier, Some(id)), deliveries, trace, departure).await
     }
 }

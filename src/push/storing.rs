@@ -116,7 +116,7 @@ fn account_of(PushRequest { target, storage, .. }: &PushRequest, rules: &Message
     let rule = match target {
         Target::User(user) => rules.rule(StreamKind::Inbox, user),
         Target::Topic(topic) => rules.rule(StreamKind::Topic, topic),
-        Target::Connection(_) | Target::All | Target::Topics(_) | Target::Session(_) => None,
+        Target::Connection(_) | Target::All | Target::Topics(_) | Target::Session(_) | Target::Processes(_) => None,
     };
     rule.map_or(0, |rule| account(storage.sender, key::name_digest(&rule.name)))
 }

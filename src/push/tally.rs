@@ -157,8 +157,9 @@ fn gateways_of(view: &dyn View, target: &Target) -> Vec<Arc<str>> {
         }
         Target::Connection(id) => view.session(id.epoch).value.into_iter().collect(),
         Target::Session(epoch) => view.session(*epoch).value.into_iter().collect(),
-        Target::Topics(topics) => {
-            let sessions: BTreeMap<_, _> = topics.iter().flat_map(|topic| view.subscribed(topic).value).collect();
+        Target::Topics(_) | Target::Processes(_) => {
+            let sessions: BTreeMap<_, _> =
+                target.listed_topics().iter().flat_map(|topic| view.subscribed(topic).value).collect();
             sessions.into_values().collect()
         }
         Target::Topic(topic) => view.subscribed(topic).value.into_iter().map(|(_, session)| session).collect(),

@@ -162,7 +162,7 @@ pub struct BroadcastFilter {
     /// Earlier topics of a list, whose subscribers have got their copy.
     #[serde(skip_serializing_if = "is_default")]
     pub except_topics: Vec<Arc<str>>,
-    /// Only on a session stream: further topics after that of the message.
+    /// Only on a session stream: further topics after that of the message, if it has one.
     #[serde(skip_serializing_if = "is_default")]
     pub more_topics: Vec<Arc<str>>,
     /// Only on a session stream: whether the message is for the process, and not for its clients.
@@ -292,6 +292,9 @@ pub struct BroadcastTotals {
     /// Names of the gateways that gave no answer, sorted.
     #[serde(skip)]
     pub unanswered: Vec<Arc<str>>,
+    /// For a push to the processes behind topics: the sessions that have the message, or may have.
+    #[serde(skip)]
+    pub sessions: Vec<switchboard_directory::Epoch>,
 }
 
 /// Last event of a cache channel.

@@ -139,7 +139,7 @@ fn push(
             Target::Topic(_) => "topic",
             Target::All => "all",
             Target::Topics(_) => "topics",
-            Target::Session(_) => "session",
+            Target::Session(_) | Target::Processes(_) => "session",
         };
         let results = send(api, route, &requests).await;
         let report = results[0].as_ref().map_err(Clone::clone)?;

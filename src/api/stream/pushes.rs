@@ -2,7 +2,8 @@
 //!
 //! Pushes that wait form a batch, whose order the router keeps. The next batch starts when this one
 //! has its results, or [`HOLD_MAX`] after it has left for its gateways. Links and outboxes keep the
-//! order from there, so a slow receiver holds up nobody, and is not overtaken either.
+//! order from there, so a slow receiver holds up nobody, and is not overtaken either. Pushes to the
+//! processes behind topics hold the next batch only until they have entered their links.
 
 use std::collections::VecDeque;
 use std::convert::Infallible;
@@ -18,7 +19,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Role;
 use switchboard_push::carrier::CarriedStream;
-use switchboard_push::{PushRequest, Target};
+use switchboard_push::{Departure, PushRequest, Target};
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::http::{Applied, ErrorCode};
 use switchboard_wire::peer::Ack;
@@ -65,8 +66,8 @@ struct State {
 #[derive(Debug)]
 enum Hold {
     None,
-    UntilDeparture(Arc<Notify>),
-    Until(Deadline),
+    UntilDeparture(Arc<Departure>),
+    Until(Deadline, Arc<Departure>),
 }
 
 impl Hold {
@@ -74,10 +75,12 @@ impl Hold {
     async fn next(&self, matters: bool) -> Self {
         match self {
             Self::UntilDeparture(departure) => {
-                departure.notified().map(|()| Self::Until(Deadline::after(HOLD_MAX))).await
+                departure.left().map(|()| Self::Until(Deadline::after(HOLD_MAX), Arc::clone(departure))).await
             }
-            Self::Until(deadline) if matters => deadline.passed().map(|()| Self::None).await,
-            Self::Until(_) | Self::None => pending().await,
+            Self::Until(deadline, departure) if matters => {
+                deadline.limit(departure.entered()).map(|_| Self::None).await
+            }
+            Self::Until(..) | Self::None => pending().await,
         }
     }
 }
@@ -115,10 +118,17 @@ impl<'a> Pushes<'a> {
     /// Target of a push, and the id that the route of this target would give it.
     fn address_of(&self, push: &StreamPush<'_>) -> Result<(Target, PushId), Error> {
         let (tenant, key) = (&self.peer.caller.tenant, push.idempotency_key.as_deref().map(str::as_bytes));
+        let one_receiver = || {
+            Error::bad_request("user, connection, topic, topics, session, sessions_of, all: a push names exactly one")
+        };
         let named = |kind: &str, name: Arc<str>, target: fn(Arc<str>) -> Target| {
             PushId::new(key, &[kind, &name]).map(|id| (target(name), id))
         };
         match (&push.user, &push.connection, &push.topic, &push.topics, &push.session, push.all) {
+            (None, None, None, None, None, false) if let Some(names) = &push.sessions_of => {
+                targets::processes(tenant, (names, push.fallback.as_deref()), Some(self.stream.id.epoch), key)
+            }
+            _ if push.sessions_of.is_some() => Err(one_receiver()),
             (Some(user), None, None, None, None, false) => named("user", tenant.user(user)?, Target::User),
             (None, Some(text), None, None, None, false) => {
                 let id =
@@ -127,7 +137,7 @@ impl<'a> Pushes<'a> {
             }
             (None, None, Some(topic), None, None, false) => named("topic", tenant.topic(topic)?, Target::Topic),
             (None, None, None, Some(names), None, false) => {
-                let topics = targets::topics(tenant, names)?;
+                let topics = targets::topics(tenant, ("topics", names))?;
                 targets::id_of_list(key, &topics).map(|id| (Target::Topics(topics), id))
             }
             (None, None, None, None, Some(text), false) => {
@@ -137,7 +147,7 @@ impl<'a> Pushes<'a> {
             (None, None, None, None, None, true) => {
                 Ok((tenant.everybody(), PushId::new(key, &[&tenant.stored("all")])?))
             }
-            _ => Err(Error::bad_request("user, connection, topic, topics, session, all: a push names exactly one")),
+            _ => Err(one_receiver()),
         }
     }
 
@@ -161,7 +171,7 @@ impl<'a> Pushes<'a> {
             if matches!(hold, Hold::None)
                 && let Some(batch) = self.take_batch()
             {
-                let departure = Arc::new(Notify::new());
+                let departure = Arc::new(Departure::default());
                 (newest, hold) = (newest + 1, Hold::UntilDeparture(Arc::clone(&departure)));
                 running.push(self.carry_out(batch, departure).map(move |()| newest));
             }
@@ -181,13 +191,15 @@ impl<'a> Pushes<'a> {
     /// Takes the next pushes that the router sends as one unit, without a wait between them.
     fn take_batch(&self) -> Option<Vec<Numbered>> {
         let waiting = &mut self.state.lock().waiting;
-        let kind = |(_, push): &Numbered| (push.target.is_many(), push.message.ack == Ack::Client);
+        let kind = |(_, push): &Numbered| {
+            (push.target.is_many(), push.target.is_for_processes(), push.message.ack == Ack::Client)
+        };
         let first = kind(waiting.front()?);
         let count = waiting.iter().take_while(|push| kind(push) == first).count();
         Some(waiting.drain(..count).collect())
     }
 
-    async fn carry_out(&self, batch: Vec<Numbered>, departure: Arc<Notify>) {
+    async fn carry_out(&self, batch: Vec<Numbered>, departure: Arc<Departure>) {
         let Peer { api, caller, .. } = self.peer;
         let (mut ids, mut requests) = (Vec::with_capacity(batch.len()), Vec::with_capacity(batch.len()));
         for (id, request) in batch {
@@ -213,9 +225,13 @@ impl<'a> Pushes<'a> {
         let mut state = self.state.lock();
         (state.open, state.bytes) = (state.open - 1, state.bytes - request.message.data.bytes());
         drop(state);
-        self.stream.tell(match response {
+        let frame = match response {
             Ok((status, body)) => frames::response_of(id, status, &body),
             Err(error) => frames::response(&self.peer.api, id, Err(error)),
-        });
+        };
+        match request.target.is_for_processes() && request.message.ack == Ack::None {
+            true => self.stream.tell_unhurried(frame),
+            false => self.stream.tell(frame),
+        }
     }
 }

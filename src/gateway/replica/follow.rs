@@ -6,6 +6,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::time::Duration;
 
 use switchboard_directory::{Event, Members, Revision};
 use switchboard_peer::WatchItem;
@@ -225,6 +226,10 @@ impl WatchFollower {
                 self.writer().advance(revision);
                 self.show_if_newer();
                 if let (Some(stamp), None) = (stamp, &self.aside) {
+                    if let Some(oldest) = self.stamps.front().filter(|sent| **sent <= stamp) {
+                        let took = Duration::from_nanos(self.replica.now().saturating_sub(*oldest));
+                        self.replica.reachability.note_read(took);
+                    }
                     self.stamps.retain(|sent| *sent > stamp);
                     self.replica.echo(stamp);
                 }

@@ -62,8 +62,15 @@ fn deliveries_and_their_results_keep_their_form() {
 
     let replies = [Ok("7".into()), Err(ReplyError::TooLarge)].map(Some);
     let receipts = replies.map(|reply| Receipt { reply, moved_to: Some(ID), ..Receipt::new(ID, TargetStatus::Acked) });
-    let totals =
-        BroadcastTotals { delivered: 1, failed: 2, excepted: 3, queued: 4, reply_errors: 5, unanswered: vec![] };
+    let totals = BroadcastTotals {
+        sessions: Vec::new(),
+        delivered: 1,
+        failed: 2,
+        excepted: 3,
+        queued: 4,
+        reply_errors: 5,
+        unanswered: vec![],
+    };
     let failures = [DeliveryFailure::KeyReused, DeliveryFailure::Busy].map(DeliveryResult::from);
     let results = [receipts.into_iter().collect(), totals.into()].into_iter().chain(failures).collect();
     check_frame("results-14.hex", &LinkAnswer::Tagged(BatchResults { id: 1, results }));

@@ -202,6 +202,7 @@ impl View for NodeView {
             match Deadline::after(LINEARIZE_MAX).limit(self.raft.read_index()).await {
                 Ok(Ok(_)) => {
                     self.confirmed.note(began);
+                    self.reachability().note_read(began.elapsed());
                     Ok(())
                 }
                 Ok(Err(_)) => Err(FreshnessError::NoQuorum),

@@ -40,6 +40,9 @@ const UNWRITTEN_BYTES_MAX: usize = 2 * CREDIT.1;
 /// Bytes that are counted for an open frame beside its length.
 const OPEN_OVERHEAD: usize = 1024;
 
+/// Number of waiting frames from which those that can wait are written.
+const UNHURRIED_MAX: usize = 128;
+
 /// Room in a frame for its type and number, which are added under the lock.
 const HEAD_BYTES: usize = 48;
 
@@ -168,6 +171,8 @@ pub struct CarriedStream {
 struct State {
     unwritten: Vec<Frame>,
     unwritten_bytes: usize,
+    /// Whether such frames wait for the next tick.
+    has_unhurried: bool,
     /// Highest `seq` that the process has acknowledged.
     acknowledged: u64,
     /// Sizes of the frames after that one.
@@ -188,7 +193,7 @@ impl State {
     }
 
     fn needs_ticks(&self) -> bool {
-        !self.open.is_empty() || (!self.unacknowledged.is_empty() && !self.is_stalled())
+        self.has_unhurried || !self.open.is_empty() || (!self.unacknowledged.is_empty() && !self.is_stalled())
     }
 
     fn admit(&self, request: &Request) -> Result<(), NoResult> {
@@ -266,6 +271,19 @@ impl CarriedStream {
         self.unwritten.notify_one();
     }
 
+    /// Like [`Self::tell`], but the frame waits for the next write, or for the next tick.
+    pub fn tell_unhurried(&self, frame: Vec<u8>) {
+        let state = &mut *self.state.lock();
+        if !state.needs_ticks() {
+            self.busy.notify_one();
+        }
+        state.has_unhurried = true;
+        state.queue(Frame::Text(frame));
+        if state.unwritten.len() >= UNHURRIED_MAX {
+            self.unwritten.notify_one();
+        }
+    }
+
     /// Whether the process has left more responses unread than a stream keeps.
     pub fn is_overrun(&self) -> bool {
         self.state.lock().unwritten_bytes > UNWRITTEN_BYTES_MAX
@@ -274,7 +292,7 @@ impl CarriedStream {
     /// Takes the frames that wait for the socket.
     pub fn take_unwritten(&self) -> Vec<Frame> {
         let state = &mut *self.state.lock();
-        state.unwritten_bytes = 0;
+        (state.unwritten_bytes, state.has_unhurried) = (0, false);
         std::mem::take(&mut state.unwritten)
     }
 
@@ -308,9 +326,13 @@ impl CarriedStream {
         }
     }
 
-    /// Fails the frames whose time is over. Returns `true` if the process has just stalled.
+    /// Hurries waiting frames, and fails those whose time is over. Returns `true` if the process
+    /// has just stalled.
     pub fn tick(&self) -> bool {
         let state = &mut *self.state.lock();
+        if std::mem::take(&mut state.has_unhurried) {
+            self.unwritten.notify_one();
+        }
         let was_stalled = state.is_stalled();
         state.silent_ticks = state.silent_ticks.saturating_add((!state.unacknowledged.is_empty()).into());
         let is_stalled = state.is_stalled();

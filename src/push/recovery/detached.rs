@@ -195,7 +195,9 @@ impl<V: View, L: Local> Router<V, L> {
         let former = match &request.target {
             Target::User(user) => self.view.departed().of_user(user),
             Target::Connection(id) => self.view.departed().connection(*id).into_iter().collect(),
-            Target::Topic(_) | Target::All | Target::Topics(_) | Target::Session(_) => Vec::new(),
+            Target::Topic(_) | Target::All | Target::Topics(_) | Target::Session(_) | Target::Processes(_) => {
+                Vec::new()
+            }
         };
         let is_meant = |former: &FormerConnection| {
             (request.may_wait || resolved < former.notified_from) && !request.except.contains(&former.id)

@@ -58,3 +58,36 @@ async fn a_steady_load_is_read_ahead_of_and_a_single_push_is_not() {
         assert!((10..20).contains(&reads), "{reads}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn quick_reads_are_rarer_until_one_is_slow() {
+    let reachability = Reachability::default();
+    let gap_after = async |took_ms| {
+        reachability.note_read(Duration::from_millis(took_ms));
+        (0..2).for_each(|_| reachability.note_push());
+        reachability.read_is_due().await;
+        let began = Instant::now();
+        reachability.read_is_due().await;
+        began.elapsed().as_millis()
+    };
+    for _ in 0..30 {
+        gap_after(1).await;
+    }
+    assert_eq!([gap_after(1).await, gap_after(12).await, gap_after(500).await, gap_after(1).await], [32, 23, 15, 15]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_list_reaches_the_first_subscriber_of_one_topic_beside_those_of_another() {
+    let bench = Bench::new();
+    bench.client(1, "a", "web");
+    bench.change_topic(bench.here, |topics| Op::Join { topics });
+    bench.view.catch_up();
+    let other = bench.view.open("other", None);
+    bench.view.apply(Command::Batch(Batch {
+        epoch: other,
+        seq: None,
+        ops: vec![Op::Join { topics: vec!["hall".into()] }],
+    }));
+    let report = bench.push(request(Target::Topics(["room".into(), "hall".into()].into()), "m")).await.unwrap();
+    assert_eq!(report.totals.unwrap().unanswered, ["other".into()]);
+}

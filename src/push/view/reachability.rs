@@ -24,8 +24,12 @@ use super::View;
 /// Maximum age of the view in which a sender finds its targets.
 pub const VIEW_AGE_MAX: Duration = Duration::from_millis(40);
 
-/// Interval between reads ahead of pushes. It leaves 25 ms for each read.
-const READ_EVERY: Duration = Duration::from_millis(15);
+/// Shortest and longest interval between reads ahead of pushes. The rest of [`VIEW_AGE_MAX`] is the
+/// time for a read: 25 ms, or less while reads are quick.
+const READ_EVERY: (Duration, Duration) = (Duration::from_millis(15), Duration::from_millis(32));
+
+/// Part of that time that is left for timers that are late.
+const TIMER_SLACK: Duration = Duration::from_millis(5);
 
 /// Longest pause between two pushes of a steady load. Rarer pushes cost fewer reads on their own.
 const STEADY_PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -44,6 +48,8 @@ struct UnseenChanges {
     by_name: ExpiringMap<(Change, Arc<str>), Instant, Instant>,
     /// Time for changes that can concern every name.
     all: Option<Instant>,
+    /// Latest time at which a session may have changed its carrier.
+    attached: Option<Instant>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -61,11 +67,14 @@ struct Load {
     last_push: AtomicU64,
     steady_until: AtomicU64,
     next_read: Lock<Option<Instant>>,
+    /// Time of the slowest recent read. It shrinks by an eighth with each quicker one.
+    slowest_read: Lock<Duration>,
 }
 
 impl Default for Load {
     fn default() -> Self {
-        Self { began: Instant::now(), last_push: 0.into(), steady_until: 0.into(), next_read: Lock::default() }
+        let (next_read, slowest_read) = (Lock::default(), Lock::new(VIEW_AGE_MAX));
+        Self { began: Instant::now(), last_push: 0.into(), steady_until: 0.into(), next_read, slowest_read }
     }
 }
 
@@ -85,7 +94,11 @@ impl Reachability {
                 Event::TopicJoined { topic, .. } => (Change::Joined, topic),
                 Event::TopicLeft { topic, .. } => (Change::Left, topic),
                 Event::SessionOpened { .. } | Event::SessionEnded { .. } => {
-                    self.note_gap();
+                    self.unseen.lock().all = Some(Instant::now() + VIEW_AGE_MAX);
+                    continue;
+                }
+                Event::Attached { attachment, .. } if attachment.number > 1 => {
+                    self.unseen.lock().attached = Some(Instant::now());
                     continue;
                 }
                 _ => continue,
@@ -98,7 +111,13 @@ impl Reachability {
 
     /// Records that any name may have changed.
     pub fn note_gap(&self) {
-        self.unseen.lock().all = Some(Instant::now() + VIEW_AGE_MAX);
+        let (now, unseen) = (Instant::now(), &mut *self.unseen.lock());
+        (unseen.all, unseen.attached) = (Some(now + VIEW_AGE_MAX), Some(now));
+    }
+
+    /// Whether a session may have changed its carrier within this time.
+    pub(crate) fn has_attached_within(&self, time: Duration) -> bool {
+        self.unseen.lock().attached.is_some_and(|at| at.elapsed() < time)
     }
 
     fn seen_at(&self, change: Change, name: &Arc<str>) -> Option<Instant> {
@@ -132,7 +151,14 @@ impl Reachability {
         if let Some(next) = next {
             sleep_until(next).await;
         }
-        *self.load.next_read.lock() = Some(Instant::now() + READ_EVERY);
+        let interval = VIEW_AGE_MAX.saturating_sub(*self.load.slowest_read.lock() + TIMER_SLACK);
+        *self.load.next_read.lock() = Some(Instant::now() + interval.clamp(READ_EVERY.0, READ_EVERY.1));
+    }
+
+    /// Records the time that a read has taken.
+    pub fn note_read(&self, took: Duration) {
+        let slowest = &mut *self.load.slowest_read.lock();
+        *slowest = took.min(VIEW_AGE_MAX).max(*slowest - *slowest / 8);
     }
 }
 

@@ -5,6 +5,7 @@ mod deliver_url;
 mod deliveries;
 mod libraries;
 pub mod process;
+mod processes;
 mod refusals;
 mod topics;
 

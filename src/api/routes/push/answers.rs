@@ -29,6 +29,13 @@ pub(crate) fn single(pushed: Pushed<'_>) -> Response {
 pub(crate) fn single_body(pushed: Pushed<'_>) -> (StatusCode, Vec<u8>) {
     let mut json = Json(Vec::with_capacity(ANSWER_BYTES_USUAL));
     let status = json.push(pushed);
+    if let Some(totals) = pushed.1.totals.as_ref().filter(|_| pushed.0.target.is_for_processes()) {
+        json.raw(",\"sessions\":[");
+        for (index, epoch) in totals.sessions.iter().enumerate() {
+            json.field(if index == 0 { "\"s-" } else { ",\"s-" }, epoch).raw("\"");
+        }
+        json.raw("]");
+    }
     json.flag(",\"stale\":", &pushed.1.is_stale).raw("}");
     (status, json.0)
 }

@@ -10,7 +10,7 @@ use switchboard_wire::http::PushBatchAnswer;
 
 use super::answers::{self, is_stale};
 use super::body::{PushBatch, PushBody, PushId, PushItem, key_of};
-use super::targets::check_session;
+use super::targets::{check_session, processes};
 use super::{IDEMPOTENCY, no_such_connection, send};
 use crate::extract::caller::Caller;
 use crate::extract::read::Freshness;
@@ -22,8 +22,8 @@ use crate::{Api, Error};
 
 pub(crate) const ROUTES: &[Route] = &[Route {
     rule: Rule::of_app(Role::Push, Reach::Request),
-    description: "Each item has exactly one of `user`, `connection` and `topic`. The pushes to one connection arrive \
-                  in order.",
+    description: "Each item has exactly one of `user`, `connection`, `topic` and `sessions_of`. The pushes to one \
+                  connection arrive in order.",
     parameters: &[parameter::OF_PUSH, IDEMPOTENCY],
     body: Some(Content::borrowing::<PushBatch<'_>>(
         r#"{"items":[{"user":"alice","data":1},{"topic":"room:7","data":2}]}"#,
@@ -97,7 +97,20 @@ fn request_of(
     caller: &Caller,
     api: &Api,
 ) -> Result<PushRequest, Error> {
+    let (target, id) = address_of(&item, id, caller, api)?;
+    let body = PushBody { rate_per_s: item.rate_per_s, ..item.into_body() };
+    body.check_size(&api.limits)?;
+    body.request(source, (target, id), &caller.tenant, &api.limits)
+}
+
+fn address_of(item: &PushItem<'_>, id: Option<PushId>, caller: &Caller, api: &Api) -> Result<(Target, PushId), Error> {
+    let key = item.idempotency_key.as_deref().map(str::as_bytes);
     let target = match (&item.user, &item.connection, &item.topic) {
+        // Earlier releases ignore the field beside another receiver.
+        (None, None, None) if let Some(names) = &item.sessions_of => {
+            let (target, own) = processes(&caller.tenant, (names, item.fallback.as_deref()), None, key)?;
+            return Ok((target, id.unwrap_or(own)));
+        }
         (Some(user), None, None) => Target::User(caller.tenant.user(user)?),
         (None, Some(text), None) => {
             Target::Connection(request::connection(text)?.ok_or_else(|| no_such_connection(text, api.backend.view()))?)
@@ -110,10 +123,8 @@ fn request_of(
         Target::Topic(topic) => ["topic", topic],
         _ => ["connection", item.connection.as_deref().unwrap_or_default()],
     };
-    let id = id.map_or_else(|| PushId::new(item.idempotency_key.as_deref().map(str::as_bytes), &named), Ok)?;
-    let body = PushBody { rate_per_s: item.rate_per_s, ..item.into_body() };
-    body.check_size(&api.limits)?;
-    body.request(source, (target, id), &caller.tenant, &api.limits)
+    let id = id.map_or_else(|| PushId::new(key, &named), Ok)?;
+    Ok((target, id))
 }
 
 /// Checks that the caller reaches the target of an item.
@@ -122,7 +133,7 @@ pub(crate) async fn check_target(api: &Api, caller: &Caller, target: &Target) ->
         Target::User(user) => caller.check_user(user),
         Target::Topic(topic) => caller.check_subscribers(topic),
         Target::Topics(topics) => topics.iter().try_for_each(|topic| caller.check_subscribers(topic)),
-        Target::All => caller.check_all(),
+        Target::All | Target::Processes(_) => caller.check_all(),
         Target::Session(epoch) => {
             caller.check_all()?;
             check_session(api.backend.view(), *epoch).await

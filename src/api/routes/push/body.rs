@@ -109,6 +109,11 @@ body! {
         /// Topic to push to.
         #[serde(borrow)]
         pub(super) topic: Option<Text<'a>>,
+        /// Topics whose processes get the push: those behind a session stream, and not their clients.
+        pub(super) sessions_of: Option<Vec<String>>,
+        /// With `sessions_of`: further topic while the directory has no majority.
+        #[serde(borrow)]
+        pub(super) fallback: Option<Text<'a>>,
     } then {
         /// Connections per second of a broadcast with `ack` `none`; 0: as fast as possible.
         #[serde(default)]
@@ -152,6 +157,11 @@ body! {
         /// Session to push to.
         #[serde(borrow)]
         pub(crate) session: Option<Text<'a>>,
+        /// Topics whose processes get the push: those behind a session stream, and not their clients.
+        pub(crate) sessions_of: Option<Vec<String>>,
+        /// With `sessions_of`: further topic while the directory has no majority.
+        #[serde(borrow)]
+        pub(crate) fallback: Option<Text<'a>>,
         /// Whether the push goes to every connection.
         #[serde(default)]
         pub(crate) all: bool,
@@ -224,7 +234,7 @@ impl PushBody<'_> {
         if store == Some(true) && !matches!(target, Target::User(_) | Target::Topic(_)) {
             return Err(Error::bad_request("store: only a push to a user or to a topic can be stored"));
         }
-        if ack == Ack::Client && matches!(target, Target::Session(_)) {
+        if ack == Ack::Client && matches!(target, Target::Session(_) | Target::Processes(_)) {
             return Err(Error::bad_request("ack: a push to a session reaches no client; use `written` or `none`"));
         }
         let data = payload(source, self.data, self.data_b64)?;

@@ -1,4 +1,4 @@
-//! Routes for pushes to a list of topics, and to the process behind a session stream.
+//! Pushes to a list of topics, and to the processes behind session streams.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use axum::response::Response;
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{Epoch, Role};
 use switchboard_push::view::{LINEARIZE_MAX, View};
-use switchboard_push::{PushRequest, Target};
+use switchboard_push::{Processes, PushRequest, Target};
 use switchboard_wire::http::{Applied, ErrorCode};
 
 use super::body::{PushId, TopicsPushBody, key_of};
@@ -52,7 +52,7 @@ async fn to_topics(State(api): State<Api>, caller: Caller, query: Query, request
     let (key, trace) = (key_of(request.headers()).map(<[u8]>::to_vec), request::trace(&request));
     let text = request::json_text(request, api.limits.push_bytes_max + api.limits.body_bytes_max, &api.limits).await?;
     let body: TopicsPushBody<'_> = text.parse()?;
-    let topics = topics(&caller.tenant, &body.topics)?;
+    let topics = topics(&caller.tenant, ("topics", &body.topics))?;
     topics.iter().try_for_each(|topic| caller.check_subscribers(topic))?;
     let (id, body) = (id_of_list(key.as_deref(), &topics)?, body.into_body());
     body.check_size(&api.limits)?;
@@ -64,9 +64,12 @@ async fn to_topics(State(api): State<Api>, caller: Caller, query: Query, request
 }
 
 /// Checks a list of topics, and returns their stored names in order, each once.
-pub(crate) fn topics(tenant: &Tenant, names: &[String]) -> Result<Arc<[Arc<str>]>, Error> {
+pub(crate) fn topics(tenant: &Tenant, (field, names): (&str, &[String])) -> Result<Arc<[Arc<str>]>, Error> {
     if !(1..=OP_TOPICS_MAX).contains(&names.len()) {
-        return Err(Error::bad_request(format!("topics: {} names; 1 to {OP_TOPICS_MAX} are allowed", names.len())));
+        return Err(Error::bad_request(format!("{field}: {} names; 1 to {OP_TOPICS_MAX} are allowed", names.len())));
+    }
+    if let [name] = names {
+        return Ok([tenant.topic(name)?].into());
     }
     let mut met = BTreeSet::new();
     Ok(tenant.topics(names)?.into_iter().filter(|topic| met.insert(Arc::clone(topic))).collect())
@@ -75,6 +78,19 @@ pub(crate) fn topics(tenant: &Tenant, names: &[String]) -> Result<Arc<[Arc<str>]
 /// Id of a push to these topics.
 pub(crate) fn id_of_list(key: Option<&[u8]>, topics: &[Arc<str>]) -> Result<PushId, Error> {
     PushId::new(key, &["topics"].into_iter().chain(topics.iter().map(|topic| &**topic)).collect::<Vec<_>>())
+}
+
+/// Target of a push to the processes behind topics, and its id for an idempotency key.
+pub(crate) fn processes(
+    tenant: &Tenant,
+    (names, fallback): (&[String], Option<&str>),
+    sender: Option<Epoch>,
+    key: Option<&[u8]>,
+) -> Result<(Target, PushId), Error> {
+    let topics = topics(tenant, ("sessions_of", names))?;
+    let id = PushId::new(key, &["sessions_of", &topics[0]])?;
+    let fallback = fallback.map(|topic| tenant.topic(topic)).transpose()?;
+    Ok((Target::Processes(Arc::new(Processes { topics, fallback, sender })), id))
 }
 
 /// `POST /v1/sessions/{session}/push`

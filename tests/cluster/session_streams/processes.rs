@@ -1,0 +1,98 @@
+//! Pushes to the processes behind topics.
+
+use serde_json::{Value, json};
+
+use super::LONG_MS;
+use super::process::Stream;
+use crate::harness::Cluster;
+
+fn push(topics: &[&str], data: usize) -> Value {
+    json!({ "sessions_of": topics, "fallback": "base", "data": data, "timeout_ms": LONG_MS })
+}
+
+/// Starts a process with the topic `base` and these further ones.
+async fn start(cluster: &Cluster, (gateway, name): (&str, &str), topics: &[&str]) -> Stream {
+    let mut stream = Stream::start(cluster, gateway, name).await;
+    stream.register(&[], &[topics, &["base"]].concat()).await;
+    stream
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn each_other_process_with_a_topic_gets_one_copy_and_no_client_does() {
+    let cluster = Cluster::start(1, 2).await;
+    let mut sender = start(&cluster, ("gw-1", "sender"), &["a", "own"]).await;
+    let mut both = start(&cluster, ("gw-2", "both"), &["a", "b"]).await;
+    let mut deaf = start(&cluster, ("gw-1", "deaf"), &["b"]).await;
+    let mut client = cluster.connect("gw-2", "ann&topics=a,native").await;
+    let no_fallback = |topics: &[&str]| json!({ "sessions_of": topics, "data": 1, "timeout_ms": LONG_MS });
+
+    sender.begin("push", no_fallback(&["a", "b", "none"])).await;
+    let got = both.take().await;
+    assert_eq!((&got["session"], &got["data"], &got["topic"]), (&json!(both.session), &json!(1), &Value::Null));
+    let frame = deaf.frame("deliver").await;
+    deaf.answer(&frame, json!({ "delivered": 0, "failed": 1 })).await;
+    let body = sender.frame("response").await["body"].take();
+    assert_eq!(
+        (&body["delivered"], &body["failed"], &body["sessions"]),
+        (&json!(1), &json!(1), &json!([both.session]))
+    );
+
+    let (status, body) = sender.request("push", no_fallback(&["own"])).await;
+    assert_eq!((status, &body["delivered"], &body["sessions"]), (200, &json!(0), &json!([])));
+    assert_eq!(sender.request("push", no_fallback(&["native"])).await.0, 404);
+    for wrong in
+        [json!({ "sessions_of": [] }), json!({ "user": "ann" }), json!({ "ack": "client" }), json!({ "store": true })]
+    {
+        let mut body = no_fallback(&["a"]);
+        body.as_object_mut().unwrap().extend(wrong.as_object().unwrap().clone());
+        assert_eq!(sender.request("push", body).await.0, 400, "{wrong}");
+    }
+
+    let items = json!({ "items": [no_fallback(&["own"]), { "topic": "native", "data": 2 }] });
+    let batch = cluster.begin(&cluster.node(1).api(), "/v1/push:batch", items);
+    assert_eq!(sender.take().await["data"], 1);
+    assert_eq!(batch.body().await["results"][0]["delivered"], 1);
+    assert_eq!(client.frame("push").await["data"], 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pushes_follow_each_other_in_order_without_results_and_a_loss_names_their_topics() {
+    let cluster = Cluster::start(1, 2).await;
+    let mut sender = start(&cluster, ("gw-1", "sender"), &[]).await;
+    let mut receiver = start(&cluster, ("gw-2", "receiver"), &["a"]).await;
+    for n in 0..300 {
+        let mut body = json!({ "sessions_of": ["a"], "data": n, "ack": "none", "timeout_ms": LONG_MS });
+        if n % 7 == 0 {
+            body["sessions_of"] = json!(["none", "a"]);
+        }
+        sender.begin("push", body).await;
+    }
+    for n in 0..300 {
+        assert_eq!(receiver.frame("deliver").await["body"]["data"], n);
+    }
+    let mut next = receiver.moved(&cluster, "gw-1", ("receiver", 2)).await;
+    drop(receiver);
+    for _ in 0..300 {
+        let body = sender.frame("response").await["body"].take();
+        assert_eq!((&body["unanswered"], &body["sessions"]), (&json!(["receiver"]), &json!([next.session])), "{body}");
+    }
+    assert_eq!(next.take().await["missed"]["topics"][0], "a");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_majority_the_processes_of_the_fallback_get_the_push() {
+    let mut cluster = Cluster::start(1, 0).await;
+    cluster.start_steady_gateways(1).await;
+    let mut sender = start(&cluster, ("gw-1", "sender"), &[]).await;
+    let mut receiver = start(&cluster, ("gw-1", "receiver"), &[]).await;
+    sender.begin("push", push(&["base"], 0)).await;
+    receiver.take().await;
+    sender.frame("response").await;
+
+    cluster.nodes.get_mut(&1).unwrap().kill();
+    sender.begin("push", push(&["new"], 1)).await;
+    assert_eq!(receiver.take().await["data"], 1);
+    let body = sender.frame("response").await["body"].take();
+    assert_eq!((&body["delivered"], &body["stale"]), (&json!(1), &json!(true)));
+    assert_eq!(sender.request("push", json!({ "sessions_of": ["new"], "data": 2 })).await.0, 503);
+}
