@@ -9,7 +9,9 @@ const PUSH = ['data', 'event', ...TERMS];
 const RANGE = ['since', 'last', 'limit'];
 const CONNECTIONS = ['connections', 'connectionId'];
 const DELIVERY = ['deliverUrl', 'deliverSecret', 'deliverBatches'];
-const CALLBACKS = ['onDrain', 'onMessage', 'onError', 'onRecovery'];
+const CLUSTER = ['apis', 'key', 'app', 'ca'];
+const PROCESS = [...CLUSTER, 'gateway', 'url', 'leaseMs', 'callsMax'];
+const CALLBACKS = ['onDrain', 'onError', 'onRecovery'];
 
 /** Options of a push that do nothing inside its message. */
 const BESIDE_PUSH = ['idempotencyKey', 'deadlineMs', ...FRESHNESS];
@@ -19,7 +21,7 @@ const NOT_FOR_CALLS = ['idempotencyKey', 'ttlMs', 'store', 'except', 'minRevisio
 
 /** @satisfies {Record<string, Names>} */
 export const NAMES = {
-  service: { known: ['apis', 'key', 'app', 'ca', 'deadlineMs', 'attemptMs'] },
+  service: { known: [...CLUSTER, 'deadlineMs', 'attemptMs'] },
   read: { known: [...CALL, ...FRESHNESS] },
   toConnection: { known: PUSH },
   toSome: { known: PUSH, unsupported: CONNECTIONS },
@@ -39,6 +41,11 @@ export const NAMES = {
   rights: { known: ['ttlMs', 'topics', 'subscribe', 'follow', 'device', 'meta', 'policy', 'per', 'handover', 'max'] },
   lifetime: { known: ['ttlMs'] },
   verifier: { known: ['toleranceMs'] },
-  registry: { known: ['apis', 'key', 'app', 'ca', 'gateway', 'url', 'leaseMs', 'callsMax', ...DELIVERY, ...CALLBACKS] },
+  registry: { known: [...PROCESS, ...DELIVERY, ...CALLBACKS, 'onMessage'] },
+  adapter: {
+    known: [...PROCESS, ...CALLBACKS, 'user', 'targeted', 'requestsTimeout', 'onMissed'],
+    unsupported: [...DELIVERY, 'onMessage', 'parser'],
+  },
+  emitter: { known: [...CLUSTER, 'targeted', 'onError'], unsupported: ['parser'] },
   registration: { known: ['device', 'remote', 'meta', 'policy', 'per', 'max'] },
 };

@@ -22,7 +22,8 @@ import { checkNames } from './spelling.js';
 /**
  * Receiver of a push.
  * @typedef {{ user: string } | { connection: string } | { topic: string }
- *   | { topics: readonly string[] } | { session: string } | { all: true }} Target
+ *   | { topics: readonly string[] } | { session: string } | { all: true }
+ *   | { sessions_of: readonly string[], fallback: string }} Target
  */
 
 /** @typedef {Push & ({ user: string } | { connection: string } | { topic: string })} BatchItem */
@@ -150,6 +151,7 @@ export function pushResult(answer, attempts) {
   if ('error' in result) return result;
   // Renaming is slow, and only one field of a receipt needs it.
   const results = answer.results.map((/** @type {any} */ one) => (one.reply_error ? camelCased(one) : one));
+  if (answer.sessions) Object.assign(result, { sessions: answer.sessions });
   return Object.assign(result, { results, unanswered: answer.unanswered ?? [] });
 }
 

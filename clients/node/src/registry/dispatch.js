@@ -46,7 +46,7 @@ export class Dispatcher {
     else if (body.missed) this.#tellMissed(body.missed);
     else if (body.topics) return this.#toTopics(body);
     else if (body.topic !== undefined) return this.#broadcast(body, body.topic, this.#subscribers(body));
-    else if (body.all) return this.#broadcast(body, undefined, [...this.#session.sockets.values()]);
+    else if (body.all) return this.#broadcast(body, undefined, this.#connections());
     else return body.session && !body.connections?.length ? this.#toProcess(body) : this.#push(body);
     return { results: [] };
   }
@@ -88,6 +88,10 @@ export class Dispatcher {
     );
   }
 
+  #connections() {
+    return [...this.#session.sockets.values()].filter(({ anonymous }) => !anonymous);
+  }
+
   /** @param {{ topic: string, except_topics?: string[] }} push */
   #subscribers({ topic, except_topics: others }) {
     const members = [...this.#session.topics.members(topic)];
@@ -119,7 +123,9 @@ export class Dispatcher {
   #broadcast(push, topic, entries) {
     /** @type {{ except?: string[], devices?: string[] }} */
     const { except, devices } = push;
-    const meant = devices?.length ? entries.filter(({ fields }) => devices.includes(fields.device ?? '')) : entries;
+    const meant = entries.filter(
+      ({ anonymous, fields }) => anonymous !== 'holder' && (!devices?.length || devices.includes(fields.device ?? '')),
+    );
     const excepted = except && new Set(except.map((id) => this.#session.find(id)));
     const targets = (excepted ? meant.filter((one) => !excepted.has(one)) : meant).map((one) => this.#target(one));
     return andThen(this.#deliveries.write(push, messageOf(push, topic), targets), (receipts) => {

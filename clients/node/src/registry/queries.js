@@ -23,7 +23,7 @@ export async function answerQuery(session, log, body, signal) {
   const { topics } = session;
   switch (body.query) {
     case 'counts':
-      return { counts: body.topics.map((/** @type {string} */ name) => topics.members(name).size) };
+      return { counts: body.topics.map((/** @type {string} */ name) => topics.count(name)) };
     case 'members':
       if (body.known === topics.version(body.topic)) await nextChange(topics, body.topic, body.timeout_ms ?? 0, signal);
       return members(topics, body);
@@ -61,8 +61,8 @@ function nextChange(topics, name, timeoutMs, signal) {
  * @param {{ topic: string, limit: number, after?: number }} query
  */
 function members(topics, { topic, limit, after }) {
-  const all = topics.members(topic);
-  const later = [...all].filter(({ serial }) => serial > (after ?? 0)).sort((a, b) => a.serial - b.serial);
+  const later = [...topics.members(topic)].filter(({ serial, anonymous }) => !anonymous && serial > (after ?? 0));
+  later.sort((a, b) => a.serial - b.serial);
   const page = [];
   let bytes = 0;
   for (const { serial, fields } of later) {
@@ -71,7 +71,7 @@ function members(topics, { topic, limit, after }) {
     bytes += Buffer.byteLength(JSON.stringify(member));
     page.push(member);
   }
-  return { members: page, more: later.length > page.length, count: all.size, version: topics.version(topic) };
+  return { members: page, more: later.length > page.length, count: topics.count(topic), version: topics.version(topic) };
 }
 
 /**
@@ -81,7 +81,7 @@ function members(topics, { topic, limit, after }) {
 function largestTopics(session, { prefix = '', limit, connections }) {
   /** @type {Map<string, number>} */
   const counts = new Map();
-  if (!connections) for (const { name, members } of session.topics.all()) counts.set(name, members.size);
+  if (!connections) for (const { name } of session.topics.all()) counts.set(name, session.topics.count(name));
   for (const id of new Set(connections))
     for (const name of session.find(id)?.topics?.keys() ?? []) counts.set(name, (counts.get(name) ?? 0) + 1);
   return [...counts]

@@ -38,6 +38,12 @@ const BYTES_MAX = { name: 255, meta: 4096 };
  * @property {Owner} [owner] after a refusal with `conflict`: the connection that has the place
  */
 
+/**
+ * Subscriber without a user, which the directory does not know. A `guest` stands for a socket. A
+ * `holder` keeps a topic for the process itself: it is not counted, and gets only `missed`.
+ * @typedef {'guest' | 'holder'} Anonymous
+ */
+
 /** State of a socket. The application sees it as a `Registration`. */
 export class Entry {
   /** @type {string | undefined} */
@@ -51,6 +57,8 @@ export class Entry {
   served = false;
   /** @type {Map<string, Membership> | undefined} */
   topics;
+  /** @type {Anonymous | undefined} */
+  anonymous;
 
   /**
    * Throws a `TypeError` for an invalid user or option.
@@ -63,6 +71,15 @@ export class Entry {
     this.serial = serial;
     this.fields = checked(user, options);
     this.client = client;
+  }
+
+  /**
+   * @param {number} serial
+   * @param {Anonymous} anonymous
+   * @param {Client} client
+   */
+  static anonymous(serial, anonymous, client) {
+    return Object.assign(new Entry(serial, anonymous, client, {}), { anonymous, granted: true, served: true });
   }
 }
 

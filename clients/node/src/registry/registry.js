@@ -23,7 +23,7 @@ import { topicError } from './topics.js';
  * @import { Push, PushResult, Target } from '../pushes.js'
  * @import { Names } from '../spelling.js'
  * @import { Client, Message } from './deliveries.js'
- * @import { RegisterOptions, Registration } from './registration.js'
+ * @import { Anonymous, RegisterOptions, Registration } from './registration.js'
  */
 
 /** Default maximum of open calls to all sockets. */
@@ -57,6 +57,18 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  * @typedef {CallOptions & { idempotencyKey?: string }} OwnPushOptions
  */
 
+/**
+ * Parts of a registry for the adapters of this package.
+ * @typedef {object} Internals
+ * @property {Session} session
+ * @property {Log} log
+ * @property {(kind: Anonymous, client: Client) => Registration} addAnonymous
+ * @property {(target: Target, push: Push) => Promise<PushResult>} push without checks
+ */
+
+/** @type {(registry: Registry) => Internals} */
+export let internalsOf;
+
 /** Session of one process in the directory. It starts at its first use, and lasts until `close`. */
 export class Registry {
   #cluster;
@@ -68,6 +80,19 @@ export class Registry {
   #isStarted = false;
   /** @type {Promise<void> | undefined} */
   #closing;
+
+  static {
+    internalsOf = (registry) => ({
+      session: registry.#session,
+      log: registry.#log,
+      addAnonymous(kind, client) {
+        const entry = Entry.anonymous(++registry.#serial, kind, client);
+        if (!registry.#session.isClosed) registry.#session.add(entry);
+        return entry;
+      },
+      push: (target, push) => registry.#link.push(target, push),
+    });
+  }
 
   /** @param {RegistrySettings} settings */
   constructor(settings) {

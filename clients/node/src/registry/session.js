@@ -67,6 +67,8 @@ export class Session {
   #isRejoining = false;
   /** Serials that wait for another server to release their user. @type {Set<number>} */
   #pending = new Set();
+  /** Serials of an earlier session without a grant in this one. @type {Set<number>} */
+  #ungranted = new Set();
   /** Operations that no request has carried yet, by serial. @type {Map<number, SocketOperation>} */
   #unsent = new Map();
   /** Operations that are repeated until they have results. @type {Batch['ops']} */
@@ -92,6 +94,11 @@ export class Session {
     return this.#isClosed;
   }
 
+  /** Whether the lease holds, and no socket waits for a grant that it had in an earlier session. */
+  get isWhole() {
+    return this.#ungranted.size === 0 && performance.now() < this.#serveUntil;
+  }
+
   get hasUnsent() {
     return this.#unsent.size > 0 || this.topics.hasUnsent;
   }
@@ -104,6 +111,7 @@ export class Session {
   /** @param {Entry} entry */
   add(entry) {
     this.sockets.set(entry.serial, entry);
+    if (entry.anonymous) return;
     this.#unsent.set(entry.serial, registration(entry));
     this.onChange();
   }
@@ -113,10 +121,11 @@ export class Session {
     const { serial } = entry;
     if (!this.sockets.delete(serial)) return;
     this.#pending.delete(serial);
+    this.#ungranted.delete(serial);
     this.#behind.delete(entry);
     for (const name of entry.topics?.keys() ?? []) this.topics.remove(entry, name);
     // A socket that comes and goes during an outage leaves nothing in the queue.
-    if (!this.#unsent.delete(serial)) this.#unsent.set(serial, { op: 'unregister', serial });
+    if (!entry.anonymous && !this.#unsent.delete(serial)) this.#unsent.set(serial, { op: 'unregister', serial });
     this.#calls.disconnect(serial);
     this.resume(entry);
     this.onChange();
@@ -316,6 +325,7 @@ export class Session {
    * @param {string} id
    */
   #restart(id) {
+    const hadSession = this.id !== undefined;
     if (this.id && !this.#isClosed) this.#log.lostSession(this.id);
     this.id = id;
     this.#prefix = `c${id.slice(1)}-`;
@@ -327,6 +337,11 @@ export class Session {
     this.topics.restart();
     this.#isRejoining = true;
     for (const entry of this.sockets.values()) {
+      if (entry.anonymous) {
+        for (const membership of entry.topics?.values() ?? []) membership.isEarly ||= hadSession;
+        continue;
+      }
+      this.#ungranted.add(entry.serial);
       Object.assign(entry, { granted: false, connection: undefined });
       this.#unsent.set(entry.serial, registration(entry));
     }
@@ -350,6 +365,7 @@ export class Session {
       if (entry.served && !entry.granted) this.#behind.add(entry);
       Object.assign(entry, { granted: true, served: true, since: granted, connection: this.#prefix + serial });
       this.#pending.delete(serial);
+      this.#ungranted.delete(serial);
     } else if (pending) {
       this.#pending.add(serial);
     }

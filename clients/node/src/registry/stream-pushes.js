@@ -34,6 +34,14 @@ const SWEEP_MS = 100;
  * @property {(error: unknown) => void} reject
  */
 
+/** Payload that is JSON already. */
+export class JsonText {
+  /** @param {string} text */
+  constructor(text) {
+    this.text = text;
+  }
+}
+
 export class StreamPushes {
   #log;
   /** Stream for further pushes. @type {Stream | undefined} */
@@ -265,7 +273,7 @@ export class StreamPushes {
 function encode(target, push, key) {
   const fields = JSON.stringify(Object.assign(target, pushTerms(push), { idempotency_key: key }));
   const payload = copyOfBytes(push.data);
-  const data = payload ? undefined : JSON.stringify(push.data);
+  const data = payload ? undefined : push.data instanceof JsonText ? push.data.text : JSON.stringify(push.data);
   const dataBytes = payload?.length ?? Buffer.byteLength(data ?? '');
   return {
     body: data === undefined ? fields : `${fields.slice(0, -1)},"data":${data}}`,

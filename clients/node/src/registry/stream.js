@@ -17,6 +17,9 @@ const REFUSAL_BYTES_MAX = 16_384;
 /** Most characters in an array of frames. The carrier takes 64 KiB, and a character has up to 3. */
 const ARRAY_LENGTH_MAX = 21_000;
 
+/** Limits of the results that wait, because their senders do not. */
+const UNHURRIED_MAX = { ms: 50, results: 128 };
+
 /** Room for the fields of a frame around its body. */
 export const ENVELOPE_BYTES = 64;
 
@@ -60,6 +63,10 @@ export class Stream {
   /** Frames for the next message, with commas between them. */
   #gathered = '';
   #isArray = false;
+  /** Results that wait for further ones. @type {string[]} */
+  #unhurried = [];
+  /** @type {NodeJS.Timeout | undefined} */
+  #unhurriedTimer;
   #quietChecks = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #watchdog;
@@ -98,6 +105,7 @@ export class Stream {
    */
   request(type, body, onResponse, payload) {
     if (this.isClosed) return queueMicrotask(() => onResponse(0, undefined));
+    if (type === 'end') this.#hurry();
     this.#requests.set(++this.#id, onResponse);
     const text = `{"type":"${type}","id":${this.#id},"body":${body}}`;
     this.#send(payload ? binaryFrame(text, payload) : text);
@@ -120,6 +128,7 @@ export class Stream {
    */
   #end(code, reason) {
     if (this.isClosed) return;
+    this.#hurry();
     this.isClosed = true;
     clearInterval(this.#watchdog);
     this.#sendGathered();
@@ -190,7 +199,7 @@ export class Stream {
       caller && type === 'query'
         ? this.#handlers.query(body, caller.signal)
         : this.#handlers.deliver(body, caller?.signal);
-    if (!(result instanceof Promise)) return this.#answer(seq, result);
+    if (!(result instanceof Promise)) return this.#answer(seq, result, body.session && body.ack === 'none');
     if (caller) this.#cancellable.set(seq, caller);
     this.#cork();
     result
@@ -204,12 +213,22 @@ export class Stream {
   /**
    * @param {number} seq
    * @param {object} body
+   * @param {boolean} [mayWait]
    */
-  #answer(seq, body) {
+  #answer(seq, body, mayWait) {
     if (this.isClosed) return;
     this.#acknowledged = Math.max(this.#acknowledged, seq);
-    this.#send(`{"type":"result","re":${seq},"body":${fitted(body, this.hello.frame_bytes_max - ENVELOPE_BYTES)}}`);
+    const frame = `{"type":"result","re":${seq},"body":${fitted(body, this.hello.frame_bytes_max - ENVELOPE_BYTES)}}`;
+    if (!mayWait) this.#send(frame);
+    else if (this.#unhurried.push(frame) >= UNHURRIED_MAX.results) this.#hurry();
+    else this.#unhurriedTimer ??= setTimeout(this.#hurry, UNHURRIED_MAX.ms);
   }
+
+  #hurry = () => {
+    clearTimeout(this.#unhurriedTimer);
+    this.#unhurriedTimer = undefined;
+    for (const frame of this.#unhurried.splice(0)) this.#send(frame);
+  };
 
   /** @param {string | Buffer} frame */
   #send(frame) {

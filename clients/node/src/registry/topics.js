@@ -18,6 +18,7 @@ const LIMITS = `a topic has 1 to 128 bytes, in an app up to ${TOPIC_BYTES_MAX}, 
  * @typedef {object} Topic
  * @property {string} name
  * @property {Set<Entry>} members
+ * @property {number} holders members that stand for the process, and not for a socket
  * @property {'absent' | 'joining' | 'joined' | 'leaving'} state in the directory
  * @property {number} version changes with the members
  */
@@ -56,6 +57,23 @@ export class Topics {
     return this.#topics.get(name)?.members ?? NOBODY;
   }
 
+  /**
+   * Number of sockets with a topic.
+   * @param {string} name
+   */
+  count(name) {
+    const topic = this.#topics.get(name);
+    return topic ? topic.members.size - topic.holders : 0;
+  }
+
+  /**
+   * Whether every push to a topic finds this process.
+   * @param {string} name
+   */
+  isJoined(name) {
+    return this.#topics.get(name)?.state === 'joined';
+  }
+
   /** @param {string} name */
   version(name) {
     const topic = this.#topics.get(name);
@@ -75,11 +93,12 @@ export class Topics {
   add(entry, name) {
     let membership = entry.topics?.get(name);
     if (!membership) {
-      const topic = this.#topics.get(name) ?? { name, members: new Set(), state: 'absent', version: 0 };
+      const topic = this.#topics.get(name) ?? { name, members: new Set(), holders: 0, state: 'absent', version: 0 };
       membership = { topic, claims: 0, isEarly: false };
       this.#topics.set(name, topic);
       (entry.topics ??= new Map()).set(name, membership);
       topic.members.add(entry);
+      if (entry.anonymous === 'holder') topic.holders++;
       this.#change(topic);
     }
     membership.claims++;
@@ -96,6 +115,7 @@ export class Topics {
     if (!topic) return false;
     entry.topics?.delete(name);
     topic.members.delete(entry);
+    if (entry.anonymous === 'holder') topic.holders--;
     this.#change(topic);
     return true;
   }

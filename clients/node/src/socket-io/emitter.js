@@ -1,0 +1,170 @@
+/** Emitter for a process without sockets. It opens no session, and pushes by HTTP. */
+import { randomUUID } from 'node:crypto';
+import { Cluster } from '../cluster.js';
+import { NAMES } from '../options.js';
+import { itemResult } from '../pushes.js';
+import { Log } from '../registry/log.js';
+import { checkNames } from '../spelling.js';
+import { EVENT, encode } from './messages.js';
+import { Outbox } from './outbox.js';
+import { BASE, Routes } from './routes.js';
+
+/**
+ * @import { ClusterSettings } from '../cluster.js'
+ * @import { Message, Room } from './messages.js'
+ * @import { Parcel, Result } from './outbox.js'
+ */
+
+/** Events that Socket.IO keeps for itself. */
+const RESERVED = ['connect', 'connect_error', 'disconnect', 'disconnecting', 'newListener', 'removeListener'];
+
+/**
+ * @typedef {object} OwnSettings
+ * @property {string | readonly string[]} [targeted] patterns of `targeted` that all servers have
+ * @property {(error: unknown) => void} [onError] learns of lost messages; default `console.error`
+ * @typedef {OwnSettings & Pick<ClusterSettings, 'apis' | 'key' | 'app' | 'ca'>} EmitterSettings
+ */
+
+/**
+ * @typedef {{ cluster: Cluster, routes: Routes, outbox: Outbox }} Sender
+ * @typedef {Pick<Message, 'rooms' | 'except' | 'flags'> & { nsp: string }} Selection
+ */
+
+/** Sockets of one namespace, selected by rooms. */
+export class EmitterOperator {
+  #sender;
+  #selection;
+
+  /**
+   * @param {Sender} sender
+   * @param {Selection} selection
+   */
+  constructor(sender, selection) {
+    this.#sender = sender;
+    this.#selection = selection;
+  }
+
+  /**
+   * Selects another namespace.
+   * @param {string} nsp
+   */
+  of(nsp) {
+    return new EmitterOperator(this.#sender, { nsp: nsp.startsWith('/') ? nsp : `/${nsp}` });
+  }
+
+  /** @param {Room | readonly Room[]} rooms */
+  to(rooms) {
+    return this.#with({ rooms: [this.#selection.rooms ?? [], rooms].flat() });
+  }
+
+  /** @param {Room | readonly Room[]} rooms */
+  in(rooms) {
+    return this.to(rooms);
+  }
+
+  /** @param {Room | readonly Room[]} rooms */
+  except(rooms) {
+    return this.#with({ except: [this.#selection.except ?? [], rooms].flat() });
+  }
+
+  /** @param {boolean} compress */
+  compress(compress) {
+    return this.#with({ flags: { ...this.#selection.flags, compress } });
+  }
+
+  get volatile() {
+    return this.#with({ flags: { ...this.#selection.flags, volatile: true } });
+  }
+
+  /**
+   * @param {string} event
+   * @param {unknown[]} values
+   */
+  emit(event, ...values) {
+    if (RESERVED.includes(event)) throw new Error(`"${event}" is a reserved event name`);
+    this.#send({ kind: 'emit', ...this.#selection, data: withoutCallback([event, ...values]) });
+    return true;
+  }
+
+  /** @param {Room | readonly Room[]} rooms */
+  socketsJoin(rooms) {
+    this.#send({ kind: 'join', ...this.#selection, data: [rooms].flat() });
+    this.#sender.routes.noteJoin(this.#selection.nsp, this.#selection.rooms, [rooms].flat());
+  }
+
+  /** @param {Room | readonly Room[]} rooms */
+  socketsLeave(rooms) {
+    this.#send({ kind: 'leave', ...this.#selection, data: [rooms].flat() });
+  }
+
+  disconnectSockets(close = false) {
+    this.#send({ kind: 'disconnect', ...this.#selection, data: close });
+  }
+
+  /**
+   * @param {string} event
+   * @param {unknown[]} values
+   */
+  serverSideEmit(event, ...values) {
+    this.#send({ kind: 'server', nsp: this.#selection.nsp, data: withoutCallback([event, ...values]) });
+  }
+
+  /** Waits until the servers have all messages so far, or their loss is reported. */
+  async flush() {
+    await this.#sender.outbox.idle();
+    this.#sender.outbox.reportLosses();
+  }
+
+  /** Flushes, and closes the connections to the cluster. */
+  async close() {
+    await this.flush();
+    this.#sender.cluster.close();
+  }
+
+  /** @param {Partial<Selection>} change */
+  #with(change) {
+    return new EmitterOperator(this.#sender, { ...this.#selection, ...change });
+  }
+
+  /** @param {Message} message */
+  #send(message) {
+    this.#sender.outbox.add(this.#sender.routes.to(this.#selection.nsp, message.rooms), encode(message));
+  }
+}
+
+/** All sockets of the main namespace. */
+export class Emitter extends EmitterOperator {
+  /** @param {EmitterSettings} settings */
+  constructor(settings) {
+    checkNames(settings, NAMES.emitter);
+    const { apis, key, app, ca, targeted, onError } = settings;
+    const cluster = new Cluster({ apis, key, app, ca });
+    const transport = { send: post.bind(undefined, cluster), parcelsMax: 100, bytesMax: 2 ** 20, overlaps: false };
+    const outbox = new Outbox(transport, new Log(onError).error, false);
+    super({ cluster, routes: new Routes(targeted), outbox }, { nsp: '/' });
+  }
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {Parcel[]} parcels
+ * @param {(parcel: Parcel, result: Result) => void} settle
+ */
+async function post(cluster, parcels, settle) {
+  const item = (/** @type {Parcel} */ { topics, text }) =>
+    `{"sessions_of":${JSON.stringify(topics)},"fallback":"${BASE}","event":"${EVENT}","data":[${text}]}`;
+  const [body, idempotencyKey] = [Buffer.from(`{"items":[${parcels.map(item).join()}]}`), randomUUID()];
+  const request = { method: 'POST', path: '/v1/push:batch', headers: { 'Idempotency-Key': idempotencyKey }, body };
+  /** @type {Result[]} */
+  const results = await cluster
+    .call({ ...request, changes: true, isPush: true })
+    .then(({ answer, lost }) => parcels.map((_, index) => itemResult(answer.results[index], { idempotencyKey, lost })))
+    .catch((error) => parcels.map(() => ({ outcome: 'refused', error })));
+  parcels.forEach((parcel, index) => settle(parcel, /** @type {Result} */ (results[index])));
+}
+
+/** @param {unknown[]} values */
+function withoutCallback(values) {
+  if (typeof values.at(-1) === 'function') throw new Error('an emitter gets no acknowledgements');
+  return values;
+}

@@ -1,0 +1,274 @@
+/** Part of the adapter that all namespaces of a server share: the session, and its messages. */
+import { randomBytes } from 'node:crypto';
+import { setTimeout as sleep } from 'node:timers/promises';
+import { SwitchboardError } from '../errors.js';
+import { Registry, internalsOf } from '../registry/registry.js';
+import { JsonText } from '../registry/stream-pushes.js';
+import { Agreement } from './agreement.js';
+import { EVENT, encode, restore } from './messages.js';
+import { Outbox } from './outbox.js';
+import { Reassembly } from './parts.js';
+import { Questions } from './questions.js';
+import { BASE, Routes, namespaceTopic } from './routes.js';
+
+/**
+ * @import { Socket } from 'socket.io'
+ * @import { Registration } from '../registry/registration.js'
+ * @import { AdapterSettings } from './index.js'
+ * @import { Message } from './messages.js'
+ * @import { OnReceipt, Parcel, Result } from './outbox.js'
+ */
+
+/** Default time for the answers of other servers, as in the adapter for Redis. */
+const REQUESTS_TIMEOUT_MS = 5000;
+
+/** Longest wait of the first sockets for the agreement on patterns. */
+const AGREEMENT_MS = 500;
+
+/** Time for the last messages at the end. */
+const CLOSE_WITHIN_MS = 2000;
+
+/** Most unconfirmed topics that a message names. */
+const JOINING_MAX = 32;
+
+/**
+ * @typedef {object} Namespace
+ * @property {(message: Message) => void} receive
+ * @property {() => Iterable<Socket>} localSockets
+ */
+
+export class Hub {
+  /** Topics with a join in flight, and the number of such joins. @type {Map<string, number>} */
+  #joining = new Map();
+  /** @type {Map<string, Namespace>} */
+  #namespaces = new Map();
+  /** Topic of this process alone. Unlike a session, it outlasts a lost lease. */
+  #address = `${BASE}@${randomBytes(9).toString('base64url')}`;
+  #reassembly = new Reassembly();
+  #questions = new Questions((session) => this.#isGone(session));
+  /** @type {Set<Socket>} */
+  #behind = new Set();
+  #outbox;
+  #agreement;
+  #ready;
+
+  /** @param {AdapterSettings} settings */
+  constructor(settings) {
+    const { user, targeted, requestsTimeout = REQUESTS_TIMEOUT_MS, onMissed, ...ofRegistry } = settings;
+    this.user = user;
+    this.onMissed = onMissed;
+    this.requestsTimeout = requestsTimeout;
+    this.routes = new Routes(targeted);
+    this.registry = new Registry({ ...ofRegistry, onMessage: (push) => this.#receive(push) });
+    this.internals = internalsOf(this.registry);
+    const send = this.#transmit.bind(this);
+    const transport = { send, parcelsMax: 2048, bytesMax: 8 * 2 ** 20, overlaps: true };
+    this.#outbox = new Outbox(transport, this.internals.log.error, true);
+    const exchange = () => this.ask([BASE], this.#patterns('patterns'));
+    this.#agreement = new Agreement(this.routes, { exchange, isGone: (session) => this.#isGone(session) });
+    this.#ready = this.#start();
+  }
+
+  get isClosed() {
+    return this.internals.session.isClosed;
+  }
+
+  /**
+   * Passes the messages of a namespace to its adapter.
+   * @param {string} name
+   * @param {Namespace} namespace
+   * @returns {{ ready: Promise<unknown>, close: () => Promise<void> }}
+   */
+  open(name, namespace) {
+    this.#namespaces.set(name, namespace);
+    const holder = this.#holder(() => name !== '/' && this.tellMissed(namespace.localSockets()));
+    const close = async () => {
+      if (this.#namespaces.get(name) === namespace) this.#namespaces.delete(name);
+      this.registry.unregister(holder);
+      if (this.#namespaces.size === 0) await this.#close();
+    };
+    return { ready: Promise.all([this.#ready, this.join(holder, namespaceTopic(name))]), close };
+  }
+
+  /**
+   * Joins a topic. Until that is confirmed, each message asks its receivers for a detour, because
+   * their clients may answer it at once.
+   * @param {Registration} registration
+   * @param {string} topic
+   * @returns {Promise<boolean>} never rejects; the registry logs a refusal
+   */
+  async join(registration, topic) {
+    this.#joining.set(topic, (this.#joining.get(topic) ?? 0) + 1);
+    const isJoined = await this.registry.join(registration, topic).catch(() => false);
+    const others = (this.#joining.get(topic) ?? 1) - 1;
+    if (others > 0) this.#joining.set(topic, others);
+    else this.#joining.delete(topic);
+    return isJoined;
+  }
+
+  /**
+   * Sends a message to the other servers with one of these topics.
+   * @param {readonly string[]} topics
+   * @param {Message} message
+   * @param {OnReceipt} [onReceipt]
+   */
+  send(topics, message, onReceipt) {
+    if (this.#joining.size > 0) message.joining = [this.#address, ...this.#someJoining(topics)];
+    this.#outbox.add(topics, encode(message), onReceipt);
+  }
+
+  /**
+   * Sends a question, and collects one answer of each server.
+   * @param {readonly string[]} topics
+   * @param {Message} message
+   * @param {number} [timeoutMs]
+   */
+  ask(topics, message, timeoutMs = this.requestsTimeout) {
+    return this.#questions.collect(this.#sender(topics, message), timeoutMs);
+  }
+
+  /**
+   * Sends an emit that clients acknowledge, and returns the number of servers that got it.
+   * @param {readonly string[]} topics
+   * @param {Message} message
+   * @param {number} timeoutMs
+   * @param {Parameters<Questions['acknowledge']>[2]} operator
+   */
+  askClients(topics, message, timeoutMs, operator) {
+    const report = (/** @type {any} */ error) => this.#outbox.lose(1, error);
+    return this.#questions.acknowledge(this.#sender(topics, message), timeoutMs, operator, report);
+  }
+
+  /**
+   * @param {Message} question
+   * @param {Message} answer
+   */
+  answer({ ask }, answer) {
+    if (ask) this.send([ask[0]], { ...answer, re: ask[1], from: this.registry.session });
+  }
+
+  /**
+   * Tells the application, once for all notices that arrive together.
+   * @param {Iterable<Socket>} sockets
+   */
+  tellMissed(sockets) {
+    const wasEmpty = this.#behind.size === 0;
+    for (const socket of sockets) this.#behind.add(socket);
+    if (!wasEmpty || this.#behind.size === 0) return;
+    setImmediate(() => {
+      const [behind, { log }] = [[...this.#behind].filter(({ connected }) => connected), this.internals];
+      this.#behind.clear();
+      const line = `${behind.length} sockets may have missed emits of other servers; set onMissed to tell them`;
+      if (this.onMissed) for (const socket of behind) log.guard(() => this.onMissed?.(socket));
+      else if (behind.length > 0) log.error(new SwitchboardError('unknown', line));
+    });
+  }
+
+  async #start() {
+    const holder = this.#holder(() => {
+      this.tellMissed([...this.#namespaces.values()].flatMap((namespace) => [...namespace.localSockets()]));
+      this.#agreement.exchange();
+    });
+    this.registry.start();
+    // Answers find this process only after that.
+    await Promise.all([this.join(holder, BASE), this.join(this.#holder(), this.#address)]);
+    this.#outbox.resume();
+    if (!this.isClosed) await Promise.race([this.#agreement.exchange(), sleep(AGREEMENT_MS, 0, { ref: false })]);
+  }
+
+  async #close() {
+    this.#agreement.close();
+    this.#outbox.resume();
+    await Promise.race([this.#outbox.idle(), sleep(CLOSE_WITHIN_MS, 0, { ref: false })]);
+    this.#outbox.drop(Infinity, closed());
+    await this.registry.close();
+    this.#outbox.reportLosses();
+  }
+
+  /** @param {() => void} [missed] */
+  #holder(missed = () => {}) {
+    return this.internals.addAnonymous('holder', { push: () => false, close() {}, missed });
+  }
+
+  /**
+   * Unconfirmed topics for a message: all, or else its own and the oldest others.
+   * @param {readonly string[]} topics
+   */
+  #someJoining(topics) {
+    const some = new Set(topics.filter((topic) => this.#joining.has(topic)));
+    for (const topic of this.#joining.keys()) if (some.add(topic).size >= JOINING_MAX) break;
+    return some;
+  }
+
+  /**
+   * @param {readonly string[]} topics
+   * @param {Message} message
+   * @returns {import('./questions.js').Send}
+   */
+  #sender(topics, message) {
+    return (id, onReceipt) => this.send(topics, { ...message, ask: [this.#address, id] }, onReceipt);
+  }
+
+  /**
+   * @param {'patterns' | 'answer'} kind
+   * @returns {Message}
+   */
+  #patterns(kind) {
+    return { kind, data: this.routes.patterns, from: this.registry.session };
+  }
+
+  /**
+   * @param {Parcel[]} parcels
+   * @param {(parcel: Parcel, result: Result) => void} settle
+   */
+  #transmit(parcels, settle) {
+    for (const parcel of parcels) {
+      const data = new JsonText(`[${parcel.text}]`);
+      const target = { sessions_of: parcel.topics, fallback: BASE };
+      const pushed = this.isClosed
+        ? Promise.reject(closed())
+        : this.internals.push(target, { event: EVENT, data, ack: parcel.onReceipt ? undefined : 'none' });
+      pushed.then(
+        (result) => settle(parcel, result),
+        (error) => settle(parcel, { outcome: 'refused', error }),
+      );
+    }
+  }
+
+  /** @param {string} session */
+  async #isGone(session) {
+    const result = await this.registry.pushToSession(session, { event: EVENT, data: [] }).catch(() => undefined);
+    return result?.outcome === 'offline';
+  }
+
+  /** @param {{ event?: string, data?: unknown }} push */
+  #receive({ event, data }) {
+    if (event !== EVENT || !Array.isArray(data)) return;
+    for (const message of data) {
+      try {
+        const whole = message.kind === 'part' ? this.#reassembly.add(message.data) : message;
+        if (whole) this.#dispatch(restore(whole));
+      } catch (error) {
+        this.internals.log.error(error);
+      }
+    }
+  }
+
+  /** @param {Message} message */
+  #dispatch(message) {
+    const { kind, nsp = '/', joining } = message;
+    if (joining) for (const topic of joining.slice(1)) this.routes.detour(topic, [joining[0]]);
+    if (kind === 'answer' || kind === 'ack') return this.#questions.take(message);
+    if (kind === 'patterns') {
+      this.#agreement.note(message);
+      return this.answer(message, this.#patterns('answer'));
+    }
+    const namespace = this.#namespaces.get(nsp);
+    if (namespace) namespace.receive(message);
+    else this.answer(message, { kind: 'answer', absent: true });
+  }
+}
+
+function closed() {
+  return new SwitchboardError('unavailable', 'the server is closed');
+}

@@ -1,0 +1,59 @@
+/** Public names of `switchboard-service/socket.io`. */
+import { NAMES } from '../options.js';
+import { checkNames } from '../spelling.js';
+import { SwitchboardAdapter } from './adapter.js';
+import { Hub } from './hub.js';
+
+export { Emitter } from './emitter.js';
+export { SwitchboardAdapter };
+
+/**
+ * @import { Socket } from 'socket.io'
+ * @import { RegisterOptions } from '../registry/registration.js'
+ * @import { RegistrySettings } from '../registry/registry.js'
+ */
+
+/**
+ * User of a socket, alone or with the options of its registration. Nothing: the socket has none.
+ * @typedef {string | number | bigint | { toString(): string } | null | undefined | false} UserId
+ * @typedef {UserId | (RegisterOptions & { user: UserId })} Identity
+ */
+
+/**
+ * @typedef {object} OwnSettings
+ * @property {(socket: Socket<any, any, any, any>) => Identity | Promise<Identity>} [user] names the
+ *   user of a socket that has passed the middlewares
+ * @property {string | readonly string[]} [targeted] patterns of the rooms whose emits go only to
+ *   servers with members; `*` stands for any text
+ * @property {number} [requestsTimeout] time for the answers of other servers in ms; default 5,000
+ * @property {(socket: Socket<any, any, any, any>) => unknown} [onMissed] tells a client that it may
+ *   have missed emits
+ */
+
+/**
+ * @typedef {OwnSettings & Omit<RegistrySettings, 'deliverUrl' | 'deliverSecret' | 'deliverBatches'
+ *   | 'onMessage'>} AdapterSettings
+ * @typedef {import('./emitter.js').EmitterSettings} EmitterSettings
+ */
+
+/**
+ * Creates the argument of `io.adapter`. The server opens one session, which `io.close` ends.
+ * @param {AdapterSettings} settings
+ * @returns {(nsp: any) => SwitchboardAdapter}
+ */
+export function createAdapter(settings) {
+  checkNames(settings, NAMES.adapter);
+  if (!settings?.apis) throw new TypeError('apis: at least one URL is needed');
+  /** @type {WeakMap<object, Hub>} */
+  const hubs = new WeakMap();
+  // Socket.IO calls this function with `new`.
+  return function (nsp) {
+    let hub = hubs.get(nsp.server);
+    if (!hub) {
+      hubs.set(nsp.server, (hub = new Hub(settings)));
+      if (nsp.server.opts?.connectionStateRecovery)
+        hub.internals.log.error(new Error('connectionStateRecovery has no effect: this adapter restores no session'));
+    }
+    return new SwitchboardAdapter(nsp, hub);
+  };
+}

@@ -1,0 +1,235 @@
+/** Socket in the directory: its user, the topics of its rooms, and pushes and calls for it. */
+import { hold } from './hold.js';
+import { JOIN_WITHIN_MS, roomOf } from './routes.js';
+
+/**
+ * @import { Socket } from 'socket.io'
+ * @import { Message } from '../registry/deliveries.js'
+ * @import { IncomingCall } from '../registry/open-calls.js'
+ * @import { Entry, RegisterOptions, Registration } from '../registry/registration.js'
+ * @import { Hub } from './hub.js'
+ * @import { Identity } from './index.js'
+ * @import { Room } from './messages.js'
+ */
+
+/** Default limit of the connections of a user. Socket.IO has none. */
+const CONNECTIONS_MAX = 2 ** 32 - 1;
+
+/** Close codes after which the client should connect again. */
+const TEMPORARY = [1001, 1012, 1013];
+
+export class Member {
+  #hub;
+  #socket;
+  /** @type {Registration | undefined} */
+  #registration;
+  /** Topics of the targeted rooms. @type {Map<Room, string>} */
+  #topics = new Map();
+  /** Ends of the holds of joins in flight. @type {Set<() => void> | undefined} */
+  #holds;
+  /** Pushes and calls that came between the grant and the connection. @type {(() => void)[]} */
+  #early = [];
+  /** Arguments of a `close` before the connection. @type {[number, string] | undefined} */
+  #closing;
+  /** Whether the user is exclusive, so that the lease limits what this server may do. */
+  #isExclusive = false;
+  #hasEnded = false;
+
+  /**
+   * @param {Hub} hub
+   * @param {Socket} socket
+   */
+  constructor(hub, socket) {
+    this.#hub = hub;
+    this.#socket = socket;
+  }
+
+  /**
+   * Registers the user, if there is one, and joins the rooms that middlewares have chosen.
+   * @param {Identity} identity
+   * @returns {Promise<Error | undefined>} reason for the client, if it is refused
+   */
+  async admit(identity) {
+    const { user, ...options } = fieldsOf(identity);
+    const [socket, { registry }] = [this.#socket, this.#hub];
+    if (this.#hasEnded) return refusal('closed');
+    if (user !== undefined) {
+      this.#isExclusive = (options.policy ?? 'multi') !== 'multi';
+      const defaults = { remote: socket.handshake.address, max: this.#isExclusive ? undefined : CONNECTIONS_MAX };
+      this.#registration = registry.register(user, this, { ...defaults, ...options });
+    }
+    const registration = this.#registration;
+    await this.join(socket.rooms);
+    if (registration && !(await registry.mayServe(registration)))
+      return refusal(this.#closing?.[1] ?? 'closed', registration.owner?.url);
+    if (registration && this.#isExclusive)
+      socket.use((_, next) => void registry.mayServe(registration).then((mayServe) => mayServe && next()));
+    return undefined;
+  }
+
+  /** Notes that the socket connects. What came early follows the handlers of `connection`. */
+  connect() {
+    for (const resume of this.#early.splice(0)) resume();
+    const closing = this.#closing;
+    if (closing) queueMicrotask(() => this.close(...closing));
+  }
+
+  /** Whether this server may write to the socket. If not, the client gets `missed` later. */
+  mayWrite() {
+    const [entry, { session }] = [/** @type {Entry} */ (this.#registration), this.#hub.internals];
+    if (!this.#isExclusive || session.serves(entry)) return true;
+    session.skip(entry);
+    return false;
+  }
+
+  /**
+   * Joins the topics of targeted rooms, and holds the packets for the client until then.
+   * @param {Iterable<Room>} rooms
+   * @returns {Promise<void> | undefined}
+   */
+  join(rooms) {
+    const [hub, joins] = [this.#hub, /** @type {Promise<boolean>[]} */ ([])];
+    for (const room of rooms) {
+      const topic = hub.routes.topicOf(this.#socket.nsp.name, room);
+      if (topic === undefined) continue;
+      this.#topics.set(room, topic);
+      this.#registration ??= hub.internals.addAnonymous('guest', this);
+      const entry = hub.internals.session.sockets.get(this.#registration.serial);
+      if (entry && hub.internals.session.topics.isJoined(topic)) hub.internals.session.join(entry, topic);
+      else joins.push(hub.join(this.#registration, topic));
+    }
+    return joins.length > 0 ? this.#holdUntil(Promise.all(joins)) : undefined;
+  }
+
+  /** @param {Room} room */
+  leave(room) {
+    const topic = this.#topics.get(room);
+    if (topic === undefined || !this.#registration) return;
+    this.#topics.delete(room);
+    // The rooms 7 and "7" share a topic.
+    const twin = typeof room === 'number' ? String(room) : Number(room);
+    if (this.#topics.get(twin) !== topic) this.#hub.registry.leave(this.#registration, topic);
+  }
+
+  end() {
+    this.#hasEnded = true;
+    for (const release of this.#holds ?? []) release();
+    if (this.#registration) this.#hub.registry.unregister(this.#registration);
+    for (const resume of this.#early.splice(0)) resume();
+  }
+
+  /**
+   * @param {Message} message
+   * @returns {boolean | Promise<boolean>}
+   */
+  push(message) {
+    if (this.#isEarly) return this.#later().then(() => this.push(message));
+    return !this.#hasEnded && this.#socket.emit(message.event || 'message', message.data);
+  }
+
+  /**
+   * @param {Message} message
+   * @param {AbortSignal} signal
+   */
+  ask({ event, data }, signal) {
+    return this.#emitWithAck(event || 'message', data, signal);
+  }
+
+  /**
+   * @param {IncomingCall} call
+   * @param {AbortSignal} signal
+   */
+  answerCall({ event, data }, signal) {
+    return this.#emitWithAck(event, data, signal);
+  }
+
+  missed() {
+    this.#hub.tellMissed([this.#socket]);
+  }
+
+  /**
+   * @param {number} code
+   * @param {string} reason
+   */
+  close(code, reason) {
+    this.#closing = this.#socket.connected ? undefined : [code, reason];
+    if (this.#closing) return;
+    this.end();
+    this.#socket.emit('switchboard:close', { code, reason });
+    // The client connects again by itself only after a lost transport.
+    if (TEMPORARY.includes(code)) this.#socket.conn.close();
+    else this.#socket.disconnect();
+  }
+
+  /**
+   * @param {string[]} topics
+   * @param {boolean} begins
+   */
+  subscriptionsChanged(topics, begins) {
+    const [socket, nsp] = [this.#socket, this.#socket.nsp.name];
+    if (!begins) {
+      for (const [room, topic] of this.#topics) if (topics.includes(topic)) socket.leave(/** @type {string} */ (room));
+      return;
+    }
+    const isRoom = (/** @type {string} */ topic) => this.#hub.routes.topicOf(nsp, roomOf(nsp, topic)) === topic;
+    socket.join(topics.filter(isRoom).map((topic) => roomOf(nsp, topic)));
+  }
+
+  get #isEarly() {
+    return !this.#socket.connected && !this.#hasEnded;
+  }
+
+  /** @returns {Promise<void>} */
+  #later() {
+    return new Promise((resolve) => this.#early.push(resolve));
+  }
+
+  /** @param {Promise<boolean[]>} joins */
+  async #holdUntil(joins) {
+    const [release, began] = [hold(/** @type {any} */ (this.#socket.client)), performance.now()];
+    (this.#holds ??= new Set()).add(release);
+    const wasConnected = this.#socket.connected;
+    const results = await joins;
+    this.#holds.delete(release);
+    release();
+    if (wasConnected && results.includes(true) && performance.now() - began > JOIN_WITHIN_MS) this.missed();
+  }
+
+  /**
+   * @param {string} event
+   * @param {unknown} data
+   * @param {AbortSignal} signal
+   */
+  async #emitWithAck(event, data, signal) {
+    if (this.#isEarly) await this.#later();
+    signal.throwIfAborted();
+    // The timer of `socket.timeout` would outlast the socket.
+    const [socket, id] = [/** @type {any} */ (this.#socket), this.#socket.nsp._ids];
+    return new Promise((resolve, reject) => {
+      signal.addEventListener('abort', () => (socket.acks.delete(id), reject(signal.reason)));
+      socket.emit(event, data, resolve);
+    });
+  }
+}
+
+/**
+ * Reads the result of the setting `user`. An ID can be an object with a text, such as an ObjectId.
+ * @param {any} identity
+ * @returns {RegisterOptions & { user?: string }}
+ */
+function fieldsOf(identity) {
+  const { user, ...options } = identity instanceof Object && 'user' in identity ? identity : { user: identity };
+  if (!user && user !== 0) return {};
+  if (user === true || user.toString === Object.prototype.toString || typeof user === 'function')
+    throw new TypeError('user: return an ID, or an object with the ID in its field `user`');
+  return { ...options, user: String(user) };
+}
+
+/**
+ * Error of a middleware. The client gets its message and its `data`.
+ * @param {string} code
+ * @param {string} [url] of the server that has the user
+ */
+export function refusal(code, url) {
+  return Object.assign(new Error(code), { data: { code, url } });
+}

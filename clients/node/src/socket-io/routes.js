@@ -1,0 +1,153 @@
+/** Topics of namespaces and rooms, and the topics that a message is sent to. */
+import { createHash } from 'node:crypto';
+
+/** @import { Room } from './messages.js' */
+
+/** Topic of all servers, and of the main namespace. */
+export const BASE = '$socket.io';
+
+/** Limits of a push: topics in its list, and bytes of a topic. */
+const [TOPICS_MAX, TOPIC_BYTES_MAX] = [256, 128];
+
+/** Time after which a join is confirmed, or its socket is told that it may have missed emits. */
+export const JOIN_WITHIN_MS = 3500;
+
+/** Time for which a room also goes to a server that is joining it. */
+const DETOUR_MS = JOIN_WITHIN_MS + 500;
+
+export class Routes {
+  /** @type {readonly string[]} */
+  patterns;
+  #targeted;
+  /** Patterns that all servers have. Only those have a topic at every server with members. */
+  #agreed;
+  /**
+   * Further topics for a topic, the oldest first.
+   * @type {Map<string, { via: Set<string>, until: number }>}
+   */
+  #detours = new Map();
+
+  /** @param {string | readonly string[]} [targeted] */
+  constructor(targeted = []) {
+    this.patterns = [targeted].flat();
+    if (!this.patterns.every((pattern) => typeof pattern === 'string'))
+      throw new TypeError('targeted: not a list of patterns such as "user:*"');
+    this.#targeted = this.#agreed = this.patterns.map((pattern) => pattern.split('*'));
+  }
+
+  /** @param {(pattern: string) => boolean} isAgreed */
+  agree(isAgreed) {
+    this.#agreed = this.patterns.filter(isAgreed).map((pattern) => pattern.split('*'));
+  }
+
+  /**
+   * Topic that the members of a room join, if the room is targeted.
+   * @param {string} nsp
+   * @param {Room} room
+   */
+  topicOf(nsp, room) {
+    return matchesAny(this.#targeted, String(room)) ? roomTopic(nsp, String(room)) : undefined;
+  }
+
+  /**
+   * Topics of all servers that may have members of these rooms.
+   * @param {string} nsp
+   * @param {readonly Room[] | undefined} rooms none: the whole namespace
+   * @returns {string[]}
+   */
+  to(nsp, rooms) {
+    if (!rooms?.length || !rooms.every((room) => matchesAny(this.#agreed, String(room)))) return [namespaceTopic(nsp)];
+    let topics = rooms.map((room) => roomTopic(nsp, String(room)));
+    if (this.#detours.size > 0) {
+      this.#expire();
+      topics = [...new Set(topics.flatMap((topic) => [topic, ...(this.#detours.get(topic)?.via ?? [])]))];
+    }
+    return topics.length <= TOPICS_MAX ? topics : [namespaceTopic(nsp)];
+  }
+
+  /**
+   * Sends a topic to further topics, until the servers behind them have joined it.
+   * @param {string} topic
+   * @param {readonly string[]} further
+   */
+  detour(topic, further) {
+    this.#expire();
+    const via = this.#detours.get(topic)?.via ?? new Set();
+    // One more than the limit of a push selects the namespace.
+    for (const other of further) if (via.size <= TOPICS_MAX) via.add(other);
+    this.#detours.delete(topic);
+    this.#detours.set(topic, { via, until: performance.now() + DETOUR_MS });
+  }
+
+  /**
+   * Notes that the sockets in some rooms are joining others.
+   * @param {string} nsp
+   * @param {readonly Room[] | undefined} rooms
+   * @param {readonly Room[]} joined
+   */
+  noteJoin(nsp, rooms, joined) {
+    const topics = joined.flatMap((room) => this.topicOf(nsp, room) ?? []);
+    const via = topics.length > 0 ? this.to(nsp, rooms) : [];
+    for (const topic of topics) this.detour(topic, via);
+  }
+
+  #expire() {
+    const now = performance.now();
+    for (const [topic, { until }] of this.#detours) {
+      if (until > now) return;
+      this.#detours.delete(topic);
+    }
+  }
+}
+
+/** @param {string} nsp */
+export function namespaceTopic(nsp) {
+  return nsp === '/' ? BASE : valid(BASE + nsp);
+}
+
+/**
+ * Name of the room that a topic would stand for.
+ * @param {string} nsp
+ * @param {string} topic
+ */
+export function roomOf(nsp, topic) {
+  return nsp === '/' ? topic : topic.slice(nsp.length + 1);
+}
+
+/**
+ * @param {string} nsp
+ * @param {string} room
+ */
+function roomTopic(nsp, room) {
+  if (nsp !== '/') return valid(`${nsp}#${room}`);
+  return room.startsWith('$') ? hashed(room) : valid(room);
+}
+
+/** @param {string} name */
+function valid(name) {
+  const fits = name.length * 3 <= TOPIC_BYTES_MAX || Buffer.byteLength(name) <= TOPIC_BYTES_MAX;
+  return fits && /^[^\p{Cc}\p{Cs}]+$/u.test(name) ? name : hashed(name);
+}
+
+/** @param {string} name */
+function hashed(name) {
+  return `#${createHash('sha256').update(name).digest('base64url')}`;
+}
+
+/**
+ * @param {readonly string[][]} patterns each as the texts between its stars
+ * @param {string} name
+ */
+function matchesAny(patterns, name) {
+  return patterns.some((pieces) => {
+    const [first = '', last = ''] = [pieces[0], pieces.at(-1)];
+    if (pieces.length === 1) return name === first;
+    let at = first.length;
+    for (const piece of pieces.slice(1, -1)) {
+      at = name.indexOf(piece, at);
+      if (at < 0) return false;
+      at += piece.length;
+    }
+    return at + last.length <= name.length && name.startsWith(first) && name.endsWith(last);
+  });
+}

@@ -1,0 +1,206 @@
+/** What the adapter for Socket.IO can do beyond Redis. `clients/conformance` compares the rest. */
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { once } from 'node:events';
+import { createServer } from 'node:http';
+import { test } from 'node:test';
+import { Server } from 'socket.io';
+import { io as dial } from 'socket.io-client';
+import { Emitter, createAdapter } from 'switchboard-service/socket.io';
+import { LIMIT, PATIENCE_MS, apis, eventually, openRelay, range, service, untilOutcome } from './testbed.js';
+
+/**
+ * @import { TestContext } from 'node:test'
+ * @import { AdapterSettings } from 'switchboard-service/socket.io'
+ */
+
+/**
+ * Server whose clients name their user and their rooms in `auth`.
+ * @param {TestContext} t
+ * @param {Partial<AdapterSettings>} [settings]
+ * @param {Partial<import('socket.io').ServerOptions>} [options]
+ */
+async function openServer(t, settings, options) {
+  /** @type {string[]} */
+  const log = [];
+  const http = createServer();
+  const io = new Server(http, { pingTimeout: PATIENCE_MS, ...options });
+  const own = { apis, leaseMs: PATIENCE_MS, requestsTimeout: PATIENCE_MS, targeted: ['t:*'] };
+  const onError = (/** @type {unknown} */ error) => void log.push(`${error}`);
+  io.adapter(createAdapter({ ...own, onError, user: (socket) => socket.handshake.auth.user, ...settings }));
+  io.use((socket, next) => (socket.join(socket.handshake.auth.rooms ?? []), next()));
+  await once(http.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => io.close());
+  const { port } = /** @type {import('node:net').AddressInfo} */ (http.address());
+  return { io, log, url: `http://127.0.0.1:${port}` };
+}
+
+/**
+ * Connects a client that records its events. Rejects with the error of a refusal.
+ * @param {TestContext} t
+ * @param {string} url
+ * @param {{ user?: unknown, rooms?: unknown[] }} [auth]
+ */
+async function connect(t, url, auth = {}) {
+  const socket = dial(url, { auth, transports: ['websocket'], forceNew: true, reconnection: false, timeout: PATIENCE_MS });
+  /** @type {any[][]} */
+  const events = [];
+  t.after(() => socket.close());
+  socket.onAny((...values) => events.push(values));
+  await new Promise((resolve, reject) => socket.on('connect', () => resolve(0)).on('connect_error', reject));
+  const got = (/** @type {unknown[][]} */ expected) => eventually(() => assert.deepEqual(events, expected));
+  return { socket, events, got };
+}
+
+/**
+ * @param {string} method
+ * @param {string} path
+ * @param {object} [body]
+ * @returns {Promise<any>}
+ */
+async function request(method, path, body) {
+  const response = await fetch(apis[0] + path, { method, body: JSON.stringify(body) });
+  assert.ok(response.ok, `${response.status} ${response.ok || (await response.text())}`);
+  return response.status === 204 ? undefined : response.json();
+}
+
+test('a user is found, and gets pushes and calls as events', LIMIT, async (t) => {
+  const [{ url, log }, user] = [await openServer(t), randomUUID()];
+  const { socket, got } = await connect(t, url, { user });
+  await eventually(async () => assert.ok((await service.user(user)).online));
+  await service.pushToUser(user, { event: 'news', data: { n: 1 } });
+  await service.pushToUser(user, { data: Buffer.from([0, 255]) });
+  await got([['news', { n: 1 }], ['message', Buffer.from([0, 255])]]);
+
+  socket.on('double', (n, answer) => answer(2 * n));
+  assert.equal((await untilOutcome('reply', () => service.call(user, 'double', 21))).reply, 42);
+  const acked = () => service.pushToUser(user, { event: 'double', data: 2, ack: 'client' });
+  assert.equal((await untilOutcome('delivered', acked)).results[0].reply, 4);
+  socket.on('leave', () => socket.close());
+  const ended = await service.call(user, 'leave', null, { timeoutMs: 2 * PATIENCE_MS });
+  assert.deepEqual([ended.outcome, 'reason' in ended && ended.reason], ['unknown', 'disconnected']);
+  await eventually(async () => assert.ok(!(await service.user(user)).online));
+  assert.deepEqual(log, []);
+});
+
+test('a user has any number of sockets, or one, and is kicked and banned', LIMIT, async (t) => {
+  const [one, other] = await Promise.all([openServer(t), openServer(t)]);
+  const [many, user] = [Date.now(), randomUUID()];
+  await Promise.all(range(20).map(() => connect(t, one.url, { user: many })));
+  await eventually(async () => assert.equal((await service.user(`${many}`)).connections.length, 20));
+
+  const older = await connect(t, one.url, { user: { user, policy: 'newest_wins' } });
+  const newer = await connect(t, other.url, { user: { user, policy: 'newest_wins' } });
+  await eventually(() => assert.ok(older.socket.disconnected));
+  assert.deepEqual(older.events.map(([event]) => event), ['switchboard:close']);
+  const refused = connect(t, one.url, { user: { user, policy: 'oldest_wins' } });
+  await assert.rejects(refused, { message: 'conflict', data: { code: 'conflict' } });
+
+  await service.disconnect(user, { code: 4321, reason: 'enough' });
+  await newer.got([['switchboard:close', { code: 4321, reason: 'enough' }]]);
+  await eventually(() => assert.ok(newer.socket.disconnected));
+  await request('PUT', `/v1/bans/${user}`, {});
+  await assert.rejects(connect(t, one.url, { user }), { message: 'forbidden' });
+  await assert.rejects(connect(t, one.url, { user: { id: 7 } }), { message: 'internal' });
+  assert.match(one.log.join(), /field `user`/);
+});
+
+test('a targeted room is a topic with members, and its emits pass other servers by', LIMIT, async (t) => {
+  const [relay, room, user] = [await openRelay(t), `t:${randomUUID()}`, randomUUID()];
+  const [sender, home, aside] = await Promise.all([openServer(t), openServer(t), openServer(t, { apis: relay.url })]);
+  const clients = await Promise.all([{ user }, {}].map((auth) => connect(t, home.url, { ...auth, rooms: [room] })));
+  const stranger = await connect(t, aside.url, { user: `${user}-2` });
+  await connect(t, sender.url);
+  await eventually(async () => assert.equal((await service.topic(room)).connections, 2));
+  const { members } = await request('GET', `/v1/topics/${room}/members`);
+  assert.deepEqual(members.map((/** @type {any} */ member) => member.user), [user]);
+  await service.pushToTopic(room, { event: 'plain', data: 1 });
+  for (const client of clients) await client.got([['plain', 1]]);
+
+  // Each delivery to a server has a result.
+  const deliveries = () => relay.frames.filter(({ body }) => body?.delivered !== undefined).length;
+  await eventually(async () => {
+    const before = deliveries();
+    assert.equal((await sender.io.in(room).fetchSockets()).length, 2);
+    await sender.io.fetchSockets();
+    assert.equal(deliveries() - before, 1);
+  });
+
+  await service.subscribe(`${user}-2`, [room]);
+  assert.equal((await sender.io.in(room).fetchSockets()).length, 3);
+  sender.io.to(room).emit('now');
+  await stranger.got([['now']]);
+  await service.unsubscribe(`${user}-2`, [room]);
+  assert.equal((await sender.io.in(room).fetchSockets()).length, 2);
+});
+
+test('servers whose patterns differ lose no emit', LIMIT, async (t) => {
+  const [room, updated] = [`t:${randomUUID()}`, await openServer(t)];
+  await connect(t, updated.url);
+  const old = await openServer(t, { targeted: [] });
+  const client = await connect(t, old.url, { rooms: [room] });
+  const later = await openServer(t);
+  await updated.io.fetchSockets();
+  for (const [n, { io }] of [updated, later].entries()) {
+    io.to(room).emit('n', n);
+    await client.got(range(n + 1).map((n) => ['n', n]));
+  }
+});
+
+test('a burst, large messages and odd values arrive in order, also from an emitter', LIMIT, async (t) => {
+  const [sender, home] = await Promise.all([openServer(t), openServer(t)]);
+  const rooms = [`t:${randomUUID()}`, `t:\n\ud800${'é'.repeat(200)}`];
+  const client = await connect(t, home.url, { rooms });
+  await connect(t, sender.url);
+  const emitter = new Emitter({ apis, targeted: ['t:*'], onError: (error) => sender.log.push(`${error}`) });
+  const odd = JSON.parse('{"__proto__":{"at":"1970-01-01T00:00:00.007Z"},"lone":"\\ud800"}');
+  const large = [Buffer.alloc(1_500_000, 7), '€'.repeat(500_000)];
+  for (const [from, count] of /** @type {[Server | Emitter, number][]} */ ([[sender.io, 12_000], [emitter, 1500]])) {
+    client.events.length = 0;
+    for (const n of range(count)) from.to(rooms[n % 2] ?? '').emit('n', n);
+    from.emit('large', ...large);
+    from.emit('odd', JSON.parse(JSON.stringify(odd), (key, value) => (key === 'at' ? new Date(value) : value)));
+    await eventually(() => assert.equal(client.events.length, count + 2));
+    assert.deepEqual(client.events, [...range(count).map((n) => ['n', n]), ['large', ...large], ['odd', odd]]);
+  }
+  await emitter.close();
+  assert.deepEqual(sender.log.filter((line) => !line.includes('no answer from')), []);
+});
+
+test('a namespace that closes during an admission is opened again', LIMIT, async (t) => {
+  /** @type {() => void} */
+  let admit = () => {};
+  const admitted = new Promise((resolve) => (admit = () => resolve(undefined)));
+  let admissions = 0;
+  const user = () => (admissions++ === 1 ? admitted : undefined);
+  const { io, url } = await openServer(t, { user }, { cleanupEmptyChildNamespaces: true });
+  const [name, other] = [`/${randomUUID()}`, await openServer(t)];
+  io.of(/^\/.+/);
+  const first = await connect(t, url + name);
+  const connecting = connect(t, url + name);
+  await eventually(() => assert.equal(admissions, 2));
+  first.socket.close();
+  await eventually(() => assert.ok(!io._nsps.has(name)));
+  admit();
+  const second = await connecting;
+  other.io.of(name).emit('hello');
+  await second.got([['hello']]);
+});
+
+test('without a cluster sockets connect, local emits arrive, and losses are counted', LIMIT, async (t) => {
+  const relay = await openRelay(t);
+  relay.refuses = true;
+  const { io, url, log } = await openServer(t, { apis: relay.url });
+  const client = await connect(t, url, { user: randomUUID(), rooms: ['t:1'] });
+  for (const n of range(3)) io.to('t:1').emit('n', n);
+  await client.got(range(3).map((n) => ['n', n]));
+  io.to('nobody').emit('huge', 'x'.repeat(2 ** 26));
+  assert.match(log.join('\n'), /1 message for other servers may be lost: \d+ bytes do not fit/);
+  await io.close();
+  assert.match(log.join('\n'), /3 messages for other servers may be lost/);
+});
+
+test('a mistake in the settings is named', () => {
+  assert.throws(() => createAdapter(/** @type {any} */ ({ api: apis })), /apis/);
+  assert.throws(() => new Emitter({ apis, targeted: /** @type {any} */ ([/t:.*/]) }), /patterns/);
+});
