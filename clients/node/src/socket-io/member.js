@@ -27,6 +27,8 @@ export class Member {
   #topics = new Map();
   /** Ends of the holds of joins in flight. @type {Set<() => void> | undefined} */
   #holds;
+  /** Joins while the handlers of `connection` run. @type {Promise<boolean>[] | undefined} */
+  #firstJoins;
   /** Pushes and calls that came between the grant and the connection. @type {(() => void)[]} */
   #early = [];
   /** Arguments of a `close` before the connection. @type {[number, string] | undefined} */
@@ -72,6 +74,15 @@ export class Member {
     for (const resume of this.#early.splice(0)) resume();
     const closing = this.#closing;
     if (closing) queueMicrotask(() => this.close(...closing));
+    if (this.#hub.routes.patterns.length === 0) return;
+    // The packet that confirms the connection precedes the handlers, and must wait for their joins.
+    this.#firstJoins = [];
+    const joins = new Promise((resolve) => setImmediate(resolve)).then(() => {
+      const first = this.#firstJoins ?? [];
+      this.#firstJoins = undefined;
+      return Promise.all(first).then(() => []);
+    });
+    this.#holdUntil(joins);
   }
 
   /** Whether this server may write to the socket. If not, the client gets `missed` later. */
@@ -98,6 +109,7 @@ export class Member {
       if (entry && hub.internals.session.topics.isJoined(topic)) hub.internals.session.join(entry, topic);
       else joins.push(hub.join(this.#registration, topic));
     }
+    this.#firstJoins?.push(...joins);
     return joins.length > 0 ? this.#holdUntil(Promise.all(joins)) : undefined;
   }
 

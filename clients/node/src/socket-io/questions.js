@@ -71,8 +71,9 @@ export class Questions {
     };
     const id = this.#ask(send, question);
     const cancel = afterPatience(timeoutMs, () => {
-      const owing = question.owing ? `; no answer from the session ${[...question.owing].join(', ')}` : '';
-      end(new Error(`timeout reached: only ${answers.size} responses received${owing}`));
+      const sessions = [...(question.owing ?? [])];
+      const text = `timeout reached: only ${answers.size} responses received out of ${answers.size + (sessions.length || 1)}`;
+      end(Object.assign(new Error(text), { sessions }));
     });
     return new Promise((settle) => (resolve = settle));
   }
