@@ -1,0 +1,235 @@
+"""Behaviour of both managers: the hooks by which they follow the sockets and rooms of a server."""
+
+import uuid
+from collections.abc import Callable, Iterable
+from typing import Any, TypedDict, Unpack
+
+from .._encoding import Json
+from .._errors import SwitchboardError
+from .._options import check
+from .._pools import Process, this_process
+from .._registry import Registry
+from .._relay import RelaySettings
+from .admission import UserFunction, admit
+from .members import Member
+from .modes import Mode, settled
+from .peers import Peer
+from .publisher import Publisher
+from .routes import Routes
+from .sockets import Socket
+from .station import Setup, Station
+
+BASE, CHANNEL = "$python-socketio", "socketio"
+"""Topic of all servers of the default channel, and that channel."""
+
+CHANNEL_LENGTH_MAX = 64
+"""Maximum characters of a channel, which is part of a topic and of an event."""
+
+MEMBERS_TIMEOUT = 5.0
+"""Default time for a list of members, in seconds."""
+
+
+class Options(TypedDict, total=False):
+    key: str | None
+    app: str | None
+    ca: str | None
+    lease: float | None
+    gateway: str | None
+    channel: str
+    write_only: bool
+    logger: Any
+    json: Any
+    user: UserFunction | None
+    """Names the user of a socket that the `connect` handler has accepted."""
+    targeted: Iterable[str]
+    """Patterns of the rooms whose messages go only to servers with members."""
+    on_missed: Callable[[Socket], object] | None
+    """Called for each socket that may have missed a message."""
+    on_error: Callable[[SwitchboardError], object] | None
+    """Called at most once a second for messages that may be lost."""
+
+
+class Hooks:
+    """Mixin that precedes a `PubSubManager` of the framework."""
+
+    name = "switchboard"
+    server: Any
+    json: Any
+    write_only: bool
+
+    def __init__(self, mode: Mode, apis: str | Iterable[str], **options: Unpack[Options]) -> None:
+        check(options, Options)
+        channel = options.get("channel", CHANNEL)
+        self._framework.__init__(channel, options.get("write_only", False), options.get("logger"), options.get("json"))
+        cluster: Any = {name: options.get(name) for name in ("key", "app", "ca", "lease", "gateway", "on_error")}
+        settings = RelaySettings(_base_of(channel), apis, **cluster)
+        self._setup = Setup(settings, Routes(settings, options.get("targeted", ())), mode, options.get("on_missed"))
+        self._publisher = Publisher(self._setup, self.write_only)
+        self._user = options.get("user")
+        self._host_ids: dict[Process, str] = {}
+
+    @property
+    def host_id(self) -> str:
+        """ID of this process. The workers of `gunicorn --preload` must not share one."""
+        process = this_process()
+        return self._host_ids.get(process) or self._host_ids.setdefault(process, uuid.uuid4().hex)
+
+    @host_id.setter
+    def host_id(self, _: str) -> None:
+        pass
+
+    @property
+    def registry(self) -> Registry:
+        """Registry of this process. Reading it opens the session."""
+        return self._start().relay.registry
+
+    @property
+    def _framework(self) -> Any:
+        return super()
+
+    def _current(self) -> Station | None:
+        """Station of this process, if it has a session."""
+        raise NotImplementedError
+
+    def _start(self) -> Station:
+        raise NotImplementedError
+
+    def _make_station(self) -> Station:
+        if self.write_only or self.server is None:
+            raise RuntimeError("this needs the manager of a server, without write_only")
+        return Station(self._setup, self, self._send_packet)
+
+    # Methods that the server calls
+
+    def set_server(self, server: Any) -> None:
+        self._framework.set_server(server)
+        self._send_packet = server.eio.send_packet
+        if self.write_only or not (self._user or self._setup.routes.patterns):
+            return
+        expose = self._setup.mode.expose
+        self._trigger, server._trigger_event = server._trigger_event, expose(self._trigger_and_admit)
+        server.eio.send_packet = self._send_or_hold
+        if self._user:
+            self._take_event, server._handle_event = server._handle_event, expose(self._take_event_if_served)
+
+    def initialize(self) -> None:
+        if not self.write_only:
+            self._start()
+
+    def basic_enter_room(self, sid: str, namespace: str, room: Any, eio_sid: str | None = None) -> None:
+        self._framework.basic_enter_room(sid, namespace, room, eio_sid=eio_sid)
+        self._follow(sid, namespace, room, enters=True)
+
+    def basic_leave_room(self, sid: str, namespace: str, room: Any) -> None:
+        self._framework.basic_leave_room(sid, namespace, room)
+        self._follow(sid, namespace, room, enters=False)
+
+    def pre_disconnect(self, sid: str, namespace: str) -> Any:
+        # If the `disconnect` handler fails, the server never calls `basic_disconnect`.
+        if peer := self._peer(sid, namespace):
+            peer.release()
+        return self._framework.pre_disconnect(sid, namespace)
+
+    def basic_disconnect(self, sid: str, namespace: str, **options: Any) -> None:
+        if (station := self._current()) and (peer := station.find(sid, namespace)):
+            station.remove(peer)
+        self._framework.basic_disconnect(sid, namespace, **options)
+
+    def _handle_disconnect(self, message: Json) -> Any:
+        # The framework would fail in a write-only manager, which has no server.
+        if self.server is None:
+            return self._setup.mode.expose(settled)(None)
+        return self._framework._handle_disconnect(message)
+
+    # Coroutines behind the methods of both managers
+
+    async def _pre_connect(self, eio_sid: str, namespace: str) -> Any:
+        if self.write_only:
+            return await settled(self._framework.pre_connect(eio_sid, namespace))
+        station = await self._ready()
+        try:
+            environ, sessions = self.server.environ[eio_sid], await settled(self.server.eio.get_session(eio_sid))
+        except KeyError:
+            return None
+        if (sid := await settled(self._framework.pre_connect(eio_sid, namespace))) is None:
+            return None
+        peer = station.add(Socket(sid, namespace, environ, sessions), eio_sid)
+        await peer.line.joined()
+        if peer.is_released or eio_sid not in self.server.environ:
+            self.basic_disconnect(sid, namespace)
+            return None
+        return sid
+
+    async def _connect(self, sid: str, namespace: str) -> Any:
+        sid = await settled(self._framework.connect(sid, namespace))
+        if peer := self._peer(sid, namespace):
+            peer.kick_if_ended()
+        return sid
+
+    async def _enter_room(self, sid: str, namespace: str, room: Any, eio_sid: str | None) -> None:
+        await settled(self._framework.enter_room(sid, namespace, room, eio_sid=eio_sid))
+        if self._setup.routes.of_room(namespace, room) and (peer := self._peer(sid, namespace)):
+            await peer.line.joined()
+
+    async def _send(self, message: Json) -> None:
+        station = self._current()
+        if message.get("callback") and not self.write_only and not (station and station.relay.is_ready):
+            # The answer has to find this process.
+            station = await self._ready()
+        await self._publisher.publish(message, station, self.json)
+
+    async def _ready(self) -> Station:
+        station = self._start()
+        await station.mode.wait(station.agreement.started)
+        return station
+
+    async def _members(self, room: Any, namespace: str | None, seconds: float) -> list[Member]:
+        station, namespace = self._start(), namespace or "/"
+        if isinstance(room, list | tuple) and not room:
+            return []
+        topics = station.agreement.routes.of_rooms(namespace, room)
+        return await station.in_relay(station.members.ask(namespace, room, topics, seconds))
+
+    def _peer(self, sid: object, namespace: str) -> Peer | None:
+        station = self._current()
+        return station.find(sid, namespace) if station else None
+
+    def _follow(self, sid: str, namespace: str, room: Any, enters: bool) -> None:
+        if (topic := self._setup.routes.of_room(namespace, room)) and (peer := self._peer(sid, namespace)):
+            peer.follow(room, topic, enters)
+
+    # Replacements of methods of the server
+
+    async def _trigger_and_admit(self, event: str, namespace: str, *arguments: Any) -> Any:
+        result = await settled(self._trigger(event, namespace, *arguments))
+        if event == "connect" and result is not False and self._user:
+            peer = self._peer(arguments[0], namespace)
+            # A client can send an event of this name.
+            if peer and peer.is_new:
+                peer.is_new, peer.socket.auth = False, arguments[2] if len(arguments) > 2 else None
+                await admit(self.server, peer, self._user)
+        if self._setup.routes.patterns and self.server.is_asyncio_based():
+            # A task in which the handler enters a room begins before the acknowledgement leaves.
+            await self._setup.mode.give_way()
+        return result
+
+    async def _take_event_if_served(self, eio_sid: str, namespace: str | None, *arguments: Any) -> None:
+        station = self._current()
+        line = station.lines.get(eio_sid) if station and station.has_exclusives else None
+        peer = line.peers.get(namespace or "/") if line else None
+        if peer and peer.ending:
+            return
+        if not (peer and peer.is_fenced) or await peer.may_serve():
+            await settled(self._take_event(eio_sid, namespace, *arguments))
+
+    def _send_or_hold(self, eio_sid: str, packet: Any) -> Any:
+        station = self._current()
+        if station and (line := station.lines.get(eio_sid)) and line.holds(packet):
+            return self._setup.mode.expose(settled)(None)
+        return self._send_packet(eio_sid, packet)
+
+
+def _base_of(channel: str) -> str:
+    if not (0 < len(channel) <= CHANNEL_LENGTH_MAX and channel.isascii() and channel.isprintable()):
+        raise ValueError(f"channel: expected 1 to {CHANNEL_LENGTH_MAX} printable ASCII characters")
+    return BASE if channel == CHANNEL else f"{BASE}:{channel}"

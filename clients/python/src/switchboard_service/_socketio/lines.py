@@ -1,0 +1,108 @@
+"""Outgoing packets of one Engine.IO connection, which wait while its client must not get them.
+
+They wait for the confirmation of joins, because a client may act on any packet by asking another
+server to emit to the room. They also wait while the lease of an exclusive user has lapsed.
+"""
+
+import threading
+from collections import deque
+from concurrent.futures import Future
+from typing import TYPE_CHECKING, Any
+
+from .modes import settled
+
+if TYPE_CHECKING:
+    from .peers import Peer
+    from .station import Station
+
+BYTES_MAX = 32 << 20
+"""Size of the waiting packets at which the connection is closed."""
+
+PACKET_COST = 64
+"""Bytes that a packet counts beside its data."""
+
+
+class Line:
+    def __init__(self, station: "Station", eio_sid: str) -> None:
+        self.eio_sid = eio_sid
+        self.peers: dict[str, Peer] = {}
+        """Sockets by namespace."""
+        self.joins: set[Future[None]] = set()
+        """Joins without a confirmation."""
+        self._station = station
+        self._lock = threading.RLock()
+        self._held: deque[Any] | None = None
+        self._size = 0
+
+    @property
+    def is_idle(self) -> bool:
+        return not self.peers and self._held is None
+
+    def holds(self, packet: Any) -> bool:
+        """Keeps a packet for later, if it has to wait."""
+        if self._held is None and not self.joins and not self._fenced():
+            return False
+        with self._lock:
+            is_first, size_before = self._held is None, self._size
+            if self._held is None:
+                self._held = deque()
+            if size_before < BYTES_MAX:
+                self._held.append(packet)
+                self._size += _cost(packet)
+            overflows = size_before < BYTES_MAX <= self._size
+        if is_first:
+            self._station.mode.spawn(self._release())
+        if overflows:
+            self._station.mode.spawn(self._cut())
+        return True
+
+    async def joined(self) -> None:
+        """Waits for the joins so far."""
+        for join in self.joins.copy():
+            await self._station.mode.wait(join)
+
+    def discard(self) -> None:
+        """Drops the packets that have waited for an exclusive user who has lost the place."""
+        with self._lock:
+            if not self._held:
+                return
+            self._held.clear()
+            self._size = 0
+        for peer in list(self.peers.values()):
+            if not peer.is_fenced:
+                self._station.relay.soon(peer.tell_missed)
+
+    def _fenced(self) -> list["Peer"]:
+        return [peer for peer in list(self.peers.values()) if peer.is_fenced] if self._station.has_exclusives else []
+
+    async def _release(self) -> None:
+        while count := self._count_or_open():
+            await self.joined()
+            for peer in self._fenced():
+                if not await peer.may_serve() and peer.is_fenced:
+                    self.discard()
+            while count and (packet := self._next()) is not None:
+                await settled(self._station.send_packet(self.eio_sid, packet))
+                count -= 1
+        self._station.forget_line(self)
+
+    def _count_or_open(self) -> int:
+        with self._lock:
+            self._held = self._held or None
+            return len(self._held or ())
+
+    def _next(self) -> Any:
+        with self._lock:
+            if not self._held or self._fenced():
+                return None
+            if self._size < BYTES_MAX:
+                self._size -= _cost(self._held[0])
+            return self._held.popleft()
+
+    async def _cut(self) -> None:
+        self._station.relay.lose("slow", f"a client is disconnected, because {BYTES_MAX} bytes wait for it")
+        await settled(self._station.server.eio.disconnect(self.eio_sid))
+
+
+def _cost(packet: Any) -> int:
+    return len(packet.data or "") + PACKET_COST

@@ -1,0 +1,114 @@
+"""Client managers for `socketio.AsyncServer`, and for `socketio.Server` and Flask-SocketIO."""
+
+import asyncio
+from collections.abc import Iterable
+from typing import Any, Unpack
+
+from socketio.async_pubsub_manager import AsyncPubSubManager
+from socketio.pubsub_manager import PubSubManager
+
+from .._encoding import Json
+from .._pools import abandon
+from .._relay import LoopThread
+from .hooks import MEMBERS_TIMEOUT, Hooks, Options
+from .members import Member
+from .modes import AsyncMode, BlockingMode, check_patches, run
+from .station import Station
+
+
+class AsyncSwitchboardManager(Hooks, AsyncPubSubManager):  # type: ignore[misc]
+    """Replacement of `socketio.AsyncRedisManager`. Its session runs in the loop of the server."""
+
+    def __init__(self, apis: str | Iterable[str], **options: Unpack[Options]) -> None:
+        """`apis` are URLs of some gateways. Nothing is opened before the first use."""
+        super().__init__(AsyncMode(), apis, **options)
+        self._station: Station | None = None
+
+    async def ready(self) -> None:
+        """Opens the session before the first client does. In an outage it returns after 3 s."""
+        await self._ready()
+
+    async def members(
+        self,
+        room: Any = None,
+        namespace: str | None = None,
+        timeout: float = MEMBERS_TIMEOUT,  # noqa: ASYNC109
+    ) -> list[Member]:
+        """Sockets on all servers: of a room, a list of rooms, or the namespace. Raises the
+        `TimeoutError` of socketio or a `SwitchboardError` rather than return a part of them."""
+        return await self._members(room, namespace, timeout)
+
+    async def close(self) -> None:
+        """Sends the waiting messages, and ends the session."""
+        if station := self._current():
+            self._station = None
+            await station.in_relay(station.close())
+        if self._publisher.sender.current:
+            await asyncio.to_thread(self._publisher.sender.close)
+
+    async def pre_connect(self, eio_sid: str, namespace: str) -> Any:
+        return await self._pre_connect(eio_sid, namespace)
+
+    async def connect(self, sid: str, namespace: str) -> Any:
+        return await self._connect(sid, namespace)
+
+    async def enter_room(self, sid: str, namespace: str, room: Any, eio_sid: str | None = None) -> None:
+        await self._enter_room(sid, namespace, room, eio_sid)
+
+    async def _publish(self, data: Json) -> None:
+        await self._send(data)
+
+    def _current(self) -> Station | None:
+        station = self._station
+        return station if station and not station.relay.has_ended and station.relay.loop.is_running() else None
+
+    def _start(self) -> Station:
+        if station := self._current():
+            return station
+        if self._station and self._station.relay.is_inherited:
+            abandon(self._station)
+        self._station = self._make_station()
+        return self._station
+
+
+class SwitchboardManager(Hooks, PubSubManager):  # type: ignore[misc]
+    """Replacement of `socketio.RedisManager`. Its session runs in a thread or a greenlet."""
+
+    def __init__(self, apis: str | Iterable[str], **options: Unpack[Options]) -> None:
+        """`apis` are URLs of some gateways. Nothing is opened before the first use."""
+        super().__init__(BlockingMode(), apis, **options)
+        self._stations = LoopThread(self._make_station)
+
+    def ready(self) -> None:
+        """Opens the session before the first client does. In an outage it returns after 3 s."""
+        run(self._ready())
+
+    def members(self, room: Any = None, namespace: str | None = None, timeout: float = MEMBERS_TIMEOUT) -> list[Member]:
+        """Sockets on all servers: of a room, a list of rooms, or the namespace. Raises the
+        `TimeoutError` of socketio or a `SwitchboardError` rather than return a part of them."""
+        return run(self._members(room, namespace, timeout))
+
+    def close(self) -> None:
+        """Sends the waiting messages, and ends the session. This also happens at exit."""
+        self._stations.close()
+        self._publisher.sender.close()
+
+    def pre_connect(self, eio_sid: str, namespace: str) -> Any:
+        return run(self._pre_connect(eio_sid, namespace))
+
+    def connect(self, sid: str, namespace: str) -> Any:
+        return run(self._connect(sid, namespace))
+
+    def enter_room(self, sid: str, namespace: str, room: Any, eio_sid: str | None = None) -> None:
+        run(self._enter_room(sid, namespace, room, eio_sid))
+
+    def _publish(self, data: Json) -> None:
+        run(self._send(data))
+
+    def _current(self) -> Station | None:
+        return self._stations.current
+
+    def _start(self) -> Station:
+        if self.server and not self._stations.current:
+            check_patches(self.server.async_mode)
+        return self._stations.get()

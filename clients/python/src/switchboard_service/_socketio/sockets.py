@@ -1,0 +1,24 @@
+"""Socket as the functions of an application see it."""
+
+from dataclasses import dataclass, field
+from typing import Any
+
+
+@dataclass(eq=False)
+class Socket:
+    """Connection of a client to one namespace."""
+
+    sid: str
+    namespace: str
+    environ: dict[str, Any] = field(repr=False)
+    """Request of the client, as the `connect` handler gets it."""
+    _sessions: dict[str, Any] = field(repr=False)
+    auth: Any = field(default=None, repr=False)
+    """Credentials of the client, as the `connect` handler gets them."""
+    user: str | None = None
+    """User in the directory."""
+
+    @property
+    def session(self) -> Any:
+        """User session of python-socketio, as from `get_session`."""
+        return self._sessions.setdefault(self.namespace, {})

@@ -1,0 +1,175 @@
+"""State of a manager in a process that serves clients: its relay, its sockets, and its inbox."""
+
+import asyncio
+import threading
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from dataclasses import dataclass
+from functools import partial
+from typing import Any, TypeVar
+
+from .._relay import Relay, RelaySettings
+from .._relay.losses import INTERVAL
+from .._relay.outbox import promise
+from .._trouble import log
+from . import messages
+from .agreement import Agreement
+from .inbox import Inbox
+from .lines import Line
+from .members import Members
+from .modes import Mode, Work, settled
+from .peers import Peer
+from .questions import Questions
+from .routes import Routes
+from .sockets import Socket
+
+METHODS = frozenset(("emit", "callback", "disconnect", "enter_room", "leave_room", "close_room"))
+"""Methods of the messages of `PubSubManager`."""
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True)
+class Setup:
+    """Parts of a manager that all of its processes share."""
+
+    settings: RelaySettings
+    routes: Routes
+    mode: Mode
+    on_missed: Callable[[Socket], object] | None
+
+
+class Station:
+    """Created in the loop of its relay."""
+
+    def __init__(self, setup: Setup, manager: Any, send_packet: Callable[[str, Any], object]) -> None:
+        self.manager, self.server, self.mode, self.routes = manager, manager.server, setup.mode, setup.routes
+        self.send_packet = send_packet
+        """Method of Engine.IO, without the wait of a `Line`."""
+        self.peers: dict[str, Peer] = {}
+        self.lines: dict[str, Line] = {}
+        self.has_exclusives = False
+        self.relay = Relay(setup.settings, self._receive, name=manager.host_id)
+        self._questions = Questions(self.relay)
+        self.members = Members(self._questions, self._sockets_in)
+        self.agreement = Agreement(self.relay, self._questions, setup.routes)
+        self.inbox = Inbox(setup.mode)
+        self._on_missed = setup.on_missed
+        self._lock = threading.RLock()
+        """Guard of the changes of `lines`."""
+        self._has_overflowed = False
+        self._unreported: set[str] = set()
+        """Sockets that may have missed messages, for the next line of the log."""
+
+    async def close(self) -> None:
+        await self.relay.close()
+        self.agreement.close()
+        self.inbox.close()
+
+    async def in_relay(self, work: Work[T]) -> T:
+        """Runs a coroutine in the loop of the relay."""
+        future = asyncio.run_coroutine_threadsafe(work, self.relay.loop)
+        return await self.mode.result(future)
+
+    # Sockets
+
+    def add(self, socket: Socket, eio_sid: str) -> Peer:
+        with self._lock:
+            line = self.lines.get(eio_sid) or self.lines.setdefault(eio_sid, Line(self, eio_sid))
+            peer = self.peers[socket.sid] = line.peers[socket.namespace] = Peer(self, socket, line)
+        peer.follow(None, self.routes.of_namespace(socket.namespace), enters=True)
+        if topic := self.routes.of_room(socket.namespace, socket.sid):
+            peer.follow(socket.sid, topic, enters=True)
+        return peer
+
+    def find(self, sid: object, namespace: str) -> Peer | None:
+        peer = self.peers.get(sid) if isinstance(sid, str) else None
+        return peer if peer and peer.socket.namespace == namespace else None
+
+    def remove(self, peer: Peer) -> None:
+        peer.release()
+        with self._lock:
+            if self.peers.pop(peer.socket.sid, None):
+                del peer.line.peers[peer.socket.namespace]
+        self.forget_line(peer.line)
+
+    def forget_line(self, line: Line) -> None:
+        with self._lock:
+            if line.is_idle and self.lines.get(line.eio_sid) is line:
+                del self.lines[line.eio_sid]
+
+    # Methods in the loop of the relay
+
+    def tell_missed(self, socket: Socket) -> None:
+        if self._on_missed:
+            self.inbox.put(partial(self._on_missed, socket))
+            return
+        if not self._unreported:
+            self.relay.loop.call_later(INTERVAL, self._log_missed)
+        self._unreported.add(socket.sid)
+
+    def has_room(self) -> bool:
+        """Whether the inbox takes a message. If not, the message counts as lost."""
+        if not self.inbox.is_full:
+            return True
+        self.relay.lose("unavailable", "the inbox is full, because a handler or a callback does not return")
+        if not self._has_overflowed:
+            self._has_overflowed = True
+            self.inbox.put(partial(self.relay.soon, self._end_overflow))
+        return False
+
+    def _end_overflow(self) -> None:
+        self._has_overflowed = False
+        for peer in list(self.peers.values()):
+            peer.tell_missed()
+
+    def _log_missed(self) -> None:
+        log.warning("Switchboard: %d sockets may have missed messages; on_missed names them", len(self._unreported))
+        self._unreported.clear()
+
+    def _receive(self, data: bytes) -> Awaitable[object] | None:
+        kind = data[:1]
+        if kind in (messages.QUESTION, messages.ANSWER):
+            self._questions.take(data)
+        elif kind == messages.PLAIN and self.has_room():
+            self.inbox.put(partial(self._handle, data), len(data))
+        elif kind in (messages.ROOMS, messages.JOIN) and self.has_room():
+            change: Future[None] = promise()
+            self.members.latest_change = change
+            joins: list[Future[None]] = []
+            self.inbox.put(partial(self._change_rooms, data, joins, change), len(data))
+            return _joined(change, joins) if kind == messages.JOIN else None
+        return None
+
+    def _sockets_in(self, namespace: str, room: Any) -> list[Socket]:
+        peers = (self.peers.get(sid) for sid, _ in self.manager.get_participants(namespace, room))
+        return [peer.socket for peer in peers if peer and not peer.is_released]
+
+    # Jobs of the inbox
+
+    def _handle(self, data: bytes) -> object:
+        message = messages.decode(data, self.manager.json)
+        if message["method"] == "emit" and not self._may_have_members(message["namespace"], message["room"]):
+            return None
+        return self._dispatch(message)
+
+    def _may_have_members(self, namespace: str, room: object) -> bool:
+        return not isinstance(room, str) or room in self.manager.rooms.get(namespace, ())
+
+    def _dispatch(self, message: dict[str, Any]) -> object:
+        return getattr(self.manager, f"_handle_{message['method']}")(message) if message["method"] in METHODS else None
+
+    async def _change_rooms(self, data: bytes, joins: list[Future[None]], change: Future[None]) -> None:
+        try:
+            message = messages.decode(data, self.manager.json)
+            await settled(self._dispatch(message))
+            if peer := self.find(message.get("sid"), message["namespace"]):
+                joins += peer.line.joins.copy()
+        finally:
+            change.set_result(None)
+
+
+async def _joined(change: Future[None], joins: list[Future[None]]) -> None:
+    await asyncio.wrap_future(change)
+    for join in joins:
+        await asyncio.wrap_future(join)

@@ -1,0 +1,172 @@
+"""Tests of the messages of python-socketio: targeted rooms, limits, and reports of losses."""
+
+import asyncio
+import socket
+import subprocess
+import sys
+import threading
+import unittest
+from typing import Any
+
+from kit import APIS, PATIENCE, eventually, unique
+from socketio_kit import ManagerTest
+
+from switchboard_service.socketio import AsyncSwitchboardManager, SwitchboardManager
+
+
+class SettingsTest(unittest.TestCase):
+    def test_the_package_imports_no_framework(self) -> None:
+        code = "import sys, switchboard_service; sys.exit('socketio' in sys.modules)"
+        subprocess.run([sys.executable, "-c", code], check=True)
+
+    def test_mistakes_are_found_at_once(self) -> None:
+        mistakes: list[Any] = [{"targeted": "user:*"}, {"tageted": []}, {"channel": ""}]
+        for options in mistakes:
+            self.assertRaises((TypeError, ValueError), SwitchboardManager, APIS, **options)
+        self.assertRaises(ValueError, SwitchboardManager, "redis://127.0.0.1")
+
+    def test_a_pattern_has_only_stars_and_takes_linear_time(self) -> None:
+        routes = SwitchboardManager(APIS, targeted=["a.b", "x*y*y*y*z", "4*"])._setup.routes
+        rooms = ["a.b", "a-b", "a.b\n", "xyyyz", "xy-yyyzz", "xyyz", "x" + "y" * 100_000, 42, 24]
+        self.assertEqual([room for room in rooms if routes.of_room("/", room)], ["a.b", "xyyyz", "xy-yyyzz", 42])
+        self.assertEqual(routes.of_room("/chat", "a.b"), "/chat#a.b")
+
+
+class AsyncRoomsTest(ManagerTest):
+    async def test_a_targeted_room_reaches_only_servers_with_members(self) -> None:
+        sender, holder, other, room = self.app(), self.app(), self.app(), unique("t:room")
+        member, bystander = await self.browser(holder.port), await self.browser(other.port)
+        await sender.run(sender.manager.ready)
+        await eventually(lambda: sender.manager._current().agreement.routes.patterns)
+        await holder.enter(member, room)
+        relay, arrived = other.manager._current().relay, list[bytes]()
+        receive = relay._on_message
+
+        def record(message: bytes) -> None:
+            arrived.append(message)
+            receive(message)
+
+        relay._on_message = record
+        await sender.emit("secret", to=room)
+        await sender.emit("all")
+        await asyncio.gather(member.gets("all"), bystander.gets("all"))
+        self.assertEqual(member.events, [["secret"], ["all"]])
+        self.assertEqual([word in b"".join(arrived) for word in (b'"secret"', b'"all"')], [False, True])
+        await holder.run(holder.sio.leave_room, member.sid, room)
+        await self.becomes(lambda: self.service.topic(room), [], lambda topic: topic.gateways)
+
+    async def test_a_new_pattern_counts_when_the_last_server_without_it_has_ended(self) -> None:
+        earlier, old, later, room = self.app(), self.app(targeted=[]), self.app(), unique("t:room")
+        await earlier.run(earlier.manager.ready)
+        browser = await self.browser(old.port)
+        await old.enter(browser, room)
+        await eventually(lambda: not earlier.manager._current().agreement.routes.patterns)
+        await earlier.emit("earlier", to=room)
+        await later.emit("without a session", to=room)
+        await later.run(later.manager.ready)
+        await later.emit("later", to=room)
+        await eventually(lambda: len(browser.events) == 3)
+        await old.run(old.manager.close)
+        await eventually(lambda: all(app.manager._current().agreement.routes.patterns for app in (earlier, later)))
+
+    async def test_a_service_subscribes_a_user_to_a_room(self) -> None:
+        app, name, room = self.app(), unique("user"), unique("t:room")
+        browser = await self.user(app, name)
+        await self.service.subscribe(name, [room])
+        await eventually(lambda: room in app.sio.rooms(browser.sid))
+        await self.service.unsubscribe(name, [room, f"$python-socketio:{self.channel}"])
+        await eventually(lambda: room not in app.sio.rooms(browser.sid))
+
+    async def test_channels_do_not_hear_each_other(self) -> None:
+        ours, foreign, sender, room = self.app(), self.app(channel=unique("other")), self.app(), unique("t:room")
+        near, far = await self.browser(ours.port), await self.browser(foreign.port)
+        await asyncio.gather(ours.enter(near, room), foreign.enter(far, room))
+        await sender.emit("news", to=room)
+        await foreign.emit("end")
+        await asyncio.gather(near.gets("news"), far.gets("end"))
+        self.assertEqual(far.events, [["end"]])
+
+    async def test_a_burst_beyond_the_size_of_the_outbox_arrives(self) -> None:
+        sender, receiver, room = self.app(), self.app(), unique("t:room")
+        browser, text = await self.browser(receiver.port), "x" * (1 << 20)
+        await receiver.enter(browser, room)
+        await sender.run(sender.manager.ready)
+        for number in range(80):
+            await sender.emit("large", (number, text), to=room, skip_sid=None if number % 20 == 19 else browser.sid)
+        await eventually(lambda: len(browser.events) == 4 or sender.errors)
+        # A machine that stands still for a second ends the wait of a sender.
+        if not sender.errors:
+            self.assertEqual([event[1] for event in browser.events], [19, 39, 59, 79])
+
+    async def test_a_binary_answer_returns_to_a_server_without_clients(self) -> None:
+        asker, holder = self.app(), self.app()
+        browser = await self.browser(holder.port)
+        call = asyncio.create_task(asker.run(asker.sio.call, "ask", 1, to=browser.sid, timeout=PATIENCE))
+        number, _ = (await eventually(lambda: browser.questions))[0]
+        await browser.send(f'461-{number}[{{"_placeholder":true,"num":0}}]')
+        await browser._connection.send(b"\x00\xff")
+        self.assertEqual(await call, b"\x00\xff")
+
+    async def test_a_write_only_manager_has_no_session_and_disconnects_a_socket(self) -> None:
+        app, gateway = self.app(), unique("writer")
+        browser = await self.browser(app.port)
+        kind = AsyncSwitchboardManager if self.is_async else SwitchboardManager
+        writer = kind(APIS, channel=self.channel, write_only=True, gateway=gateway)
+        self.addAsyncCleanup(app.run, writer.close)
+        await app.run(writer.emit, "bye", None, room=browser.sid)
+        await app.run(writer.disconnect, browser.sid, "/")
+        await eventually(lambda: browser.is_disconnected)
+        self.assertEqual(browser.events, [["bye"]])
+        self.assertNotIn(gateway, str(await self.get("/v1/gateways")))
+
+    async def test_local_clients_are_served_without_a_cluster_and_losses_are_counted(self) -> None:
+        with socket.socket() as unused:
+            unused.bind(("127.0.0.1", 0))
+            app = self.app(f"http://127.0.0.1:{unused.getsockname()[1]}")
+            browser = await self.browser(app.port, {"user": unique("user")})
+            await app.enter(browser, "t:room")
+            for number in range(5):
+                await app.emit("news", number, to="t:room")
+            await app.emit("odd", {1}, namespace="/empty")
+            await browser.gets("news", 4)
+            await app.run(app.manager.close)
+        self.assertEqual(app.errors[0].code, "invalid")
+        self.assertEqual(sum(error.body["messages"] for error in app.errors), 6)
+
+    async def test_both_sides_learn_of_a_receiver_that_is_cut_off(self) -> None:
+        wire = await self.relay()
+        sender, receiver = self.app(), self.app(wire.url)
+        browser = await self.browser(receiver.port)
+        await sender.run(sender.manager.ready)
+        wire.hold()
+        await sender.emit("news")
+        await eventually(lambda: sender.errors)
+        wire.resume()
+        await eventually(lambda: browser.sid in receiver.missed)
+        self.assertEqual((sender.errors[0].code, sender.errors[0].body), ("unanswered", {"messages": 1}))
+
+    async def test_disconnect_handlers_on_all_servers_can_list_members_at_once(self) -> None:
+        apps, lists, both = [self.app(), self.app()], list[Any](), threading.Barrier(2)
+        browsers = [await self.browser(app.port) for app in apps]
+
+        def handler(manager: Any) -> Any:
+            async def in_loop(*_: object) -> None:
+                await asyncio.to_thread(both.wait, PATIENCE)
+                lists.append(await manager.members(timeout=PATIENCE))
+
+            def in_thread(*_: object) -> None:
+                both.wait(PATIENCE)
+                lists.append(manager.members(timeout=PATIENCE))
+
+            return in_loop if self.is_async else in_thread
+
+        for app in apps:
+            app.sio.on("disconnect", handler(app.manager))
+        for app, browser in zip(apps, reversed(browsers), strict=True):
+            await app.run(app.sio.disconnect, browser.sid)
+        await eventually(lambda: len(lists) == 2)
+        self.assertEqual(lists, [[], []])
+
+
+class BlockingRoomsTest(AsyncRoomsTest):
+    is_async = False
