@@ -1,0 +1,159 @@
+"""Link between the channels of one process and the cluster. It lives in the thread of the layer."""
+
+import asyncio
+import contextlib
+import secrets
+from collections.abc import Awaitable, Callable
+from functools import partial
+
+from .._registrations import Registration
+from .._relay import Identity, Relay, RelaySettings, Sender
+from ._envelope import ADD, DISCARD, FLUSH, GROUP, SEND, WORK, unseal
+from ._inbox import Inbox
+from ._inboxes import Inboxes, Limits
+from ._member import CloseHandler, Member
+from ._work import WorkQueues
+
+SWEEP, FORWARD = 5.0, 1.0
+"""Seconds between two searches: for expired messages and channels, and for workers."""
+
+
+class Exchange:
+    """It has no session until the first use of a channel. Until then it sends by HTTP."""
+
+    def __init__(self, settings: RelaySettings, limits: Limits) -> None:
+        self.name = secrets.token_hex(10)
+        """Part of the names of all channels of this process. It outlasts a session."""
+        self.relay: Relay | None = None
+        self.has_had_consumer = False
+        self._settings, self._sender = settings, Sender(settings)
+        self.inboxes = Inboxes(limits, self._lose)
+        self.work = WorkQueues(settings, self.inboxes, self._open)
+        self._registrations: dict[Inbox, Registration] = {}
+        """Entries in the registry: of users, and of other channels from their first group on."""
+        self._tasks = asyncio.create_task(self._keep_sweeping()), asyncio.create_task(self._keep_forwarding())
+
+    # From any thread
+
+    def outlet(self) -> Relay | Sender:
+        return self.relay or self._sender
+
+    def discard(self, name: str, topic: str) -> None:
+        if inbox := self.inboxes.find(name):
+            self.inboxes.leave(inbox, topic)
+            self._soon(partial(self._follow, inbox, topic))
+
+    def remove(self, inbox: Inbox) -> None:
+        self.inboxes.remove(inbox)
+        self.unregister(inbox)
+
+    def unregister(self, inbox: Inbox) -> None:
+        self._soon(partial(self._unregister, inbox))
+
+    def listen(self, name: str) -> None:
+        if name not in self.work.held:
+            self._soon(partial(self.work.listen, name))
+
+    # In the thread of the layer
+
+    async def ready(self) -> None:
+        await self._open().ready()
+
+    async def add(self, inbox: Inbox, topic: str) -> None:
+        """Waits until the directory sends the topic of a new member here."""
+        if confirmation := self._follow(inbox, topic):
+            await asyncio.shield(confirmation)
+
+    async def register(self, inbox: Inbox, identity: Identity, on_close: CloseHandler) -> Registration | None:
+        if self.inboxes.find(inbox.name) is not inbox:
+            return None
+        self._registrations[inbox] = self._open().register(identity, Member(self.inboxes, inbox, on_close))
+        return self._registrations[inbox]
+
+    async def may_serve(self, registration: Registration) -> bool:
+        return await self._open().registry.may_serve(registration)
+
+    async def flush(self) -> None:
+        self._flush()
+
+    async def close(self) -> None:
+        for task in self._tasks:
+            task.cancel()
+        if waiting := self.work.waiting():
+            self.outlet().lose("unavailable", "the layer is closed, and no worker has read its named channels", waiting)
+        await self._sender.close()
+        if self.relay:
+            await self.relay.close()
+
+    def _open(self) -> Relay:
+        self.relay = self.relay or Relay(self._settings, self._on_message, self._on_missed, self.name)
+        return self.relay
+
+    def _soon(self, change: Callable[[], object]) -> None:
+        with contextlib.suppress(RuntimeError):  # The layer is closed.
+            self._sender.loop.call_soon_threadsafe(change)
+
+    def _lose(self, code: str, text: str, messages: int) -> None:
+        # The handler of the application must not run under the lock of the channels.
+        self._soon(lambda: self.outlet().lose(code, text, messages))
+
+    def _follow(self, inbox: Inbox, topic: str) -> asyncio.Task[bool] | None:
+        """Makes the registry agree with the present groups of a channel, so that the order in which
+        changes reach this thread does not matter."""
+        registration = self._registrations.get(inbox)
+        if topic not in inbox.topics:
+            if registration:
+                self._open().leave(registration, topic)
+            return None
+        if registration is None:
+            registration = self._registrations[inbox] = self._open().guest(Member(self.inboxes, inbox))
+        return self._open().enter(registration, topic)
+
+    def _unregister(self, inbox: Inbox) -> None:
+        if registration := self._registrations.pop(inbox, None):
+            self._open().unregister(registration)
+
+    def _flush(self) -> None:
+        self.inboxes.flush()
+        for inbox, registration in self._registrations.items():
+            for topic in list(registration._topics):
+                self._follow(inbox, topic)
+
+    def _on_message(self, envelope: bytes) -> Awaitable[object] | None:
+        kind, name, body = unseal(envelope)
+        if kind == GROUP:
+            self.inboxes.fan_out(name, body)
+        elif kind == WORK:
+            self.work.take(name, body, self._open().session)
+        elif kind == FLUSH:
+            self._flush()
+        elif owner_of(name) != self.name:
+            # Without a majority, every process gets every message.
+            return None
+        elif kind == SEND:
+            self.inboxes.deliver(name, body)
+        elif kind == DISCARD:
+            self.discard(name, body.decode())
+        elif kind == ADD and (inbox := self.inboxes.join(name, body.decode())):
+            return self._follow(inbox, body.decode())
+        return None
+
+    def _on_missed(self) -> None:
+        self.inboxes.mark_gap(self.inboxes.all())
+
+    async def _keep_sweeping(self) -> None:
+        while True:
+            await asyncio.sleep(SWEEP)
+            for inbox in self.inboxes.sweep():
+                self._unregister(inbox)
+
+    async def _keep_forwarding(self) -> None:
+        while True:
+            await asyncio.sleep(FORWARD)
+            self.work.release_unread()
+            await self.work.forward_all()
+
+
+def owner_of(channel: str) -> str:
+    """Name of the exchange that has made a channel."""
+    return channel.partition("!")[0].rpartition(".")[2]

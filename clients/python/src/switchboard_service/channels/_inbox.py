@@ -1,0 +1,81 @@
+"""Queue of one channel. The lock of its `Inboxes` guards it."""
+
+import asyncio
+import math
+from collections import deque
+from collections.abc import Container
+from typing import Any
+
+Event = dict[str, Any]
+"""Message of the layer itself. A consumer gets it only if it has a handler for the type."""
+
+EVENTS = PUSH, CALL, MISSED = "switchboard.push", "switchboard.call", "switchboard.missed"
+
+Entry = tuple[float, bytes | Event]
+"""Time of expiry, and a serialized message or an event."""
+
+READ_WITHIN = 5.0
+"""Time after a `receive` during which a channel still counts as read, in seconds."""
+
+BURST = 1000
+"""Factor for the capacity of a channel that is read. No round trip slows a sender down, so a whole
+burst can arrive before the reader has taken its first message."""
+
+
+class Inbox:
+    def __init__(self, name: str, capacity: int, now: float) -> None:
+        self.name, self.capacity = name, capacity
+        self.entries: deque[Entry] = deque()
+        self.topics: set[str] = set()
+        self.events: Container[str] = ()
+        """Types of the events that the reader takes."""
+        self.has_consumer = False
+        """Whether the channel ends with a consumer. Any other one ends when it is unused."""
+        self.readers = 0
+        """Open calls of `receive`."""
+        self.waiters: list[asyncio.Future[None]] = []
+        self.read_at, self.joined_at = -math.inf, now
+        self._begins_with_gap = False
+
+    def is_read(self, now: float) -> bool:
+        return self.readers > 0 or now - self.read_at < READ_WITHIN
+
+    def put(self, entry: Entry, now: float) -> bool:
+        """Returns False if the channel is full."""
+        size = len(self.entries)
+        if size >= self.capacity and not (size < self.capacity * BURST and self.is_read(now)):
+            return False
+        self.entries.append(entry)
+        return True
+
+    def mark_gap(self, expires: float) -> None:
+        """Queues `missed` behind the messages that came before the loss."""
+        event = {"type": MISSED}
+        if MISSED in self.events and not (self.entries and self.entries[-1][1] == event):
+            self.entries.append((expires, event))
+
+    def expire(self, now: float) -> int:
+        """Removes the expired entries, and returns their number."""
+        count = 0
+        while self.entries and self.entries[0][0] <= now:
+            self.entries.popleft()
+            self._begins_with_gap, count = MISSED in self.events, count + 1
+        return count
+
+    def take(self) -> bytes | Event | None:
+        if self._begins_with_gap:
+            self._begins_with_gap = False
+            return {"type": MISSED}
+        return self.entries.popleft()[1] if self.entries else None
+
+    def restrict(self, events: Container[str]) -> list[Event]:
+        """Sets the types of events. Removes the queued events of other types, and returns them."""
+        entries, self.entries, self.events = self.entries, deque(), events
+        self._begins_with_gap &= MISSED in events
+        unwanted = []
+        for expires, item in entries:
+            if isinstance(item, bytes) or item["type"] in events:
+                self.entries.append((expires, item))
+            else:
+                unwanted.append(item)
+        return unwanted

@@ -1,0 +1,200 @@
+"""Channel layer: the checks of its arguments, and the route of each operation."""
+
+import asyncio
+import inspect
+import secrets
+from collections.abc import Callable, Coroutine, Iterable, Mapping
+from functools import partial
+from re import Pattern
+from typing import Any, TypeVar
+
+import msgpack
+from channels.consumer import AsyncConsumer, get_handler_name
+from channels.exceptions import ChannelFull
+from channels.layers import BaseChannelLayer
+
+from .._errors import SwitchboardError
+from .._relay import LoopThread, RelaySettings, topic_of
+from ._envelope import ADD, DISCARD, FLUSH, GROUP, SEND, seal
+from ._exchange import Exchange, owner_of
+from ._inbox import CALL, EVENTS, Inbox
+from ._inboxes import CONSUMER_MARK, Limits
+from ._member import NO_HANDLER
+
+BASE = "$channels"
+
+SCOPE_KEY = "switchboard"
+"""Entry of a scope that has the socket of a user."""
+
+T = TypeVar("T")
+
+
+class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
+    """Channel layer whose groups are topics of a cluster. Any thread and any event loop can use it.
+    It works in a thread of its own, which starts at the first use, and again after a fork."""
+
+    extensions = ["groups", "flush"]  # noqa: RUF012
+
+    def __init__(
+        self,
+        apis: str | Iterable[str],
+        *,
+        key: str | None = None,
+        app: str | None = None,
+        ca: str | None = None,
+        lease: float | None = None,
+        gateway: str | None = None,
+        expiry: float = 60,
+        group_expiry: float = 86400,
+        capacity: int = 100,
+        channel_capacity: Mapping[str | Pattern[str], int] | None = None,
+        on_error: Callable[[SwitchboardError], object] | None = None,
+    ) -> None:
+        """The settings up to `gateway` are those of a `Registry`, and the next four those of
+        channels_redis. `on_error` gets the reports of lost messages, in the thread of the layer."""
+        super().__init__(expiry=expiry, capacity=capacity)
+        self.group_expiry = group_expiry
+        self.channel_capacity = self.compile_capacities(channel_capacity or {})
+        self._settings = RelaySettings(
+            base=BASE, apis=apis, key=key, app=app, ca=ca, lease=lease, gateway=gateway, on_error=on_error
+        )
+        self._thread = LoopThread(partial(Exchange, self._settings, Limits(expiry, group_expiry, self.get_capacity)))
+
+    async def new_channel(self, prefix: str = "specific") -> str:
+        """Makes a channel of this process. That of a consumer ends with the consumer."""
+        consumer, exchange = _starting_consumer(), self._thread.get()
+        if not (exchange.relay and exchange.relay.is_ready):
+            await self._run(exchange.ready())
+        if consumer is None:
+            return f"{prefix}.{exchange.name}!{secrets.token_hex(16)}"
+        socket = consumer.scope.get(SCOPE_KEY)
+        inbox: Inbox | None = socket and socket.claim(exchange)
+        if inbox is None:
+            inbox = own = self._open_for_consumer(exchange, prefix)
+            if task := asyncio.current_task():
+                task.add_done_callback(lambda _: exchange.remove(own))
+        handled = {kind for kind in EVENTS if hasattr(consumer, get_handler_name({"type": kind}))}
+        for event in exchange.inboxes.restrict(inbox, handled):
+            if event["type"] == CALL:
+                event["fail"](*NO_HANDLER)
+        return inbox.name
+
+    async def send(self, channel: str, message: dict[str, Any]) -> None:
+        """Raises `ChannelFull` for a full channel of this process."""
+        self.require_valid_channel_name(channel)
+        payload, exchange = self._encode(message), self._thread.get()
+        if "!" not in channel:
+            is_taken = await asyncio.shield(self._run(exchange.work.send(channel, payload)))
+        elif (owner := owner_of(channel)) == exchange.name:
+            is_taken = exchange.inboxes.put(channel, payload)
+            await asyncio.sleep(0)
+        else:
+            await self._publish(exchange, seal(SEND, channel, payload), self._settings.address(owner))
+            return
+        if not is_taken:
+            raise ChannelFull(channel)
+
+    async def receive(self, channel: str) -> dict[str, Any]:
+        """Waits for the next message of a channel. A cancelled call loses none."""
+        exchange = self._thread.get()
+        if exchange.inboxes.find(channel) is None:
+            self.require_valid_channel_name(channel)
+            assert "!" not in channel or owner_of(channel) == exchange.name, "Wrong client prefix"
+        item = await exchange.inboxes.receive(channel, None if "!" in channel else partial(exchange.listen, channel))
+        return self.deserialize(item) if isinstance(item, bytes) else item
+
+    async def group_add(self, group: str, channel: str) -> None:
+        """Adds a channel of any process to a group, and waits until later messages find it."""
+        topic, exchange = self._topic(group), self._thread.get()
+        self.require_valid_channel_name(channel)
+        if "!" not in channel:
+            raise ValueError(f"{channel!r} belongs to no process: only channels of new_channel() can join a group")
+        if (owner := owner_of(channel)) != exchange.name:
+            await _request(exchange, seal(ADD, channel, topic.encode()), self._settings.address(owner), joins=topic)
+        elif inbox := exchange.inboxes.join(channel, topic):
+            await asyncio.shield(self._run(exchange.add(inbox, topic)))
+
+    async def group_discard(self, group: str, channel: str) -> None:
+        """Removes a channel of any process from a group, if it is a member."""
+        topic, exchange = self._topic(group), self._thread.get()
+        self.require_valid_channel_name(channel)
+        if (owner := owner_of(channel)) == exchange.name:
+            exchange.discard(channel, topic)
+        elif "!" in channel:
+            await _request(exchange, seal(DISCARD, channel, topic.encode()), self._settings.address(owner))
+
+    async def group_send(self, group: str, message: dict[str, Any]) -> None:
+        """Sends a message to all members of a group. Only processes with a member get it."""
+        topic, payload, exchange = self._topic(group), self._encode(message), self._thread.get()
+        exchange.inboxes.fan_out(topic, payload)
+        await self._publish(exchange, seal(GROUP, topic, payload), topic)
+
+    async def flush(self) -> None:
+        """Deletes all messages and groups, in all processes."""
+        exchange = self._thread.get()
+        await self._run(exchange.flush())
+        await _request(exchange, seal(FLUSH), BASE)
+
+    async def close(self) -> None:
+        """Sends the queued messages, and ends the session with all channels of this process. The
+        next use starts anew."""
+        await asyncio.to_thread(self._thread.close)
+
+    close_pools = close
+
+    def serialize(self, message: dict[str, Any]) -> bytes:
+        """Encodes a message as MessagePack. A subclass can use another format, or encrypt."""
+        payload: bytes = msgpack.packb(message)
+        return payload
+
+    def deserialize(self, payload: bytes) -> dict[str, Any]:
+        message: dict[str, Any] = msgpack.unpackb(payload, strict_map_key=False)
+        return message
+
+    def _encode(self, message: dict[str, Any]) -> bytes:
+        assert isinstance(message, dict), "message is not a dict"
+        return self.serialize(message)
+
+    def _topic(self, group: str) -> str:
+        self.require_valid_group_name(group)
+        return topic_of(group)
+
+    def _run(self, work: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
+        return asyncio.wrap_future(self._thread.submit(work))
+
+    def _open_for_consumer(self, exchange: Exchange, prefix: str = "specific") -> Inbox:
+        """The channel queues all events until its consumer is known."""
+        exchange.has_had_consumer = True
+        name = f"{prefix}.{exchange.name}{CONSUMER_MARK}{secrets.token_hex(12)}"
+        return exchange.inboxes.open_for_consumer(name, EVENTS)
+
+    async def _publish(self, exchange: Exchange, envelope: bytes, topic: str) -> None:
+        """A server only queues the message. Any other process may end right after the call."""
+        relay = exchange.relay
+        if relay is None or not (exchange.has_had_consumer or exchange.inboxes.readers):
+            await _request(exchange, envelope, topic)
+            return
+        relay.send(envelope, [topic])
+        congestion = relay.congestion()
+        # A loop of sends must let the consumers of this process run.
+        await (asyncio.wrap_future(congestion) if congestion else asyncio.sleep(0))
+
+
+async def _request(exchange: Exchange, envelope: bytes, topic: str, joins: str | None = None) -> None:
+    """Waits for the receivers. A silent one is only reported, and so is any failure in a server."""
+    receipt = await asyncio.wrap_future(exchange.outlet().request(envelope, [topic], joins))
+    if receipt.error and receipt.error.code != "unanswered" and not exchange.has_had_consumer:
+        raise SwitchboardError(receipt.error.code, str(receipt.error), body=receipt.error.body)
+
+
+def _starting_consumer() -> Any:
+    """Consumer whose start has called `new_channel`, if any.
+
+    Channels tells a layer neither the handlers of a consumer nor its end, and an event without a
+    handler would close the socket. Only the stack leads to the consumer."""
+    frame = inspect.currentframe()
+    while frame := frame and frame.f_back:
+        code = frame.f_code
+        if code.co_varnames[:1] == ("self",) and isinstance(owner := frame.f_locals.get("self"), AsyncConsumer):
+            return owner if code.co_name == "__call__" else None
+    return None

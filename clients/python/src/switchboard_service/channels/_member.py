@@ -1,0 +1,65 @@
+"""Channel as the registry sees it: pushes, calls and notices become events in its queue."""
+
+import asyncio
+import contextlib
+from collections.abc import Callable
+from concurrent.futures import Future, InvalidStateError
+
+from .._clients import Message
+from .._errors import HandlerError
+from .._open_calls import IncomingCall
+from ._inbox import CALL, PUSH, Inbox
+from ._inboxes import Inboxes
+
+CloseHandler = Callable[[int, str], None]
+
+NO_HANDLER = "no_handler", "the consumer has no method switchboard_call"
+
+
+class Member:
+    """Client of the registry, whose methods run in the thread of the layer."""
+
+    def __init__(self, inboxes: Inboxes, inbox: Inbox, on_close: CloseHandler | None = None) -> None:
+        self._inboxes, self._inbox, self._on_close = inboxes, inbox, on_close
+
+    async def push(self, message: Message) -> bool:
+        event = {"type": PUSH, "event": message.get("event") or "message", "data": message.get("data")}
+        is_wanted = PUSH in self._inbox.events
+        return is_wanted and self._inboxes.deliver(self._inbox.name, event | {"topic": message.get("topic")})
+
+    async def answer_call(self, call: IncomingCall) -> object:
+        answer: Future[object] = Future()
+
+        def reply(data: object = None) -> None:
+            with contextlib.suppress(InvalidStateError):
+                answer.set_result(data)
+
+        def fail(code: str, message: str = "", data: object = None) -> None:
+            with contextlib.suppress(InvalidStateError):
+                answer.set_exception(HandlerError(code, message, data))
+
+        event = {"type": CALL, "event": call.event, "data": call.data, "timeout": call.timeout}
+        event |= {"reply": reply, "fail": fail}
+        if CALL not in self._inbox.events:
+            raise HandlerError(*NO_HANDLER)
+        if not self._inboxes.put(self._inbox.name, event):
+            raise HandlerError("failed", "the channel of the consumer is full")
+        try:
+            return await asyncio.wrap_future(answer)
+        except asyncio.CancelledError:
+            self._inboxes.withdraw(self._inbox, event)
+            raise
+
+    async def close(self, code: int, reason: str) -> None:
+        if self._on_close:
+            self._on_close(code, reason)
+
+    async def missed(self) -> None:
+        self._inboxes.mark_gap([self._inbox])
+
+    async def subscriptions_changed(self, topics: list[str], begins: bool) -> None:
+        for topic in topics:
+            if begins:
+                self._inboxes.join(self._inbox.name, topic)
+            else:
+                self._inboxes.leave(self._inbox, topic)
