@@ -1,0 +1,96 @@
+/** Clients of one script, and its steps. */
+import { python } from '../engine/commands.js';
+import { Client } from './client.js';
+
+/**
+ * @import { Fleet } from '../engine/fleet.js'
+ * @import { Transcript } from '../engine/transcript.js'
+ */
+
+const EMITTER = python(new URL('emitter.py', import.meta.url));
+
+export class Stage {
+  /** Open clients. @type {Client[]} */
+  clients = [];
+  #fleet;
+  #transcript;
+  #barriers = 0;
+
+  /**
+   * @param {Fleet} fleet
+   * @param {Transcript} [transcript]
+   */
+  constructor(fleet, transcript) {
+    this.#fleet = fleet;
+    this.#transcript = transcript;
+    fleet.defer(() => Promise.all(this.clients.map((client) => client.close())));
+  }
+
+  /**
+   * @param {number} server index
+   * @param {Omit<import('./client.js').Options, 'name'>} [options]
+   */
+  async open(server, options) {
+    const { servers } = this.#fleet;
+    const name = this.#fleet.name('client');
+    const client = await Client.open(servers[server] ?? servers[0], { name, ...options });
+    this.clients.push(client);
+    return client;
+  }
+
+  /**
+   * Opens one client at each server. The first has a user, and the last a blocking consumer.
+   * @param {string[]} [groups]
+   * @returns {Promise<[Client, Client, Client]>}
+   */
+  async trio(groups) {
+    return [
+      await this.open(0, { groups, user: this.#fleet.name('user') }),
+      await this.open(1, { groups }),
+      await this.open(2, { groups, kind: 'blocking' }),
+    ];
+  }
+
+  /** @param {Client} client */
+  async close(client) {
+    this.clients = this.clients.filter((other) => other !== client);
+    await client.close();
+  }
+
+  /**
+   * Lets one consumer perform operations, and notes their results and what every client got.
+   * @param {string} label
+   * @param {Client} actor
+   * @param {unknown[][]} steps
+   */
+  async act(label, actor, ...steps) {
+    const results = [];
+    for (const step of steps) results.push(await actor.perform(...step));
+    await actor.perform(...this.#barrier());
+    await this.#note(label, results);
+  }
+
+  /**
+   * Like `act`, in a process without sockets.
+   * @param {string} label
+   * @param {unknown[][]} steps
+   */
+  async emit(label, ...steps) {
+    const output = await this.#fleet.run(EMITTER, { STEPS: JSON.stringify([...steps, this.#barrier()]) });
+    await this.#note(label, JSON.parse(output.trim().split('\n').at(-1) ?? ''));
+  }
+
+  #barrier() {
+    return ['barrier', ++this.#barriers, this.clients.map(({ channel }) => channel)];
+  }
+
+  /**
+   * @param {string} label
+   * @param {unknown} results
+   */
+  async #note(label, results) {
+    await Promise.all(this.clients.map(({ inbox }) => inbox.barrier(this.#barriers)));
+    const got = Object.fromEntries(this.clients.map(({ name, inbox, closed }) => [name, closed ?? inbox.take()]));
+    this.#transcript?.note(label, { results, got });
+  }
+}
