@@ -115,6 +115,7 @@ class Exchange:
 
     def _flush(self) -> None:
         self.inboxes.flush()
+        self.work.release_unread()
         for inbox, registration in self._registrations.items():
             for topic in list(registration._topics):
                 self._follow(inbox, topic)

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import math
 import threading
 import time
 from collections.abc import Callable, Collection, Container
@@ -61,6 +62,7 @@ class Inboxes:
         with self._lock:
             for inbox in self._channels.values():
                 self._empty(inbox)
+                inbox.read_at = -math.inf
 
     def sweep(self) -> list[Inbox]:
         """Drops expired messages, and removes unused channels, which it returns."""

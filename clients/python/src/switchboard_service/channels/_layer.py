@@ -140,7 +140,8 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         next use starts anew."""
         await asyncio.to_thread(self._thread.close)
 
-    close_pools = close
+    async def close_pools(self) -> None:
+        """Does nothing. Code for channels_redis calls it before the end of an event loop."""
 
     def serialize(self, message: dict[str, Any]) -> bytes:
         """Encodes a message as MessagePack. A subclass can use another format, or encrypt."""
