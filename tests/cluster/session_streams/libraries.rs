@@ -1,5 +1,6 @@
-//! The registries in four languages: the black-box suite of `clients/conformance`, and the tests
-//! that each library brings. They start many processes, so the gate runs them after the others.
+//! The registries in four languages, and the adapters on them: the black-box suites of
+//! `clients/conformance`, and the tests that each library brings. They start many processes, so the
+//! gate runs them after the others.
 
 use std::time::Duration;
 
@@ -42,6 +43,32 @@ async fn pass_its_tests(needs: &str, script: &str) {
     cluster.start_steady_gateways(2).await;
     let apis = ["gw-1", "gw-2"].map(|gateway| cluster.gateway(gateway).api()).join(",");
     succeed(command(project_file(script)).env("SWITCHBOARD_APIS", apis).env("SWITCHBOARD_PROGRAM", PROGRAM)).await;
+}
+
+/// Compares the adapter of a framework with the one for Redis. The seeds are fixed, so that a run
+/// can be repeated.
+async fn equal_redis(framework: &str) {
+    let (Some(_), Some(_)) = (installed("redis-server"), SUITE.folder().await) else { return };
+    let arguments = ["--program", PROGRAM, framework, "transcripts", "--seed", "1"];
+    succeed(command(project_file("clients/conformance/frameworks/run")).args(arguments)).await;
+}
+
+macro_rules! frameworks {
+    ($($module:ident: $folder:literal;)+) => {$(
+        mod $module {
+            #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+            #[ignore = "starts many processes: .ci/run registries"]
+            async fn has_the_transcripts_of_redis() {
+                super::equal_redis($folder).await;
+            }
+        }
+    )+};
+}
+
+frameworks! {
+    socket_io: "socket.io";
+    python_socketio: "python-socketio";
+    channels: "channels";
 }
 
 macro_rules! libraries {
