@@ -76,7 +76,12 @@ impl Program {
     }
 
     pub(crate) fn run(command: &mut Command) -> Self {
-        Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("it starts"))
+        Self::run_with_errors(command.stderr(Stdio::null()))
+    }
+
+    /// Like [`Self::run`], but the program shares the standard error of the benchmark.
+    pub(crate) fn run_with_errors(command: &mut Command) -> Self {
+        Self(command.stdin(Stdio::null()).stdout(Stdio::null()).spawn().expect("it starts"))
     }
 
     /// Ids of the process and of its workers.

@@ -50,13 +50,14 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 26] = [
+const PARTS: [(&str, Part); 27] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("fleet", |table| Box::pin(fleet::run(table))),
     ("peers", |table| Box::pin(peers::run(table))),
     ("instructions", |table| Box::pin(peers::instructions::run(table))),
     ("calls", |table| Box::pin(peers::calls::run(table))),
     ("own-servers", |table| Box::pin(peers::own_servers::run(table))),
+    ("adapters", |table| Box::pin(peers::adapters::run(table))),
     ("registrations", |table| Box::pin(registrations::run(table))),
     ("push", |table| Box::pin(push::run(table))),
     ("arrivals", |table| Box::pin(gateways::arrivals(table))),
@@ -112,5 +113,5 @@ async fn main() -> ExitCode {
         println!();
     }
     table.print();
-    ExitCode::SUCCESS
+    if table.has_failures() { ExitCode::FAILURE } else { ExitCode::SUCCESS }
 }

@@ -1,6 +1,12 @@
 //! Results of a run, each with its target and with the floor or the peer of the same run.
 
+use std::panic::AssertUnwindSafe;
 use std::time::Duration;
+
+use futures_util::FutureExt;
+
+/// Result of a measurement that has panicked.
+const FAILED: &str = "FAILED";
 
 /// Table of results, printed at the end as Markdown.
 #[derive(Debug, Default)]
@@ -34,6 +40,20 @@ impl Table {
             (format!("{name}: {}", shown(value)), format!("{times:.2}"))
         });
         self.0.push([format!("{what}, {unit}"), target, format!("{}{verdict}", shown(measured)), floor, ratio]);
+    }
+
+    /// Runs a measurement. If it panics, the table gets a line that says so, and the run goes on.
+    pub(crate) async fn attempt<T>(&mut self, what: &str, measurement: impl Future<Output = T>) -> Option<T> {
+        let result = AssertUnwindSafe(measurement).catch_unwind().await.ok();
+        if result.is_none() {
+            println!("  {what}: {FAILED}");
+            self.0.push([what, "", FAILED, "", ""].map(str::to_owned));
+        }
+        result
+    }
+
+    pub(crate) fn has_failures(&self) -> bool {
+        self.0.iter().any(|[_, _, measured, ..]| measured == FAILED)
     }
 
     pub(crate) fn print(&self) {

@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use super::clients::{Clients, MARK, UNANSWERED, reply, string_after};
-use super::own_servers::commands::Load;
+use super::commands::Load;
 use super::{CLIENTS, System};
 use crate::floors::connect;
 use crate::push::{CALLERS, post};

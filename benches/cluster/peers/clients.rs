@@ -10,7 +10,7 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::CLIENTS;
 use crate::crowd::{PATIENCE, frame, masked, upgrade_to};
@@ -28,6 +28,9 @@ const READ_BYTES: usize = 16 << 10;
 
 /// Clients that connect to several servers at the same time.
 const AT_ONCE: usize = 50;
+
+/// Time after which a message counts as lost.
+const ARRIVAL: Duration = Duration::from_secs(20);
 
 /// Answer of a client to a call: the payload, with the client's name over its first 8 bytes.
 pub(super) fn reply(user: &str, data: &str) -> String {
@@ -115,8 +118,8 @@ fn answer_nats(user: &str, frame: &[u8]) -> Option<String> {
     (!answers.is_empty()).then_some(answers)
 }
 
-/// Age of a push of [`Dialect::OwnServer`], unless it is from this server. Node's `hrtime` reads
-/// the same clock.
+/// Age of a push with `~@NANOSECONDS@SENDER@`, unless it is from this server. Node's `hrtime` and
+/// Python's `monotonic_ns` read the same clock.
 fn latency(server: &str, frame: &[u8]) -> Option<Duration> {
     let mut fields = str::from_utf8(frame).ok()?.split('@').skip(1);
     let (sent, sender) = (Duration::from_nanos(fields.next()?.parse().ok()?), fields.next()?);
@@ -174,9 +177,19 @@ impl Clients {
         self.counts.reads.load(Ordering::Relaxed)
     }
 
-    /// Latencies of the pushes between servers since the last call, with [`Dialect::OwnServer`].
+    /// Latencies of the pushes between servers since the last call, if they carry their time.
     pub(super) fn take_latencies(&self) -> Times {
         std::mem::take(&mut *self.counts.latencies.lock().expect("no client panics"))
+    }
+
+    /// Waits until the clients have received exactly this number of messages since they connected.
+    pub(super) async fn expect(&self, total: u64) {
+        let give_up = Instant::now() + ARRIVAL;
+        while self.received() < total {
+            assert!(Instant::now() < give_up, "{} messages did not arrive", total - self.received());
+            sleep(Duration::from_millis(2)).await;
+        }
+        assert_eq!(self.received(), total, "more messages arrived than were sent");
     }
 
     /// Waits until no more messages arrive, and returns their number.
@@ -231,7 +244,7 @@ impl Client {
             counts.reads.fetch_add(1, Ordering::Relaxed);
         }
         counts.messages.fetch_add(messages, Ordering::Relaxed);
-        if self.dialect == Dialect::OwnServer
+        if matches!(self.dialect, Dialect::OwnServer | Dialect::SocketIo)
             && let Some(latency) = latency(&self.server, payload)
         {
             counts.latencies.lock().expect("no client panics").push(latency);

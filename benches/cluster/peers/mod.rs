@@ -1,10 +1,13 @@
 //! Server CPU time of a push of 100 bytes to one of 1,000 clients, beside other servers and two
 //! floors. All servers run at once and take turns; the clients count what they receive.
 
+pub(crate) mod adapters;
 pub(crate) mod bare;
 mod callers;
 pub(crate) mod calls;
 mod clients;
+mod commands;
+mod fleet;
 pub(crate) mod instructions;
 pub(crate) mod own_servers;
 mod profile;
@@ -29,6 +32,10 @@ use servers::RedisAdapter;
 
 const CLIENTS: usize = 1000;
 
+fn has_flag(flag: &str) -> bool {
+    std::env::args().any(|argument| argument == flag)
+}
+
 /// Extent of a run.
 #[derive(Debug, Clone, Copy)]
 struct Plan {
@@ -41,8 +48,7 @@ struct Plan {
 
 impl Plan {
     fn of_flags() -> Self {
-        let has = |flag: &str| std::env::args().any(|argument| argument == flag);
-        let (rounds, seconds, has_extras) = match (has("--quick"), has("--targets")) {
+        let (rounds, seconds, has_extras) = match (has_flag("--quick"), has_flag("--targets")) {
             (true, _) => (1, 1, false),
             (false, true) => (5, 1, false),
             (false, false) => (5, 2, true),

@@ -2,9 +2,8 @@
 //! session stream, a registry in Redis, and Redis pub-sub to all servers. The method is in
 //! `benches/README.md`.
 
-pub(super) mod commands;
-mod fleet;
 mod idle_streams;
+mod routers;
 
 use std::path::Path;
 use std::rc::Rc;
@@ -14,12 +13,13 @@ use futures_util::future::join_all;
 use tokio::time::sleep;
 
 use super::callers::Callers;
-use super::{Contender, Plan, in_turns, servers};
+use super::commands::Load;
+use super::fleet::Fleet;
+use super::{Contender, Plan, has_flag, in_turns, servers};
 use crate::processes::Cluster;
 use crate::push::RATE;
 use crate::table::{Table, Target, median};
-use commands::Load;
-use fleet::{Fleet, Router};
+use routers::{PUB_SUB, REGISTRY};
 
 /// Numbers of servers. The target beside pub-sub and the killed servers apply to the larger one.
 const FEW: usize = 2;
@@ -34,7 +34,7 @@ const WARM_UP_PUSHES: u64 = 20_000;
 
 pub(crate) async fn run(table: &mut Table) {
     let Some(folder) = servers::packages("benches/cluster/peers/ws-server", &["clients/node"]) else { return };
-    let is_quick = std::env::args().any(|argument| argument == "--quick");
+    let is_quick = has_flag("--quick");
     let (rounds, turn_ms, ttl_s, streams) = if is_quick { (1, 250, 3, 50) } else { (5, 1500, 30, 500) };
     let plan = Plan { rounds, turn: Duration::from_millis(turn_ms), has_extras: false };
     for count in [FEW, MANY] {
@@ -45,10 +45,8 @@ pub(crate) async fn run(table: &mut Table) {
 
 /// Runs this number of servers with each router. `ttl` is that of the entries in Redis.
 async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: &mut Table) {
-    let (cluster, mut fleets) = (Cluster::start().await, Vec::new());
-    for router in [Router::Switchboard, Router::Registry, Router::PubSub] {
-        fleets.extend(Fleet::start(&cluster, script, router, count, ttl).await);
-    }
+    let cluster = Cluster::start().await;
+    let fleets = routers::start(&cluster, script, count, ttl).await;
     let warm_up = if plan.rounds == 1 { 1 } else { WARM_UP_PUSHES * count as u64 };
     for fleet in &fleets {
         let mut pushes = 0;
@@ -62,11 +60,11 @@ async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: 
         fleet.system.clients.take_latencies();
     }
     let paced = format!("{count} servers, {RATE} pushes/s");
-    cpu(plan, &paced, &fleets, Load::paced, table).await;
+    cpu(plan, &paced, &fleets, |addresses| Load::paced(addresses, RATE), table).await;
     latency(&paced, &fleets, table);
     for fleet in &fleets {
         let what = format!("read by an uninvolved server for each push, {count} servers, {}", fleet.system.name);
-        table.line(&what, "bytes", Target::None, fleet.uninvolved_bytes(plan.turn).await, None);
+        table.line(&what, "bytes", Target::None, routers::uninvolved_bytes(fleet, plan.turn).await, None);
     }
     if count == MANY {
         killed_servers(&fleets, ttl, table).await;
@@ -80,9 +78,9 @@ async fn cpu(plan: Plan, what: &str, fleets: &[Fleet], load: fn(&[String]) -> Lo
     };
     let costs = in_turns(plan, what, fleets.iter().map(contender).collect()).await;
     for (fleet, cost) in fleets.iter().zip(&costs).skip(1) {
-        let target = match (fleet.router, fleet.addresses.len()) {
-            (Router::Registry, _) => Target::RatioAtMost(1.5),
-            (Router::PubSub, MANY) => Target::RatioAtMost(1.0),
+        let target = match (cost.name, fleet.addresses.len()) {
+            (REGISTRY, _) => Target::RatioAtMost(1.5),
+            (PUB_SUB, MANY) => Target::RatioAtMost(1.0),
             _ => Target::None,
         };
         let beside = Some((cost.name, cost.cpu_us));
@@ -108,13 +106,13 @@ async fn killed_servers(fleets: &[Fleet], ttl: Duration, table: &mut Table) {
         let kill = async |victim: u32| {
             // The servers renew their entries three times in a `ttl`.
             sleep(ttl / 3 * victim / VICTIMS).await;
-            fleet.ms_until_offline(MANY - 1 - victim as usize).await
+            routers::ms_until_offline(fleet, MANY - 1 - victim as usize).await
         };
         let times = join_all((0..VICTIMS).map(kill)).await;
         println!("  servers killed, {}: users offline after {times:.0?} ms", fleet.system.name);
         (fleet.system.name, median(&times).0)
     };
-    let medians = join_all(fleets.iter().filter(|fleet| fleet.router != Router::PubSub).map(measure)).await;
+    let medians = join_all(fleets.iter().filter(|fleet| fleet.system.name != PUB_SUB).map(measure)).await;
     let what = "server killed, until its users are offline";
     table.line(what, "ms", Target::AtMost(500.0), medians[0].1, medians.get(1).copied());
 }

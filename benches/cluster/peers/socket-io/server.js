@@ -4,14 +4,12 @@
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
 
-import { createAdapter, createShardedAdapter } from '@socket.io/redis-adapter';
-import { createClient } from 'redis';
 import { Server } from 'socket.io';
 
-const [host, port, redis, kind] = process.argv.slice(2);
-const publisher = createClient({ url: `redis://${redis}` });
-const subscriber = publisher.duplicate();
-await Promise.all([publisher.connect(), subscriber.connect()]);
+import { redisAdapter } from './redis.js';
+
+const [host, port, redis = '', kind = ''] = process.argv.slice(2);
+const adapter = await redisAdapter(kind, redis);
 
 /**
  * Asks the socket of a user, at whichever server it is, and responds with its answer.
@@ -42,7 +40,6 @@ const server = createServer(async (request, response) => {
     response.destroy();
   }
 });
-const adapter = (kind === 'classic' ? createAdapter : createShardedAdapter)(publisher, subscriber);
 const io = new Server(server, { transports: ['websocket'], adapter });
 io.on('connection', (socket) => void socket.join(String(socket.handshake.query.user)));
 server.listen(Number(port), host);

@@ -2,12 +2,10 @@
 // Clients connect to `/ws?user=NAME`, and the benchmark posts its commands to the same port.
 // Usage: node server.js HOST PORT switchboard|registry|pub-sub BACKEND_ADDRESS TTL_MS
 
-import { createServer } from 'node:http';
-import { json } from 'node:stream/consumers';
-
 import { WebSocketServer } from 'ws';
 
 import { commands } from './commands.js';
+import { createCommandServer } from './load.js';
 import { pubSub, redisRegistry } from './redis.js';
 import { switchboard } from './switchboard.js';
 
@@ -31,17 +29,7 @@ const routers = {
 const router = await routers[kind]?.();
 if (!router) throw new Error(`there is no router ${kind}`);
 
-const server = createServer(async (request, response) => {
-  try {
-    const command = commands[request.url?.slice(1) ?? ''];
-    if (!command) throw new Error(`there is no command ${request.url}`);
-    response.end(String(await command(router, await json(request))));
-  } catch (error) {
-    response.statusCode = 500;
-    response.end(String(error));
-  }
-});
-
+const server = createCommandServer(commands, router);
 new WebSocketServer({ server, path: '/ws' }).on('connection', async (socket, request) => {
   socket.on('error', () => socket.terminate());
   await router.add(new URL(request.url ?? '', 'http://localhost').searchParams.get('user') ?? '', socket);
