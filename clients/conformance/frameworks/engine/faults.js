@@ -92,6 +92,8 @@ async function lostMajority(fleet) {
   // The directory can't learn of these sockets and their rooms.
   const newer = await Traffic.start(fleet);
   await flowFor(LONG_MS, () => Promise.all([earlier.flows(), newer.flows()]));
+  // The `missed` that new sockets get at their registration would excuse every loss before it.
+  await newer.audit('either side');
   await fleet.cluster.heal();
   for (const traffic of [earlier, newer]) await traffic.listed();
   for (const traffic of [earlier, newer]) await traffic.finish('either side');

@@ -23,6 +23,8 @@ let runs = 0;
 export class Fleet {
   /** Remarks for the line of the current case. @type {string[]} */
   notes = [];
+  /** Whether a client has been told in the current case that it may have missed messages. */
+  hasMissed = false;
   #testbed;
   #redis;
   #scope = '';
@@ -36,8 +38,7 @@ export class Fleet {
    * @param {string} variant
    */
   static async start(testbed, framework, variant) {
-    const redis = variant === REFERENCE ? testbed.start('redis-server', REDIS, testbed.settings('single')) : undefined;
-    await redis?.listening;
+    const redis = variant === REFERENCE ? await startRedis(testbed) : undefined;
     const fleet = new Fleet(testbed, framework, variant, redis);
     await Promise.all(fleet.servers.map((server) => server.listening));
     return fleet;
@@ -76,7 +77,7 @@ export class Fleet {
    * @param {string} scope
    */
   async begin(scope) {
-    [this.#scope, this.#names, this.notes] = [scope, 0, []];
+    [this.#scope, this.#names, this.notes, this.hasMissed] = [scope, 0, [], false];
     await this.heal();
   }
 
@@ -102,6 +103,25 @@ export class Fleet {
     for (const [index, name] of SERVER_NAMES.entries())
       if (this.servers[index]?.process.exit !== undefined) this.servers[index] = this.#startServer(name);
     await Promise.all(this.servers.map((server) => server.listening));
+  }
+
+  /**
+   * Replaces a server by one with other variables, until the end of the case.
+   * @param {0 | 1 | 2} index
+   * @param {Variables} variables
+   */
+  async replace(index, variables) {
+    await this.servers[index].process.kill();
+    const server = (this.servers[index] = this.#startServer(SERVER_NAMES[index], variables));
+    this.defer(() => server.process.kill());
+    await server.listening;
+  }
+
+  /** Starts a Redis for the current case, and returns its URL. */
+  async startRedis() {
+    const { address, process } = await startRedis(this.#testbed);
+    this.defer(() => process.kill());
+    return `redis://${address}`;
   }
 
   /**
@@ -140,9 +160,20 @@ export class Fleet {
     });
   }
 
-  /** @param {string} name */
-  #startServer(name) {
-    const settings = { ...this.#testbed.settings('single'), variables: { ...this.variables, SERVER_NAME: name } };
+  /**
+   * @param {string} name
+   * @param {Variables} [changes]
+   */
+  #startServer(name, changes) {
+    const variables = { ...this.variables, ...changes, SERVER_NAME: name };
+    const settings = { ...this.#testbed.settings('single'), variables };
     return this.#testbed.start(`${this.variant}-${name}`, this.framework.command, settings);
   }
+}
+
+/** @param {Testbed} testbed */
+async function startRedis(testbed) {
+  const redis = testbed.start('redis-server', REDIS, testbed.settings('single'));
+  await redis.listening;
+  return redis;
 }

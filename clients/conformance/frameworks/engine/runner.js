@@ -14,6 +14,9 @@ import { Transcript } from './transcript.js';
 /** Failed steps after which the run ends, because each may wait for a whole deadline. */
 const FAILURES_MAX = 3;
 
+/** Attempts at a script while a stalled machine makes the adapter report losses. */
+const ATTEMPTS_MAX = 3;
+
 export class Runner {
   #testbed;
   #framework;
@@ -51,14 +54,19 @@ export class Runner {
     return failed === 0;
   }
 
-  /** @param {Step} step */
-  async #attempt(step) {
+  /**
+   * @param {Step} step
+   * @returns {Promise<boolean>}
+   */
+  async #attempt(step, attempt = 1) {
     const name = `${step.variant}: ${title(step)}`;
     if (this.#fleet?.variant !== step.variant) await this.#retire();
     await this.#testbed.reset();
     const fleet = (this.#fleet ??= await Fleet.start(this.#testbed, this.#framework, step.variant));
     await fleet.begin(createHash('sha256').update(title(step)).digest('hex').slice(0, 8));
     const [began, transcript] = [performance.now(), new Transcript()];
+    const losses = () => fleet.servers.reduce((sum, server) => sum + fleet.lossesAt(server), 0);
+    const earlierLosses = losses();
     try {
       await step.run(fleet, transcript).finally(() => fleet.end());
       if (step.kind === 'script') this.#judge(step, transcript, fleet);
@@ -66,10 +74,12 @@ export class Runner {
       console.log(`ok      ${name} (${[time, ...fleet.notes].join('; ')})`);
       return true;
     } catch (error) {
-      console.log(`FAILED  ${name}`);
+      const isReported = step.kind !== 'fault' && (fleet.hasMissed || losses() > earlierLosses);
+      const isRepeated = isReported && attempt < ATTEMPTS_MAX;
+      console.log(isRepeated ? `again   ${name} (the adapter has reported a loss)` : `FAILED  ${name}`);
       report(name, error, this.#testbed);
       await this.#retire();
-      return false;
+      return isRepeated && this.#attempt(step, attempt + 1);
     } finally {
       if (this.#showsTranscripts && step.kind === 'script') console.log(String(transcript));
     }

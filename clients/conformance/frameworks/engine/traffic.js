@@ -9,6 +9,8 @@ import { becomes, eventually, later, show } from '../../harness/time.js';
  * @import { Peer } from './framework.js'
  * @typedef {{ peer: Peer, server: Server, user: string }} Member
  * @typedef {{ losses: number, missed: number[] }} Reports counts at the sender and at each receiver
+ * @typedef {'receiver' | 'either side'} Side where a report counts. One at the sender names no
+ *   receiver, so it proves little while a server is known to be away
  * @typedef {object} Lane
  * @property {string} room
  * @property {Member} sender
@@ -114,15 +116,13 @@ export class Traffic {
   }
 
   /**
-   * Stops the traffic. Each message must have arrived once and in order, or its loss be reported.
-   * @param {'receiver' | 'either side'} side where a report counts. A report at the sender names no
-   *   receiver, so it proves little while one server is known to be away
+   * Checks that each message so far has arrived once and in order, or that its loss is reported.
+   * @param {Side} side
    */
-  async finish(side) {
-    await this.flows(this.members.find(({ server }) => !isAlive(server))?.server);
-    this.#isFinished = true;
+  async audit(side) {
+    const routes = this.#routes().map((route) => ({ ...route, sent: [...route.lane.sent] }));
     let [due, lost] = [0, 0];
-    for (const { lane, receiver, index, name } of this.#routes()) {
+    for (const { lane, receiver, index, name, sent } of routes) {
       const numbers = () => numbersOf(receiver.peer.received, lane.room, name);
       numbers();
       if (!isAlive(lane.sender.server) || !isAlive(receiver.server)) continue;
@@ -130,13 +130,23 @@ export class Traffic {
         const [arrived, now] = [new Set(numbers()), this.#reports(lane)];
         const isReported = (/** @type {Reports} */ before) =>
           now.missed[index] !== before.missed[index] || (side === 'either side' && now.losses > before.losses);
-        return lane.sent.flatMap((before, number) => (arrived.has(number) || isReported(before) ? [] : [number]));
+        return sent.flatMap((before, number) => (arrived.has(number) || isReported(before) ? [] : [number]));
       };
       await becomes(`the list of messages ${name} that are lost without a report`, unreported, []);
-      due += lane.sent.length;
-      lost += lane.sent.length - numbers().length;
+      due += sent.length;
+      lost += sent.length - numbers().filter((number) => number < sent.length).length;
     }
-    this.#fleet.notes.push(`${due - lost} arrived, ${lost} reported as lost`);
+    return `${due - lost} arrived, ${lost} reported as lost`;
+  }
+
+  /**
+   * Stops the traffic, and audits it.
+   * @param {Side} side
+   */
+  async finish(side) {
+    await this.flows(this.members.find(({ server }) => !isAlive(server))?.server);
+    this.#isFinished = true;
+    this.#fleet.notes.push(await this.audit(side));
   }
 
   #routes() {

@@ -4,7 +4,10 @@ import { readFileSync } from 'node:fs';
 import { PATIENCE_MS, becomes, eventually } from '../../harness/time.js';
 import { Stage } from './stage.js';
 
-/** @import { Check } from '../engine/framework.js' */
+/**
+ * @import { Fleet } from '../engine/fleet.js'
+ * @import { Check } from '../engine/framework.js'
+ */
 
 /** @type {Check} */
 export async function users(fleet) {
@@ -49,28 +52,16 @@ export async function refusals(fleet) {
 }
 
 /**
- * A room is a topic, and its payloads pass a server without members, exactly if it is targeted.
+ * A targeted room is a topic, and a server without members does not get its payloads.
  * @type {Check}
  */
 export async function targeting(fleet) {
   const stage = await Stage.open(fleet);
-  const [room, bytes, isTargeted] = [fleet.name('t:room'), 1_000_000, Boolean(fleet.variables.TARGETED)];
+  const room = fleet.name('t:room');
   await stage.join({ b1: [room], b2: [room] });
-  const io = `/proc/${fleet.servers[2].process.pid}/io`;
-  const bytesRead = () => Number(/^rchar: (\d+)/m.exec(readFileSync(io, 'utf8'))?.[1]);
-  // An adapter may send to all servers for a while after a join, or in an election.
-  await eventually(`the payload ${isTargeted ? 'passes' : 'reaches'} the server without members`, async () => {
-    const before = bytesRead();
-    const got = await stage.step(
-      'a',
-      ({ io }, room, bytes) => io.to(room).emit('large', 'x'.repeat(bytes)),
-      room,
-      bytes,
-    );
-    assert.deepEqual(Object.keys(got), ['b1', 'b2']);
-    return isTargeted ? bytesRead() - before < bytes / 50 : bytesRead() - before > bytes;
-  });
-  if (!isTargeted) return;
+  assert((await shareAtC(fleet, stage, [])) > 1, 'the measurement misses a payload for all servers');
+  // After a join or a start, an adapter may send to all servers for a while.
+  await eventually('the server without members is spared', async () => (await shareAtC(fleet, stage, [room])) < 0.02);
   const path = `/v1/topics/${encodeURIComponent(room)}`;
   const members = async () =>
     (await fleet.service.get(`${path}/members`)).members.map((/** @type {any} */ { user }) => user);
@@ -78,4 +69,24 @@ export async function targeting(fleet) {
   await fleet.service.request('POST', `${path}/push`, { event: 'news', data: 1 });
   await stage.client('b2').inbox.until('gets the push', (messages) => messages.length > 0);
   assert.deepEqual(await stage.settle('a push', 'b'), { b1: [['news', 1]], b2: [['news', 1]] });
+}
+
+/**
+ * Emits a large payload at `a`, and returns the share of its size that the process `c` has read.
+ * @param {Fleet} fleet
+ * @param {Stage} stage
+ * @param {string[]} rooms with the members `b1` and `b2`, or none for all clients
+ */
+export async function shareAtC(fleet, stage, rooms) {
+  const [bytes, file] = [1_000_000, `/proc/${fleet.servers[2].process.pid}/io`];
+  const bytesRead = () => Number(/^rchar: (\d+)/m.exec(readFileSync(file, 'utf8'))?.[1]);
+  const before = bytesRead();
+  const got = await stage.step(
+    'a',
+    ({ io }, rooms, bytes) => io.to(rooms).emit('large', 'x'.repeat(bytes)),
+    rooms,
+    bytes,
+  );
+  assert.deepEqual(Object.keys(got), rooms.length > 0 ? ['b1', 'b2'] : stage.names);
+  return (bytesRead() - before) / bytes;
 }

@@ -1,6 +1,7 @@
 /** Socket.IO 4 on our adapter and on `@socket.io/redis-adapter`. */
 import { node } from '../engine/commands.js';
 import * as broadcasts from './broadcasts.js';
+import * as deployments from './deployments.js';
 import * as directory from './directory.js';
 import * as faults from './faults.js';
 import * as joins from './joins.js';
@@ -11,7 +12,7 @@ import { random } from './random.js';
 /** @type {import('../engine/framework.js').Framework} */
 export default {
   command: node(new URL('server.js', import.meta.url)),
-  variants: { mixed: { TARGETED: 't:*' }, untargeted: { TARGETED: '' }, targeted: { TARGETED: '*' } },
+  variants: { mixed: { TARGETED: 't:*' }, targeted: { TARGETED: '*' } },
   scripts: {
     barrier: broadcasts.barrier,
     rooms: broadcasts.rooms,
@@ -40,5 +41,7 @@ export default {
     'fetch-from-killed': faults.fetchFromKilled,
     'fetch-from-frozen': faults.fetchFromFrozen,
     burst: faults.burst,
+    'change-of-adapter': deployments.changeOfAdapter,
+    'change-of-patterns': deployments.changeOfPatterns,
   },
 };

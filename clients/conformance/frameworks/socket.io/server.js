@@ -27,7 +27,10 @@ import { PATIENCE_MS } from '../../harness/time.js';
  * @property {number} patience timeout that only a failing case reaches
  */
 
-const { ADAPTER, LEASE_MS, LISTEN, REDIS_URL, SERVER_NAME, SWITCHBOARD_APIS, SWITCHBOARD_KEY, TARGETED } = process.env;
+const { ADAPTER, LEASE_MS, LISTEN, REDIS_URL, SERVER_NAME, SWITCHBOARD_APIS, SWITCHBOARD_KEY } = process.env;
+
+/** Pattern of `targeted`, and the source of the function that emits through the other adapter. */
+const { TARGETED, FORWARD } = process.env;
 
 /** Time beyond every run. Pings would close blocked sockets, and drop volatile packets. */
 const NEVER_MS = 3_600_000;
@@ -45,6 +48,10 @@ const io = new Server(http, {
   pingTimeout: NEVER_MS,
 });
 for (const namespace of [io.of('/'), io.of('/chat'), io.of(/^\/team-/)]) namespace.use(admit).on('connection', serve);
+if (FORWARD) {
+  const other = await (ADAPTER === 'redis' ? switchboard() : redis());
+  new Function(`return ${FORWARD}`)()(io, other.emitter);
+}
 await subscribed?.();
 const { hostname, port } = new URL(`http://${LISTEN}`);
 http.listen(Number(port), hostname);
