@@ -22,8 +22,9 @@ class Exchange:
     """It has no session until the first use of a channel. Until then it sends by HTTP."""
 
     def __init__(self, settings: RelaySettings, limits: Limits) -> None:
-        self.name = secrets.token_hex(10)
-        """Part of the names of all channels of this process. It outlasts a session."""
+        self.name = f"sb-{secrets.token_hex(10)}"
+        """Part of the names of all channels of this process. It outlasts a session, and its
+        beginning tells these channels from those of Redis while a fleet moves."""
         self.relay: Relay | None = None
         self.has_had_consumer = False
         self._settings, self._sender = settings, Sender(settings)

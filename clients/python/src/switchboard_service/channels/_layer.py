@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import itertools
 import secrets
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from functools import partial
@@ -25,6 +26,9 @@ BASE = "$channels"
 
 SCOPE_KEY = "switchboard"
 """Entry of a scope that has the socket of a user."""
+
+SENDS_IN_TURN = 8
+"""Sends after which other tasks get to run. Each pass of the event loop costs CPU time."""
 
 T = TypeVar("T")
 
@@ -58,6 +62,7 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
         self._settings = RelaySettings(
             base=BASE, apis=apis, key=key, app=app, ca=ca, lease=lease, gateway=gateway, on_error=on_error
         )
+        self._sends = itertools.count()
         self._thread = LoopThread(partial(Exchange, self._settings, Limits(expiry, group_expiry, self.get_capacity)))
 
     async def new_channel(self, prefix: str = "specific") -> str:
@@ -87,7 +92,7 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
             is_taken = await asyncio.shield(self._run(exchange.work.send(channel, payload)))
         elif (owner := owner_of(channel)) == exchange.name:
             is_taken = exchange.inboxes.put(channel, payload)
-            await asyncio.sleep(0)
+            await self._take_turns()
         else:
             await self._publish(exchange, seal(SEND, channel, payload), self._settings.address(owner))
             return
@@ -176,9 +181,12 @@ class SwitchboardChannelLayer(BaseChannelLayer):  # type: ignore[misc]
             await _request(exchange, envelope, topic)
             return
         relay.send(envelope, [topic])
-        congestion = relay.congestion()
-        # A loop of sends must let the consumers of this process run.
-        await (asyncio.wrap_future(congestion) if congestion else asyncio.sleep(0))
+        await (asyncio.wrap_future(congestion) if (congestion := relay.congestion()) else self._take_turns())
+
+    async def _take_turns(self) -> None:
+        """Keeps a loop of sends from blocking the event loop."""
+        if next(self._sends) % SENDS_IN_TURN == 0:
+            await asyncio.sleep(0)
 
 
 async def _request(exchange: Exchange, envelope: bytes, topic: str, joins: str | None = None) -> None:
