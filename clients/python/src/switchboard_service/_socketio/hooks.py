@@ -208,7 +208,7 @@ class Hooks:
             if peer and peer.is_new:
                 peer.is_new, peer.socket.auth = False, arguments[2] if len(arguments) > 2 else None
                 await admit(self.server, peer, self._user)
-        if self._setup.routes.patterns and self.server.is_asyncio_based():
+        if self._setup.routes.patterns and event != "disconnect" and self.server.is_asyncio_based():
             # A task in which the handler enters a room begins before the acknowledgement leaves.
             await self._setup.mode.give_way()
         return result

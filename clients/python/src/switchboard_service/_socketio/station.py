@@ -14,6 +14,7 @@ from .._relay.outbox import promise
 from .._trouble import log
 from . import messages
 from .agreement import Agreement
+from .fanout import Fanout
 from .inbox import Inbox
 from .lines import Line
 from .members import Members
@@ -54,6 +55,7 @@ class Station:
         self.members = Members(self._questions, self._sockets_in)
         self.agreement = Agreement(self.relay, self._questions, setup.routes)
         self.inbox = Inbox(setup.mode)
+        self._fanout = Fanout(manager) if self.server.is_asyncio_based() else None
         self._on_missed = setup.on_missed
         self._lock = threading.RLock()
         """Guard of the changes of `lines`."""
@@ -149,8 +151,11 @@ class Station:
 
     def _handle(self, data: bytes) -> object:
         message = messages.decode(data, self.manager.json)
-        if message["method"] == "emit" and not self._may_have_members(message["namespace"], message["room"]):
-            return None
+        if message["method"] == "emit":
+            if not self._may_have_members(message["namespace"], message["room"]):
+                return None
+            if self._fanout and self._fanout.takes(message):
+                return self._fanout.emit(message)
         return self._dispatch(message)
 
     def _may_have_members(self, namespace: str, room: object) -> bool:
