@@ -69,6 +69,24 @@ class AsyncRoomsTest(ManagerTest):
         await old.run(old.manager.close)
         await eventually(lambda: all(app.manager._current().agreement.routes.patterns for app in (earlier, later)))
 
+    async def test_an_emit_follows_a_remote_join_that_the_directory_does_not_know_yet(self) -> None:
+        wire, room = await self.relay(), unique("t:room")
+        sender, holder = self.app(), self.app(wire.url)
+        browser = await self.browser(holder.port)
+        await sender.run(sender.manager.ready)
+        await eventually(lambda: sender.manager._current().agreement.routes.patterns)
+        wire.upward.clear()
+        entering = asyncio.create_task(sender.enter(browser, room))
+        await eventually(lambda: room in holder.sio.rooms(browser.sid))
+        await sender.emit("news", to=room)
+        is_early = not entering.done()
+        line = holder.manager._current().peers[browser.sid].line
+        # On a machine that stands still, the sender can give up the join before the emit.
+        await eventually(lambda: line._held or browser.events or not is_early)
+        wire.resume()
+        await entering
+        await eventually(lambda: browser.events == [["news"]] or not is_early)
+
     async def test_a_service_subscribes_a_user_to_a_room(self) -> None:
         app, name, room = self.app(), unique("user"), unique("t:room")
         browser = await self.user(app, name)
