@@ -187,6 +187,26 @@ test('a namespace that closes during an admission is opened again', LIMIT, async
   await second.got([['hello']]);
 });
 
+test('a refusal in a namespace that has closed leaves its successor alone', LIMIT, async (t) => {
+  /** @type {(() => void) | undefined} */
+  let refuse;
+  let admissions = 0;
+  const user = () => (admissions++ === 1 ? new Promise((_, reject) => (refuse = reject)) : undefined);
+  const { io, url } = await openServer(t, { user, onError() {} }, { cleanupEmptyChildNamespaces: true });
+  const name = `/${randomUUID()}`;
+  io.of(/^\/.+/);
+  const first = await connect(t, url + name);
+  const refused = connect(t, url + name).catch(() => {});
+  await eventually(() => assert.ok(refuse));
+  first.socket.close();
+  await eventually(() => assert.ok(!io._nsps.has(name)));
+  const third = await connect(t, url + name);
+  refuse?.();
+  await refused;
+  io.of(name).emit('hello');
+  await third.got([['hello']]);
+});
+
 test('without a cluster sockets connect, local emits arrive, and losses are counted', LIMIT, async (t) => {
   const relay = await openRelay(t);
   relay.refuses = true;

@@ -34,7 +34,9 @@ export class SwitchboardAdapter extends Adapter {
     // No public hook follows all middlewares.
     const { run } = Object.getPrototypeOf(nsp);
     nsp.run = (/** @type {Socket} */ socket, /** @type {(error?: Error) => void} */ next) =>
-      run.call(nsp, socket, (/** @type {Error} */ error) => (error ? next(error) : this.#admit(socket, next)));
+      run.call(nsp, socket, (/** @type {Error} */ error) =>
+        error ? this.#conclude(socket, next, error) : this.#admit(socket, next),
+      );
   }
 
   /** Session of this server, for calls and pushes of its own. */
@@ -191,6 +193,7 @@ export class SwitchboardAdapter extends Adapter {
     const [hub, member] = [this.#hub, new Member(this.#hub, socket)];
     const abort = () => member.end();
     socket.conn.once('close', abort);
+    /** @type {Error | undefined} */
     let error;
     try {
       const [identity] = await Promise.all([hub.user?.(socket), this.#link.ready]);
@@ -201,7 +204,20 @@ export class SwitchboardAdapter extends Adapter {
       error = refusal('internal');
     }
     socket.conn.off('close', abort);
-    if (!this.#isClosed || error) return next(error);
+    // Socket.IO acts on `next` a tick later. The refusal of another socket must not get in between.
+    if (this.nsp.server.opts?.cleanupEmptyChildNamespaces) setImmediate(() => this.#conclude(socket, next, error));
+    else this.#conclude(socket, next, error);
+  }
+
+  /**
+   * Passes the result of an admission on, unless the namespace has closed meanwhile. Even a refusal
+   * would then make Socket.IO remove the newer namespace of the same name.
+   * @param {Socket} socket
+   * @param {(error?: Error) => void} next
+   * @param {Error | undefined} error
+   */
+  #conclude(socket, next, error) {
+    if (!this.#isClosed) return next(error);
     // Socket.IO has removed the namespace with its last other socket. This creates it again.
     this.delAll(socket.id);
     if (socket.conn.readyState !== 'open' || this.nsp.server._nsps.get(this.nsp.name) === this.nsp) return;
