@@ -1,5 +1,6 @@
 /** Program that must pass the type checker with the declarations of the installed package. */
 import { type PushResult, Registry, Service, TokenSigner } from 'switchboard-service';
+import { Emitter } from 'switchboard-service/socket.io-emitter';
 
 const service = new Service({ apis: [] });
 
@@ -41,4 +42,15 @@ export async function inRoom(registry = new Registry({ apis: [] })): Promise<str
   // @ts-expect-error: a registry has no options of consistency
   await registry.pushToTopics(['room:7'], { data: 1 }, { consistency: 'cached' });
   return (await registry.join(registration, 'room:7')) ? registration.connection : registry.session;
+}
+
+export function typedEvents(): void {
+  interface Events {
+    paid(order: number): void;
+  }
+  const room = new Emitter<Events>({ apis: [] }).of('/shop').to('user:7');
+  room.emit('paid', 7);
+  // @ts-expect-error: an order is a number
+  room.emit('paid', '7');
+  new Emitter({ apis: [] }).emit('anything', 1, 'two');
 }

@@ -30,7 +30,15 @@ const RESERVED = ['connect', 'connect_error', 'disconnect', 'disconnecting', 'ne
  * @typedef {Pick<Message, 'rooms' | 'except' | 'flags'> & { nsp: string }} Selection
  */
 
-/** Sockets of one namespace, selected by rooms. */
+/**
+ * Events for clients, in the form of Socket.IO: a function for each name.
+ * @typedef {Record<string, any>} EventsMap
+ */
+
+/**
+ * Sockets of one namespace, selected by rooms.
+ * @template {EventsMap} [Events=Record<string, (...values: any[]) => void>]
+ */
 export class EmitterOperator {
   #sender;
   #selection;
@@ -47,6 +55,7 @@ export class EmitterOperator {
   /**
    * Selects another namespace.
    * @param {string} nsp
+   * @returns {EmitterOperator<Events>}
    */
   of(nsp) {
     return new EmitterOperator(this.#sender, { nsp: nsp.startsWith('/') ? nsp : `/${nsp}` });
@@ -77,8 +86,9 @@ export class EmitterOperator {
   }
 
   /**
-   * @param {string} event
-   * @param {unknown[]} values
+   * @template {keyof Events & string} Name
+   * @param {Name} event
+   * @param {Parameters<Events[Name]>} values
    */
   emit(event, ...values) {
     if (RESERVED.includes(event)) throw new Error(`"${event}" is a reserved event name`);
@@ -121,7 +131,10 @@ export class EmitterOperator {
     this.#sender.cluster.close();
   }
 
-  /** @param {Partial<Selection>} change */
+  /**
+   * @param {Partial<Selection>} change
+   * @returns {EmitterOperator<Events>}
+   */
   #with(change) {
     return new EmitterOperator(this.#sender, { ...this.#selection, ...change });
   }
@@ -132,7 +145,11 @@ export class EmitterOperator {
   }
 }
 
-/** All sockets of the main namespace. */
+/**
+ * All sockets of the main namespace.
+ * @template {EventsMap} [Events=Record<string, (...values: any[]) => void>]
+ * @extends {EmitterOperator<Events>}
+ */
 export class Emitter extends EmitterOperator {
   /** @param {EmitterSettings} settings */
   constructor(settings) {
