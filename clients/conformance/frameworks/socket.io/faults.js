@@ -1,6 +1,7 @@
-/** Faults that only Socket.IO has. */
+/** Faults and loads that are particular to Socket.IO. */
 import assert from 'node:assert/strict';
 import { becomes, eventually, later, scaled } from '../../harness/time.js';
+import { accepted, open } from './peer.js';
 import { Stage } from './stage.js';
 
 /**
@@ -72,4 +73,72 @@ export async function burst(fleet) {
     b1.every(([, number], index) => number === index),
     'the messages are out of order',
   );
+}
+
+/**
+ * A server that wakes after its lease neither writes to an exclusive user who has moved, nor
+ * handles an event of that user.
+ * @type {Check}
+ */
+export async function frozenOwner(fleet) {
+  const stage = await Stage.open(fleet);
+  const options = { auth: { user: { user: fleet.name('mover'), policy: 'newest_wins' }, rooms: ['t:x'] } };
+  const { socket, inbox } = await stage.connect('a3', options);
+  await stage.join({ a1: ['t:y'] });
+  await stage.at('a', ({ io }) => void setInterval(() => io.to('t:x').emit('tick', Date.now()), 10));
+  await inbox.until('gets ticks', (messages) => messages.length > 0);
+  const { process } = fleet.servers[0];
+  fleet.defer(() => process.kill());
+  await process.freeze();
+  await stage.connect('b3', options);
+  const movedAt = Date.now();
+  socket.emit('send', 't:y', 'from the old socket', () => {});
+  process.signal('SIGCONT');
+  await inbox.until('is closed', () => inbox.hasEnded);
+  const late = inbox.take().filter(([event, time]) => event === 'tick' && Number(time) >= movedAt);
+  assert.deepEqual(late, [], 'the old socket gets emits after the move');
+  // A barrier of another server may be lost until this one has its new session.
+  await stage.at('a', ({ io }) => io.local.emit('end'));
+  const witness = stage.client('a1').inbox;
+  await witness.until('gets a local emit', (messages) => messages.some(([event]) => event === 'end'));
+  assert.deepEqual(witness.take(), [['end']], 'an event of the old socket is handled');
+}
+
+/**
+ * Clients come and go in a dynamic namespace, some in the middle of their admission, so that it
+ * closes and opens again and again. They leave nothing in the directory.
+ * @type {Check}
+ */
+export async function churn(fleet) {
+  const stage = await Stage.open(fleet);
+  const [namespace, user] = [`/${fleet.name('team')}`, fleet.name('user')];
+  const visit = async (/** @type {number} */ number) => {
+    const room = `t:${number % 5}`;
+    const auth = { user: number % 2 ? user : undefined, roomsBefore: [`t:own-${number}`], rooms: [room] };
+    const socket = open(fleet.servers[0], auth, namespace);
+    const texts = /** @type {string[]} */ ([]);
+    socket.on('text', (text) => texts.push(text));
+    if (number % 3 === 0) await new Promise((resolve) => socket.io.once('open', () => setImmediate(resolve)));
+    else {
+      await accepted(socket, 'connect');
+      await stage.at(
+        'b',
+        ({ io }, name, room, text) => io.of(name).to(room).emit('text', text),
+        namespace,
+        room,
+        `${number}`,
+      );
+      await eventually(`visitor ${number} gets its emit`, () => texts.includes(`${number}`));
+    }
+    socket.close();
+  };
+  await stage.connect('b4', { namespace });
+  const visitors = Array.from({ length: 300 }, (_, number) => number).values();
+  const visitInTurn = async () => {
+    for (const number of visitors) await visit(number);
+  };
+  await Promise.all([visitInTurn(), visitInTurn()]);
+  const path = `/v1/topics?prefix=${encodeURIComponent(namespace)}`;
+  await becomes(`the list of rooms of ${namespace}`, async () => (await fleet.service.get(path)).topics, []);
+  await becomes(`the list of connections of ${user}`, () => fleet.service.connections(user), []);
 }

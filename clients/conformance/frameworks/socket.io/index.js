@@ -40,6 +40,8 @@ export default {
   faults: {
     'fetch-from-killed': faults.fetchFromKilled,
     'fetch-from-frozen': faults.fetchFromFrozen,
+    'frozen-owner': faults.frozenOwner,
+    churn: faults.churn,
     burst: faults.burst,
     'change-of-adapter': deployments.changeOfAdapter,
     'change-of-patterns': deployments.changeOfPatterns,

@@ -79,7 +79,8 @@ async function switchboard() {
     apis: SWITCHBOARD_APIS,
     key: SWITCHBOARD_KEY,
     targeted: TARGETED ? [TARGETED] : undefined,
-    onError: (/** @type {Error & { code?: string }} */ error) => console.error(`LOSS ${error.code}: ${error.message}`),
+    // Only an error that counts messages is the report of a loss.
+    onError: (/** @type {any} */ error) => console.error(`${error.body?.messages ? 'LOSS ' : ''}${error}`),
   };
   const adapter = createAdapter({
     ...common,
