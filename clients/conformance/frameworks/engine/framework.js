@@ -17,6 +17,7 @@
  * @typedef {object} Framework
  * @property {string} command shell command of a server
  * @property {Record<string, Variables>} variants settings of our adapter; each gets a fleet
+ * @property {string[]} [quickVariants] variants of the group `transcripts`; by default all
  * @property {Variables} [reference] settings of the fleet on Redis
  * @property {Record<string, Script>} scripts
  * @property {(fleet: Fleet, transcript: Transcript, dice: Dice) => Promise<void>} random one round

@@ -32,13 +32,13 @@ export function plan(framework, names, seeds, only) {
   const ours = Object.keys(framework.variants);
   if (only && ![REFERENCE, ...ours].includes(only)) throw new Error(`there is no variant ${only}, only ${ours}`);
   const wanted = only ? ours.filter((variant) => variant === only) : ours;
-  const variants = {
-    script: [REFERENCE, ...wanted],
-    check: wanted,
-    fault: only ? wanted : (framework.faultVariants ?? ours.slice(0, 1)),
+  const variantsOf = (/** @type {Case} */ { name, kind }) => {
+    if (kind === 'fault') return only ? wanted : (framework.faultVariants ?? ours.slice(0, 1));
+    const isQuick = !only && names.length > 0 && !names.includes(name);
+    return [...(kind === 'script' ? [REFERENCE] : []), ...((isQuick && framework.quickVariants) || wanted)];
   };
   const steps = [REFERENCE, ...ours].flatMap((variant) =>
-    chosen.filter(({ kind }) => variants[kind].includes(variant)).map((one) => ({ ...one, variant })),
+    chosen.filter((one) => variantsOf(one).includes(variant)).map((one) => ({ ...one, variant })),
   );
   if (steps.length === 0) throw new Error(`none of these cases runs on ${only}`);
   return steps;

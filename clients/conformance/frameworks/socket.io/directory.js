@@ -60,6 +60,7 @@ export async function targeting(fleet) {
   const room = fleet.name('t:room');
   await stage.join({ b1: [room], b2: [room] });
   assert((await shareAtC(fleet, stage, [])) > 1, 'the measurement misses a payload for all servers');
+  if (!fleet.variables.TARGETED) return assert((await shareAtC(fleet, stage, [room])) > 1, 'the room is targeted');
   // After a join or a start, an adapter may send to all servers for a while.
   await eventually('the server without members is spared', async () => (await shareAtC(fleet, stage, [room])) < 0.02);
   const path = `/v1/topics/${encodeURIComponent(room)}`;

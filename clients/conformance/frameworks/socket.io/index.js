@@ -12,7 +12,13 @@ import { random } from './random.js';
 /** @type {import('../engine/framework.js').Framework} */
 export default {
   command: node(new URL('server.js', import.meta.url)),
-  variants: { mixed: { TARGETED: 't:*' }, targeted: { TARGETED: '*' } },
+  variants: {
+    // The patterns after the first are for the odd names in `room-names`.
+    mixed: { TARGETED: 't:*,7,0,-*,$*,/*,#,__proto__' },
+    untargeted: { TARGETED: '' },
+    targeted: { TARGETED: '*' },
+  },
+  quickVariants: ['mixed'],
   scripts: {
     barrier: broadcasts.barrier,
     rooms: broadcasts.rooms,

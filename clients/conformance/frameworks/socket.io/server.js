@@ -29,7 +29,7 @@ import { PATIENCE_MS } from '../../harness/time.js';
 
 const { ADAPTER, LEASE_MS, LISTEN, REDIS_URL, SERVER_NAME, SWITCHBOARD_APIS, SWITCHBOARD_KEY } = process.env;
 
-/** Pattern of `targeted`, and the source of the function that emits through the other adapter. */
+/** Patterns of `targeted`, and the source of the function that emits through the other adapter. */
 const { TARGETED, FORWARD } = process.env;
 
 /** Time beyond every run. Pings would close blocked sockets, and drop volatile packets. */
@@ -78,7 +78,7 @@ async function switchboard() {
   const common = {
     apis: SWITCHBOARD_APIS,
     key: SWITCHBOARD_KEY,
-    targeted: TARGETED ? [TARGETED] : undefined,
+    targeted: TARGETED ? TARGETED.split(',') : undefined,
     // Only an error that counts messages is the report of a loss.
     onError: (/** @type {any} */ error) => console.error(`${error.body?.messages ? 'LOSS ' : ''}${error}`),
   };
