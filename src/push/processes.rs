@@ -19,6 +19,9 @@ use crate::view::View;
 /// Time for earlier batches to reach a process through its former carrier.
 const HANDOVER: Duration = Duration::from_millis(50);
 
+/// Time after a long outage in which the processes catch up with their joins.
+const CATCH_UP: Duration = Duration::from_secs(5);
+
 /// Receivers of one push.
 #[derive(Debug)]
 struct Receivers {
@@ -61,10 +64,11 @@ impl<V: View, L: Local> Router<V, L> {
         is_stale: bool,
     ) -> (Revision, Batch<GatewayBatch>, Batch<Receivers>) {
         let (resolved, mut batches) = (self.view.revision(), Batch::new());
+        let lacks_joins = is_stale || self.view.outage().has_ended_within(CATCH_UP);
         let resolve = |PushRequest { target, message, .. }: &PushRequest| {
             let Target::Processes(processes) = target else { unreachable!("the run has one kind of target") };
             let Processes { topics, fallback, sender } = &**processes;
-            let more_topics: Vec<_> = topics.iter().chain(fallback.iter().filter(|_| is_stale)).cloned().collect();
+            let more_topics: Vec<_> = topics.iter().chain(fallback.iter().filter(|_| lacks_joins)).cloned().collect();
             let mut sessions = self.sessions_on_streams(&more_topics);
             let has_sender = sender.is_some_and(|sender| sessions.remove(&sender).is_some());
             let filter = Arc::new(BroadcastFilter { more_topics, is_for_process: true, ..BroadcastFilter::default() });

@@ -113,7 +113,7 @@ pub enum Target {
 pub struct Processes {
     /// Different topics.
     pub topics: Arc<[Arc<str>]>,
-    /// Further topic without a majority, when the latest joins can't be in the directory.
+    /// Further topic during and just after an outage, when the directory lacks the latest joins.
     pub fallback: Option<Arc<str>>,
     /// Session that gets no copy.
     pub sender: Option<Epoch>,
