@@ -107,7 +107,6 @@ export async function serverSideEmit(fleet, transcript) {
       server,
       ({ io }, server) => {
         for (const namespace of [io.of('/'), io.of('/chat')]) {
-          namespace.removeAllListeners('news').removeAllListeners('poll');
           namespace.on('news', (...values) => io.local.emit('heard', namespace.name, ...values));
           namespace.on('poll', (data, answer) => {
             answer([server, namespace.name, data]);
@@ -118,6 +117,10 @@ export async function serverSideEmit(fleet, transcript) {
       server,
     );
   }
+  /** @type {import('./stage.js').Action<[]>} */
+  const forget = ({ io }) =>
+    ['/', '/chat'].forEach((name) => io.of(name).removeAllListeners('news').removeAllListeners('poll'));
+  fleet.defer(() => Promise.all(SERVERS.map((server) => stage.at(server, forget))));
   for (const name of ['/', '/chat']) {
     await stage.step('a', ({ io }, name) => io.of(name).serverSideEmit('news', 1, { two: [null] }), name);
     await stage.step('b', ({ io }, name) => io.of(name).serverSideEmit('news'), name);
