@@ -22,8 +22,7 @@ import { checkNames } from './spelling.js';
 /**
  * Receiver of a push.
  * @typedef {{ user: string } | { connection: string } | { topic: string }
- *   | { topics: readonly string[] } | { session: string } | { all: true }
- *   | { sessions_of: readonly string[], fallback: string }} Target
+ *   | { topics: readonly string[] } | { session: string } | { all: true }} Target
  */
 
 /** @typedef {Push & ({ user: string } | { connection: string } | { topic: string })} BatchItem */

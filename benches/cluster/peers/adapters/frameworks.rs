@@ -31,17 +31,19 @@ pub(super) struct Setup {
     /// Name among the arguments of the server.
     pub(super) argument: &'static str,
     pub(super) is_on_redis: bool,
+    /// Whether the servers do not talk to each other. Only their emits are measured.
+    pub(super) is_floor: bool,
     /// Target for the CPU time of the first setup beside this one.
     pub(super) cpu_target: Target,
 }
 
 impl Setup {
     const fn switchboard(name: &'static str, argument: &'static str) -> Self {
-        Self { name, argument, is_on_redis: false, cpu_target: Target::None }
+        Self { name, argument, is_on_redis: false, is_floor: false, cpu_target: Target::None }
     }
 
     const fn redis(name: &'static str, argument: &'static str, cpu_target: Target) -> Self {
-        Self { name, argument, is_on_redis: true, cpu_target }
+        Self { name, argument, is_on_redis: true, is_floor: false, cpu_target }
     }
 }
 
@@ -61,6 +63,10 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
             Setup::redis("classic Redis adapter", "classic", Target::RatioAtMost(0.5)),
             Setup::redis("sharded Redis adapter", "sharded", Target::RatioAtMost(1.25)),
             Setup::switchboard("Switchboard, no targeted rooms", "untargeted"),
+            Setup {
+                is_floor: true,
+                ..Setup::redis("floor: no adapter, each emit to an own socket", "alone", Target::None)
+            },
         ],
     },
     Framework {

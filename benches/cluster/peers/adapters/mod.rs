@@ -109,8 +109,11 @@ impl Comparison<'_> {
         self.lines("emits, saturated", "1/s", &per_s, |_| Target::None);
 
         let pace = format!("{rate} emits/s");
-        let [cpu, p50, p99] = self.in_turns(&pace, rounds, async |fleet| loads::paced(fleet, rate, turn).await).await;
+        let [cpu, mut p50, mut p99] =
+            self.in_turns(&pace, rounds, async |fleet| loads::paced(fleet, rate, turn).await).await;
         self.lines(&format!("CPU time of an emit, {pace}"), "us", &cpu, cpu_target);
+        self.entrants.retain(|entrant| !entrant.setup.is_floor);
+        [&mut p50, &mut p99].into_iter().for_each(|times| times.retain(|(setup, _)| !setup.is_floor));
         for (percentile, times) in [("p50", p50), ("p99", p99)] {
             self.lines(&format!("latency to another server, {pace}, {percentile}"), "us", &times, |_| Target::None);
         }

@@ -1,6 +1,6 @@
 /** Three servers of a framework on one adapter, and what a case on them needs. */
 import { Process } from '../../harness/process.js';
-import { LEASE_MS, eventually } from '../../harness/time.js';
+import { eventually } from '../../harness/time.js';
 
 /**
  * @import { Server, Variables } from '../../harness/server.js'
@@ -23,8 +23,6 @@ let runs = 0;
 export class Fleet {
   /** Remarks for the line of the current case. @type {string[]} */
   notes = [];
-  /** Whether a client has been told in the current case that it may have missed messages. */
-  hasMissed = false;
   #testbed;
   #redis;
   #scope = '';
@@ -36,10 +34,11 @@ export class Fleet {
    * @param {Testbed} testbed
    * @param {Framework} framework
    * @param {string} variant
+   * @param {number} leaseMs
    */
-  static async start(testbed, framework, variant) {
+  static async start(testbed, framework, variant, leaseMs) {
     const redis = variant === REFERENCE ? await startRedis(testbed) : undefined;
-    const fleet = new Fleet(testbed, framework, variant, redis);
+    const fleet = new Fleet(testbed, framework, variant, leaseMs, redis);
     await Promise.all(fleet.servers.map((server) => server.listening));
     return fleet;
   }
@@ -48,9 +47,10 @@ export class Fleet {
    * @param {Testbed} testbed
    * @param {Framework} framework
    * @param {string} variant
+   * @param {number} leaseMs
    * @param {Server | undefined} redis
    */
-  constructor(testbed, framework, variant, redis) {
+  constructor(testbed, framework, variant, leaseMs, redis) {
     const { apis, key } = testbed.settings('single');
     this.#testbed = testbed;
     this.#redis = redis;
@@ -66,7 +66,7 @@ export class Fleet {
       ADAPTER: this.adapter,
       SWITCHBOARD_APIS: apis.join(),
       SWITCHBOARD_KEY: key,
-      LEASE_MS: String(LEASE_MS),
+      LEASE_MS: String(leaseMs),
       ...(redis ? { REDIS_URL: `redis://${redis.address}`, ...framework.reference } : framework.variants[variant]),
     };
     this.servers = /** @type {[Server, Server, Server]} */ (SERVER_NAMES.map((name) => this.#startServer(name)));
@@ -77,7 +77,7 @@ export class Fleet {
    * @param {string} scope
    */
   async begin(scope) {
-    [this.#scope, this.#names, this.notes, this.hasMissed] = [scope, 0, [], false];
+    [this.#scope, this.#names, this.notes] = [scope, 0, []];
     await this.heal();
   }
 

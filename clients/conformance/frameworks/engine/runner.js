@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { createHash } from 'node:crypto';
 import { report } from '../../harness/report.js';
+import { LEASE_MS } from '../../harness/time.js';
 import { Fleet, REFERENCE } from './fleet.js';
 import { Transcript } from './transcript.js';
 
@@ -14,8 +15,8 @@ import { Transcript } from './transcript.js';
 /** Failed steps after which the run ends, because each may wait for a whole deadline. */
 const FAILURES_MAX = 3;
 
-/** Attempts at a script while a stalled machine makes the adapter report losses. */
-const ATTEMPTS_MAX = 3;
+/** Lease of the servers without faults. It outlasts the stalls of a busy machine. */
+const LEASE_MAX_MS = 60_000;
 
 export class Runner {
   #testbed;
@@ -58,15 +59,14 @@ export class Runner {
    * @param {Step} step
    * @returns {Promise<boolean>}
    */
-  async #attempt(step, attempt = 1) {
+  async #attempt(step) {
     const name = `${step.variant}: ${title(step)}`;
-    if (this.#fleet?.variant !== step.variant) await this.#retire();
+    const leaseMs = step.kind === 'fault' ? LEASE_MS : LEASE_MAX_MS;
+    if (this.#fleet?.variant !== step.variant || this.#fleet.variables.LEASE_MS !== String(leaseMs)) await this.#retire();
     await this.#testbed.reset();
-    const fleet = (this.#fleet ??= await Fleet.start(this.#testbed, this.#framework, step.variant));
+    const fleet = (this.#fleet ??= await Fleet.start(this.#testbed, this.#framework, step.variant, leaseMs));
     await fleet.begin(createHash('sha256').update(title(step)).digest('hex').slice(0, 8));
     const [began, transcript] = [performance.now(), new Transcript()];
-    const losses = () => fleet.servers.reduce((sum, server) => sum + fleet.lossesAt(server), 0);
-    const earlierLosses = losses();
     try {
       await step.run(fleet, transcript).finally(() => fleet.end());
       if (step.kind === 'script') this.#judge(step, transcript, fleet);
@@ -74,12 +74,10 @@ export class Runner {
       console.log(`ok      ${name} (${[time, ...fleet.notes].join('; ')})`);
       return true;
     } catch (error) {
-      const isReported = step.kind !== 'fault' && (fleet.hasMissed || losses() > earlierLosses);
-      const isRepeated = isReported && attempt < ATTEMPTS_MAX;
-      console.log(isRepeated ? `again   ${name} (the adapter has reported a loss)` : `FAILED  ${name}`);
+      console.log(`FAILED  ${name}`);
       report(name, error, this.#testbed);
       await this.#retire();
-      return isRepeated && this.#attempt(step, attempt + 1);
+      return false;
     } finally {
       if (this.#showsTranscripts && step.kind === 'script') console.log(String(transcript));
     }

@@ -88,8 +88,7 @@ export class Stage {
     socket.onAny((event, ...values) => {
       const answer = typeof values.at(-1) === 'function' ? values.pop() : undefined;
       if (event === 'barrier') client.inbox.addBarrier(values[0]);
-      else if (event === 'missed') this.#fleet.hasMissed = true;
-      else if (event !== 'welcome') client.inbox.add([event, ...values]);
+      else if (event !== 'welcome' && event !== 'missed') client.inbox.add([event, ...values]);
       if (event === 'question') answer?.([name, ...values]);
     });
     socket.on('connect', () => (client.id = String(socket.id)));

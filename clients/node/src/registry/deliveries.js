@@ -62,13 +62,15 @@ export class Deliveries {
   /**
    * Writes a message to clients, and returns a receipt for each. If all clients answer at once,
    * this needs no promise and no timer.
-   * @param {{ id: string, ack?: string, timeout_ms?: number }} push
+   * @param {{ id: string, ack?: string, timeout_ms?: number, session?: string }} push
    * @param {Message} message
    * @param {(Receiver | Receipt)[]} targets receivers, or known receipts
    * @returns {Receipt[] | Promise<Receipt[]>}
    */
-  write({ id, ack, timeout_ms = TIMEOUT_MS }, message, targets) {
-    const fingerprint = id.startsWith(KEYED_PREFIX) ? fingerprintOf(message) : undefined;
+  write({ id, ack, timeout_ms = TIMEOUT_MS, session }, message, targets) {
+    // A process that sends without waiting would not learn that it has used a key twice.
+    const isUnchecked = ack === 'none' && session !== undefined;
+    const fingerprint = id.startsWith(KEYED_PREFIX) ? (isUnchecked ? 1 : fingerprintOf(message)) : undefined;
     const expiry = ack === 'client' ? new AbortController() : undefined;
     if (expiry) setMaxListeners(0, expiry.signal);
     const outcomes = targets.map((target) => {

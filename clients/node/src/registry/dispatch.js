@@ -11,6 +11,9 @@ import { Deliveries } from './deliveries.js';
 
 /** @typedef {{ delivered: number, acked: number, failed: number, excepted: number }} Counts */
 
+/** Result of a message that the process has taken. */
+export const TAKEN = Object.freeze({ delivered: 1 });
+
 export class Dispatcher {
   #session;
   #calls;
@@ -84,7 +87,7 @@ export class Dispatcher {
   #toProcess(push) {
     if (!this.#process) return { delivered: 0, failed: 1 };
     return andThen(this.#deliveries.write(push, messageOf(push), [this.#process]), ([receipt]) =>
-      receipt?.status === 'written' ? { delivered: 1 } : { delivered: 0, failed: 1 },
+      receipt?.status === 'written' ? TAKEN : { delivered: 0, failed: 1 },
     );
   }
 

@@ -101,7 +101,12 @@ export class Log {
  * @param {(error: unknown) => void} report
  */
 function attempt(callback, report) {
-  (async () => callback())().catch(report);
+  try {
+    const result = /** @type {any} */ (callback());
+    if (typeof result?.then === 'function') result.then(undefined, report);
+  } catch (error) {
+    report(error);
+  }
 }
 
 /** @param {unknown} line */

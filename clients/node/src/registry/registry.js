@@ -24,6 +24,7 @@ import { topicError } from './topics.js';
  * @import { Names } from '../spelling.js'
  * @import { Client, Message } from './deliveries.js'
  * @import { Anonymous, RegisterOptions, Registration } from './registration.js'
+ * @import { EncodedPush } from './stream-pushes.js'
  */
 
 /** Default maximum of open calls to all sockets. */
@@ -63,7 +64,7 @@ const LEASE_MS = { stream: 10_000, deliverUrl: 3000 };
  * @property {Session} session
  * @property {Log} log
  * @property {(kind: Anonymous, client: Client) => Registration} addAnonymous
- * @property {(target: Target, push: Push) => Promise<PushResult>} push without checks
+ * @property {(push: EncodedPush) => Promise<PushResult>} push needs a session stream
  */
 
 /** @type {(registry: Registry) => Internals} */
@@ -90,7 +91,7 @@ export class Registry {
         if (!registry.#session.isClosed) registry.#session.add(entry);
         return entry;
       },
-      push: (target, push) => registry.#link.push(target, push),
+      push: (push) => /** @type {StreamLink} */ (registry.#link).push({}, push),
     });
   }
 

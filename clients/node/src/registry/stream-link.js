@@ -96,7 +96,7 @@ export class StreamLink {
   }
 
   /**
-   * @param {Target} target
+   * @param {Target | {}} target
    * @param {Push} push
    * @param {PushOptions} [options]
    * @returns {Promise<PushResult>}

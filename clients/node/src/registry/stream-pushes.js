@@ -34,11 +34,15 @@ const SWEEP_MS = 100;
  * @property {(error: unknown) => void} reject
  */
 
-/** Payload that is JSON already. */
-export class JsonText {
-  /** @param {string} text */
-  constructor(text) {
-    this.text = text;
+/** Push that is JSON already. */
+export class EncodedPush {
+  /**
+   * @param {string} fields with the receiver, and without braces
+   * @param {string} data
+   */
+  constructor(fields, data) {
+    this.fields = fields;
+    this.data = data;
   }
 }
 
@@ -67,7 +71,7 @@ export class StreamPushes {
   }
 
   /**
-   * @param {Target} target
+   * @param {Target | {}} target
    * @param {Push} push
    * @param {PushOptions} [options]
    * @returns {Promise<PushResult>}
@@ -266,14 +270,17 @@ export class StreamPushes {
 
 /**
  * Encodes a push at once, because the application may change its data afterwards.
- * @param {Target} target
+ * @param {Target | {}} target
  * @param {Push} push
  * @param {string} key
  */
 function encode(target, push, key) {
-  const fields = JSON.stringify(Object.assign(target, pushTerms(push), { idempotency_key: key }));
+  const fields =
+    push instanceof EncodedPush
+      ? `{${push.fields},"idempotency_key":"${key}"}`
+      : JSON.stringify(Object.assign(target, pushTerms(push), { idempotency_key: key }));
   const payload = copyOfBytes(push.data);
-  const data = payload ? undefined : push.data instanceof JsonText ? push.data.text : JSON.stringify(push.data);
+  const data = payload ? undefined : push instanceof EncodedPush ? push.data : JSON.stringify(push.data);
   const dataBytes = payload?.length ?? Buffer.byteLength(data ?? '');
   return {
     body: data === undefined ? fields : `${fields.slice(0, -1)},"data":${data}}`,

@@ -1,6 +1,7 @@
 /** One session stream: the WebSocket to a carrier, its frames, and its signs of life. */
 import { describe } from '../endpoint.js';
 import { SwitchboardError, errorBody, errorOf } from '../errors.js';
+import { TAKEN } from './dispatch.js';
 import { afterPatience } from './patience.js';
 
 /**
@@ -218,7 +219,8 @@ export class Stream {
   #answer(seq, body, mayWait) {
     if (this.isClosed) return;
     this.#acknowledged = Math.max(this.#acknowledged, seq);
-    const frame = `{"type":"result","re":${seq},"body":${fitted(body, this.hello.frame_bytes_max - ENVELOPE_BYTES)}}`;
+    const text = body === TAKEN ? '{"delivered":1}' : fitted(body, this.hello.frame_bytes_max - ENVELOPE_BYTES);
+    const frame = `{"type":"result","re":${seq},"body":${text}}`;
     if (!mayWait) this.#send(frame);
     else if (this.#unhurried.push(frame) >= UNHURRIED_MAX.results) this.#hurry();
     else this.#unhurriedTimer ??= setTimeout(this.#hurry, UNHURRIED_MAX.ms);

@@ -5,9 +5,9 @@ import { NAMES } from '../options.js';
 import { itemResult } from '../pushes.js';
 import { Log } from '../registry/log.js';
 import { checkNames } from '../spelling.js';
-import { EVENT, encode } from './messages.js';
+import { encode } from './messages.js';
 import { Outbox } from './outbox.js';
-import { BASE, Routes } from './routes.js';
+import { Routes, fieldsOf } from './routes.js';
 
 /**
  * @import { ClusterSettings } from '../cluster.js'
@@ -168,8 +168,7 @@ export class Emitter extends EmitterOperator {
  * @param {(parcel: Parcel, result: Result) => void} settle
  */
 async function post(cluster, parcels, settle) {
-  const item = (/** @type {Parcel} */ { topics, text }) =>
-    `{"sessions_of":${JSON.stringify(topics)},"fallback":"${BASE}","event":"${EVENT}","data":[${text}]}`;
+  const item = (/** @type {Parcel} */ { topics, text }) => `{${fieldsOf(topics)},"data":[${text}]}`;
   const [body, idempotencyKey] = [Buffer.from(`{"items":[${parcels.map(item).join()}]}`), randomUUID()];
   const request = { method: 'POST', path: '/v1/push:batch', headers: { 'Idempotency-Key': idempotencyKey }, body };
   /** @type {Result[]} */

@@ -3,13 +3,13 @@ import { randomBytes } from 'node:crypto';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SwitchboardError } from '../errors.js';
 import { Registry, internalsOf } from '../registry/registry.js';
-import { JsonText } from '../registry/stream-pushes.js';
+import { EncodedPush } from '../registry/stream-pushes.js';
 import { Agreement } from './agreement.js';
 import { EVENT, encode, restore } from './messages.js';
 import { Outbox } from './outbox.js';
 import { Reassembly } from './parts.js';
 import { Questions } from './questions.js';
-import { BASE, Routes, namespaceTopic } from './routes.js';
+import { BASE, Routes, fieldsOf, namespaceTopic } from './routes.js';
 
 /**
  * @import { Socket } from 'socket.io'
@@ -223,11 +223,9 @@ export class Hub {
    */
   #transmit(parcels, settle) {
     for (const parcel of parcels) {
-      const data = new JsonText(`[${parcel.text}]`);
-      const target = { sessions_of: parcel.topics, fallback: BASE };
-      const pushed = this.isClosed
-        ? Promise.reject(closed())
-        : this.internals.push(target, { event: EVENT, data, ack: parcel.onReceipt ? undefined : 'none' });
+      const fields = fieldsOf(parcel.topics) + (parcel.onReceipt ? '' : ',"ack":"none"');
+      const push = new EncodedPush(fields, `[${parcel.text}]`);
+      const pushed = this.isClosed ? Promise.reject(closed()) : this.internals.push(push);
       pushed.then(
         (result) => settle(parcel, result),
         (error) => settle(parcel, { outcome: 'refused', error }),

@@ -1,5 +1,6 @@
 /** Topics of namespaces and rooms, and the topics that a message is sent to. */
 import { createHash } from 'node:crypto';
+import { EVENT } from './messages.js';
 
 /** @import { Room } from './messages.js' */
 
@@ -100,6 +101,14 @@ export class Routes {
   }
 }
 
+/**
+ * Fields of a push to the servers with these topics, as JSON without braces.
+ * @param {readonly string[]} topics
+ */
+export function fieldsOf(topics) {
+  return `"sessions_of":${JSON.stringify(topics)},"fallback":"${BASE}","event":"${EVENT}"`;
+}
+
 /** @param {string} nsp */
 export function namespaceTopic(nsp) {
   return nsp === '/' ? BASE : valid(BASE + nsp);
@@ -143,7 +152,8 @@ function matchesAny(patterns, name) {
     const [first = '', last = ''] = [pieces[0], pieces.at(-1)];
     if (pieces.length === 1) return name === first;
     let at = first.length;
-    for (const piece of pieces.slice(1, -1)) {
+    for (let index = 1; index < pieces.length - 1; index++) {
+      const piece = pieces[index] ?? '';
       at = name.indexOf(piece, at);
       if (at < 0) return false;
       at += piece.length;
