@@ -65,9 +65,9 @@ impl<V: View, L: Local> Router<V, L> {
         answers.map(|((request, known), at)| known.conclude(request, at.revision, confirmed)).collect()
     }
 
-    /// Whether a broadcast would leave out a topic of its list, or one to everybody a custom gateway
-    /// without connections. The first subscriber of a topic and the first connection of a user are
-    /// confirmed at once, so only a linearizable read allows that.
+    /// Whether a broadcast would leave out a topic of its list, or one to everybody a custom
+    /// gateway without connections. The first subscriber of a topic and the first connection of a
+    /// user are confirmed at once, so only a linearizable read allows that.
     pub(super) fn skips_a_receiver(&self, requests: &[PushRequest]) -> bool {
         let mut listed = requests.iter().flat_map(|request| request.target.listed_topics());
         if listed.any(|topic| self.view.subscribed(topic).value.is_empty()) {

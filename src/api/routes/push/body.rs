@@ -109,9 +109,9 @@ body! {
         /// Topic to push to.
         #[serde(borrow)]
         pub(super) topic: Option<Text<'a>>,
-        /// Topics whose processes get the push: those behind a session stream, and not their clients.
+        /// Topics whose processes on session streams get the push, in place of their clients.
         pub(super) sessions_of: Option<Vec<String>>,
-        /// With `sessions_of`: further topic while the directory has no majority.
+        /// With `sessions_of`: further topic during and just after an outage.
         #[serde(borrow)]
         pub(super) fallback: Option<Text<'a>>,
     } then {
@@ -157,9 +157,9 @@ body! {
         /// Session to push to.
         #[serde(borrow)]
         pub(crate) session: Option<Text<'a>>,
-        /// Topics whose processes get the push: those behind a session stream, and not their clients.
+        /// Topics whose processes on session streams get the push, in place of their clients.
         pub(crate) sessions_of: Option<Vec<String>>,
-        /// With `sessions_of`: further topic while the directory has no majority.
+        /// With `sessions_of`: further topic during and just after an outage.
         #[serde(borrow)]
         pub(crate) fallback: Option<Text<'a>>,
         /// Whether the push goes to every connection.
