@@ -309,7 +309,7 @@ const NODE_ARROWS: [(&str, &[&str]); 26] = [
 ];
 
 /// Parts of `src/push/` that each part may import.
-const PUSH_ARROWS: [(&str, &[&str]); 25] = [
+const PUSH_ARROWS: [(&str, &[&str]); 27] = [
     ("recovery", &[]),
     ("view", &[]),
     ("listeners", &["view"]),
