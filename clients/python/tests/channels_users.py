@@ -94,7 +94,7 @@ class Users(ChannelsTest):
 
     async def test_an_exclusive_user_waits_through_a_lost_lease(self) -> None:
         relay, user = await self.relay(), unique("user")
-        layer = self.layer(relay.url, lease=3)
+        layer = self.layer(relay.url, lease=await self.shortest_lease())
         exclusive = await Socket(layer, {"user": user, "policy": "oldest_wins"}, (MISSED,)).connect()
         guest = await Socket(layer, handles=(MISSED,)).connect()
         relay.hold()

@@ -2,6 +2,7 @@
 
 import asyncio
 import inspect
+import json
 import logging
 import os
 import time
@@ -182,3 +183,11 @@ class ClusterTest(unittest.IsolatedAsyncioTestCase):
     async def post(self, path: str, body: bytes) -> int:
         async with httpx.AsyncClient(timeout=PATIENCE, trust_env=False) as http:
             return (await http.post(APIS[0] + path, content=body)).status_code
+
+    async def shortest_lease(self) -> int:
+        """Lease in seconds that outlasts two elections of this cluster."""
+        for lease in range(3, 30):
+            body = json.dumps({"gateway": unique("probe"), "lease_ms": lease * 1000})
+            if await self.post("/v1/sessions", body.encode()) != 400:
+                return lease
+        raise AssertionError("the cluster refuses every lease")

@@ -1,7 +1,6 @@
 """Registry on a session stream: topics, queries, pushes, limits and lost carriers."""
 
 import asyncio
-import json
 import socket
 import time
 from typing import Any
@@ -188,14 +187,6 @@ class Failures(ClusterTest):
         relay.resume()
         await eventually(lambda: client.misses)
         self.assertEqual((await self.service.push_to_topic(room, 1, **PATIENT)).outcome, "delivered")
-
-    async def shortest_lease(self) -> int:
-        """Lease in seconds that outlasts two elections of this cluster."""
-        for lease in range(3, 30):
-            body = json.dumps({"gateway": unique("probe"), "lease_ms": lease * 1000})
-            if await self.post("/v1/sessions", body.encode()) != 400:
-                return lease
-        raise AssertionError("the cluster refuses every lease")
 
     async def test_a_block_within_the_lease_changes_nothing_and_a_longer_one_is_told(self) -> None:
         lease, room, kept, lost = await self.shortest_lease(), unique("room"), Recorder(), Recorder()

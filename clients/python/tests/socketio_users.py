@@ -95,7 +95,7 @@ class AsyncUsersTest(ManagerTest):
 
     async def test_an_exclusive_user_is_not_served_while_the_lease_has_lapsed(self) -> None:
         wire, name = await self.relay(), unique("user")
-        cut_off, other = self.app(wire.url, lease=3), self.app()
+        cut_off, other = self.app(wire.url, lease=await self.shortest_lease()), self.app()
         old, guest = await self.user(cut_off, name, policy="newest_wins"), await self.browser(cut_off.port)
         wire.hold()
         await self.user(other, name, policy="newest_wins")
@@ -109,7 +109,7 @@ class AsyncUsersTest(ManagerTest):
 
     async def test_an_exclusive_user_goes_on_after_a_lapse_without_a_rival(self) -> None:
         wire, name = await self.relay(), unique("user")
-        app = self.app(wire.url, lease=3)
+        app = self.app(wire.url, lease=await self.shortest_lease())
         browser = await self.user(app, name, policy="newest_wins")
         wire.hold()
         await self.becomes(lambda: self.service.user(name), False, lambda user: user.online)
