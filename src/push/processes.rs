@@ -70,7 +70,10 @@ impl<V: View, L: Local> Router<V, L> {
             let Processes { topics, fallback, sender } = &**processes;
             let more_topics: Vec<_> = topics.iter().chain(fallback.iter().filter(|_| lacks_joins)).cloned().collect();
             let mut sessions = self.sessions_on_streams(&more_topics);
-            let has_sender = sender.is_some_and(|sender| sessions.remove(&sender).is_some());
+            let is_sender = |_: &Epoch, of: &mut Arc<Session>| {
+                sender.as_ref().is_some_and(|(name, nonce)| (name, nonce) == (&of.gateway, &of.nonce))
+            };
+            let has_sender = sessions.extract_if(.., is_sender).count() > 0;
             let filter = Arc::new(BroadcastFilter { more_topics, is_for_process: true, ..BroadcastFilter::default() });
             let add = |(epoch, session): (Epoch, Arc<Session>)| {
                 let deliveries = &mut GatewayBatch::of(&mut batches, epoch, &session).deliveries;

@@ -115,8 +115,8 @@ pub struct Processes {
     pub topics: Arc<[Arc<str>]>,
     /// Further topic during and just after an outage, when the directory lacks the latest joins.
     pub fallback: Option<Arc<str>>,
-    /// Session that gets no copy.
-    pub sender: Option<Epoch>,
+    /// Name and nonce of the process that gets no copy, in any of its sessions.
+    pub sender: Option<(Arc<str>, Arc<str>)>,
 }
 
 impl Target {

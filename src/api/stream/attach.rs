@@ -111,7 +111,7 @@ async fn carry_out(peer: &Peer, body: AttachBody) -> Result<(AttachedStream<'_>,
     let over = || Error::new(ErrorCode::Unavailable, "the new session is over already; try again");
     let (place, revision) = attached.ok_or_else(over)?;
     let answer = sync::first_answer(&peer.api, place.stream.id.epoch).await?;
-    Ok((AttachedStream::new(peer, place, process.0, revision, arrays), answer))
+    Ok((AttachedStream::new(peer, place, process, revision, arrays), answer))
 }
 
 /// Records an attachment in the directory. `None` if the process has no such session.

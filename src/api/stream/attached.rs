@@ -66,8 +66,8 @@ enum Standing {
 pub(super) struct AttachedStream<'a> {
     peer: &'a Peer,
     place: StreamPlace,
-    /// Name of the process.
-    name: Arc<str>,
+    /// Name and nonce of the process.
+    process: (Arc<str>, Arc<str>),
     /// Revision of the attachment.
     revision: Revision,
     /// Whether the process takes arrays of frames.
@@ -79,9 +79,15 @@ pub(super) struct AttachedStream<'a> {
 }
 
 impl<'a> AttachedStream<'a> {
-    pub(super) fn new(peer: &'a Peer, place: StreamPlace, name: Arc<str>, revision: Revision, arrays: bool) -> Self {
+    pub(super) fn new(
+        peer: &'a Peer,
+        place: StreamPlace,
+        process: (Arc<str>, Arc<str>),
+        revision: Revision,
+        arrays: bool,
+    ) -> Self {
         let requests = Semaphore::new(REQUESTS_MAX);
-        Self { peer, place, name, revision, arrays, requests, is_confirmed: false.into() }
+        Self { peer, place, process, revision, arrays, requests, is_confirmed: false.into() }
     }
 
     fn stream(&self) -> &CarriedStream {
@@ -91,12 +97,12 @@ impl<'a> AttachedStream<'a> {
     /// Serves the stream, and ends the session if its process is gone.
     pub(super) async fn serve(self, socket: Socket) {
         let (peer, id @ AttachmentId { epoch, number }) = (self.peer, self.stream().id);
-        tracing::info!(gateway = %self.name, epoch, attachment = number, "a session is attached to this gateway");
+        tracing::info!(gateway = %self.process.0, epoch, attachment = number, "a session is attached to this gateway");
         let (mut sink, mut source) = socket.split();
         peer.api.metrics.session_streams.increment(1);
         let end = own_wakes::absorbing(pin!(self.run(&mut sink, &mut source))).await;
         peer.api.metrics.session_streams.decrement(1);
-        tracing::info!(gateway = %self.name, epoch, attachment = number, ?end, "a session stream has ended");
+        tracing::info!(gateway = %self.process.0, epoch, attachment = number, ?end, "a session stream has ended");
         let (last, revision) = (self.stream().take_unwritten(), self.revision);
         let patience = match end {
             End::Lost if self.is_confirmed.load(Ordering::Relaxed) => Some(REATTACH_WITHIN),
@@ -117,7 +123,7 @@ impl<'a> AttachedStream<'a> {
 
     async fn run(&self, sink: &mut SplitSink<Socket, Message>, source: &mut SplitStream<Socket>) -> End {
         let Peer { api, caller, stop, .. } = self.peer;
-        let pushes = Pushes::new(self.peer, self.stream());
+        let pushes = Pushes::new(self.peer, self.stream(), &self.process);
         tokio::select! {
             end = self.read(source, &pushes) => end,
             end = self.write(sink) => end,
@@ -219,7 +225,7 @@ impl<'a> AttachedStream<'a> {
             self.stream().busy().await;
             sleep(TICK).await;
             if self.stream().tick() {
-                let (gateway, epoch) = (&self.name, self.stream().id.epoch);
+                let (gateway, epoch) = (&self.process.0, self.stream().id.epoch);
                 tracing::warn!(%gateway, epoch, "the process of a session stream is stalled; pushes to it fail");
             }
         }

@@ -50,6 +50,8 @@ type Numbered = (u64, PushRequest);
 pub(super) struct Pushes<'a> {
     peer: &'a Peer,
     stream: &'a CarriedStream,
+    /// Name and nonce of the process.
+    process: &'a (Arc<str>, Arc<str>),
     state: Lock<State>,
     added: Notify,
 }
@@ -86,8 +88,8 @@ impl Hold {
 }
 
 impl<'a> Pushes<'a> {
-    pub(super) fn new(peer: &'a Peer, stream: &'a CarriedStream) -> Self {
-        Self { peer, stream, state: Lock::default(), added: Notify::new() }
+    pub(super) fn new(peer: &'a Peer, stream: &'a CarriedStream, process: &'a (Arc<str>, Arc<str>)) -> Self {
+        Self { peer, stream, process, state: Lock::default(), added: Notify::new() }
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -126,7 +128,7 @@ impl<'a> Pushes<'a> {
         };
         match (&push.user, &push.connection, &push.topic, &push.topics, &push.session, push.all) {
             (None, None, None, None, None, false) if let Some(names) = &push.sessions_of => {
-                targets::processes(tenant, (names, push.fallback.as_deref()), Some(self.stream.id.epoch), key)
+                targets::processes(tenant, (names, push.fallback.as_deref()), Some(self.process.clone()), key)
             }
             _ if push.sessions_of.is_some() => Err(one_receiver()),
             (Some(user), None, None, None, None, false) => named("user", tenant.user(user)?, Target::User),

@@ -1,6 +1,7 @@
 //! Pushes to the processes behind topics.
 
 use serde_json::{Value, json};
+use tokio_tungstenite::tungstenite::Message;
 
 use super::LONG_MS;
 use super::process::Stream;
@@ -95,4 +96,24 @@ async fn without_a_majority_the_processes_of_the_fallback_get_the_push() {
     let body = sender.frame("response").await["body"].take();
     assert_eq!((&body["delivered"], &body["stale"]), (&json!(1), &json!(true)));
     assert_eq!(sender.request("push", json!({ "sessions_of": ["new"], "data": 2 })).await.0, 503);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_push_on_the_stream_of_a_former_session_does_not_return_to_its_process() {
+    let cluster = Cluster::start(1, 1).await;
+    let mut old = start(&cluster, ("gw-1", "sender"), &[]).await;
+    let mut other = start(&cluster, ("gw-1", "other"), &[]).await;
+    // A push without a result keeps the old stream open.
+    old.begin("push", push(&["base"], 0)).await;
+    let seq = other.frame("deliver").await["seq"].take();
+    other.send(Message::text(json!({ "type": "ack", "seq": seq }).to_string())).await;
+    assert_eq!(old.request("end", json!({ "fenced": true })).await.0, 204);
+    let mut new = Stream::open(&cluster, "gw-1").await.attached("sender", 2, None).await;
+    new.register(&[], &["base", "own"]).await;
+
+    old.begin("push", push(&["own"], 1)).await;
+    old.begin("push", push(&["base"], 2)).await;
+    assert_eq!(other.take().await["data"], 2);
+    other.begin("push", push(&["own"], 3)).await;
+    assert_eq!(new.take().await["data"], 3);
 }

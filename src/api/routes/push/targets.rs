@@ -84,7 +84,7 @@ pub(crate) fn id_of_list(key: Option<&[u8]>, topics: &[Arc<str>]) -> Result<Push
 pub(crate) fn processes(
     tenant: &Tenant,
     (names, fallback): (&[String], Option<&str>),
-    sender: Option<Epoch>,
+    sender: Option<(Arc<str>, Arc<str>)>,
     key: Option<&[u8]>,
 ) -> Result<(Target, PushId), Error> {
     let topics = topics(tenant, ("sessions_of", names))?;
