@@ -82,6 +82,7 @@ class Parcel:
 _UNAWAITED: Json = {"ack": "none"}
 _AWAITED: Json = {}
 _PROBING: Json = {}
+_PROBING_EXACTLY: Json = {"fallback": None}
 _JOINING: Json = {"timeout_ms": JOIN_TIMEOUT_MS}
 
 
@@ -115,10 +116,11 @@ class Outbox:
         self._put(message, tuple(topics), _JOINING if joins else _AWAITED, future, joins)
         return future
 
-    def probe(self, message: bytes, topics: Iterable[str]) -> Future[Receipt]:
-        """Queues a message like `request`, but only its receipt reports a loss."""
+    def probe(self, message: bytes, topics: Iterable[str], *, falls_back: bool = True) -> Future[Receipt]:
+        """Queues a message like `request`, but only its receipt reports a loss. Without
+        `falls_back`, it reaches no process without the topics, even in an outage."""
         future: Future[Receipt] = promise()
-        self._put(message, tuple(topics), _PROBING, future, None)
+        self._put(message, tuple(topics), _PROBING if falls_back else _PROBING_EXACTLY, future, None)
         return future
 
     def congestion(self) -> Future[None] | None:
@@ -213,7 +215,7 @@ class Outbox:
         if not refusal:
             self._feed_soon()
             return
-        if terms is not _PROBING:
+        if not _is_probe(terms):
             self.lose(refusal.code, str(refusal))
         if future:
             future.set_result(Receipt(error=refusal))
@@ -249,7 +251,7 @@ class Outbox:
         with self._lock:
             self._size -= parcel.size
         self._settled.set()
-        if (loss := _loss_of(response)) and parcel.terms is not _PROBING:
+        if (loss := _loss_of(response)) and not _is_probe(parcel.terms):
             counted = sum(ticket.receipt.error is not None for ticket in parcel.tickets)
             if messages := len(parcel.records) - counted:
                 self._losses.add(loss, messages)
@@ -303,3 +305,7 @@ def _loss_of(response: Json | SwitchboardError) -> SwitchboardError | None:
         names = ", ".join(response.get("unanswered", ())) or "a process"
         return SwitchboardError("unanswered", f"no answer from {names}")
     return None
+
+
+def _is_probe(terms: Json) -> bool:
+    return terms is _PROBING or terms is _PROBING_EXACTLY

@@ -96,7 +96,9 @@ class WorkQueues:
             readers = self._readers.get(name)
             chosen = readers[next(self._turns) % len(readers)] if readers else ""
             body = b"%s %.3f %s" % (chosen.encode(), expires - time.monotonic(), payload if chosen else b"")
-            receipt = await asyncio.wrap_future(relay.probe(seal(WORK, name, body), [self._topic(name)]))
+            # The processes of the fallback would count as readers.
+            probe = relay.probe(seal(WORK, name, body), [self._topic(name)], falls_back=False)
+            receipt = await asyncio.wrap_future(probe)
             self._remember(name, receipt.sessions)
             error = receipt.error
             if chosen in receipt.sessions or (chosen and error and error.code == "unknown"):
