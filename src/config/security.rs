@@ -141,11 +141,15 @@ impl SecurityArgs {
             [] => Destinations::default(),
             allowed => Destinations::allowing(allowed.to_vec()),
         };
-        let listener = self.listener(insecure)?;
+        let listener = self.listener(insecure, secrets.as_ref())?;
         Ok(Security { secrets, peers, listener, access, destinations: Arc::new(destinations) })
     }
 
-    fn listener(&self, insecure: bool) -> Result<Option<Arc<ListenerTls>>, ConfigError> {
+    fn listener(
+        &self,
+        insecure: bool,
+        secrets: Option<&Arc<ClusterSecrets>>,
+    ) -> Result<Option<Arc<ListenerTls>>, ConfigError> {
         let (certificates, keys) = (&self.tls_cert_file, &self.tls_key_file);
         if certificates.is_empty() && keys.is_empty() {
             return Ok(None);
@@ -159,7 +163,10 @@ impl SecurityArgs {
         }
         let keys = if keys.is_empty() { certificates } else { keys };
         let files = certificates.iter().cloned().zip(keys.iter().cloned()).collect();
-        let listener = named("tls-cert-file", ListenerTls::load(files, insecure))?;
+        let mut listener = named("tls-cert-file", ListenerTls::load(files, insecure))?;
+        if let Some(secrets) = secrets {
+            listener.share_sessions(Arc::clone(secrets));
+        }
         Ok(Some(Arc::new(listener)))
     }
 }

@@ -10,6 +10,7 @@ use axum::Router;
 use axum::extract::State;
 use axum::response::Html;
 use axum::routing::{get, post};
+use rustls::HandshakeKind;
 use serde_json::json;
 use switchboard_test_kit::{Authority, Socket as WebSocket, SocketEvent, TlsClient, installed};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -98,6 +99,35 @@ fn hosts(cluster: &Cluster, name: &str) -> Vec<String> {
         hosts.extend([cluster.peer(1).split(':').next().unwrap().to_owned(), cluster.gateway_ip("gw-1")]);
     }
     hosts
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_of_a_dead_gateway_resume_their_tls_sessions_at_another_one() {
+    let (mut cluster, authority) = (Cluster::found(1), Authority::new("of the test"));
+    let [chain, key] = ["pem", "key"].map(|kind| cluster.file(&format!("tls.{kind}")));
+    authority.issue(&[NAMES[0]]).write(&chain, &key).unwrap();
+    cluster.set("SWITCHBOARD_TLS_CERT_FILE", &chain.display().to_string());
+    cluster.set("SWITCHBOARD_TLS_KEY_FILE", &key.display().to_string());
+    cluster.set("SWITCHBOARD_INSECURE", "yes");
+    cluster.set_file("SWITCHBOARD_CLUSTER_SECRET_FILE", "secret", &random_text());
+    cluster.http = Http::trusting(&TlsClient::trusting_anyone());
+    cluster.start_all(&[], 2).await;
+    let connect = async |tls: &TlsClient, address: &str| {
+        let stream = in_time("a handshake", tls.connect(address, NAMES[0])).await.unwrap();
+        let kind = stream.get_ref().1.handshake_kind();
+        let mut socket = in_time("an upgrade", WebSocket::upgrade(stream, address, "/ws?user=ann", &[])).await.unwrap();
+        assert!(matches!(in_time("a welcome", socket.event()).await, SocketEvent::Frame(_)));
+        kind.unwrap()
+    };
+    let clients =
+        [TlsClient::with_tls12, TlsClient::with_tls13].map(|only| only(TlsClient::trusting_anyone()).resuming());
+    for tls in &clients {
+        assert_eq!(connect(tls, cluster.gateway("gw-1").address("clients")).await, HandshakeKind::Full);
+    }
+    cluster.gateways.get_mut("gw-1").unwrap().kill();
+    for tls in &clients {
+        assert_eq!(connect(tls, cluster.gateway("gw-2").address("clients")).await, HandshakeKind::Resumed);
+    }
 }
 
 /// First line of the answer to a health check at a server of this name.

@@ -69,6 +69,13 @@ impl TlsClient {
         Self::new(self.trusted, self.certificate, &VERSIONS[..1])
     }
 
+    /// Keeps the tickets of servers, and resumes with them. Clones share the tickets.
+    #[must_use]
+    pub fn resuming(mut self) -> Self {
+        Arc::make_mut(&mut self.config).resumption = Resumption::default();
+        self
+    }
+
     fn new(
         trusted: Option<RootCertStore>,
         certificate: Option<Certificate>,

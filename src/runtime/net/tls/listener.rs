@@ -11,9 +11,11 @@ use rustls::sign::CertifiedKey;
 use rustls::{Error, ServerConfig};
 
 use super::certificate::{Certificate, CertificateError, CertificateFacts};
+use super::tickets::SharedTickets;
 use super::{CompactTls, provider};
 use crate::lock::Lock;
 use crate::net::Stream;
+use crate::secrets::ClusterSecrets;
 
 /// Application protocol of the listeners (ALPN). WebSockets begin as HTTP/1.1.
 const PROTOCOL: &[u8] = b"http/1.1";
@@ -63,6 +65,11 @@ impl ListenerTls {
         let store = Arc::new(CertificateStore(Lock::new(certificates.into())));
         let config = Arc::new(configure(Arc::clone(&store)).expect("the settings are constant"));
         Ok(Self { files, store, config, accepts_plain })
+    }
+
+    /// Lets clients resume their sessions at all processes with these secrets, and not only here.
+    pub fn share_sessions(&mut self, secrets: Arc<ClusterSecrets>) {
+        Arc::make_mut(&mut self.config).ticketer = Arc::new(SharedTickets(secrets));
     }
 
     /// Reads the files again. Returns whether a certificate has changed. A certificate that can't

@@ -17,6 +17,7 @@ mod peer_name;
 mod peers;
 #[cfg(test)]
 mod tests;
+mod tickets;
 mod trust;
 mod verifier;
 
