@@ -127,6 +127,9 @@ impl Progress {
 /// over costs some microseconds.
 const LARGE_ENTRY_BYTES: usize = 8 << 10;
 
+/// Time for entries after which the other tasks of this thread get their turn.
+const TURN_MAX: Duration = Duration::from_millis(2);
+
 /// Applies entries, takes snapshots and installs them.
 pub(crate) struct Applier {
     cluster: String,
@@ -262,9 +265,14 @@ impl RaftStateMachine<TypeConfig> for Applier {
     where
         S: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
     {
+        let mut turn = Instant::now();
         while let Some((entry, responder)) = entries.try_next().await? {
-            // Gives heartbeats and lease renewals on these threads their turn during a long batch.
+            // Gives heartbeats and lease renewals on this thread their turn during a long batch.
             tokio::task::consume_budget().await;
+            if turn.elapsed() >= TURN_MAX {
+                tokio::task::yield_now().await;
+                turn = Instant::now();
+            }
             match responder {
                 None => self.apply_safely(entry, None)?,
                 Some(responder) => {

@@ -10,6 +10,10 @@
 //! - Both kinds of consideration end at `log_bytes_held_max`. Above that size a snapshot is taken
 //!   anyway, and the streams to members that are behind it end. Then the log is purged, and these
 //!   members receive the snapshot.
+//!
+//! The limits follow the size of a large state. The next snapshot waits until the log has half the
+//! size of the last one, so snapshots write at most twice the bytes of the log. And the log is held
+//! up to four times that size, so a member can receive and install a snapshot while entries go on.
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -21,6 +25,7 @@ use tracing::info;
 
 use crate::apply::{OpenRaft, Progress};
 use crate::counters::ReplicaCounters;
+use crate::log::LogReader;
 use crate::settings::Limits;
 
 /// Interval at which the size of the log is checked.
@@ -59,9 +64,32 @@ impl LaggingMembers {
     }
 }
 
-/// Takes snapshots and limits the log, until the replica stops.
+/// Sizes of the log, in bytes, beside a snapshot.
+#[derive(Debug, PartialEq, Eq)]
+struct Thresholds {
+    /// Below this size no snapshot is taken, whatever the number of entries.
+    snapshot_min: u64,
+    /// Above this size one is taken, whatever that number.
+    snapshot_max: u64,
+    held_max: u64,
+}
+
+impl Thresholds {
+    fn beside(snapshot_bytes: u64, limits: &Limits) -> Self {
+        let state = if snapshot_bytes >= limits.large_snapshot_bytes { snapshot_bytes } else { 0 };
+        Self {
+            snapshot_min: state / 2,
+            snapshot_max: limits.snapshot_every_log_bytes.max(state / 2),
+            held_max: limits.log_bytes_held_max.max(state.saturating_mul(4)),
+        }
+    }
+}
+
+/// Takes snapshots and limits the log, until the replica stops. Also writes the commit mark of the
+/// last entry before a pause.
 pub(crate) async fn run(
     raft: &OpenRaft,
+    log: &LogReader,
     progress: &Progress,
     counters: &ReplicaCounters,
     limits: &Limits,
@@ -70,23 +98,27 @@ pub(crate) async fn run(
     let mut purged_at = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
+        // An entry is committed before it is applied, so the mark covers this index.
+        let applied = progress.index();
+        log.write_commit_mark();
         let (snapshot, purged) = {
             let metrics = raft.metrics();
             let metrics = metrics.borrow_watched();
             (metrics.snapshot.index().unwrap_or(0), metrics.purged.index().unwrap_or(0))
         };
         let bytes = counters.log.bytes();
-        let held = bytes > limits.log_bytes_held_max;
+        let thresholds = Thresholds::beside(counters.snapshot_bytes.load(Ordering::Relaxed), limits);
+        let held = bytes > thresholds.held_max;
         if lagging.sending.load(Ordering::Relaxed) > 0 && !held {
             continue;
         }
-        let (large, since) = (bytes > limits.snapshot_every_log_bytes, progress.index().saturating_sub(snapshot));
+        let (large, since) = (bytes > thresholds.snapshot_max, applied.saturating_sub(snapshot));
         let outcome = if large && snapshot > purged_at {
             // A few large entries weigh as much as many small ones, so none of them are kept behind
             // the snapshot.
             purged_at = snapshot;
             raft.trigger().purge_log(snapshot).await
-        } else if since >= limits.snapshot_every_entries || (large && since > 0) {
+        } else if (since >= limits.snapshot_every_entries && bytes >= thresholds.snapshot_min) || (large && since > 0) {
             raft.trigger().snapshot().await
         } else {
             if !large {
@@ -105,5 +137,24 @@ pub(crate) async fn run(
         if outcome.is_err() {
             return;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_limits_follow_a_large_snapshot() {
+        let mib = 1 << 20;
+        let beside = |size: u64| {
+            let Thresholds { snapshot_min, snapshot_max, held_max } =
+                Thresholds::beside(size * mib, &Limits::default());
+            [snapshot_min, snapshot_max, held_max].map(|bytes| bytes / mib)
+        };
+        assert_eq!(
+            [10, 100, 1000, 10_000].map(beside),
+            [[0, 256, 1024], [50, 256, 1024], [500, 500, 4000], [5000, 5000, 40_000]]
+        );
     }
 }

@@ -159,9 +159,10 @@ impl Raft {
             bootstrap: bootstrap.clone(),
         };
         let (leadership, changes) = observer.start(&tasks);
+        let reader = log.clone();
         tasks.spawn(async move {
             let Observer { raft, local, progress, counters, .. } = &observer;
-            compaction::run(raft, progress, counters, &local.limits, &local.lagging).await;
+            compaction::run(raft, &reader, progress, counters, &local.limits, &local.lagging).await;
         });
         let members =
             Members::new(raft.clone(), local.clone(), links, progress.clone(), leadership.clone(), tasks.clone());
@@ -288,6 +289,11 @@ impl Raft {
     pub fn status(&self) -> Status {
         let inner = &self.inner;
         observer::status(&inner.raft, &inner.progress, &inner.local, inner.bootstrap.standing())
+    }
+
+    /// Current term. The [`status`](Raft::status) says the same at a higher cost.
+    pub fn term(&self) -> u64 {
+        self.inner.raft.metrics().borrow_watched().current_term
     }
 
     /// Whether this member belongs to a founded cluster. The [`status`](Raft::status) says the same

@@ -221,6 +221,9 @@ pub struct Limits {
     /// receives entries, however many, and no newer snapshot is taken while a member receives one.
     /// Above it, lagging members receive a snapshot. Default 1 GiB.
     pub log_bytes_held_max: u64,
+    /// Size of a snapshot from which the three limits above grow with it (see `compaction`).
+    /// Smaller ones are written in a fraction of a second. Default 32 MiB.
+    pub large_snapshot_bytes: u64,
     /// Entries kept behind a snapshot, so that a member that was away for a moment catches up from
     /// the log. Default 50 000.
     pub entries_kept_after_snapshot: u64,
@@ -233,9 +236,6 @@ pub struct Limits {
     pub disk_reserve_bytes: u64,
     /// Memory for recent entries, for replication and apply. Default 8 MiB.
     pub log_cache_bytes: usize,
-    /// Time for which the log engine gathers records before it writes. Never 0, which turns off its
-    /// group commit. Default 20 us.
-    pub flush_gather: Duration,
     /// Proposals handed to openraft and not yet answered. Further ones are refused as overloaded.
     /// Default 8192.
     pub proposals_in_flight: usize,
@@ -264,8 +264,8 @@ pub struct Limits {
     /// Streams accepted at once. Further ones are closed unread. Members need about six each.
     /// Default 256.
     pub accepted_streams_max: usize,
-    /// Maximum wait for the installation of a snapshot after its last chunk was sent. Default
-    /// 120 s.
+    /// Maximum wait for the installation of a snapshot after its last chunk was sent, beside a
+    /// second for each MiB. Default 120 s.
     pub snapshot_install_within: Duration,
     /// Maximum wait for one change of the members, whose outcome is unknown afterwards. Default
     /// 5 s: two entries on slow disks.
@@ -289,9 +289,6 @@ impl Limits {
 
     fn validate(&self) -> Result<(), String> {
         let envelope = 64 * 1024;
-        if self.flush_gather.is_zero() {
-            return Err("flush_gather must not be 0: the log engine would stop sharing flushes".to_owned());
-        }
         if self.frame_bytes_max < self.append_bytes_max + self.entry_bytes_max + envelope {
             return Err("frame_bytes_max must hold append_bytes_max + entry_bytes_max + 64 KiB".to_owned());
         }
@@ -331,11 +328,11 @@ impl Default for Limits {
             snapshot_every_entries: 200_000,
             snapshot_every_log_bytes: 256 * mib as u64,
             log_bytes_held_max: 1024 * mib as u64,
+            large_snapshot_bytes: 32 * mib as u64,
             entries_kept_after_snapshot: 50_000,
             log_chunk_bytes: 8 * mib,
             disk_reserve_bytes: 64 * mib as u64,
             log_cache_bytes: 8 * mib,
-            flush_gather: Duration::from_micros(20),
             proposals_in_flight: 8192,
             proposal_bytes_in_flight: 64 * mib,
             proposal_within: Duration::from_secs(10),

@@ -102,7 +102,7 @@ pub struct DirectoryArgs {
     #[arg(long, value_name = "TIME-TIME", env = "SWITCHBOARD_ELECTION", default_value = range_text(Settings::default().election), value_parser = range)]
     pub election: (Duration, Duration),
 
-    /// Log entries between snapshots. A snapshot truncates the log and shortens restarts
+    /// Log entries between snapshots, or more for a large state. A snapshot truncates the log
     #[arg(long, value_name = "N", env = "SWITCHBOARD_SNAPSHOT_EVERY", default_value_t = Settings::default().snapshot_every)]
     pub snapshot_every: u64,
 

@@ -86,9 +86,9 @@ use assemble::Components;
 use switchboard_runtime::net::{self, Listener};
 use switchboard_runtime::threads::Threads;
 
-/// Threads reserved for the log and the leases. One applies entries and builds snapshots, another
-/// may wait for it to look up a session, and the third stays free.
-const THREADS: usize = 3;
+/// Threads reserved for the log and the leases. Several would wake each other at each step of an
+/// entry. The one hands its tasks to a spare thread before a large entry, or a wait for the state.
+const THREADS: usize = 1;
 
 /// Longest wait for another node to take over leadership before this node stops.
 const HAND_OVER: Duration = Duration::from_millis(800);

@@ -9,7 +9,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
-use tokio::runtime::{Builder, Handle, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime, RuntimeFlavor};
 use tokio::task::JoinError;
 
 use crate::clock::boottime;
@@ -70,6 +70,12 @@ pub async fn apart<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static)
         return Ok(work());
     }
     tokio::task::spawn_blocking(work).await
+}
+
+/// Runs `work`, which may block, after another thread has taken over the other tasks of this one.
+pub fn in_place<T>(work: impl FnOnce() -> T) -> T {
+    let has_threads = Handle::try_current().is_ok_and(|of| of.runtime_flavor() == RuntimeFlavor::MultiThread);
+    if has_threads { tokio::task::block_in_place(work) } else { work() }
 }
 
 impl Threads {

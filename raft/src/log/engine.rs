@@ -46,6 +46,12 @@ pub(super) enum Record {
 /// Waits for a flush that has begun. The engine can be read meanwhile.
 pub(super) type FlushCompletion = Box<dyn FnOnce() -> io::Result<()> + Send>;
 
+/// Takes the outcome of a flush.
+pub(super) type AfterFlush = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// Part of a flush that the caller's thread has to do. The engine can be read meanwhile.
+pub(super) type FlushRest = Box<dyn FnOnce() + Send>;
+
 /// Entries in order, as they are read.
 pub(super) type Entries<'a> = Box<dyn Iterator<Item = io::Result<(DiskLogId, DiskPayload)>> + 'a>;
 
@@ -60,6 +66,13 @@ pub(super) trait Engine: Send {
     /// Begins to pass everything written on to the system and, with `sync`, to make it survive a
     /// power cut.
     fn flush(&mut self, sync: bool) -> io::Result<FlushCompletion>;
+
+    /// Like [`Self::flush`], with a call for the outcome. An engine with a thread of its own makes
+    /// the call there, which saves the caller's thread a sleep.
+    fn flush_then(&mut self, sync: bool, then: AfterFlush) -> FlushRest {
+        let flushing = self.flush(sync);
+        Box::new(move || then(flushing.and_then(|wait| wait())))
+    }
 
     /// Takes a small step of tidying up, for which nobody waits. Returns whether there is more to
     /// do.

@@ -34,7 +34,7 @@ use std::time::Duration;
 use futures_util::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::{OptionalSend, alias};
-use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -52,7 +52,7 @@ pub(crate) use record::{DiskLogId, DiskVote};
 pub(crate) use record::{DiskPayload, Owner};
 use shared_log::SharedLog;
 use window::{Window, cost};
-use writer::Operation;
+use writer::{Entries, Operation};
 
 /// Size limit for a log that was created and never used. Such a log is far smaller, with either
 /// engine.
@@ -156,16 +156,18 @@ pub(crate) fn open(options: LogOptions<'_>) -> Result<OpenedLog, RecoveryError> 
     }
     let window = load(log.as_ref(), limits.log_cache_bytes).map_err(damaged)?;
     options.counters.on_disk(log.on_disk_bytes());
+    let (operations, queue) = unbounded_channel();
     let shared = Arc::new(SharedLog {
         dir: dir.to_owned(),
         window: Mutex::new(window),
         engine: Mutex::new(Some(log)),
+        operations: operations.downgrade(),
         counters: options.counters,
         space: options.space,
         read_bytes_max: limits.append_bytes_max,
     });
     let (to, closed) = oneshot::channel();
-    let operations = writer::spawn(shared.clone(), mark, to).map_err(fail)?;
+    writer::spawn(shared.clone(), queue, mark, to).map_err(fail)?;
     let closer = LogCloser { operations: operations.clone(), closed };
     Ok(OpenedLog { store: LogStore { shared, operations }, closer, pristine: found.is_pristine() })
 }
@@ -273,6 +275,12 @@ impl LogReader {
         window.vote.zip(window.voted)
     }
 
+    /// Writes the commit mark. Otherwise it waits for the next entry, so that an entry takes one
+    /// pass through the threads of the log, and not two.
+    pub(crate) fn write_commit_mark(&self) {
+        self.shared.write_commit_mark();
+    }
+
     /// Recent duration of a flush.
     pub(crate) fn flush_delay(&self) -> Duration {
         self.shared.counters.flush.estimate()
@@ -347,6 +355,7 @@ impl LogStore {
     }
 
     fn submit(&self, operation: Operation) -> io::Result<()> {
+        self.shared.write_commit_mark();
         self.operations.send(operation).map_err(|_| io::Error::other("the log is closed"))
     }
 
@@ -380,8 +389,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<alias::LogIdOf<TypeConfig>>) -> io::Result<()> {
         let Some(committed) = committed else { return Ok(()) };
-        self.shared.window().committed = Some(committed);
-        self.submit(Operation::Committed((&committed).into()))
+        let mut window = self.shared.window();
+        (window.committed, window.unwritten_mark) = (Some(committed), Some((&committed).into()));
+        Ok(())
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -396,13 +406,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let entries: Vec<Entry> = entries.into_iter().collect();
         let bytes = entries.iter().map(cost).sum();
         let records = entries.iter().map(|entry| ((&entry.log_id).into(), DiskPayload::of(entry))).collect();
-        {
+        let committed = {
             let mut window = self.shared.window();
             for entry in entries {
                 window.push(entry);
             }
-        }
-        self.submit(Operation::Append(records, bytes, callback))
+            window.unwritten_mark.take()
+        };
+        self.submit(Operation::Append(Entries { committed, records, bytes }, callback))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {

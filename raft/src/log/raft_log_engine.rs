@@ -13,7 +13,7 @@ use raft_log::api::raft_log_writer::RaftLogWriter;
 use raft_log::codeq::Span;
 use raft_log::{RaftLog, Segment};
 
-use super::engine::{Engine, Entries, FlushCompletion, LogState, Record, RecoveryError};
+use super::engine::{AfterFlush, Engine, Entries, FlushCompletion, FlushRest, LogState, Record, RecoveryError};
 use super::record::{DiskLogId, DiskPayload, FlushCallback, RaftLogTypes};
 use super::recovery;
 use crate::counters::LogCounters;
@@ -77,7 +77,7 @@ impl RaftLogEngine {
         let damaged = |what: String| RecoveryError::Damaged { file: dir.to_owned(), offset: None, what };
         let found = recovery::prepare(dir, durable)?;
         counters.cut(found.cut);
-        let log = open(dir, limits.log_chunk_bytes, limits.flush_gather).map_err(|e| match e.kind() {
+        let log = open(dir, limits.log_chunk_bytes).map_err(|e| match e.kind() {
             io::ErrorKind::WouldBlock => fail(e),
             _ => damaged(e.to_string()),
         })?;
@@ -117,15 +117,22 @@ impl Engine for RaftLogEngine {
         }
     }
 
-    /// Purged files are removed only after a sync, so that no restart finds a gap.
     fn flush(&mut self, sync: bool) -> io::Result<FlushCompletion> {
+        let (to, flushed) = sync_channel(1);
+        self.flush_then(sync, Box::new(move |outcome| drop(to.send(outcome))))();
+        Ok(Box::new(move || flushed.recv().expect("every flush has an outcome")))
+    }
+
+    /// Purged files are removed only after a sync, so that no restart finds a gap.
+    fn flush_then(&mut self, sync: bool, then: AfterFlush) -> FlushRest {
         #[cfg(test)]
         let sync = sync && !super::tests::power_cut::without_sync();
         self.newest.flush();
-        let (to, flushed) = sync_channel(1);
-        self.log.flush(sync, Some(FlushCallback(to)))?;
-        let ended = || Err(io::Error::other("the log's flush thread ended"));
-        Ok(Box::new(move || flushed.recv().unwrap_or_else(|_| ended())))
+        // This fails only if the thread has ended, which this callback or the next one reports.
+        if let Err(error) = self.log.flush(sync, Some(FlushCallback(Some(then)))) {
+            tracing::error!(%error, "the log's flush thread has ended");
+        }
+        Box::new(|| ())
     }
 
     fn read(&self, range: Range<u64>) -> Entries<'_> {
@@ -159,11 +166,12 @@ impl RaftLogEngine {
 }
 
 /// Opens the engine on prepared files.
-fn open(dir: &Path, chunk_bytes: usize, gather: Duration) -> io::Result<RaftLog<RaftLogTypes>> {
+fn open(dir: &Path, chunk_bytes: usize) -> io::Result<RaftLog<RaftLogTypes>> {
     let dir = dir.to_str().ok_or_else(|| io::Error::new(io::ErrorKind::InvalidInput, "the path is not UTF-8"))?;
     let mut config = raft_log::Config::new(dir);
     config.wal.chunk_max_size = Some(chunk_bytes);
-    config.wal.flush_batch_wait = Some(gather);
+    // The writer gathers records, and flushes them together.
+    config.wal.flush_batch_wait = Some(Duration::ZERO);
     // The default reserves 64 MiB for every file that is replayed.
     config.wal.read_buffer_size = Some(1024 * 1024);
     // `recovery` has cut torn writes already, so whatever the engine can't read now is damage.

@@ -11,6 +11,7 @@ use openraft::EntryPayload;
 use openraft::vote::RaftLeaderId;
 use raft_log::codeq::{Decode, Encode};
 
+use super::engine::AfterFlush;
 use crate::entry::{Data, Entry, LeaderId, LogId, Vote};
 use crate::layout::{self, HasLayout};
 
@@ -49,13 +50,21 @@ impl raft_log::Types for RaftLogTypes {
 }
 
 /// Callback of a flush, called once when the data is on disk or will never be.
-#[derive(Debug)]
-pub(super) struct FlushCallback(pub(super) std::sync::mpsc::SyncSender<io::Result<()>>);
+pub(super) struct FlushCallback(pub(super) Option<AfterFlush>);
 
 impl raft_log::Callback for FlushCallback {
-    fn send(self, outcome: io::Result<()>) {
-        // The writer waits for every flush, so the receiver is gone only when the process ends.
-        raft_log::Callback::send(self.0, outcome);
+    fn send(mut self, outcome: io::Result<()>) {
+        if let Some(then) = self.0.take() {
+            then(outcome);
+        }
+    }
+}
+
+impl Drop for FlushCallback {
+    fn drop(&mut self) {
+        if let Some(then) = self.0.take() {
+            then(Err(io::Error::other("the log's flush thread ended")));
+        }
     }
 }
 

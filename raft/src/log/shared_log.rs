@@ -5,8 +5,11 @@ use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use tokio::sync::mpsc::WeakUnboundedSender;
+
 use super::engine::Engine;
 use super::window::{Window, cost};
+use super::writer::Operation;
 use crate::counters::LogCounters;
 use crate::disk::space::Headroom;
 use crate::entry::{Entry, LogId};
@@ -18,6 +21,8 @@ pub(super) struct SharedLog {
     /// `None` once closed. Locked by the writer while it writes, and by readers of entries that
     /// left the window.
     pub(super) engine: Mutex<Option<Box<dyn Engine>>>,
+    /// Queue of the writer, which only the store and the closer keep open.
+    pub(super) operations: WeakUnboundedSender<Operation>,
     pub(super) counters: Arc<LogCounters>,
     pub(super) space: Arc<Headroom>,
     pub(super) read_bytes_max: usize,
@@ -26,6 +31,16 @@ pub(super) struct SharedLog {
 impl SharedLog {
     pub(super) fn window(&self) -> MutexGuard<'_, Window> {
         self.window.lock().expect("nothing panics while it holds the window")
+    }
+
+    /// Hands the commit mark to the writer, unless it has the latest one. The lock keeps the mark
+    /// ahead of later operations.
+    pub(super) fn write_commit_mark(&self) {
+        let mut window = self.window();
+        if let Some((mark, operations)) = window.unwritten_mark.take().zip(self.operations.upgrade()) {
+            // A closed log needs no mark.
+            let _ = operations.send(Operation::Committed(mark));
+        }
     }
 
     /// Reads entries that left the window.

@@ -9,6 +9,7 @@ use std::ops::Range;
 use openraft::EntryPayload;
 use tokio::time::Instant;
 
+use super::record::DiskLogId;
 use crate::entry::{Entry, LogId, Vote};
 
 /// Memory that an entry takes beyond its data: itself, its place in the queue, and the head of the
@@ -20,6 +21,8 @@ pub(super) struct Window {
     /// Time when openraft saved the vote; `None` if that was before the start.
     pub(super) voted: Option<Instant>,
     pub(super) committed: Option<LogId>,
+    /// The same position until the writer has it.
+    pub(super) unwritten_mark: Option<DiskLogId>,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
     /// Index of `entries[0]`, or of the next entry if there is none. Entries below are in the
@@ -44,6 +47,7 @@ impl Window {
             vote: None,
             voted: None,
             committed: None,
+            unwritten_mark: None,
             purged: None,
             last: None,
             first: 0,

@@ -9,16 +9,17 @@
 use std::io;
 use std::mem::ManuallyDrop;
 use std::sync::Arc;
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Instant;
 
 use openraft::storage::IOFlushed;
+use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::sync::mpsc::error::TryRecvError;
-use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::oneshot;
 use tracing::error;
 
 use super::end::DurableEnd;
-use super::engine::{Engine, FlushCompletion, Record};
+use super::engine::{Engine, FlushRest, Record};
 use super::record::{DiskLogId, DiskPayload, DiskVote};
 use super::shared_log::SharedLog;
 use crate::disk::failure::of_disk;
@@ -34,7 +35,7 @@ type OutcomeSender = oneshot::Sender<io::Result<()>>;
 
 pub(super) enum Operation {
     Vote(DiskVote, OutcomeSender),
-    Append(Vec<(DiskLogId, DiskPayload)>, usize, IOFlushed<TypeConfig>),
+    Append(Entries, IOFlushed<TypeConfig>),
     TruncateAfter(Option<DiskLogId>, OutcomeSender),
     Purge(DiskLogId),
     Committed(DiskLogId),
@@ -42,7 +43,15 @@ pub(super) enum Operation {
     Close,
     /// Stalls the disk until the other end is dropped.
     #[cfg(test)]
-    Stall(std::sync::mpsc::Receiver<()>),
+    Stall(Receiver<()>),
+}
+
+/// Entries to append.
+pub(super) struct Entries {
+    /// Commit mark that precedes them, and shares their write.
+    pub(super) committed: Option<DiskLogId>,
+    pub(super) records: Vec<(DiskLogId, DiskPayload)>,
+    pub(super) bytes: usize,
 }
 
 /// Caller that waits until a batch is on disk.
@@ -53,7 +62,7 @@ enum FlushWaiter {
 
 impl FlushWaiter {
     fn answer(self, outcome: &io::Result<()>) {
-        let outcome = outcome.as_ref().map_err(|e| io::Error::new(e.kind(), e.to_string())).copied();
+        let outcome = outcome.as_ref().map_err(copy).copied();
         match self {
             // A caller that has gone belonged to a replica that is shutting down.
             FlushWaiter::Caller(to) => {
@@ -68,24 +77,26 @@ impl FlushWaiter {
 /// closes the engine and notifies `closed`.
 pub(super) fn spawn(
     shared: Arc<SharedLog>,
+    queue: UnboundedReceiver<Operation>,
     durable: DurableEnd,
     closed: oneshot::Sender<()>,
-) -> io::Result<UnboundedSender<Operation>> {
-    let (operations, queue) = unbounded_channel();
-    let writer = Writer { shared: shared.clone(), durable, queue, written: 0 };
+) -> io::Result<()> {
+    let flushes = sync_channel(1);
+    flushes.0.send((durable, Ok(()))).expect("the receiver is here");
+    let writer = Writer { shared: shared.clone(), queue, flushes, failure: None, written: 0 };
     #[cfg(feature = "simulation")]
     if crate::blocking::is_simulated() {
         tokio::spawn(async move {
             writer.run_simulated().await;
             close(&shared, closed);
         });
-        return Ok(operations);
+        return Ok(());
     }
     std::thread::Builder::new().name("raft-log".to_owned()).spawn(move || {
         writer.run();
         close(&shared, closed);
     })?;
-    Ok(operations)
+    Ok(())
 }
 
 fn close(shared: &SharedLog, closed: oneshot::Sender<()>) {
@@ -100,10 +111,16 @@ fn close(shared: &SharedLog, closed: oneshot::Sender<()>) {
     let _ = closed.send(());
 }
 
+/// End mark of the log, with the outcome of the flush that has had it.
+type EndedFlush = (DurableEnd, io::Result<()>);
+
 struct Writer {
     shared: Arc<SharedLog>,
-    durable: DurableEnd,
     queue: UnboundedReceiver<Operation>,
+    /// Each flush takes the end mark and returns it here, so the next one begins after it.
+    flushes: (SyncSender<EndedFlush>, Receiver<EndedFlush>),
+    /// Error that has ended this log, and answers every further operation.
+    failure: Option<io::Error>,
     /// The engine has every entry below this index.
     written: u64,
 }
@@ -120,31 +137,63 @@ struct Batch {
 
 /// A batch that was written, and whose flush is in progress.
 struct BatchFlush {
-    flushing: FlushCompletion,
+    shared: Arc<SharedLog>,
+    batch: Batch,
+    durable: DurableEnd,
     end: u64,
     on_disk: u64,
+    written: u64,
     at: Instant,
     /// The same moment by the clock of other waits, which may be simulated.
     waited_since: tokio::time::Instant,
 }
 
+impl BatchFlush {
+    /// Records the outcome, and reports it to everyone who waits for it.
+    fn settle(mut self, flushed: io::Result<()>) -> EndedFlush {
+        let outcome = flushed.and_then(|()| self.record());
+        if let Err(e) = &outcome {
+            fail(&self.shared, e);
+        }
+        for waiting in self.batch.waiting {
+            waiting.answer(&outcome);
+        }
+        (self.durable, outcome)
+    }
+
+    fn record(&mut self) -> io::Result<()> {
+        if self.batch.must_sync {
+            self.durable.reached(self.end)?;
+            self.shared.counters.flush.measured(self.waited_since.elapsed());
+            self.shared.counters.synced(self.at.elapsed(), self.batch.entries, self.on_disk);
+        }
+        self.shared.window().written_below(self.written);
+        Ok(())
+    }
+}
+
+fn fail(shared: &SharedLog, error: &io::Error) {
+    error!(dir = %shared.dir.display(), %error, "the log can't be written; this node must end");
+    shared.counters.fail(&of_disk(&shared.dir, error));
+}
+
+fn copy(error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), error.to_string())
+}
+
 impl Writer {
     fn run(mut self) {
-        loop {
-            let first = match self.next() {
-                Ok(Some(first)) => first,
-                Ok(None) => return,
-                Err(e) => return self.end(&e),
-            };
-            let mut batch = Batch::default();
-            let begun = self.begin(first, &mut batch);
-            let outcome = begun.and_then(|begun| self.finish(begun, &batch));
-            match self.settle(&outcome, batch) {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(e) => return self.end(&e),
+        while let Some(first) = self.next() {
+            let (rest, goes_on) = self.begin(first);
+            rest();
+            if !goes_on {
+                break;
             }
+            // Also under load, so that the work left for `tidy` does not grow.
+            self.tidy();
         }
+        // A failure is reported already.
+        let _ = self.last_flush();
     }
 
     /// As `run`, but as a task, on a disk that takes simulated time.
@@ -152,116 +201,84 @@ impl Writer {
     async fn run_simulated(mut self) {
         let disk = super::memory::Disk::below(&self.shared.dir);
         while let Some(first) = self.queue.recv().await {
-            let mut batch = Batch::default();
-            let begun = self.begin(first, &mut batch);
+            let (rest, goes_on) = self.begin(first);
             disk.work().await;
-            let outcome = begun.and_then(|begun| self.finish(begun, &batch));
-            match self.settle(&outcome, batch) {
-                Ok(true) => {}
-                Ok(false) => return,
-                Err(e) => {
-                    self.fail(&e);
-                    while let Some(operation) = self.queue.recv().await {
-                        if !refuse(operation, &e) {
-                            return;
-                        }
-                    }
-                    return;
-                }
+            rest();
+            if !goes_on {
+                return;
             }
-        }
-    }
-
-    /// Reports the outcome of a batch to everyone who waits for it. Returns whether to go on. An
-    /// error ends this log.
-    fn settle(&self, outcome: &io::Result<()>, batch: Batch) -> io::Result<bool> {
-        if let Err(e) = outcome {
-            error!(dir = %self.shared.dir.display(), error = %e, "the log can't be written; this node must end");
-            self.shared.counters.fail(&of_disk(&self.shared.dir, e));
-        }
-        for waiting in batch.waiting {
-            waiting.answer(outcome);
-        }
-        if batch.close {
-            return Ok(false);
-        }
-        match outcome {
-            Err(e) => Err(io::Error::new(e.kind(), e.to_string())),
-            // Also under load, so that the work left for `tidy` does not grow.
-            Ok(()) => self.tidy().map(|_| true),
         }
     }
 
     /// Next operation; `None` when there will be none. The engine tidies up in small steps in the
     /// meantime.
-    fn next(&mut self) -> io::Result<Option<Operation>> {
+    fn next(&mut self) -> Option<Operation> {
         loop {
             match self.queue.try_recv() {
-                Ok(operation) => return Ok(Some(operation)),
-                Err(TryRecvError::Disconnected) => return Ok(None),
-                Err(TryRecvError::Empty) if self.tidy()? => {}
-                Err(TryRecvError::Empty) => return Ok(self.queue.blocking_recv()),
+                Ok(operation) => return Some(operation),
+                Err(TryRecvError::Disconnected) => return None,
+                Err(TryRecvError::Empty) if self.tidy() => {}
+                Err(TryRecvError::Empty) => return self.queue.blocking_recv(),
             }
         }
     }
 
-    /// Takes one step of tidying. Returns whether there is more to do.
-    fn tidy(&self) -> io::Result<bool> {
+    /// Takes one step of tidying, unless the log has failed. Returns whether there is more to do.
+    fn tidy(&mut self) -> bool {
         let mut engine = self.shared.engine.lock().expect("the engine's lock is never poisoned");
-        engine.as_mut().map_or(Ok(false), |log| log.tidy())
+        let Some(log) = engine.as_mut().filter(|_| self.shared.counters.failure().is_none()) else { return false };
+        log.tidy().unwrap_or_else(|error| {
+            fail(&self.shared, &error);
+            self.failure = Some(error);
+            false
+        })
     }
 
-    /// Ends this log after an error, which answers every further operation.
-    fn end(mut self, error: &io::Error) {
-        self.fail(error);
-        while self.queue.blocking_recv().is_some_and(|operation| refuse(operation, error)) {}
+    /// Waits for the end of the latest flush, and takes the end mark from it.
+    fn last_flush(&mut self) -> io::Result<DurableEnd> {
+        if let Some(error) = &self.failure {
+            return Err(copy(error));
+        }
+        let (durable, outcome) = self.flushes.1.recv().expect("the writer has a sender itself");
+        self.failure = outcome.as_ref().err().map(copy);
+        outcome.map(|()| durable)
     }
 
-    fn fail(&self, error: &io::Error) {
-        error!(%error, "the log can't be written; this node must end");
-        self.shared.counters.fail(error);
-    }
-
-    /// Writes the operations that have arrived, and begins to flush them.
-    fn begin(&mut self, first: Operation, batch: &mut Batch) -> io::Result<BatchFlush> {
+    /// Writes the operations that have arrived, and begins to flush them. Returns the rest of that
+    /// flush, and whether more operations may follow.
+    fn begin(&mut self, first: Operation) -> (FlushRest, bool) {
+        let durable = match self.last_flush() {
+            Ok(durable) => durable,
+            Err(error) => return (Box::new(|| ()), refuse(first, &error)),
+        };
         let shared = self.shared.clone();
         // Entries wait here until there is space for them. No lock is held meanwhile.
         let room = match &first {
-            Operation::Append(_, bytes, _) => shared.space.wait_for_log_room(*bytes as u64),
+            Operation::Append(entries, _) => shared.space.wait_for_log_room(entries.bytes as u64),
             _ => shared.space.log_room(),
         };
         let mut engine = shared.engine.lock().expect("the engine's lock is never poisoned");
-        let Some(log) = engine.as_mut() else {
-            return Err(io::Error::other("the log is closed"));
-        };
-        let mut next = Some(first);
-        let mut failed = Ok(());
+        let log = engine.as_mut().expect("the engine is closed after the writer has ended");
+        let (mut batch, mut next, mut failed) = (Batch::default(), Some(first), Ok(()));
         while let Some(operation) = next {
             // After an error the rest of the batch is only collected, so that everyone gets an
             // answer.
-            let written = self.write_one(log.as_mut(), operation, batch);
+            let written = self.write_one(log.as_mut(), operation, &mut batch);
             failed = failed.and(written);
             let bytes_max = (BATCH_BYTES_MAX as u64).min(room);
             let full = batch.operations >= BATCH_OPERATIONS_MAX || batch.bytes as u64 >= bytes_max || batch.close;
             next = if full { None } else { self.queue.try_recv().ok() };
         }
-        failed?;
+        let (must_sync, goes_on, ended) = (batch.must_sync, !batch.close, self.flushes.0.clone());
         let (at, waited_since) = (Instant::now(), tokio::time::Instant::now());
-        let flushing = log.flush(batch.must_sync)?;
-        Ok(BatchFlush { flushing, end: log.end(), on_disk: log.on_disk_bytes(), at, waited_since })
-    }
-
-    /// Waits until a batch is flushed. Readers of old entries may use the engine while the disk
-    /// works.
-    fn finish(&mut self, begun: BatchFlush, batch: &Batch) -> io::Result<()> {
-        (begun.flushing)()?;
-        if batch.must_sync {
-            self.durable.reached(begun.end)?;
-            self.shared.counters.flush.measured(begun.waited_since.elapsed());
-            self.shared.counters.synced(begun.at.elapsed(), batch.entries, begun.on_disk);
+        let (end, on_disk, written) = (log.end(), log.on_disk_bytes(), self.written);
+        let flush = BatchFlush { shared: shared.clone(), batch, durable, end, on_disk, written, at, waited_since };
+        // The writer waits for this flush before it ends.
+        let settle = move |flushed| drop(ended.send(flush.settle(flushed)));
+        match failed {
+            Ok(()) => (log.flush_then(must_sync, Box::new(settle)), goes_on),
+            failed => (Box::new(move || settle(failed)), goes_on),
         }
-        self.shared.window().written_below(self.written);
-        Ok(())
     }
 
     fn write_one(&mut self, log: &mut dyn Engine, operation: Operation, batch: &mut Batch) -> io::Result<()> {
@@ -272,13 +289,14 @@ impl Writer {
                 batch.must_sync = true;
                 log.write(Record::Vote(vote))?;
             }
-            Operation::Append(entries, bytes, callback) => {
+            Operation::Append(Entries { committed, records, bytes }, callback) => {
                 batch.waiting.push(FlushWaiter::Append(callback));
                 batch.must_sync = true;
                 batch.bytes += bytes;
-                batch.entries += entries.len() as u64;
-                let next = entries.last().map(|(id, _)| id.index + 1);
-                log.write(Record::Append(entries))?;
+                batch.entries += records.len() as u64;
+                let next = records.last().map(|(id, _)| id.index + 1);
+                mark_committed(log, committed)?;
+                log.write(Record::Append(records))?;
                 self.written = next.unwrap_or(self.written);
             }
             Operation::TruncateAfter(keep, to) => {
@@ -293,16 +311,12 @@ impl Writer {
                 purge(log, upto)?;
                 self.written = self.written.max(upto.index + 1);
             }
-            Operation::Committed(id) => {
-                // This mark only shortens a restart. It must not run ahead of the entries.
-                let log_state = log.log_state();
-                if Some(id) <= log_state.last && Some(id) > log_state.committed {
-                    log.write(Record::Committed(id))?;
-                }
-            }
+            Operation::Committed(id) => mark_committed(log, Some(id))?,
             Operation::Close => {
                 batch.must_sync = true;
                 batch.close = true;
+                let committed = self.shared.window().unwritten_mark.take();
+                mark_committed(log, committed)?;
             }
             #[cfg(test)]
             Operation::Stall(until) => {
@@ -315,16 +329,23 @@ impl Writer {
 
 /// Answers an operation with the error that ended the log. Returns whether there may be more.
 fn refuse(operation: Operation, error: &io::Error) -> bool {
-    let failed = Err(io::Error::new(error.kind(), error.to_string()));
+    let failed = Err(copy(error));
     match operation {
         Operation::Vote(_, to) | Operation::TruncateAfter(_, to) => FlushWaiter::Caller(to).answer(&failed),
-        Operation::Append(_, _, callback) => FlushWaiter::Append(callback).answer(&failed),
+        Operation::Append(_, callback) => FlushWaiter::Append(callback).answer(&failed),
         Operation::Close => return false,
         #[cfg(test)]
         Operation::Stall(_) => {}
         Operation::Purge(_) | Operation::Committed(_) => {}
     }
     true
+}
+
+/// Writes the commit mark, which only shortens a restart. It must not run ahead of the entries.
+fn mark_committed(log: &mut dyn Engine, mark: Option<DiskLogId>) -> io::Result<()> {
+    let log_state = log.log_state();
+    let mark = mark.filter(|_| mark <= log_state.last && mark > log_state.committed);
+    mark.map_or(Ok(()), |id| log.write(Record::Committed(id)))
 }
 
 fn next_index(id: Option<DiskLogId>) -> u64 {

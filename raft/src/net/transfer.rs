@@ -2,6 +2,7 @@
 //! time.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use futures_util::{FutureExt, SinkExt, StreamExt};
@@ -16,6 +17,9 @@ use crate::entry::{SnapshotMeta, TypeConfig, Vote};
 use crate::snapshot::{SnapshotFile, Snapshots};
 
 const CHECKSUM_BYTES: usize = 4;
+
+/// Lowest rate at which a receiver installs a snapshot: a fortieth of the usual one.
+const INSTALLED_BYTES_PER_S: u64 = 1 << 20;
 
 /// Sends a snapshot and waits until the receiver has installed or refused it. An early answer ends
 /// the transfer.
@@ -39,8 +43,8 @@ pub(super) async fn send(
         }
         Deadline::after(limits.idle_max).limit(wire.send(chunk)).await.map_err(timed_out)??;
     }
-    let answer =
-        Deadline::after(limits.snapshot_install_within).limit(wire_next(wire, decoder)).await.map_err(timed_out)??;
+    let within = limits.snapshot_install_within + Duration::from_secs(bytes / INSTALLED_BYTES_PER_S);
+    let answer = Deadline::after(within).limit(wire_next(wire, decoder)).await.map_err(timed_out)??;
     answered(answer)
 }
 

@@ -160,7 +160,7 @@ async fn contradictory_settings_are_refused() {
     let mut joins_and_founds = cluster.settings(1);
     joins_and_founds.join = true;
     assert!(matches!(refused(&mut cluster, joins_and_founds).await, StartError::Settings(_)));
-    let mut no_gather = cluster.settings(1);
-    no_gather.limits.flush_gather = std::time::Duration::ZERO;
-    assert!(matches!(refused(&mut cluster, no_gather).await, StartError::Settings(_)));
+    let mut no_chunks = cluster.settings(1);
+    no_chunks.limits.snapshot_chunk_bytes = 0;
+    assert!(matches!(refused(&mut cluster, no_chunks).await, StartError::Settings(_)));
 }

@@ -157,6 +157,28 @@ async fn what_is_kept_for_a_slow_member_has_a_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_state_waits_for_a_log_of_half_its_size() {
+    let mut cluster = Cluster::new([1]);
+    let every = 100;
+    cluster.limits =
+        Limits { snapshot_every_entries: every, entries_kept_after_snapshot: 0, large_snapshot_bytes: 0, ..small() };
+    cluster.start_all().await;
+    let raft = cluster.raft(cluster.leader().await);
+    // The state has 4 MiB, and the entries that follow it at least half as much.
+    let filled = cluster.fill(128, 32 << 10, 128).await;
+    cluster.fill(every as usize, 32 << 10, 128).await;
+    until("a snapshot has the whole state", || raft.status().snapshot.filter(|index| *index >= filled)).await;
+    until("the log is small", || (cluster.log_bytes_on_disk(1) < 2 << 20).then_some(())).await;
+    let built = raft.counters().snapshots_built.count;
+    for _ in 0..10 * every {
+        cluster.set("small", "x").await;
+    }
+    assert!(raft.counters().snapshots_built.count <= built + 1, "a thousand small entries are worth no snapshot");
+    let last = cluster.fill(every as usize, 32 << 10, 128).await;
+    until("large entries are", || raft.status().snapshot.filter(|index| *index + every > last)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_snapshot_that_travels_slowly_is_followed_by_entries() {
     let (mut cluster, away, _) = with_one_away().await;
     cluster.stop_all().await;

@@ -8,17 +8,20 @@ pub(super) mod watch;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::{Extension, Router};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_api::{TrustedProcess, telemetry};
 use switchboard_peer::links::{CallerLimit, Identity, IncomingLink, Reply, TaggedAnswer, greet};
 use switchboard_raft::Raft;
-use switchboard_runtime::net::framed::{self, FrameReader};
+use switchboard_runtime::net::framed::{self, Encoded, FrameReader};
 use switchboard_runtime::net::http::{Proxies, ServeLimits, serve_stream};
 use switchboard_runtime::net::tls::PeerName;
 use switchboard_runtime::net::{self, Listener, ReadHalf, WriteHalf};
+use switchboard_runtime::own_wakes;
 use switchboard_store::embedded;
 use switchboard_wire::peer::{ClusterMark, Failure, Hello, Purpose, Response, Term};
 use switchboard_wire::request::{DirectoryRequest, RequestFrame};
@@ -31,7 +34,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::leases::crash_detection::{StreamSessions, Suspects};
-use crate::requests::Requests;
+use crate::requests::{Requests, StartedRequest};
 use relay::Relay;
 use watch::Watches;
 
@@ -205,7 +208,7 @@ impl PeerListener {
         writer: WriteHalf,
     ) -> io::Result<()> {
         let mut kept = StreamSessions::default();
-        let ended = self.control(caller.as_ref(), version, reader, writer, &mut kept).await;
+        let ended = own_wakes::absorbing(pin!(self.control(caller.as_ref(), version, reader, writer, &mut kept))).await;
         self.suspects.tell(kept);
         ended
     }
@@ -221,32 +224,45 @@ impl PeerListener {
         kept: &mut StreamSessions,
     ) -> io::Result<()> {
         let (answers, mut queue) = mpsc::channel(ANSWERS_MAX);
-        let mut under_way = JoinSet::new();
+        // A batch only waits for its entry, which is worth no task.
+        let (mut batches, mut others) = (FuturesUnordered::new(), JoinSet::new());
         let writing = framed::write_all(writer, &mut queue, WRITE_STALL);
         tokio::pin!(writing);
         loop {
             tokio::select! {
                 written = &mut writing => return written,
-                Some(_) = under_way.join_next() => {}
-                frame = reader.next::<<Reply as TaggedAnswer>::Request>(), if under_way.len() < REQUESTS_IN_FLIGHT_MAX => {
+                Some(()) = batches.next() => {}
+                Some(_) = others.join_next() => {}
+                frame = reader.next::<<Reply as TaggedAnswer>::Request>(), if batches.len() + others.len() < REQUESTS_IN_FLIGHT_MAX => {
                     let Some(RequestFrame { id, request }) = frame? else { return Ok(()) };
                     kept.note(&request);
                     let begun = check_name(caller, &request).and_then(|()| self.requests.begin(request));
-                    let (requests, answers) = (self.requests.clone(), answers.clone());
-                    under_way.spawn(async move {
-                        let result = match begun {
-                            Ok(begun) => requests.finish(begun, version).await,
-                            Err(failure) => Err(requests.refuse(failure).await),
-                        };
-                        let term = Some(Term(requests.raft.status().term));
-                        let answer = Reply { response: Response { id, result }, term };
-                        // The link may have ended.
-                        let _ = answers.send(framed::encode(&answer)).await;
-                    });
+                    if let Ok(StartedRequest::Batch(..)) = begun {
+                        batches.push(answer(&self.requests, (id, version), begun, &answers));
+                    } else {
+                        let (requests, answers) = (self.requests.clone(), answers.clone());
+                        others.spawn(async move { answer(&requests, (id, version), begun, &answers).await });
+                    }
                 }
             }
         }
     }
+}
+
+/// Completes the request with this number, for a caller that speaks this version.
+async fn answer(
+    requests: &Requests,
+    (id, version): (u64, u8),
+    begun: Result<StartedRequest, Failure>,
+    answers: &mpsc::Sender<Encoded<Reply>>,
+) {
+    let result = match begun {
+        Ok(begun) => requests.finish(begun, version).await,
+        Err(failure) => Err(requests.refuse(failure).await),
+    };
+    let answer = Reply { response: Response { id, result }, term: Some(Term(requests.raft.term())) };
+    // The link may have ended.
+    let _ = answers.send(framed::encode(&answer)).await;
 }
 
 /// Refuses the session of a gateway under a name that its certificate does not have. Sessions of

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use switchboard_directory::{
     AppCommand, AppOutboxes, Command, Directory, Entry, Event, FORM_3, FORM_8, FORM_11, MessageRules, Outcome,
     Revision, add_changes,
@@ -15,6 +16,7 @@ use switchboard_directory::{
 use switchboard_push::view::{FormerConnections, Reachability, Waiters};
 use switchboard_raft::{Formats, FrozenState, StateMachine};
 use switchboard_runtime::lock::Lock;
+use switchboard_runtime::threads;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
@@ -28,6 +30,10 @@ use crate::metrics::OpMetrics;
 /// replaced one by one. Only entries that need it use it, so that an earlier release can take over
 /// a state without them.
 pub(crate) const FORMATS: Formats = Formats { oldest: FORM_3, newest: FORM_11, writes: FORM_3 };
+
+/// Wait for the lock of the state after which a thread hands its other tasks over. Heartbeats must
+/// not wait for a reader that has lost its processor.
+const LOCK_PATIENCE: Duration = Duration::from_millis(5);
 
 /// The directory behind the log. Readers share a lock with the only writer, which holds the lock
 /// for one entry at a time. The lock is fair, so readers get their turn between consecutive
@@ -143,7 +149,11 @@ impl ReplicatedDirectory {
     /// Locks the current state for reading. Hold the lock only briefly, because applying waits for
     /// it.
     pub(crate) fn read(&self) -> RwLockReadGuard<'_, Directory> {
-        self.directory.read()
+        self.directory.try_read_for(LOCK_PATIENCE).unwrap_or_else(|| threads::in_place(|| self.directory.read()))
+    }
+
+    fn write(&self) -> RwLockWriteGuard<'_, Directory> {
+        self.directory.try_write_for(LOCK_PATIENCE).unwrap_or_else(|| threads::in_place(|| self.directory.write()))
     }
 
     /// Copy of the current state, which no longer changes.
@@ -233,7 +243,7 @@ impl StateMachine for ReplicatedDirectory {
             )
         })?;
         let mut applied = {
-            let mut directory = self.directory.write();
+            let mut directory = self.write();
             let applied = directory.apply(index, &entry);
             self.show_rules(&directory);
             self.departed.note(index, &applied.events);
@@ -279,7 +289,7 @@ impl StateMachine for ReplicatedDirectory {
 
     fn applied(&self, index: Revision) {
         {
-            let mut directory = self.directory.write();
+            let mut directory = self.write();
             directory.advance(index);
             self.awaited.reached(&directory);
         }
@@ -297,7 +307,7 @@ impl StateMachine for ReplicatedDirectory {
         }
         restored.advance(index);
         let former = {
-            let mut directory = self.directory.write();
+            let mut directory = self.write();
             let former = std::mem::replace(&mut *directory, restored);
             self.departed.note_gap(index);
             self.waiters.note_gap();

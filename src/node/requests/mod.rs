@@ -190,7 +190,8 @@ impl Requests {
                 Ok((_, other)) => unreachable!("a batch has the outcome of a batch, not {other:?}"),
                 Err(failure) => Err(failure),
             },
-            StartedRequest::Rest(request) => self.carry_out(request, version).await,
+            // Boxed, so that the future of a batch stays small.
+            StartedRequest::Rest(request) => Box::pin(self.carry_out(request, version)).await,
         };
         match result {
             Ok(answer) => Ok(answer),
