@@ -24,6 +24,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
+use switchboard_deadline::Deadline;
 use switchboard_directory::{Directory, Epoch, Revision};
 use switchboard_peer::lease::stall_grace;
 use switchboard_raft::{Leadership, Raft};
@@ -35,7 +36,7 @@ use crate::log::replicated::ReplicatedDirectory;
 use releases::Lag;
 use switchboard_wire::peer::{Answer, Failure};
 
-/// Time in which arriving renewals share one confirmation.
+/// Shortest time between two confirmations. Renewals that arrive meanwhile share the next one.
 const RENEWAL_WINDOW: Duration = Duration::from_millis(20);
 
 /// Interval at which punctual renewals of our own gateways share one confirmation. They have most
@@ -272,8 +273,9 @@ impl Leases {
     }
 }
 
-/// Waits for further renewals that can share the confirmation of the `waiting` ones.
-async fn gather(queue: &mut mpsc::Receiver<Renewal>, waiting: &mut Vec<Renewal>) {
+/// Waits for further renewals that can share the confirmation of the `waiting` ones. If one of them
+/// is in a hurry, the wait ends at `earliest`.
+async fn gather(queue: &mut mpsc::Receiver<Renewal>, waiting: &mut Vec<Renewal>, earliest: Deadline) {
     let mut tick = std::pin::pin!(clock::tick(PUNCTUAL_WINDOW));
     let mut is_punctual = waiting.iter().all(|renewal| renewal.is_punctual);
     while is_punctual {
@@ -285,7 +287,9 @@ async fn gather(queue: &mut mpsc::Receiver<Renewal>, waiting: &mut Vec<Renewal>)
             }
         }
     }
-    tokio::time::sleep(RENEWAL_WINDOW).await;
+    if !earliest.has_passed() {
+        earliest.passed().await;
+    }
 }
 
 /// Acknowledges renewals. One ReadIndex round confirms all renewals of a short window. Then their
@@ -299,12 +303,14 @@ pub(super) async fn acknowledge(
 ) {
     let renewed = metrics::counter!("switchboard_lease_renewals_total", "process" => process);
     let mut waiting: Vec<Renewal> = Vec::new();
+    let mut earliest = Deadline::after(Duration::ZERO);
     loop {
         if waiting.is_empty() {
             if queue.recv_many(&mut waiting, RENEWALS_WAITING_MAX).await == 0 {
                 return;
             }
-            gather(&mut queue, &mut waiting).await;
+            gather(&mut queue, &mut waiting, earliest).await;
+            earliest = Deadline::after(RENEWAL_WINDOW);
         } else {
             tokio::time::sleep(DECISION_PAUSE).await;
         }
