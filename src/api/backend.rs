@@ -127,14 +127,16 @@ pub trait Backend: Send + Sync + 'static {
         None
     }
 
-    /// Members of all presence channels, as new as [`Self::view`].
-    fn members(&self) -> Members {
-        self.state().map(|state| state.members().clone()).unwrap_or_default()
+    /// Members of at least these presence channels, as new as [`Self::view`]. `None` if this
+    /// process does not hold them, and no node answers.
+    fn members<'a>(&'a self, _topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>> {
+        Box::pin(ready(Some(self.state().map(|state| state.members().clone()).unwrap_or_default())))
     }
 
-    /// Names of all topics with this prefix and with subscribers, as new as [`Self::view`].
-    fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
-        self.state().map(|state| state.topics(prefix).map(|topic| topic.topic).collect()).unwrap_or_default()
+    /// Names of all topics with this prefix and with subscribers, as new as [`Self::view`]. `None`
+    /// if this process does not hold all topics.
+    fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
+        self.state().map(|state| state.topics(prefix).map(|topic| topic.topic).collect())
     }
 
     /// Sends a request about its own connections to a gateway. `None` if the gateway is unreachable

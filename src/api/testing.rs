@@ -153,7 +153,8 @@ impl TestBackend {
             }
             // All connections of a gateway count as subscribed to its topics.
             Target::Topic(topic) => {
-                let epochs: Vec<Epoch> = self.view.subscribed(topic).value.iter().map(|(epoch, _)| *epoch).collect();
+                let epochs: Vec<Epoch> =
+                    self.view.subscribed(topic).unwrap().value.iter().map(|(epoch, _)| *epoch).collect();
                 let AtRevision { mut value, revision } = self.view.scan(None, 1000);
                 value.retain(|found| epochs.contains(&found.id.epoch));
                 AtRevision { value, revision }
@@ -272,13 +273,13 @@ impl View for TestView {
         &self.reachability
     }
 
-    fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {
+    fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<switchboard_push::view::Sessions>> {
         let directory = self.directory.lock().unwrap();
         let session = |epoch| Some((epoch, Arc::clone(directory.session(epoch)?.session)));
-        AtRevision {
+        Some(AtRevision {
             value: directory.sessions_of(topic).into_iter().filter_map(session).collect(),
             revision: directory.revision(),
-        }
+        })
     }
 
     fn message_rules(&self) -> Arc<MessageRules> {

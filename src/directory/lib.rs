@@ -30,6 +30,7 @@ mod interner;
 mod invariants;
 mod keys;
 pub mod limits;
+mod name_set;
 mod outcome;
 mod ownership;
 mod packed;
@@ -49,6 +50,7 @@ mod snapshot;
 mod state;
 mod streams;
 mod subject;
+mod topic_map;
 mod topics;
 mod urls;
 mod user_connections;
@@ -81,6 +83,7 @@ pub use rules::{MessageRule, RuleCommand, RuleRefused};
 pub use snapshot::SnapshotError;
 pub use state::Directory;
 pub use streams::{Retention, StoreChoice, Stream, StreamKind, StreamName};
+pub use topic_map::TopicMap;
 pub use webhooks::{
     DeadLetter, Failing, FeedPlace, Registered, Secret, Webhook, WebhookRefused, WebhookReport, trim_letters,
 };

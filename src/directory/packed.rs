@@ -202,11 +202,11 @@ impl Serialize for PackedConnection<'_> {
     }
 }
 
-/// Unread rest of a record. Reading beyond its end panics, because this file wrote the record.
-struct RecordReader<'a>(&'a [u8]);
+/// Unread rest of a record. Reading beyond its end panics, because this package wrote it.
+pub(super) struct RecordReader<'a>(pub(super) &'a [u8]);
 
 impl<'a> RecordReader<'a> {
-    fn take(&mut self, count: usize) -> &'a [u8] {
+    pub(super) fn take(&mut self, count: usize) -> &'a [u8] {
         let (taken, rest) = self.0.split_at(count);
         self.0 = rest;
         taken
@@ -220,7 +220,7 @@ impl<'a> RecordReader<'a> {
         self.array::<1>()[0]
     }
 
-    fn varint(&mut self) -> u64 {
+    pub(super) fn varint(&mut self) -> u64 {
         let mut value = 0;
         for shift in (0..).step_by(7) {
             let byte = self.byte();
@@ -253,17 +253,17 @@ impl<'a> RecordReader<'a> {
     }
 }
 
-fn text(bytes: &[u8]) -> &str {
+pub(super) fn text(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).expect("it was packed from a text")
 }
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     put_varint(out, text.len() as u64);
     out.extend(text.as_bytes());
 }
 
 /// Writes seven bits for each byte, the lowest first. The top bit says that more bytes follow.
-fn put_varint(out: &mut Vec<u8>, mut value: u64) {
+pub(super) fn put_varint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);
         value >>= 7;

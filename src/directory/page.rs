@@ -176,7 +176,7 @@ fn encode_end(end: usize) -> [u8; END_BYTES] {
 }
 
 /// Replaces a range of bytes, and moves the bytes after it.
-fn replace(bytes: &mut Vec<u8>, old: Range<usize>, new: &[u8]) {
+pub(super) fn replace(bytes: &mut Vec<u8>, old: Range<usize>, new: &[u8]) {
     let (before, end) = (bytes.len(), old.start + new.len());
     let after = before - old.len() + new.len();
     if after > before {
@@ -197,7 +197,7 @@ fn make_room(bytes: &mut Vec<u8>, more: usize) {
 /// Shrinks the block by moving it to a smaller one. Shrinking in place would leave a hole after it,
 /// too small for a growing page: after some hours of connects and disconnects such holes can take
 /// twice as much memory as the connections.
-fn give_back(bytes: &mut Vec<u8>) {
+pub(super) fn give_back(bytes: &mut Vec<u8>) {
     let fitting = capacity_for(bytes.len());
     if bytes.capacity() > fitting + fitting / 4 {
         let mut smaller = Vec::with_capacity(fitting);

@@ -221,21 +221,8 @@ impl Directory {
 
     /// Topics that begin with `prefix` and have subscribers in a live session, ordered by name.
     pub fn topics(&self, prefix: &str) -> impl Iterator<Item = Topic> {
-        let prefix: Arc<str> = prefix.into();
-        let mut pairs = self.topics.from(Arc::clone(&prefix)).peekable();
-        std::iter::from_fn(move || {
-            loop {
-                let (topic, _) = pairs.peek().filter(|(topic, _)| topic.starts_with(&*prefix))?;
-                let topic = Arc::clone(topic);
-                let mut sessions = Vec::new();
-                while let Some((_, epoch)) = pairs.next_if(|(of, _)| *of == topic) {
-                    sessions.extend(self.sessions.contains_key(epoch).then_some(*epoch));
-                }
-                if !sessions.is_empty() {
-                    return Some(Topic { topic, sessions });
-                }
-            }
-        })
+        let topics = self.topics.grouped(prefix.into(), |epoch| self.sessions.contains_key(&epoch));
+        topics.take_while(move |of| of.topic.starts_with(prefix))
     }
 
     /// Number of topics. While [`Self::ended_sessions`] is not empty, this includes topics whose
@@ -249,10 +236,12 @@ impl Directory {
         self.topics.sessions(&topic.into()).filter(|epoch| self.sessions.contains_key(epoch)).collect()
     }
 
-    /// Topics of a live session ordered by name, starting after the topic `after`.
+    /// Topics of a live session ordered by name, starting after the topic `after`. The first call
+    /// after a change copies all topics; [`Self::topics`] and [`Self::sessions_of`] do not.
     pub fn topics_of(&self, epoch: Epoch, after: Option<&Arc<str>>) -> impl Iterator<Item = &Arc<str>> {
         let alive = self.sessions.contains_key(&epoch);
-        alive.then(|| self.topics.of_session(epoch, after)).into_iter().flatten()
+        let pairs = alive.then(|| self.topics.unpacked()).into_iter().flatten();
+        pairs.filter(move |(topic, of)| *of == epoch && Some(topic) > after).map(|(topic, _)| topic)
     }
 
     /// Topics that an ended session had, each as an [`Event::TopicLeft`]. The counterpart of
@@ -261,7 +250,7 @@ impl Directory {
         self.ended.get(&epoch).into_iter().flat_map(move |ended| {
             let gateway = &ended.session.gateway;
             self.topics.of_session(epoch, after).map(move |topic| Event::TopicLeft {
-                topic: Arc::clone(topic),
+                topic: topic.into(),
                 epoch,
                 gateway: Arc::clone(gateway),
             })
@@ -334,9 +323,8 @@ impl Directory {
     pub fn state_bytes(&self) -> u64 {
         // A session and the record of its gateway.
         const SESSION_BYTES: u64 = 512;
-        // From the sizes of the structures: a pair of topic and session in both indexes; a contest
-        // with its two connections, a ban, or a webhook without its dead letters.
-        const TOPIC_BYTES: u64 = 128;
+        // From the sizes of the structures: a contest with its two connections, a ban, or a webhook
+        // without its dead letters.
         const INVOLVED_BYTES: u64 = 256;
         let sessions = (self.sessions.len() + self.gateways.len()) as u64;
         // A key, an audit record or an app, without its texts.
@@ -348,7 +336,8 @@ impl Directory {
         self.pages.state_bytes()
             + self.users.state_bytes()
             + sessions * SESSION_BYTES
-            + (self.topics.len() + self.members.0.len()) as u64 * TOPIC_BYTES
+            + self.topics.state_bytes()
+            + self.members.0.state_bytes()
             + (self.involved.len() + self.bans.len() + self.revocations.len() + self.webhooks.len()) as u64
                 * INVOLVED_BYTES
             + records * RECORD_BYTES

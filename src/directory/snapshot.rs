@@ -218,10 +218,10 @@ impl Directory {
             blocks.put(&Record::Involved { id: *id, involved: involved.clone() })?;
         }
         for (topic, epoch) in self.topics.iter() {
-            blocks.put(&Record::Topic { topic: Arc::clone(topic), epoch: *epoch })?;
+            blocks.put(&Record::Topic { topic: topic.into(), epoch })?;
         }
-        for (topic, epoch) in self.members.pairs() {
-            blocks.put(&Record::Membership { topic: Arc::clone(topic), epoch: *epoch })?;
+        for (topic, epoch) in self.members.0.iter() {
+            blocks.put(&Record::Membership { topic: topic.into(), epoch })?;
         }
         self.write_outboxes(&mut blocks)?;
         self.write_rules(&mut blocks)?;
@@ -463,7 +463,7 @@ impl SnapshotLoader {
 
     fn take_membership(&mut self, topic: &Arc<str>, epoch: Epoch) -> Result<(), &'static str> {
         let state = &mut self.state;
-        ascends(state.members.0.last(), &(Arc::clone(topic), epoch))?;
+        ascends(state.members.0.last().as_ref(), &(topic, epoch))?;
         Membership::of(topic).ok_or("a membership can't be read")?;
         if let Some(alive) = state.sessions.get_mut(&epoch) {
             Arc::make_mut(alive).topics += 1;
@@ -506,7 +506,7 @@ impl SnapshotLoader {
 
     fn take_topic(&mut self, topic: &Arc<str>, epoch: Epoch) -> Result<(), &'static str> {
         let state = &mut self.state;
-        ascends(state.topics.last(), &(Arc::clone(topic), epoch))?;
+        ascends(state.topics.last().as_ref(), &(topic, epoch))?;
         if let Some(alive) = state.sessions.get_mut(&epoch) {
             Arc::make_mut(alive).topics += 1;
         } else if !state.ended.contains_key(&epoch) {

@@ -25,7 +25,7 @@ use super::revocations::RevocationEntry;
 use super::rules::index::MessageRules;
 use super::scope;
 use super::sessions::{Incumbent, SessionDelta, SessionDeltas, SessionState, UnreclaimedSession};
-use super::topics::Topics;
+use super::topic_map::TopicMap;
 use super::user_connections::ConnectionsOfUser;
 use super::users::{UserIndex, hash_of};
 use super::webhooks::Registered;
@@ -48,7 +48,7 @@ pub struct Directory {
     pub(super) contests: OrdMap<Arc<str>, Arc<Contest>>,
     /// Connections in a contest, and connections that their gateways are asked to close.
     pub(super) involved: OrdMap<ConnectionId, ContestEntry>,
-    pub(super) topics: Topics,
+    pub(super) topics: TopicMap,
     pub(super) bans: ExpiringEntries<BanEntry>,
     pub(super) revocations: ExpiringEntries<RevocationEntry>,
     /// Drains, by name of the gateway.
@@ -271,7 +271,7 @@ impl Directory {
         for id in slice {
             self.take(id);
         }
-        let topics: Vec<_> = self.topics.of_session(epoch, None).take(limit).cloned().collect();
+        let topics: Vec<_> = self.topics.of_session(epoch, None).take(limit).map(Arc::from).collect();
         for topic in &topics {
             self.move_topic(topic, epoch, Movement::Departure);
         }

@@ -95,11 +95,11 @@ impl Backend for GatewayBackend {
         self.directory.apps().is_in_use()
     }
 
-    fn members(&self) -> Members {
-        self.peers.replica.members()
+    fn members<'a>(&'a self, topics: &'a [Arc<str>]) -> BoxFuture<'a, Option<Members>> {
+        Box::pin(self.peers.replica.members(topics))
     }
 
-    fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
+    fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
         self.peers.replica.occupied(prefix)
     }
 

@@ -258,7 +258,7 @@ pub struct PeerLimits {
     /// stream.
     pub deliveries_max: usize,
     /// Requests of one stream that are being answered. With that many the gateway does not read the
-    /// stream. Most of them wait for a change of a topic's subscribers.
+    /// stream. Calls and waits for changes of subscribers do not count.
     pub questions_max: usize,
     /// Longest wait for the replica to reach the revision at which targets were resolved.
     pub reach: Duration,

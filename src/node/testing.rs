@@ -14,7 +14,7 @@ use crate::feed::{Feeds, history};
 use crate::links::watch::{lookups, snapshot};
 use switchboard_api::{Feed, FeedError, FeedRequest, History};
 use switchboard_directory::{Applied, Directory, Entry, Revision};
-use switchboard_push::view::FormerConnections;
+use switchboard_push::view::{FormerConnections, Reachability};
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::peer::WatchFrame;
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
@@ -117,8 +117,8 @@ impl LoneNode {
     }
 
     /// Creates the filter of a new watch.
-    pub fn filter(&self) -> LoneFilter {
-        LoneFilter(Interest::new(&self.hub.interests))
+    pub fn filter(&self, asks_for_topics: bool) -> LoneFilter {
+        LoneFilter(Interest::new(&self.hub.interests, asks_for_topics))
     }
 
     /// Watch frames with the changes after `cursor`, for at most `limit` retained revisions, and a
@@ -145,10 +145,9 @@ impl LoneNode {
     }
 
     /// Frames of a snapshot, as a watch sends them.
-    pub fn snapshot(&self, with_connections: bool) -> Vec<WatchFrame> {
+    pub fn snapshot(&self, with_connections: bool, with_topics: bool) -> Vec<WatchFrame> {
         let mut frames = vec![snapshot::sessions(&self.directory, &crate::log::url_cipher::UrlCipher::default())];
-        let mut topics = self.directory.topics("");
-        frames.extend(std::iter::from_fn(|| snapshot::topics(&mut topics)));
+        frames.extend(with_topics.then(|| snapshot::all_topics(&self.directory, true)).into_iter().flatten());
         let mut after = None;
         while with_connections && let Some((last, chunk)) = snapshot::chunk(&self.directory, after) {
             frames.push(chunk);
@@ -158,25 +157,29 @@ impl LoneNode {
         frames
     }
 
-    /// Carries out a request of a watcher, with pages of `page` connections.
-    pub fn take(
-        &self,
-        LoneFilter(interest): &mut LoneFilter,
-        request: WatchRequest,
-        page: usize,
-    ) -> Option<WatchAnswer> {
+    /// Carries out a request of a watcher, with pages of `page` connections or topics.
+    pub fn take(&self, LoneFilter(interest): &mut LoneFilter, request: WatchRequest, page: usize) -> Vec<WatchAnswer> {
         match request {
-            WatchRequest::Stamp(_) | WatchRequest::IdleStamp(_) | WatchRequest::Reach(_) => {}
-            WatchRequest::Load(after) => return Some(snapshot::page(&self.directory, after, page)),
+            WatchRequest::Stamp(_)
+            | WatchRequest::IdleStamp(_)
+            | WatchRequest::Reach(_)
+            | WatchRequest::Begin { .. } => {}
+            WatchRequest::Load(after) => return vec![snapshot::page(&self.directory, after, page)],
+            WatchRequest::LoadTopics(after) => {
+                return vec![snapshot::topic_page(&self.directory, after.as_ref(), page)];
+            }
+            WatchRequest::FindTopics { topics, keep } => {
+                return lookups::topics(&self.directory, &Reachability::default(), &topics, keep.then_some(interest));
+            }
             WatchRequest::Find { whom, keep } => {
                 let departed = FormerConnections::default();
-                return Some(lookups::answer(&self.directory, &departed, whom, keep.then_some(interest)).0);
+                return vec![lookups::answer(&self.directory, &departed, whom, keep.then_some(interest)).0];
             }
             WatchRequest::Keep(users) => interest.keep(&users),
             WatchRequest::Forget(users) => interest.forget(&users),
             WatchRequest::Filter(gateway) => interest.filter(gateway),
         }
-        None
+        Vec::new()
     }
 
     #[cfg(test)]

@@ -313,10 +313,19 @@ impl Directory {
     /// # Errors
     /// If that node can't be reached or refuses the watch.
     pub async fn watch(&self, from: WatchFrom) -> std::io::Result<WatchStream> {
+        self.open_watch(from, false).await
+    }
+
+    /// Like [`Self::watch`]. With `asks_for_topics`, a node of this release sends topics on
+    /// request.
+    #[doc(hidden)]
+    pub async fn open_watch(&self, from: WatchFrom, asks_for_topics: bool) -> std::io::Result<WatchStream> {
         let node = self.next_node();
         let hello = self.hello(Purpose::Watch(from));
         // Any node is suitable, so this one is skipped if there is no direct connection to it.
-        let opened = WatchStream::open(node.clone(), &hello, Deadline::after(CONNECT_TIMEOUT), self.clone()).await;
+        let opened =
+            WatchStream::open(node.clone(), (&hello, asks_for_topics), Deadline::after(CONNECT_TIMEOUT), self.clone())
+                .await;
         let watch = opened.inspect_err(|error| self.trouble.note(&node, error.into()))?;
         let met = self.meet(watch.node(), watch.cluster());
         met.inspect(|()| self.trouble.reached(&node)).map(|()| watch).map_err(std::io::Error::other)

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use super::Directory;
 use switchboard_wire::frames::{EarlierWatchMessage, WatchMessage};
 use switchboard_wire::peer::{ClusterMark, Hello, Purpose, Stamp, WatchFrame, WatchFrom};
-use switchboard_wire::versions::{CONFIRMED_WATCHES, KEYS, WATCH_REQUESTS};
+use switchboard_wire::versions::{CONFIRMED_WATCHES, KEYS, TOPIC_REQUESTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
 
 /// Requests that wait for the writer.
@@ -107,7 +107,7 @@ fn start_writer<T: Frame + 'static>(to: WriteHalf, tasks: &mut JoinSet<()>) -> m
 impl WatchStream {
     pub(super) async fn open(
         node: String,
-        hello: &Hello,
+        (hello, asks_for_topics): (&Hello, bool),
         deadline: Deadline,
         directory: Directory,
     ) -> io::Result<Self> {
@@ -130,6 +130,9 @@ impl WatchStream {
             WATCH_REQUESTS.. => Queue::Requests(start_writer(dialed.writer, &mut tasks)),
             _ => Queue::Stamps(start_writer(dialed.writer, &mut tasks)),
         });
+        if version >= TOPIC_REQUESTS {
+            requests.try_request(&WatchRequest::Begin { asks_for_topics });
+        }
         let reader = dialed.reader;
         Ok(Self { reader, version, requests, node, cluster, directory, lists_revocations: false, _writer: tasks })
     }
@@ -208,6 +211,12 @@ impl WatchStream {
     /// Cluster of the node, and its revision when the watch began.
     pub(super) fn cluster(&self) -> Option<ClusterMark> {
         self.cluster
+    }
+
+    /// Version of the protocol.
+    #[doc(hidden)]
+    pub fn version(&self) -> u8 {
+        self.version
     }
 
     /// Address of the node.

@@ -23,7 +23,7 @@ use switchboard_wire::delivery::{
 
 use crate::request::{PushRefused, PushReport, PushRequest, PushResult, Target};
 use crate::router::{GatewayBatch, Local, Router, Terms};
-use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, View};
+use crate::view::{AtRevision, FreshnessError, LINEARIZE_MAX, Need, TopicSessions, View};
 
 /// Gateway that may have recipients, with its part of the rate.
 #[derive(Debug, Clone)]
@@ -44,7 +44,7 @@ struct Progress(Vec<(Gateway, DeliveryResult)>);
 impl<V: View, L: Local> Router<V, L> {
     /// Sends broadcasts in order, with one result for each request.
     pub(super) async fn broadcast(&self, requests: &[PushRequest], terms: Terms<'_>) -> Batch<PushResult> {
-        let before: Vec<_> = requests.iter().map(|request| self.gateways(request)).collect();
+        let before = self.resolve_gateways(requests).await;
         let mut known: Vec<Progress> = requests.iter().map(|_| Progress::default()).collect();
         self.broadcast_to(requests, before.iter().map(|at| at.value.clone()), &mut known, terms).await;
         if known.iter().all(Progress::is_settled) {
@@ -53,7 +53,7 @@ impl<V: View, L: Local> Router<V, L> {
         }
         self.count_reresolve(if known.iter().any(|known| known.0.is_empty()) { "miss" } else { "unreachable" });
         let confirmed = self.view.refresh(LINEARIZE_MAX).await;
-        let after: Vec<_> = requests.iter().map(|request| self.gateways(request)).collect();
+        let after = self.resolve_gateways(requests).await;
         if confirmed.is_ok() {
             let live = self.view.sessions().value.into_iter().map(|(epoch, ..)| epoch).collect();
             let attempts = known.iter_mut().zip(before.iter().zip(&after));
@@ -65,12 +65,12 @@ impl<V: View, L: Local> Router<V, L> {
         answers.map(|((request, known), at)| known.conclude(request, at.revision, confirmed)).collect()
     }
 
-    /// Whether a broadcast would leave out a topic of its list, or one to everybody a custom
+    /// Whether a broadcast might leave out a topic of its list, or one to everybody a custom
     /// gateway without connections. The first subscriber of a topic and the first connection of a
     /// user are confirmed at once, so only a linearizable read allows that.
     pub(super) fn skips_a_receiver(&self, requests: &[PushRequest]) -> bool {
         let mut listed = requests.iter().flat_map(|request| request.target.listed_topics());
-        if listed.any(|topic| self.view.subscribed(topic).value.is_empty()) {
+        if listed.any(|topic| self.view.subscribed(topic).is_none_or(|at| at.value.is_empty())) {
             return true;
         }
         requests.iter().filter(|request| request.target == Target::All).any(|request| {
@@ -79,21 +79,34 @@ impl<V: View, L: Local> Router<V, L> {
         })
     }
 
-    /// Gateways that may have recipients.
-    fn gateways(&self, request: &PushRequest) -> AtRevision<Vec<Gateway>> {
+    /// Gateways that may have recipients, for each request.
+    async fn resolve_gateways(&self, requests: &[PushRequest]) -> Vec<AtRevision<Vec<Gateway>>> {
+        let topics: Vec<_> = requests.iter().flat_map(|request| request.target.topics()).collect();
+        let mut found = TopicSessions::find_all(&*self.view, topics, Need::Recurring).await.into_iter();
+        let resolve =
+            |request: &PushRequest| self.gateways(request, found.by_ref().take(request.target.topics().len()));
+        requests.iter().map(resolve).collect()
+    }
+
+    /// Gateways that may have recipients. `found` has the sessions of each topic of the request.
+    fn gateways(
+        &self,
+        request: &PushRequest,
+        mut found: impl Iterator<Item = TopicSessions>,
+    ) -> AtRevision<Vec<Gateway>> {
         let rate = u64::from(request.rate_per_s);
         let part = |share: u64, of: u64| match rate {
             0 => 0,
             rate => u32::try_from(rate * share / of.max(1)).unwrap_or(u32::MAX).max(1),
         };
         match &request.target {
-            Target::Topic(topic) => {
-                let AtRevision { value, revision } = self.view.subscribed(topic);
+            Target::Topic(_) => {
+                let TopicSessions { sessions: value, revision, .. } = found.next().expect("the request has a topic");
                 let rate_per_s = part(1, value.len() as u64);
                 let gateway = |(epoch, session)| Gateway::new(epoch, session, rate_per_s, revision);
                 AtRevision { value: value.into_iter().map(gateway).collect(), revision }
             }
-            Target::Topics(topics) => self.gateways_of_list(topics),
+            Target::Topics(_) => gateways_of_list(found.collect()),
             Target::Session(epoch) => {
                 let AtRevision { value, revision } = self.view.session(*epoch);
                 let value = value.filter(|session| session.attachment.is_some() && session.serves(app_of(request)));
@@ -123,21 +136,6 @@ impl<V: View, L: Local> Router<V, L> {
         }
     }
 
-    /// Gateways with subscribers of any of these topics, at the oldest revision of the reads.
-    fn gateways_of_list(&self, topics: &[Arc<str>]) -> AtRevision<Vec<Gateway>> {
-        let (revision, mut gateways) = (self.view.revision(), BTreeMap::new());
-        for (position, topic) in topics.iter().enumerate() {
-            for (epoch, session) in self.view.subscribed(topic).value {
-                gateways
-                    .entry(epoch)
-                    .or_insert_with(|| Gateway::new(epoch, session, 0, revision))
-                    .topics
-                    .push(position);
-            }
-        }
-        AtRevision { value: gateways.into_values().collect(), revision }
-    }
-
     /// Sends each message to its gateways, and waits for all answers. Each gateway gets its
     /// messages in order.
     async fn broadcast_to(
@@ -164,6 +162,17 @@ impl<V: View, L: Local> Router<V, L> {
                 .extend(results.iter_mut().map(std::mem::take).reduce(merge).map(|result| (gateway, result)));
         }
     }
+}
+
+/// Gateways with subscribers of any of the topics, at the oldest revision of the reads.
+fn gateways_of_list(topics: Vec<TopicSessions>) -> AtRevision<Vec<Gateway>> {
+    let (revision, mut gateways) = (topics.iter().map(|of| of.revision).min().unwrap_or_default(), BTreeMap::new());
+    for (position, topic) in topics.into_iter().enumerate() {
+        for (epoch, session) in topic.sessions {
+            gateways.entry(epoch).or_insert_with(|| Gateway::new(epoch, session, 0, revision)).topics.push(position);
+        }
+    }
+    AtRevision { value: gateways.into_values().collect(), revision }
 }
 
 /// App of a push to all clients or to a session.

@@ -1,28 +1,46 @@
-//! Calls to gateways of the cluster. They have links of their own, so that no push and no query
-//! shares a limit or a queue with them.
+//! Queries that stay open for minutes: calls, and waits for a change of a topic's subscribers. They
+//! have links of their own, so that no push and no other query shares a limit or a queue with them.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use switchboard_deadline::Deadline;
-use switchboard_peer::links::RequestLink;
+use switchboard_directory::{AttachmentId, Epoch, Session};
+use switchboard_peer::links::{RequestLink, TaggedAnswer};
+use switchboard_runtime::clock::millis;
+use switchboard_runtime::random;
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
 use switchboard_wire::frames::{QueryAnswer, QueryRequest};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 use switchboard_wire::versions::CALLS;
 
-use crate::links::{ANSWER_GRACE, GatewayPeer, QueryLinks};
+use crate::links::{ANSWER_GRACE, GatewayLinks, GatewayPeer, QueryLinks};
 
 type Link = Arc<RequestLink<QueryAnswer>>;
 
-/// Links for calls.
+/// Time after which one of our gateways answers although the subscribers are the same. The link
+/// itself notices a silent gateway.
+const WAIT_AT_GATEWAY: Duration = Duration::from_secs(1800);
+
+/// The same for a process behind a session stream, which keeps a cancelled wait until its end.
+const WAIT_AT_PROCESS: Duration = Duration::from_secs(120);
+
+/// The same for a gateway of an earlier release, where such a wait takes the place of other
+/// queries.
+const WAIT_AT_EARLIER_RELEASE: Duration = Duration::from_secs(10);
+
+/// Time beside such a wait for the answer.
+const CHANGE_GRACE: Duration = Duration::from_secs(10);
+
+/// Links for calls and for waits.
 #[derive(Debug)]
-pub(super) struct CallLinks {
+pub struct CallLinks {
     links: QueryLinks,
     cancellations: TaskSet,
 }
 
-/// Call that has left. Dropping it without an outcome cancels it at its gateway.
+/// Query that has left. Dropping it without an outcome cancels it at its gateway.
 struct SentCall<'a> {
     /// Link and number of the request, until the outcome is known.
     request: Option<(Link, u64)>,
@@ -30,8 +48,44 @@ struct SentCall<'a> {
 }
 
 impl CallLinks {
-    pub(super) fn new(links: QueryLinks) -> Self {
-        Self { links, cancellations: TaskSet::new("cancellations of calls") }
+    /// Creates links of their own for the process of `beside`.
+    pub fn new<A: TaggedAnswer>(beside: &GatewayLinks<A>) -> Self {
+        Self { links: beside.another(), cancellations: TaskSet::new("cancellations of calls") }
+    }
+
+    /// Asks a session for the subscribers of a topic, as soon as their version is not `known`.
+    /// `None` if the session can't be reached.
+    pub async fn subscribers(
+        &self,
+        (epoch, session): (Epoch, &Session),
+        topic: Arc<str>,
+        known: Option<u64>,
+    ) -> Option<GatewayAnswer> {
+        let link =
+            self.links.open(&GatewayPeer::carrier_of(session).or_else(|| GatewayPeer::of(session))?, None).await?;
+        let wait = match &session.attachment {
+            _ if link.version() < CALLS => WAIT_AT_EARLIER_RELEASE,
+            Some(_) => WAIT_AT_PROCESS,
+            None => WAIT_AT_GATEWAY,
+        };
+        let wait = random::jittered(wait, 0.2);
+        let ask = GatewayAsk::Presence { topic, known, timeout_ms: u32::try_from(millis(wait)).unwrap_or(u32::MAX) };
+        if link.version() < CALLS {
+            return self.links.ask_session(epoch, session, ask, wait + CHANGE_GRACE).await;
+        }
+        let ask = match &session.attachment {
+            Some(of) => GatewayAsk::Carried(AttachmentId { epoch, number: of.number }, Box::new(ask)),
+            None => ask,
+        };
+        let answered = async {
+            let pending = link.send(|id| QueryRequest::new(link.version(), id, ask)).await;
+            let mut sent =
+                SentCall { request: Some((Arc::clone(&link), pending.id())), cancellations: &self.cancellations };
+            let answer = pending.answer().await;
+            sent.request = None;
+            answer.ok().map(GatewayAnswer::from)
+        };
+        Deadline::after(wait + CHANGE_GRACE).limit(answered).await.ok()?
     }
 
     /// Returns the link to a gateway that knows calls.

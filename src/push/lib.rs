@@ -48,6 +48,7 @@ pub mod trace;
 pub mod view;
 
 pub use call::{CallFailure, CallReport, CallRequest, CallResult};
+pub use call_links::CallLinks;
 pub use deliver_url::TAKES_BATCHES;
 pub use departure::Departure;
 pub use links::{GatewayPeer, Links, QueryLinks};

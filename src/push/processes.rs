@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use crate::request::{Processes, PushRefused, PushReport, PushRequest, PushResult, Target};
 use crate::router::{GatewayBatch, Local, Router, Terms};
-use crate::view::View;
+use crate::view::{Need, TopicSessions, View};
 
 /// Time for earlier batches to reach a process through its former carrier.
 const HANDOVER: Duration = Duration::from_millis(50);
@@ -39,10 +39,10 @@ impl<V: View, L: Local> Router<V, L> {
         terms: Terms<'_>,
         is_stale: bool,
     ) -> Batch<PushResult> {
-        let (mut revision, mut batches, mut all) = self.resolve_processes(requests, is_stale);
+        let (mut revision, mut batches, mut all) = self.resolve_processes(requests, is_stale).await;
         if self.view.reachability().has_attached_within(HANDOVER) {
             Box::pin(sleep(HANDOVER)).await;
-            (revision, batches, all) = self.resolve_processes(requests, is_stale);
+            (revision, batches, all) = self.resolve_processes(requests, is_stale).await;
         }
         terms.departure.into_iter().for_each(|departure| departure.expect(batches.len()));
         self.send_all(&mut batches, terms).await;
@@ -58,18 +58,27 @@ impl<V: View, L: Local> Router<V, L> {
         all.into_iter().map(conclude).collect()
     }
 
-    fn resolve_processes(
+    async fn resolve_processes(
         &self,
         requests: &[PushRequest],
         is_stale: bool,
     ) -> (Revision, Batch<GatewayBatch>, Batch<Receivers>) {
         let (resolved, mut batches) = (self.view.revision(), Batch::new());
         let lacks_joins = is_stale || self.view.outage().has_ended_within(CATCH_UP);
-        let resolve = |PushRequest { target, message, .. }: &PushRequest| {
-            let Target::Processes(processes) = target else { unreachable!("the run has one kind of target") };
-            let Processes { topics, fallback, sender } = &**processes;
-            let more_topics: Vec<_> = topics.iter().chain(fallback.iter().filter(|_| lacks_joins)).cloned().collect();
-            let mut sessions = self.sessions_on_streams(&more_topics);
+        // A partial replica has to hold the fallback before it is needed.
+        let finds_fallback = lacks_joins || !self.view.holds_all_topics();
+        let topics: Vec<_> = requests.iter().flat_map(|request| processes_of(request).named(finds_fallback)).collect();
+        let mut found = TopicSessions::find_all(&*self.view, topics, Need::Recurring).await.into_iter();
+        let resolve = |request: &PushRequest| {
+            let (processes @ Processes { topics, sender, .. }, message) = (processes_of(request), &request.message);
+            let mut of_topics: Batch<_> = found.by_ref().take(processes.named(finds_fallback).count()).collect();
+            let fallback = (of_topics.len() > topics.len()).then(|| of_topics.pop()).flatten();
+            let fallback = fallback.filter(|_| lacks_joins || of_topics.iter().any(|of| !of.is_exact));
+            // The processes of the fallback stand in for those of unknown topics.
+            of_topics.retain(|of| of.is_exact || fallback.is_none());
+            let more_topics = processes.named(fallback.is_some()).cloned().collect();
+            let sessions = of_topics.into_iter().chain(fallback).flat_map(|of| of.sessions);
+            let mut sessions: BTreeMap<_, _> = sessions.filter(|(_, session)| session.attachment.is_some()).collect();
             let is_sender = |_: &Epoch, of: &mut Arc<Session>| {
                 sender.as_ref().is_some_and(|(name, nonce)| (name, nonce) == (&of.gateway, &of.nonce))
             };
@@ -86,10 +95,16 @@ impl<V: View, L: Local> Router<V, L> {
         let all = requests.iter().map(resolve).collect();
         (resolved, batches, all)
     }
+}
 
-    fn sessions_on_streams(&self, topics: &[Arc<str>]) -> BTreeMap<Epoch, Arc<Session>> {
-        let subscribed = topics.iter().flat_map(|topic| self.view.subscribed(topic).value);
-        subscribed.filter(|(_, session)| session.attachment.is_some()).collect()
+fn processes_of(request: &PushRequest) -> &Processes {
+    let Target::Processes(processes) = &request.target else { unreachable!("the run has one kind of target") };
+    processes
+}
+
+impl Processes {
+    fn named(&self, with_fallback: bool) -> impl Iterator<Item = &Arc<str>> {
+        self.topics.iter().chain(self.fallback.as_ref().filter(|_| with_fallback))
     }
 }
 

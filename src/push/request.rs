@@ -130,6 +130,11 @@ impl Target {
         matches!(self, Self::Processes(_))
     }
 
+    /// Topics of a push to one topic or to a list.
+    pub(crate) fn topics(&self) -> &[Arc<str>] {
+        if let Self::Topic(topic) = self { std::slice::from_ref(topic) } else { self.listed_topics() }
+    }
+
     /// Topics of a push to a list; none for other pushes.
     pub(crate) fn listed_topics(&self) -> &[Arc<str>] {
         match self {

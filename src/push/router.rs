@@ -133,7 +133,7 @@ impl<V: View, L: Local> Router<V, L> {
         store: Arc<dyn MessageStore>,
         process: Arc<str>,
     ) -> Self {
-        let (call_links, call_http) = (CallLinks::new(links.another()), http.clone().without_attempt_limit());
+        let (call_links, call_http) = (CallLinks::new(&links), http.clone().without_attempt_limit());
         let notices = MissedNotices::new(http.clone(), links.another(), Arc::<V>::clone(&view), Arc::clone(&process));
         let reattachments = Reattachments::default();
         let sockets = Arc::clone(&local);

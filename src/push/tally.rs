@@ -157,12 +157,10 @@ fn gateways_of(view: &dyn View, target: &Target) -> Vec<Arc<str>> {
         }
         Target::Connection(id) => view.session(id.epoch).value.into_iter().collect(),
         Target::Session(epoch) => view.session(*epoch).value.into_iter().collect(),
-        Target::Topics(_) | Target::Processes(_) => {
-            let sessions: BTreeMap<_, _> =
-                target.listed_topics().iter().flat_map(|topic| view.subscribed(topic).value).collect();
-            sessions.into_values().collect()
+        Target::Topic(_) | Target::Topics(_) | Target::Processes(_) => {
+            let held = target.topics().iter().filter_map(|topic| view.subscribed(topic));
+            held.flat_map(|at| at.value).collect::<BTreeMap<_, _>>().into_values().collect()
         }
-        Target::Topic(topic) => view.subscribed(topic).value.into_iter().map(|(_, session)| session).collect(),
         Target::All => {
             let sessions = view.sessions().value.into_iter();
             sessions.filter(|(.., count)| *count > 0 || !view.holds_all()).map(|(_, session, _)| session).collect()

@@ -153,13 +153,13 @@ impl View for LaggingView {
         AtRevision { value, revision: known.revision() }
     }
 
-    fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {
+    fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<view::Sessions>> {
         let known = self.known.lock().unwrap();
         let session = |epoch| Some((epoch, Arc::clone(known.session(epoch)?.session)));
-        AtRevision {
+        Some(AtRevision {
             value: known.sessions_of(topic).into_iter().filter_map(session).collect(),
             revision: known.revision(),
-        }
+        })
     }
 
     fn drains(&self) -> Drains {

@@ -3,6 +3,7 @@
 
 mod outage;
 mod reachability;
+mod topics;
 mod waiters;
 
 use std::collections::BTreeMap;
@@ -19,8 +20,8 @@ use switchboard_wire::peer::Who;
 pub use crate::recovery::former_connections::{FormerConnections, RESUME_WINDOW_MAX};
 pub use outage::Outage;
 pub use reachability::{Confirmation, Reachability, VIEW_AGE_MAX};
-pub(crate) use waiters::UserChanges;
-pub use waiters::Waiters;
+pub use topics::{Need, Sessions, TopicSessions};
+pub use waiters::{NameChanges, Waiters};
 
 /// Longest wait for a linearizable read. A healthy group answers within milliseconds, and an
 /// election takes less than a second.
@@ -129,7 +130,7 @@ pub enum FreshnessError {
 
 /// Read access to the directory. Callers first wait for the freshness that they need, with
 /// [`View::linearize`] or [`View::reach`]. Reads then come from memory and do not wait, except for
-/// users whom this process does not hold and has to request.
+/// users and topics that this process does not hold and has to request.
 pub trait View: Send + Sync + 'static {
     /// Live connections of users, each ordered by grant. The result has one value for each user, in
     /// order.
@@ -190,9 +191,23 @@ pub trait View: Send + Sync + 'static {
     /// Calls that wait for changes of their users.
     fn waiters(&self) -> &Waiters;
 
-    /// Live sessions with subscribers of a topic, ordered by epoch. Every process holds these in
-    /// memory.
-    fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>>;
+    /// Live sessions with subscribers of a topic. `None` if the topic is not in memory;
+    /// [`TopicSessions`] covers that case.
+    fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<Sessions>>;
+
+    /// Whether [`View::subscribed`] has every topic.
+    fn holds_all_topics(&self) -> bool {
+        true
+    }
+
+    /// Asks a node for the sessions of each topic. `None` without an answer.
+    fn look_up_topics<'a>(
+        &'a self,
+        _topics: &'a [Arc<str>],
+        _need: Need,
+    ) -> BoxFuture<'a, Option<Vec<AtRevision<Sessions>>>> {
+        Box::pin(std::future::ready(None))
+    }
 
     /// Message rules of all apps, at least as new as the connections.
     fn message_rules(&self) -> Arc<MessageRules> {

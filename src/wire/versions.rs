@@ -58,3 +58,6 @@ pub const CALLS: u8 = 14;
 
 /// First version with session streams.
 pub const SESSION_STREAMS: u8 = 14;
+
+/// First version in which a watcher can do without all topics, and asks for those that it needs.
+pub const TOPIC_REQUESTS: u8 = 14;

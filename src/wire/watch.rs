@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use switchboard_directory::{ApiKey, AppChange, Connection, ConnectionId, Revision, Revocation, RuleChange};
+use switchboard_directory::{ApiKey, AppChange, Connection, ConnectionId, Epoch, Revision, Revocation, RuleChange};
 
 use super::peer::{FoundUsers, Who};
 
@@ -86,8 +86,8 @@ pub struct RuleChanges {
 /// Frame from a watcher to its node. Before version 11 a watcher sends only a
 /// [`Stamp`](super::peer::Stamp).
 ///
-/// The node counts how often it was asked to keep each user: a filtered watch has the changes of a
-/// user while that number is above 0.
+/// The node counts how often it was asked to keep each name: a filtered watch has the changes of
+/// the user and of the topic with that name while the number is above 0.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WatchRequest {
     /// Stamp, which the node echoes after a linearizable read.
@@ -105,14 +105,33 @@ pub enum WatchRequest {
         /// Whether to keep each user that the answer names.
         keep: bool,
     },
-    /// Keeps these users once more.
+    /// Keeps these names once more.
     Keep(Vec<Arc<str>>),
-    /// Keeps these users once less.
+    /// Keeps these names once less.
     Forget(Vec<Arc<str>>),
     /// Leaves out changes of connections, except those of this gateway, those of kept users, and
     /// takeovers. `None` ends the filter.
     Filter(Option<Arc<str>>),
+    /// First request of every watch since version 14. The node sends nothing before it.
+    Begin {
+        /// Whether the watcher asks for topics. Then a snapshot has none, and a filter leaves out
+        /// their changes, except those of this gateway and those of kept topics.
+        asks_for_topics: bool,
+    },
+    /// Asks for the [`WatchAnswer::TopicPage`] after this name. Since version 14.
+    LoadTopics(Option<Arc<str>>),
+    /// Asks for topics, and is answered with [`WatchAnswer::FoundTopics`]. Since version 14.
+    FindTopics {
+        /// Topics to find.
+        topics: Vec<Arc<str>>,
+        /// Whether to keep each of them.
+        keep: bool,
+    },
 }
+
+/// Topics and memberships, each with its sessions, as in
+/// [`SnapshotTopics`](super::peer::WatchFrame::SnapshotTopics).
+pub type TopicList = Vec<(Arc<str>, Vec<Epoch>)>;
 
 /// Answer to a [`WatchRequest`], in the order of the requests. It follows all changes up to its
 /// revision, and precedes all later ones.
@@ -139,6 +158,26 @@ pub enum WatchAnswer {
     /// Precedes a `Found` that may lack connections that ended up to this revision. Since version
     /// 14.
     FormerGap(Revision),
+    /// Memberships and topics, ordered by name.
+    TopicPage {
+        /// Revision of the page.
+        revision: Revision,
+        /// Those after the requested name, without a gap.
+        topics: TopicList,
+        /// Whether more follow.
+        more: bool,
+    },
+    /// Part of the answer to [`WatchRequest::FindTopics`].
+    FoundTopics {
+        /// Revision of all parts.
+        revision: Revision,
+        /// Requested topics that have sessions, and the memberships in them.
+        topics: TopicList,
+        /// Requested topics that a session has left so recently that senders may not know.
+        just_left: Vec<Arc<str>>,
+        /// Whether another part follows.
+        more: bool,
+    },
 }
 
 /// Connection that ended recently, and whose client may resume.

@@ -5,15 +5,20 @@ use std::sync::Arc;
 
 use fastrand::Rng;
 use serde_json::Value;
+use switchboard_directory::scope::Membership;
 use switchboard_directory::{
-    Ban, Batch, Command, Connection, ConnectionId, Directory, Drain, DrainMark, DrainPlan, Entry, Event,
-    GatewayAddresses, Handover, Op, OpenSession, Per, Policy, Reason, Register, Revision,
+    AppCommand, Ban, Batch, Command, Connection, ConnectionId, Directory, Drain, DrainMark, DrainPlan, Entry, Event,
+    GatewayAddresses, Handover, Members, Op, OpenSession, Per, Policy, Reason, Register, Revision,
 };
 use switchboard_node::LoneNode;
 
 use super::Coverage;
 
 pub(super) const USERS: [&str; 9] = ["ada", "adam", "bob", "cy", "dee", "eve", "fay", "gus", "hal"];
+
+/// App with presence channels, and their names.
+pub(super) const APP: &str = "shop";
+pub(super) const CHANNELS: [&str; 3] = ["a", "ab", "b"];
 
 /// Line of a feed without filters.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -85,6 +90,9 @@ impl RandomLog {
             Event::Opened { id, first, .. } => ("connection.opened", Some(id), first.then_some("user.online")),
             Event::Closed { id, last, .. } => ("connection.closed", Some(id), last.then_some("user.offline")),
             Event::MetaChanged { id, .. } => ("meta.changed", Some(id), None),
+            Event::TopicJoined { topic, .. } | Event::TopicLeft { topic, .. } if Membership::of(topic).is_some() => {
+                return;
+            }
             Event::TopicJoined { .. } => ("topic.joined", None, None),
             Event::TopicLeft { .. } => ("topic.left", None, None),
             Event::Drained { mark, .. } => {
@@ -132,6 +140,20 @@ impl RandomLog {
         state.sessions_of(topic)
     }
 
+    /// Members of presence channels at a revision.
+    pub(super) fn members(&self, revision: Revision) -> &Members {
+        self.states.range(..=revision).next_back().unwrap().1.members()
+    }
+
+    fn topic(&mut self) -> Arc<str> {
+        let (channel, user) = (CHANNELS[self.rng.usize(0..CHANNELS.len())], self.user());
+        if self.rng.bool() {
+            user.into()
+        } else {
+            Membership { app: APP, channel, user: &user[..1], info: "{}" }.topic()
+        }
+    }
+
     pub(super) fn user(&mut self) -> &'static str {
         USERS[self.rng.usize(0..USERS.len())]
     }
@@ -169,7 +191,13 @@ impl RandomLog {
             });
         }
         let epoch = epochs[self.rng.usize(0..epochs.len())];
-        match self.rng.u8(0..32) {
+        match self.rng.u8(0..34) {
+            // Memberships need this format.
+            32 if state.form() < 8 => Command::AdoptForm8,
+            33 => {
+                let ended = state.members().pairs().map(|(_, epoch)| *epoch).min().unwrap_or(epoch);
+                Command::App(AppCommand::DropMembers { app: APP.into(), epoch: ended })
+            }
             0 => Command::EndSession { epoch, reason: Reason::Expired, fenced: self.rng.bool() },
             30 => Command::ReleaseClaims { epoch: self.rng.u64(0..=state.revision()) },
             31 => Command::Ban { user: self.user().into(), ban: Ban { until_ms: None, reason: None } },
@@ -201,9 +229,9 @@ impl RandomLog {
     fn op(&mut self, state: &Directory, epoch: u64) -> Op {
         let held: Vec<u64> = state.scan_session(epoch, None).map(|live| live.id.serial).collect();
         let one_of_them = if held.is_empty() { 0 } else { held[self.rng.usize(0..held.len())] };
-        match self.rng.u8(0..11) {
-            10 if self.rng.bool() => Op::Join { topics: vec![self.user().into()] },
-            10 => Op::Leave { topics: vec![self.user().into()] },
+        match self.rng.u8(0..15) {
+            10.. if self.rng.bool() => Op::Join { topics: vec![self.topic()] },
+            10.. => Op::Leave { topics: vec![self.topic()] },
             0..4 => Op::Unregister { serial: one_of_them, reason: Reason::Closed },
             4 => Op::Meta { serial: one_of_them, meta: format!("{{\"x\":{}}}", self.serial).into(), if_version: None },
             _ => {

@@ -40,6 +40,11 @@ struct Coverage {
     not_held: usize,
     /// Checks of full replicas that showed a part of their pages.
     loading: usize,
+    /// Checks of replicas without all topics: of held topics with sessions, of held channels with
+    /// members, and of topics that were not held.
+    topics: usize,
+    channels: usize,
+    topics_not_held: usize,
 }
 
 /// Directory node with its position in the log.
@@ -70,8 +75,21 @@ async fn replicas_and_feeds_show_what_the_log_says() {
         println!("SWITCHBOARD_SEED={seed}");
         seen = Run::new(seed, seen).run().await;
     }
-    let Coverage { lines, marks, compacted, histories, online, offline, not_held, loading } = seen;
-    let all = [lines, marks, compacted, histories, online, offline, not_held, loading];
+    let Coverage {
+        lines,
+        marks,
+        compacted,
+        histories,
+        online,
+        offline,
+        not_held,
+        loading,
+        topics,
+        channels,
+        topics_not_held,
+    } = seen;
+    let all =
+        [lines, marks, compacted, histories, online, offline, not_held, loading, topics, channels, topics_not_held];
     assert!(all.iter().all(|count| *count > effort(0, 20)), "{seen:?}");
 }
 

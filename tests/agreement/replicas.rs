@@ -2,13 +2,15 @@
 
 use std::collections::VecDeque;
 
-use switchboard_directory::Revision;
+use switchboard::view::{NameChanges, Need};
+use switchboard_directory::{Members, Revision, scope};
 use switchboard_gateway::LoneReplica;
 use switchboard_node::LoneFilter;
 use switchboard_peer::WatchItem;
 use switchboard_wire::peer::{WatchFrame, WatchFrom};
+use switchboard_wire::versions::{TOPIC_REQUESTS, WATCH_REQUESTS};
 
-use super::log::{RandomLog, USERS};
+use super::log::{APP, CHANNELS, RandomLog, USERS};
 use super::{Coverage, LaggingNode};
 
 /// Replica with its watch.
@@ -16,6 +18,8 @@ pub(super) struct ReplicaRun {
     replica: LoneReplica,
     users_max: Option<usize>,
     watch: Option<Watch>,
+    /// Pinned topic, and whether the replica has held it.
+    pin: Option<(NameChanges, bool)>,
 }
 
 /// Watch at one of the nodes.
@@ -23,8 +27,7 @@ struct Watch {
     node: usize,
     /// Number of snapshots that the node had installed at the start of the watch.
     installed: usize,
-    /// Whether the node is of this release.
-    takes_requests: bool,
+    version: u8,
     filter: LoneFilter,
     /// Revision up to which everything was sent.
     cursor: Revision,
@@ -56,7 +59,7 @@ impl Watch {
 
 impl ReplicaRun {
     pub(super) fn new(users_max: Option<usize>) -> Self {
-        Self { replica: LoneReplica::new(users_max), users_max, watch: None }
+        Self { replica: LoneReplica::new(users_max), users_max, watch: None, pin: None }
     }
 
     /// Follows the watch for a while, interrupts it or starts another one. Also looks users up, and
@@ -69,6 +72,7 @@ impl ReplicaRun {
             self.follow(log, nodes, seen);
             if log.rng.u8(0..3) == 0 {
                 self.ask(log, seen);
+                self.ask_topic(log);
             }
             while log.rng.u8(0..4) > 0 && self.request(log, nodes, seen) {}
             self.check(log, seen);
@@ -80,7 +84,9 @@ impl ReplicaRun {
         let end = log.state().revision();
         for turn in 0.. {
             assert!(turn < 10_000, "a replica does not get to {end}: {:?}", self.replica.revision());
-            if self.replica.revision() == Some(end) && self.replica.holds_all() == self.users_max.is_none() {
+            let has_all = self.users_max.is_some() || (self.replica.holds_all() && self.replica.holds_all_topics());
+            let has_pin = self.pin.as_ref().is_none_or(|(_, was_held)| *was_held);
+            if self.replica.revision() == Some(end) && has_all && has_pin {
                 return;
             }
             self.step(log, nodes, seen);
@@ -108,13 +114,13 @@ impl ReplicaRun {
     /// Passes the next request to the node, which answers after its changes. Returns whether there
     /// was one.
     fn request(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2], seen: &mut Coverage) -> bool {
-        let Some(watch) = self.watch.as_mut().filter(|watch| watch.takes_requests) else { return false };
+        let Some(watch) = self.watch.as_mut().filter(|watch| watch.version >= WATCH_REQUESTS) else { return false };
         let (node, applied) = (&nodes[watch.node], nodes[watch.node].node.directory.revision());
         if node.installed != watch.installed || applied < watch.cursor {
             return false;
         }
         let Some(request) = self.replica.next_request() else { return false };
-        if let Some(answer) = node.node.take(&mut watch.filter, request, log.rng.usize(1..4)) {
+        for answer in node.node.take(&mut watch.filter, request, log.rng.usize(1..4)) {
             while watch.cursor < applied && watch.send_changes(node, 4, seen) {}
             watch.sent.push_back(WatchItem::Answer(answer));
         }
@@ -122,16 +128,17 @@ impl ReplicaRun {
     }
 
     fn begin(&mut self, log: &mut RandomLog, nodes: &[LaggingNode; 2]) -> Option<Watch> {
-        let (node, takes_requests) = (log.rng.usize(0..2), log.rng.u8(0..8) > 0);
+        let earlier = [WATCH_REQUESTS - 1, TOPIC_REQUESTS - 1].get(log.rng.usize(0..16)).copied();
+        let (node, version) = (log.rng.usize(0..2), earlier.unwrap_or(TOPIC_REQUESTS));
         let of = &nodes[node];
         let (cursor, frames) = match self.replica.begin() {
             WatchFrom::After(revision) => (revision, Vec::new()),
-            from => (0, of.node.snapshot(from == WatchFrom::Snapshot)),
+            from => (0, of.node.snapshot(from == WatchFrom::Snapshot, earlier.is_some())),
         };
-        let (installed, filter, sent) = (of.installed, of.node.filter(), VecDeque::new());
-        let mut watch = Watch { node, installed, takes_requests, filter, cursor, sent };
+        let (installed, filter, sent) = (of.installed, of.node.filter(earlier.is_none()), VecDeque::new());
+        let mut watch = Watch { node, installed, version, filter, cursor, sent };
         watch.send(frames);
-        self.replica.open(takes_requests, "gw-0").then_some(watch)
+        self.replica.open(version, "gw-0").then_some(watch)
     }
 
     /// Looks up a random user like a push does, and asks a node if the user is not held.
@@ -147,16 +154,56 @@ impl ReplicaRun {
         }
     }
 
+    /// Asks for a random topic or channel, pins it, or ends the pin.
+    fn ask_topic(&mut self, log: &mut RandomLog) {
+        let channel = scope::scoped(APP, CHANNELS[log.rng.usize(0..CHANNELS.len())]);
+        let topic = if log.rng.bool() { &*channel } else { log.user() };
+        match log.rng.u8(0..12) {
+            0 => self.pin = Some((self.replica.pin_topic(topic), false)),
+            1 => self.pin = None,
+            2 => self.replica.ask_topic(topic, Need::Once),
+            _ => self.replica.ask_topic(topic, Need::Recurring),
+        }
+    }
+
+    /// Checks the sessions and members of all topics that the replica holds. A partial replica has
+    /// nothing of the others, and keeps a pinned one.
+    fn check_topics(&mut self, log: &RandomLog, revision: Revision, seen: &mut Coverage) {
+        let lacks_some = usize::from(!self.replica.holds_all_topics());
+        let mut held = 0;
+        for topic in USERS {
+            let Some(shown) = self.replica.subscribed(topic) else {
+                seen.topics_not_held += 1;
+                continue;
+            };
+            assert_eq!(shown.value, log.subscribed(topic, shown.revision), "topic {topic} at {revision}");
+            (held, seen.topics) = (held + lacks_some, seen.topics + lacks_some * usize::from(!shown.value.is_empty()));
+        }
+        for channel in CHANNELS {
+            let list = |members: &Members| members.topics_of_channel(APP, channel).collect::<Vec<_>>();
+            let shown = list(&self.replica.members());
+            if self.replica.subscribed(&scope::scoped(APP, channel)).is_some() {
+                assert_eq!(shown, list(log.members(revision)), "channel {channel} at {revision}");
+                (held, seen.channels) =
+                    (held + lacks_some, seen.channels + lacks_some * usize::from(!shown.is_empty()));
+            } else {
+                assert!(self.users_max.is_none() || shown.is_empty(), "channel {channel} is not held: {shown:?}");
+            }
+        }
+        assert!(self.users_max.is_none_or(|max| held <= max + 1), "{held} topics");
+        if let Some((pin, was_held)) = &mut self.pin {
+            let is_held = self.replica.subscribed(&pin.name).is_some();
+            assert!(is_held >= std::mem::replace(was_held, is_held), "the pinned topic {} has vanished", pin.name);
+        }
+    }
+
     /// Checks that the replica shows the state at its revision, and that a partial one holds only
     /// the allowed number of users.
-    fn check(&self, log: &RandomLog, seen: &mut Coverage) {
+    fn check(&mut self, log: &RandomLog, seen: &mut Coverage) {
         let Some(revision) = self.replica.revision() else { return };
         assert_eq!(*self.replica.drains(), log.drains(revision), "at {revision}");
         let mut held = 0;
-        for topic in USERS {
-            let shown = self.replica.subscribed(topic);
-            assert_eq!(shown.value, log.subscribed(topic, shown.revision), "topic {topic} at {revision}");
-        }
+        self.check_topics(log, revision, seen);
         for user in USERS {
             // A lookup counts as use and keeps a user in the replica, so each check skips some
             // users.

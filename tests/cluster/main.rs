@@ -51,6 +51,7 @@ mod old_gateways;
 mod openapi;
 mod overload;
 mod ownership;
+mod partial_topics;
 mod playground;
 mod proxies;
 mod pusher;

@@ -1,10 +1,11 @@
 //! Counts that don't depend on the machine: allocations for a push and a registration, system calls
-//! for a push, and bytes for a connection. Each limit is about a tenth above the count; lower it
-//! with the count.
+//! for a push, and bytes for a connection and a topic. Each limit is about a tenth above the
+//! count; lower it with the count.
 
 #![expect(clippy::unwrap_used, reason = "a test ends where what it believes is wrong")]
 
 mod system_calls;
+mod topics;
 
 use std::collections::BTreeMap;
 use std::io::{Read, Write};
@@ -14,10 +15,11 @@ use allocation_counter::{AllocationInfo, measure};
 use switchboard::directory::{Batch, Command, Entry, GatewayAddresses, Op, OpenSession, Policy, Register};
 use switchboard::gateway::{self, Gateway, LoneReplica};
 use switchboard::net::Listener;
-use switchboard::node::{self, LoneNode, Node};
+use switchboard::node::{self, LoneFilter, LoneNode, Node};
 use switchboard_peer::WatchItem;
 use switchboard_test_support::patience;
 use switchboard_wire::peer::WatchFrame;
+use switchboard_wire::versions::TOPIC_REQUESTS;
 use switchboard_wire::watch::WatchRequest;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::sync::CancellationToken;
@@ -63,6 +65,37 @@ fn entries() -> Vec<Entry> {
     commands.map(|command| Entry { at_ms: 0, commands: vec![command] }).collect()
 }
 
+/// Gives a replica the snapshot of a new watch, and returns the filter of that watch.
+fn begin_watch(node: &LoneNode, replica: &mut LoneReplica) -> LoneFilter {
+    replica.begin();
+    assert!(replica.open(TOPIC_REQUESTS, "gw-2"));
+    node.snapshot(false, false).into_iter().for_each(|frame| assert!(replica.take(WatchItem::Frame(frame))));
+    node.filter(true)
+}
+
+/// Answers the requests of a replica until it has none.
+fn answer_all(node: &LoneNode, filter: &mut LoneFilter, replica: &mut LoneReplica) {
+    while let Some(request) = replica.next_request() {
+        let answers = node.take(filter, request, usize::MAX);
+        answers.into_iter().for_each(|answer| assert!(replica.take(WatchItem::Answer(answer))));
+    }
+}
+
+/// Number of the events after the first revision that a filter lets through.
+fn events_through(node: &LoneNode, filter: &LoneFilter) -> u64 {
+    let (mut cursor, mut count) = (1, 0);
+    while cursor < node.directory.revision() {
+        for frame in node.frames(filter, cursor, 64).unwrap() {
+            match frame {
+                WatchFrame::Events { revision, events, .. } => (cursor, count) = (revision, count + events.len()),
+                WatchFrame::Progress { revision, .. } => cursor = revision,
+                other => panic!("{other:?}"),
+            }
+        }
+    }
+    count as u64
+}
+
 #[tokio::test]
 async fn a_connection_takes_few_bytes_in_a_node_and_in_a_replica() {
     let (entries, mut nodes) = (entries(), [LoneNode::new(1), LoneNode::new(CONNECTIONS as usize * 2)]);
@@ -73,14 +106,10 @@ async fn a_connection_takes_few_bytes_in_a_node_and_in_a_replica() {
     check("bytes of a retained change", kept_bytes(retaining) - kept_bytes(state), CONNECTIONS, 51.0);
     check("allocations of a registration in a node", retaining.count_total, CONNECTIONS, 3.7);
 
-    let (node, mut replica) = (&nodes[0], LoneReplica::new(None));
+    let mut replica = LoneReplica::new(None);
     let loaded = measure(|| {
-        replica.begin();
-        assert!(replica.open(true, "gw-2"));
-        node.snapshot(false).into_iter().for_each(|frame| assert!(replica.take(WatchItem::Frame(frame))));
-        while let Some(request @ WatchRequest::Load(_)) = replica.next_request() {
-            assert!(replica.take(WatchItem::Answer(node.take(&mut node.filter(), request, usize::MAX).unwrap())));
-        }
+        let mut filter = begin_watch(&nodes[0], &mut replica);
+        answer_all(&nodes[0], &mut filter, &mut replica);
     });
     assert_eq!(replica.held(), (CONNECTIONS, CONNECTIONS as usize));
     check("bytes in a replica", kept_bytes(loaded), CONNECTIONS, 60.0);
@@ -90,26 +119,13 @@ async fn a_connection_takes_few_bytes_in_a_node_and_in_a_replica() {
 #[tokio::test]
 async fn a_filtered_watch_has_only_the_changes_that_concern_it_also_after_a_burst() {
     let (mut node, kept) = (LoneNode::new(CONNECTIONS as usize * 2), format!("user:{:016x}", 0));
-    let [mut own, mut keeper, mut other] = [(); 3].map(|()| node.filter());
+    let [mut own, mut keeper, mut other] = [(); 3].map(|()| node.filter(true));
     for (filter, gateway) in [(&mut own, "gw-1"), (&mut keeper, "gw-2"), (&mut other, "gw-3")] {
         node.take(filter, WatchRequest::Filter(Some(gateway.into())), 0);
     }
     node.take(&mut keeper, WatchRequest::Keep(vec![kept.into()]), 0);
     (1..).zip(&entries()).for_each(|(revision, entry)| node.publish_entry(revision, entry));
-    let registrations = |filter| {
-        let (mut cursor, mut count) = (1, 0);
-        while cursor < node.directory.revision() {
-            for frame in node.frames(filter, cursor, 64).unwrap() {
-                match frame {
-                    WatchFrame::Events { revision, events, .. } => (cursor, count) = (revision, count + events.len()),
-                    WatchFrame::Progress { revision, .. } => cursor = revision,
-                    other => panic!("{other:?}"),
-                }
-            }
-        }
-        count as u64
-    };
-    assert_eq!([&own, &keeper, &other].map(registrations), [CONNECTIONS, 1, 0]);
+    assert_eq!([&own, &keeper, &other].map(|filter| events_through(&node, filter)), [CONNECTIONS, 1, 0]);
 }
 
 /// Counts what the tasks of `runtime` allocate on this thread, while another thread does `work`.
@@ -163,11 +179,12 @@ fn push_batches(api: SocketAddr, count: u64) {
     }
 }
 
-#[test]
-fn a_gateway_allocates_little_for_a_client_and_for_a_push() {
+/// Starts a node, and a gateway whose tasks run while this thread drives the returned runtime. The
+/// last value keeps the node.
+fn start_gateway() -> (Runtime, gateway::RunningGateway, impl Sized) {
     switchboard::telemetry::install_metrics();
     let (data, of_node, stop) = (tempfile::tempdir().unwrap(), Runtime::new().unwrap(), CancellationToken::new());
-    let (_node, peer) = of_node.block_on(async {
+    let (node, peer) = of_node.block_on(async {
         let (api, peer) = (Listener::bind("127.0.0.1:0").await.unwrap(), Listener::bind("127.0.0.1:0").await.unwrap());
         let address = peer.address().to_string();
         let (data_dir, peers) = (data.path().join("node"), BTreeMap::from([(1, address.clone())]));
@@ -187,7 +204,12 @@ fn a_gateway_allocates_little_for_a_client_and_for_a_push() {
     let gateway = runtime.block_on(Gateway::start(settings, stop.clone(), stop)).unwrap();
     let ready = switchboard_test_kit::poll(patience(), async || gateway.readiness().check().ok());
     runtime.block_on(ready).expect("the gateway gets ready");
+    (runtime, gateway, (node, of_node, data))
+}
 
+#[test]
+fn a_gateway_allocates_little_for_a_client_and_for_a_push() {
+    let (runtime, gateway, _node) = start_gateway();
     let (clients, api, first) = (gateway.clients, gateway.api, CLIENTS / 4);
     let _first = while_serving(&runtime, || connect(clients, 0..first));
     let (connected, _sockets) = while_serving(&runtime, || connect(clients, first..CLIENTS));

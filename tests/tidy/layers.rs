@@ -391,7 +391,7 @@ const RAFT_ARROWS: [(&str, &[&str]); 34] = [
     ),
     ("data_dir", &["counters", "disk", "entry", "log", "machine", "member_history", "settings", "snapshot"]),
     ("leadership", &["apply", "entry", "settings"]),
-    ("compaction", &["apply", "counters", "settings"]),
+    ("compaction", &["apply", "counters", "log", "settings"]),
     ("elections", &["apply", "delays", "entry", "leadership", "log", "runtime", "settings", "tasks"]),
     (
         "net",

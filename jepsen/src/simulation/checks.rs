@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use switchboard::directory::{ConnectionId, Policy, Reason};
+use switchboard::directory::{ConnectionId, Policy, Reason, Topic};
 use switchboard::gateway::probe::ServedConnection;
 use switchboard::node::probe::Probe;
 use switchboard::view::View;
@@ -187,11 +187,31 @@ fn compare_node(cluster: &Cluster, at: usize) {
     }
 }
 
+/// I12 for the topics that a full or a partial replica holds.
+fn compare_topics(cluster: &Cluster, at: usize) {
+    let seat = &cluster.gateways[at];
+    let Some(probe) = seat.probe() else { return };
+    let (replica, pages) = (probe.replica(), cluster.book.pages());
+    let Some(revision) = seat.machine.look(|| replica.revision()) else { return };
+    let Some(truth) = (!pages.is_forgotten(revision)).then(|| pages.state_at(revision)).flatten() else { return };
+    let differs = |of: &Topic| {
+        let shown = seat.machine.look(|| replica.subscribed(&of.topic)).flatten().filter(|at| at.revision == revision);
+        shown.is_some_and(|at| at.value.iter().map(|(epoch, _)| epoch).ne(&of.sessions))
+    };
+    let wrong = truth.topics("").find(differs);
+    drop(pages);
+    if let Some(topic) = wrong {
+        let what = format!("the replica of {} is at {revision} and does not show {topic:?}", seat.machine.name);
+        cluster.book.violate("I6, I12 a replica is the state of its revision", what);
+    }
+}
+
 /// I6 and I12: a replica shows the exact state of its revision.
 fn compare_replica(cluster: &Cluster, at: usize) {
     let seat = &cluster.gateways[at];
     let Some(probe) = seat.probe() else { return };
     let replica = probe.replica();
+    compare_topics(cluster, at);
     if !replica.holds_all() {
         return;
     }

@@ -1,5 +1,6 @@
 //! Freshness of reads: parameters, waiting for a fresh view, and headers of the answer.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use switchboard_deadline::Deadline;
 use switchboard_directory::Revision;
 use switchboard_push::PushRequest;
-use switchboard_push::view::{AtRevision, FreshnessError, View};
+use switchboard_push::view::{AtRevision, FreshnessError, TopicSessions, View};
 use switchboard_wire::http::ErrorCode;
 
 use super::request::{Query, not_within};
@@ -88,6 +89,19 @@ impl Freshness {
         look: impl FnOnce(&dyn View) -> AtRevision<T>,
     ) -> Result<(T, Revision, RevisionHeaders), Error> {
         self.read_found(view, async { Ok(look(view)) }).await
+    }
+
+    /// Like [`Self::read`], for the sessions of a topic.
+    pub(crate) async fn read_topic(
+        &self,
+        view: &dyn View,
+        topic: &Arc<str>,
+    ) -> Result<(TopicSessions, RevisionHeaders), Error> {
+        let look = async {
+            let value = TopicSessions::find(view, topic).await;
+            Ok(AtRevision { revision: value.revision, value })
+        };
+        self.read_found(view, look).await.map(|(found, _, shows)| (found, shows))
     }
 
     /// Like [`Self::read`], if reading may involve another process.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use switchboard_push::view::{Need, TopicSessions};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
 
 use crate::Backend;
@@ -15,8 +16,10 @@ const TOPICS_MAX: usize = 4096;
 /// Counts the subscribers of each topic. `None` if one of its gateways does not answer in time.
 pub async fn subscribers(backend: &dyn Backend, topics: &[Arc<str>], within: Duration) -> Vec<Option<u64>> {
     let mut gateways = BTreeMap::new();
-    for (position, topic) in topics.iter().enumerate() {
-        for (epoch, session) in backend.view().subscribed(topic).value {
+    for (position, found) in
+        TopicSessions::find_all(backend.view(), topics, Need::Recurring).await.into_iter().enumerate()
+    {
+        for (epoch, session) in found.sessions {
             gateways.entry(epoch).or_insert_with(|| (session, Vec::new())).1.push(position);
         }
     }

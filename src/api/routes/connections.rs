@@ -11,7 +11,7 @@ use axum::response::Response;
 use serde_json::value::RawValue;
 use switchboard_directory::Role;
 use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
-use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, View};
+use switchboard_push::view::{AtRevision, FreshnessError, LocatedConnection, TopicSessions, View};
 use switchboard_runtime::clock;
 use switchboard_wire::http::{ConnectionBody, ConnectionList, ErrorCode};
 
@@ -86,7 +86,7 @@ async fn of_topic(
     topic: &Arc<str>,
 ) -> Result<Response, Error> {
     let view = api.backend.view();
-    let (gateways, revision, shows) = fresh.read(view, |view| view.subscribed(topic)).await?;
+    let (TopicSessions { sessions: gateways, revision, .. }, shows) = fresh.read_topic(view, topic).await?;
     let page = topics::page(api, &gateways, topic, wanted.after, wanted.limit).await;
     let mut connections = Vec::with_capacity(page.members.len());
     for member in page.members {

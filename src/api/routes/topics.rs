@@ -18,7 +18,7 @@ use futures_util::future::join_all;
 use switchboard_directory::Role;
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{ConnectionId, Epoch, Session, Topic, scope};
-use switchboard_push::view::AtRevision;
+use switchboard_push::view::{AtRevision, TopicSessions};
 use switchboard_wire::http::{
     SubscribeAnswer, SubscribeBody, TopicBody, TopicCount, TopicList, TopicMember, TopicMembers,
 };
@@ -167,18 +167,18 @@ pub(crate) async fn count(api: &Api, topics: &[Topic], gateways: &[Gateway]) -> 
 async fn get(State(api): State<Api>, tenant: Tenant, topic: Segment, query: Query) -> Result<Response, Error> {
     let fresh = Freshness::from_query(&query, &api.limits)?;
     let topic = tenant.topic(topic.text())?;
-    let (gateways, revision, shows) = fresh.read(api.backend.view(), |view| view.subscribed(&topic)).await?;
-    let (mut connections, mut at_least) = (0, false);
-    for (_, answer) in ask_all(&api, &gateways, &GatewayAsk::Counts(vec![Arc::clone(&topic)])).await {
-        connections += match answer {
-            Some(GatewayAnswer::Counts(counts)) => counts.first().copied().unwrap_or_default(),
-            _ => {
-                at_least = true;
-                1
-            }
+    let (TopicSessions { sessions, revision, is_exact }, shows) = fresh.read_topic(api.backend.view(), &topic).await?;
+    let (mut connections, mut at_least, mut gateways) = (0, false, Vec::new());
+    for ((_, session), answer) in ask_all(&api, &sessions, &GatewayAsk::Counts(vec![Arc::clone(&topic)])).await {
+        let count = if let Some(GatewayAnswer::Counts(counts)) = answer {
+            counts.first().copied().unwrap_or_default()
+        } else {
+            at_least = true;
+            is_exact.into()
         };
+        connections += count;
+        gateways.extend((is_exact || count > 0).then(|| session.gateway.to_string()));
     }
-    let mut gateways: Vec<String> = gateways.iter().map(|(_, session)| session.gateway.to_string()).collect();
     gateways.sort();
     let topic = scope::bare(&topic).to_owned();
     Ok(shows.json(StatusCode::OK, &TopicBody { topic, connections, gateways, at_least, revision }))
@@ -190,7 +190,8 @@ async fn members(State(api): State<Api>, tenant: Tenant, topic: Segment, query: 
     let topic = tenant.topic(topic.text())?;
     let limit = query.limit(PAGE, api.limits.page_max)?;
     let after = query.parsed::<Cursor>("cursor")?.map(|cursor| cursor.0);
-    let (gateways, revision, shows) = fresh.read(api.backend.view(), |view| view.subscribed(&topic)).await?;
+    let (TopicSessions { sessions: gateways, revision, .. }, shows) =
+        fresh.read_topic(api.backend.view(), &topic).await?;
     let Page { members, next, unknown } = page(&api, &gateways, &topic, after, limit).await;
     let member =
         |member: Member| TopicMember { user: scope::bare(&member.user).to_owned(), connection: member.id.to_string() };

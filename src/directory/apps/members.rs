@@ -8,12 +8,13 @@
 use std::sync::Arc;
 
 use crate::ids::Epoch;
+use crate::read::Topic;
 use crate::scope::Membership;
-use crate::topics::Topics;
+use crate::topic_map::TopicMap;
 
 /// Memberships with their sessions, live or ended. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub struct Members(pub(crate) Topics);
+pub struct Members(pub(crate) TopicMap);
 
 impl Members {
     /// Adds the topic of a membership to a session. Returns whether the session lacked it.
@@ -38,9 +39,15 @@ impl Members {
         all.filter(move |member| last.replace(member.user) != Some(member.user))
     }
 
-    /// All pairs of topic and session, ordered by topic.
+    /// All pairs of topic and session, ordered by topic. The first call after a change copies them.
     pub fn pairs(&self) -> impl Iterator<Item = &(Arc<str>, Epoch)> {
-        self.0.iter()
+        self.0.unpacked().iter()
+    }
+
+    /// Topics of the memberships in a channel, each with its sessions.
+    pub fn topics_of_channel(&self, app: &str, channel: &str) -> impl Iterator<Item = Topic> + use<'_> {
+        let prefix = Membership::prefix(&[app, channel]);
+        self.0.grouped(prefix.as_str().into(), |_| true).take_while(move |of| of.topic.starts_with(&prefix))
     }
 
     fn with_prefix(&self, prefix: String) -> impl Iterator<Item = Membership<'_>> {
@@ -52,7 +59,7 @@ impl Members {
     pub(super) fn of_session(&self, epoch: Epoch, app: &str, limit: usize) -> Vec<Arc<str>> {
         let prefix: Arc<str> = Membership::prefix(&[app]).into();
         let topics = self.0.of_session(epoch, Some(&prefix)).take_while(|topic| topic.starts_with(&*prefix));
-        topics.take(limit).cloned().collect()
+        topics.take(limit).map(Arc::from).collect()
     }
 
     /// Apps in which a session has memberships.

@@ -63,8 +63,7 @@ impl PeerContext {
     ) -> Self {
         let carrier = Arc::new(Carrier::new(settings.id.as_str().into(), peer_address, table.draining.follow()));
         let common = Arc::new(ConnectionContext::new(&settings, &lease, metrics));
-        let presence =
-            Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), links.clone()));
+        let presence = Arc::new(Presence::new(Arc::clone(&table), Arc::clone(&replica), Arc::clone(&lease), &links));
         let (event_cache, resume_key) = (Lock::default(), ResumeTokenKey::default());
         let (process, directory) = (telemetry::process_name("gateway", &settings.id), replica.directory().clone());
         let user = StoreUser { process, view: Arc::clone(&replica) as _, directory, node: None };

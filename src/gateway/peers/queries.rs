@@ -14,7 +14,7 @@ use switchboard_directory::{ConnectionId, Epoch, Session, scope};
 use switchboard_runtime::net::framed::{self, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_runtime::random::Hashing;
-use switchboard_wire::call::{Call, Obstacle};
+use switchboard_wire::call::Obstacle;
 use switchboard_wire::frames::{QueryAnswer, QueryRequest};
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, GatewayRequest};
 use tokio::sync::mpsc;
@@ -35,12 +35,12 @@ const TOPICS_MAX: usize = 10_000;
 /// again.
 pub(crate) const PROBE_WITHIN: Duration = Duration::from_secs(2);
 
-/// Open calls of one link. Further ones are refused, because the link has to be read for their
-/// cancellations.
+/// Open calls of one link, or waits for changes of subscribers. Further ones are refused, because
+/// the link has to be read for their cancellations.
 const CALLS_MAX: usize = 100_000;
 
-/// Answers the queries of a link, in any order. With `open_max` open ones beside calls, the link is
-/// not read. The end of the link cancels its calls.
+/// Answers the queries of a link, in any order. With `open_max` open ones beside calls and waits,
+/// the link is not read. The end of the link cancels its calls.
 pub(crate) async fn serve(
     (mut reader, writer): (FrameReader<ReadHalf>, WriteHalf),
     version: u8,
@@ -57,12 +57,12 @@ pub(crate) async fn serve(
                 asked = reader.next::<QueryRequest>(), if open.len() < open_max => {
                     let Some(GatewayRequest { id, ask }) = asked?.map(Into::into) else { return Ok(()) };
                     match ask {
-                        GatewayAsk::Call(_) if open_calls.len() >= CALLS_MAX => {
+                        ask if is_lasting(&ask) && open_calls.len() >= CALLS_MAX => {
                             context.common.metrics.limit_exceeded("open_calls");
                             (id, GatewayAnswer::Called(Obstacle::Busy.into()))
                         }
-                        GatewayAsk::Call(call) => {
-                            let (outcome, cancellation) = abortable(carry_out(context, call));
+                        ask if is_lasting(&ask) => {
+                            let (outcome, cancellation) = abortable(carry_out(context, ask));
                             cancellations.insert(id, cancellation);
                             open_calls.push(outcome.map(move |answer| (id, answer.unwrap_or(GatewayAnswer::Noted))));
                             continue;
@@ -91,7 +91,16 @@ pub(crate) async fn serve(
     tokio::try_join!(read, framed::write_all(writer, &mut queue, WRITE_STALL)).map(|((), ())| ())
 }
 
-async fn carry_out(context: &PeerContext, call: Call) -> GatewayAnswer {
+/// Whether a query can stay open for minutes.
+fn is_lasting(ask: &GatewayAsk) -> bool {
+    match ask {
+        GatewayAsk::Carried(_, ask) => matches!(**ask, GatewayAsk::Presence { .. }),
+        ask => matches!(ask, GatewayAsk::Call(_) | GatewayAsk::Presence { .. }),
+    }
+}
+
+async fn carry_out(context: &PeerContext, ask: GatewayAsk) -> GatewayAnswer {
+    let GatewayAsk::Call(call) = ask else { return Box::pin(answer(context, ask)).await };
     GatewayAnswer::Called(match call.attachment {
         Some(_) => Box::pin(context.carrier.call(call)).await,
         None => calls::carry_out(&context.table, &context.replica, context.settings.peers.reach, call).await,

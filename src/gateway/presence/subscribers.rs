@@ -1,7 +1,6 @@
 //! Subscribers of topics at this gateway, for this process and for others.
 
 use std::collections::BTreeSet;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,15 +18,14 @@ const WINDOW: Duration = Duration::from_millis(50);
 /// within a short time are reported together.
 pub(crate) async fn changed(
     table: &ConnectionTable,
-    topic: &str,
+    topic: &Arc<str>,
     known: Option<u64>,
     deadline: Deadline,
 ) -> GatewayAnswer {
     let subscriptions = table.subscriptions();
+    // Subscribed before the check below, so that no change is missed.
+    let mut changes = subscriptions.changed.follow(Arc::clone(topic));
     loop {
-        let mut changed = pin!(subscriptions.changed.notified());
-        // Registered before the check below, so that no change is missed.
-        changed.as_mut().enable();
         let version = subscriptions.version(topic);
         let count = subscriptions.count(topic) as u64;
         if known != Some(version) {
@@ -40,7 +38,7 @@ pub(crate) async fn changed(
             let count = if members.is_empty() { count } else { members.len() as u64 };
             return GatewayAnswer::Presence { version, count, members: Some(members) };
         }
-        if deadline.limit(changed).await.is_err() {
+        if deadline.limit(changes.next()).await.is_err() {
             return GatewayAnswer::Presence { version, count, members: None };
         }
         deadline.min(Deadline::after(WINDOW)).passed().await;

@@ -4,25 +4,25 @@
 //! queries every gateway that has subscribers of the topic; a gateway answers as soon as its
 //! subscribers change. The task then sends the differences to the clients. So changes within a
 //! short time become one frame, and the frames are in order. If a gateway does not respond, its
-//! last known subscribers stay until its session ends.
+//! last known subscribers stay until its session ends. Between changes the task has nothing to do.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, Session, scope};
-use switchboard_push::QueryLinks;
-use switchboard_push::view::{AtRevision, View};
+use switchboard_push::view::{NameChanges, TopicSessions, View};
+use switchboard_push::{CallLinks, QueryLinks};
 use switchboard_runtime::lock::Lock;
-use switchboard_runtime::random::Hashing;
+use switchboard_runtime::random::{self, Hashing};
 use switchboard_runtime::task_set::TaskSet;
 use switchboard_wire::client::{Members, PresenceMember, RawValueEq, ServerFrame};
-use switchboard_wire::peer::{GatewayAnswer, GatewayAsk, Member, PRESENCE_MEMBERS_MAX};
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use switchboard_wire::peer::{GatewayAnswer, Member, PRESENCE_MEMBERS_MAX};
+use tokio::time::{Instant, sleep_until};
 
 use super::subscribers;
 use crate::connection::reply::Notice;
@@ -33,8 +33,11 @@ use crate::table::ConnectionTable;
 /// Changes within this time become one frame.
 const WINDOW: Duration = Duration::from_millis(100);
 
-/// Time after which a gateway answers even if nothing has changed.
-const LONG_POLL: Duration = Duration::from_secs(10);
+/// Longest wait for a change of the subscribers at this gateway, after which the wait begins again.
+const OWN_WAIT: Duration = Duration::from_secs(24 * 3600);
+
+/// The pause after a failed query begins with the window, and doubles this often: to 3.2 s.
+const DOUBLINGS_MAX: u32 = 5;
 
 /// Longest wait before a client receives its first list of subscribers. Until then the task waits
 /// for the answers of all gateways, and for the client itself to be in the list.
@@ -53,7 +56,7 @@ pub(crate) struct Presence {
     replica: Arc<Replica>,
     lease: Arc<Lease>,
     /// Queries to the other gateways of a topic.
-    links: QueryLinks,
+    links: Arc<CallLinks>,
     tasks: TaskSet,
 }
 
@@ -88,9 +91,9 @@ impl Presence {
         table: Arc<ConnectionTable>,
         replica: Arc<Replica>,
         lease: Arc<Lease>,
-        links: QueryLinks,
+        links: &QueryLinks,
     ) -> Self {
-        let tasks = TaskSet::new("presence of topics");
+        let (tasks, links) = (TaskSet::new("presence of topics"), Arc::new(CallLinks::new(links)));
         Self { watched: Lock::default(), table, replica, lease, links, tasks }
     }
 
@@ -103,21 +106,16 @@ impl Presence {
     /// Shows the subscribers of a topic to a client that is subscribed, too. The client receives
     /// the whole list, and then the changes.
     pub(crate) fn show(self: &Arc<Self>, topic: &Arc<str>, serial: Serial) {
-        let mut watched = self.watched.lock();
+        let (mut watched, changed) = (self.watched.lock(), &self.table.subscriptions().changed);
         let is_new = !watched.contains_key(topic);
         let viewers = watched.entry(Arc::clone(topic)).or_default();
         viewers.told.remove(&serial);
         viewers.new.insert(serial, Instant::now());
         if is_new {
-            let watch = TopicWatcher {
-                presence: Arc::downgrade(self),
-                topic: Arc::clone(topic),
-                known: BTreeMap::new(),
-                under_way: BTreeSet::new(),
-                pending_queries: FuturesUnordered::new(),
-                told: None,
-            };
-            self.tasks.run(watch.run());
+            let (in_directory, here) = (self.replica.pin_topic(topic), changed.follow(Arc::clone(topic)));
+            self.tasks.run(TopicWatcher::new(Arc::downgrade(self), Arc::clone(topic)).run(in_directory, here));
+        } else {
+            changed.wake(topic);
         }
     }
 
@@ -134,32 +132,44 @@ struct TopicWatcher {
     presence: Weak<Presence>,
     topic: Arc<str>,
     known: BTreeMap<Epoch, GatewaySubscribers>,
-    under_way: BTreeSet<Epoch>,
-    pending_queries: FuturesUnordered<PendingQuery>,
+    under_way: BTreeMap<Epoch, AbortHandle>,
+    pending_queries: FuturesUnordered<Abortable<PendingQuery>>,
+    /// Gateways whose last query has failed, with the number of failures and the next attempt.
+    failed: BTreeMap<Epoch, (u32, Instant)>,
     told: Option<PresenceState>,
 }
 
 impl TopicWatcher {
-    /// Runs until no client of this gateway wants to see the topic.
-    async fn run(mut self) {
-        let began = Instant::now();
-        let mut ticks = interval(WINDOW);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
+    fn new(presence: Weak<Presence>, topic: Arc<str>) -> Self {
+        let (known, under_way, failed) = Default::default();
+        Self { presence, topic, known, under_way, pending_queries: FuturesUnordered::new(), failed, told: None }
+    }
+
+    /// Runs until no client of this gateway wants to see the topic. The two subscriptions report
+    /// changes of its gateways and of its subscribers here.
+    async fn run(mut self, mut in_directory: NameChanges, mut here: NameChanges) {
+        let first_wait = Deadline::after(FIRST_WAIT);
+        while let Some(presence) = self.presence.upgrade().filter(|presence| self.retain_viewers(presence)) {
+            let window = Deadline::after(WINDOW);
+            let complete = self.query_gateways(&presence, first_wait);
+            if complete || self.told.is_some() || first_wait.has_passed() {
+                self.tell(&presence);
+            }
+            let has_newcomers = presence.watched.lock().get(&self.topic).is_some_and(|of| !of.new.is_empty());
+            drop(presence);
+            let waiting = self.failed.iter().filter(|(epoch, _)| !self.under_way.contains_key(epoch));
+            let due = waiting.map(|(_, (_, at))| *at).chain(has_newcomers.then(Instant::now)).min();
             tokio::select! {
-                _ = ticks.tick() => {
-                    let Some(presence) = self.presence.upgrade() else { return };
-                    if !self.retain_viewers(&presence) {
-                        return;
-                    }
-                    let complete = self.query_gateways(&presence);
-                    if complete || self.told.is_some() || began.elapsed() >= FIRST_WAIT {
-                        self.tell(&presence);
-                    }
-                }
-                Some((epoch, answer)) = self.pending_queries.next() => {
-                    self.under_way.remove(&epoch);
-                    self.take(epoch, answer);
+                () = in_directory.next() => {}
+                () = here.next() => {}
+                Some(answered) = self.pending_queries.next() => answered.into_iter().for_each(|of| self.take(of)),
+                () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => {}
+            }
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(answered) = self.pending_queries.next() => answered.into_iter().for_each(|of| self.take(of)),
+                    () = window.passed() => break,
                 }
             }
         }
@@ -181,37 +191,50 @@ impl TopicWatcher {
 
     /// Queries every gateway of the topic without a pending query, and removes gateways that no
     /// longer have subscribers. Returns whether all gateways have answered at least once.
-    fn query_gateways(&mut self, presence: &Presence) -> bool {
-        let AtRevision { value: gateways, .. } = presence.replica.subscribed(&self.topic);
-        self.known.retain(|epoch, _| gateways.iter().any(|(other, _)| other == epoch));
+    fn query_gateways(&mut self, presence: &Presence, first_wait: Deadline) -> bool {
+        let TopicSessions { sessions: mut gateways, is_exact, .. } =
+            TopicSessions::now(&*presence.replica, &self.topic);
+        if !is_exact && first_wait.left() > FIRST_WAIT / 2 {
+            // A node is about to name the gateways.
+            return false;
+        }
+        // A custom gateway without a stream takes no queries.
+        gateways.retain(|(_, session)| session.addresses.peer.is_some() || session.attachment.is_some());
+        let stays = |epoch: &Epoch| gateways.binary_search_by_key(epoch, |(other, _)| *other).is_ok();
+        self.known.retain(|epoch, _| stays(epoch));
+        self.failed.retain(|epoch, _| stays(epoch));
+        self.under_way.extract_if(.., |epoch, _| !stays(epoch)).for_each(|(_, query)| query.abort());
         for (epoch, session) in &gateways {
-            if self.under_way.insert(*epoch) {
-                self.ask(presence, *epoch, session);
+            if !self.under_way.contains_key(epoch) && self.failed.get(epoch).is_none_or(|(_, at)| *at <= Instant::now())
+            {
+                let (query, handle) = abortable(self.ask(presence, *epoch, session));
+                self.pending_queries.push(query);
+                self.under_way.insert(*epoch, handle);
             }
         }
         gateways.iter().all(|(epoch, _)| self.known.contains_key(epoch))
     }
 
-    fn ask(&self, presence: &Presence, epoch: Epoch, session: &Session) {
-        let known = self.known.get(&epoch).map(|known| known.version);
-        let topic = Arc::clone(&self.topic);
+    fn ask(&self, presence: &Presence, epoch: Epoch, session: &Arc<Session>) -> PendingQuery {
+        let (topic, known) = (Arc::clone(&self.topic), self.known.get(&epoch).map(|known| known.version));
         if presence.lease.epoch() == Some(epoch) {
             let table = Arc::clone(&presence.table);
-            self.pending_queries.push(Box::pin(async move {
-                (epoch, Some(subscribers::changed(&table, &topic, known, Deadline::after(LONG_POLL)).await))
-            }));
-            return;
+            return Box::pin(async move {
+                (epoch, Some(subscribers::changed(&table, &topic, known, Deadline::after(OWN_WAIT)).await))
+            });
         }
-        let timeout_ms = u32::try_from(LONG_POLL.as_millis()).unwrap_or(u32::MAX);
-        let ask = GatewayAsk::Presence { topic, known, timeout_ms };
-        let (links, session) = (presence.links.clone(), session.clone());
-        self.pending_queries
-            .push(Box::pin(async move { (epoch, links.ask_session(epoch, &session, ask, LONG_POLL * 2).await) }));
+        let (links, session) = (Arc::clone(&presence.links), Arc::clone(session));
+        Box::pin(async move { (epoch, links.subscribers((epoch, &session), topic, known).await) })
     }
 
-    fn take(&mut self, epoch: Epoch, answer: Option<GatewayAnswer>) {
-        // The next tick repeats a failed query.
-        let Some(GatewayAnswer::Presence { version, count, members }) = answer else { return };
+    fn take(&mut self, (epoch, answer): (Epoch, Option<GatewayAnswer>)) {
+        self.under_way.remove(&epoch);
+        let failures = self.failed.remove(&epoch).map_or(0, |(failures, _)| failures);
+        let Some(GatewayAnswer::Presence { version, count, members }) = answer else {
+            let pause = random::jittered(WINDOW * (1 << failures.min(DOUBLINGS_MAX)), 0.2);
+            self.failed.insert(epoch, (failures.saturating_add(1), Instant::now() + pause));
+            return;
+        };
         let Some(members) = members else { return };
         let members = members.into_iter().map(shown).collect();
         self.known.insert(epoch, GatewaySubscribers { members, count, version });
@@ -312,14 +335,7 @@ mod tests {
     }
 
     fn watch() -> TopicWatcher {
-        TopicWatcher {
-            presence: Weak::new(),
-            topic: "room".into(),
-            known: BTreeMap::new(),
-            under_way: BTreeSet::new(),
-            pending_queries: FuturesUnordered::new(),
-            told: None,
-        }
+        TopicWatcher::new(Weak::new(), "room".into())
     }
 
     #[test]
@@ -344,12 +360,12 @@ mod tests {
         let mut watch = watch();
         let id = ConnectionId { epoch: 1, serial: 2 };
         let member = Member { id, user: "a".into(), device: "".into(), meta: None };
-        watch.take(1, Some(GatewayAnswer::Presence { version: 5, count: 1, members: Some(vec![member]) }));
-        watch.take(1, None);
-        watch.take(1, Some(GatewayAnswer::Presence { version: 5, count: 1, members: None }));
+        watch.take((1, Some(GatewayAnswer::Presence { version: 5, count: 1, members: Some(vec![member]) })));
+        watch.take((1, None));
+        watch.take((1, Some(GatewayAnswer::Presence { version: 5, count: 1, members: None })));
         let known = &watch.known[&1];
         assert_eq!((known.members.len(), known.version), (1, 5));
-        watch.take(1, Some(GatewayAnswer::Presence { version: 6, count: 0, members: Some(Vec::new()) }));
+        watch.take((1, Some(GatewayAnswer::Presence { version: 6, count: 0, members: Some(Vec::new()) })));
         assert!(watch.known[&1].members.is_empty());
     }
 }

@@ -1,20 +1,23 @@
 //! Follower of a watch, without I/O: applies frames and answers, and makes requests.
 //!
-//! A copy begins with the sessions and topics. A full replica then loads the connections page by
-//! page. Each page stands at its revision among the changes, so the copy keeps up with the
-//! directory however long the load takes, and a new watch goes on where the last one ended.
+//! A copy begins with the sessions. A full replica then loads topics and connections page by page.
+//! Each page stands at its revision among the changes, so the copy keeps up with the directory
+//! however long the load takes, and a new watch goes on where the last one ended. A node of an
+//! earlier release sends all topics with the sessions instead, also to a partial replica.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_directory::{Event, Members, Revision};
 use switchboard_peer::WatchItem;
+use switchboard_push::view::{AtRevision, Need};
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::peer::{FoundUser, FoundUsers, WatchFrame, WatchFrom};
-use switchboard_wire::watch::{WatchAnswer, WatchRequest};
+use switchboard_wire::versions::{TOPIC_REQUESTS, WATCH_REQUESTS};
+use switchboard_wire::watch::{TopicList, WatchAnswer, WatchRequest};
 
-use super::lookups::Lookup;
+use super::lookups::{FoundTopics, Lookup, WHOM_MAX};
 use super::requests::in_requests;
 use super::store::Writer;
 use super::{MemberChange, Replica};
@@ -32,6 +35,8 @@ pub(super) enum WatchEnd {
     Compacted,
     #[error("a node of an earlier release sends no pages; starting again with a snapshot")]
     NoPages,
+    #[error("this node and the last one send topics in different ways; starting again with a snapshot")]
+    OtherTopics,
     #[error("{0}")]
     Node(String),
 }
@@ -58,13 +63,15 @@ pub(super) struct WatchFollower {
     aside: Option<PendingSnapshot>,
     /// Snapshot with which the watch begins, until it is complete.
     snapshot: Option<WatchFrom>,
-    /// Whether the node takes other requests than stamps.
-    takes_requests: bool,
+    /// Version of the protocol in the current watch.
+    version: u8,
     /// Requests that wait to be sent.
     pub(super) outgoing: VecDeque<WatchRequest>,
     /// Stamps and lookups without an answer, in order.
     stamps: VecDeque<u64>,
     lookups: VecDeque<Lookup>,
+    /// Parts of the answer to the oldest lookup so far.
+    found: TopicList,
     tell: Option<Tell>,
 }
 
@@ -81,10 +88,11 @@ impl WatchFollower {
             replica,
             aside: None,
             snapshot: Some(WatchFrom::Sessions),
-            takes_requests: false,
+            version: 0,
             outgoing: VecDeque::new(),
             stamps: VecDeque::new(),
             lookups: VecDeque::new(),
+            found: Vec::new(),
             tell: None,
         }
     }
@@ -98,15 +106,17 @@ impl WatchFollower {
     pub(super) fn begin(&mut self) -> WatchFrom {
         self.outgoing.clear();
         self.stamps.clear();
+        self.found.clear();
         self.lookups.drain(..).for_each(|lookup| self.replica.requests.look_up(lookup));
         self.aside.take_if(|aside| !aside.complete);
         self.snapshot.unwrap_or_else(|| WatchFrom::After(self.writer().store.revision()))
     }
 
-    /// Makes the first requests of a watch.
-    pub(super) fn open(&mut self, takes_requests: bool) -> Result<(), WatchEnd> {
-        self.takes_requests = takes_requests;
+    /// Makes the first requests of a watch with this version of the protocol.
+    pub(super) fn open(&mut self, version: u8) -> Result<(), WatchEnd> {
+        self.version = version;
         self.replica.requests.begin_watch();
+        self.open_topics()?;
         let (needs_pages, after) = match self.snapshot {
             Some(from) => (from == WatchFrom::Sessions, None),
             None => (!self.writer().store.is_whole(), self.writer().loaded_to),
@@ -115,13 +125,32 @@ impl WatchFollower {
             let held: Vec<_> =
                 if self.snapshot.is_some() { Vec::new() } else { self.writer().held().cloned().collect() };
             self.outgoing.extend(in_requests(&held, WatchRequest::Keep));
-        } else if needs_pages && takes_requests {
+        } else if needs_pages && version >= WATCH_REQUESTS {
             self.outgoing.push_back(WatchRequest::Load(after));
         } else if needs_pages {
             (self.snapshot, self.aside) = (Some(WatchFrom::Snapshot), None);
             return Err(WatchEnd::NoPages);
         }
         self.collect();
+        Ok(())
+    }
+
+    /// Asks for the next page of topics, if a full replica lacks some.
+    fn open_topics(&mut self) -> Result<(), WatchEnd> {
+        let (asks, is_full) = (self.version >= TOPIC_REQUESTS, self.replica.users_max.is_none());
+        let (has_all, after) = match self.snapshot {
+            Some(_) => (!asks, None),
+            None => (self.writer().store.has_all_topics(), self.writer().topics_loaded_to.clone()),
+        };
+        match (has_all, asks) {
+            (false, true) if is_full => self.outgoing.push_back(WatchRequest::LoadTopics(after)),
+            (true, true) if is_full => {}
+            (true, false) | (false, true) => {}
+            (true, true) | (false, false) => {
+                (self.snapshot, self.aside) = (Some(WatchFrom::Sessions), None);
+                return Err(WatchEnd::OtherTopics);
+            }
+        }
         Ok(())
     }
 
@@ -152,17 +181,34 @@ impl WatchFollower {
 
     /// Takes over the requests of the rest of the gateway.
     pub(super) fn collect(&mut self) {
-        let requests = &self.replica.requests;
-        self.outgoing.extend(requests.take());
-        while self.lookups.len() < LOOKUPS_UNDER_WAY.get()
-            && let Some(lookup) = requests.next_lookup()
-        {
-            if self.takes_requests {
-                let keep = self.replica.users_max.is_some();
-                self.outgoing.push_back(WatchRequest::Find { whom: lookup.whom.clone(), keep });
-                self.lookups.push_back(lookup);
+        self.outgoing.extend(self.replica.requests.take());
+        if self.snapshot.is_none() {
+            let pins = self.replica.requests.take_new_topic_pins().into_iter();
+            let store = &self.writer().store;
+            let missing: Vec<_> = pins.filter(|topic| !store.holds_topic(topic)).collect();
+            for some in missing.chunks(WHOM_MAX) {
+                self.send(Lookup::Topics { topics: some.to_vec(), need: Need::Recurring, asker: None });
             }
         }
+        while self.lookups.len() < LOOKUPS_UNDER_WAY.get()
+            && let Some(lookup) = self.replica.requests.next_lookup()
+        {
+            self.send(lookup);
+        }
+    }
+
+    fn send(&mut self, lookup: Lookup) {
+        let keep = self.replica.users_max.is_some();
+        self.outgoing.push_back(match &lookup {
+            Lookup::Users { whom, .. } if self.version >= WATCH_REQUESTS => {
+                WatchRequest::Find { whom: whom.clone(), keep }
+            }
+            Lookup::Topics { topics, need, .. } if self.version >= TOPIC_REQUESTS => {
+                WatchRequest::FindTopics { topics: topics.clone(), keep: keep && *need == Need::Recurring }
+            }
+            _ => return,
+        });
+        self.lookups.push_back(lookup);
     }
 
     /// Takes the next frame of the watch.
@@ -185,6 +231,25 @@ impl WatchFollower {
                 self.hold(&users);
                 self.answer(Some(users));
             }
+            WatchItem::Answer(WatchAnswer::TopicPage { revision, mut topics, more }) => {
+                let writer = self.writer();
+                writer.advance(revision);
+                writer.load_topics(&topics);
+                writer.topics_loaded_to = topics.pop().map(|(name, _)| name);
+                let after = writer.topics_loaded_to.clone();
+                match more {
+                    true => self.outgoing.push_back(WatchRequest::LoadTopics(after)),
+                    false => writer.end_topics(),
+                }
+                self.show_if_newer();
+            }
+            WatchItem::Answer(WatchAnswer::FoundTopics { revision, topics, just_left, more }) => {
+                just_left.iter().for_each(|topic| self.replica.reachability.note_left(topic));
+                self.found.extend(topics);
+                if !more {
+                    self.hold_topics(revision);
+                }
+            }
             WatchItem::Answer(WatchAnswer::TooMany) => self.answer(None),
             WatchItem::Answer(WatchAnswer::FormerGap(revision)) => self.replica.departed.note_gap(revision),
         }
@@ -198,10 +263,13 @@ impl WatchFollower {
                 self.aside().writer.load_connections(&connections);
             }
             WatchFrame::SnapshotAttachments(attachments) => self.aside().writer.load_attachments(attachments),
-            WatchFrame::SnapshotTopics(topics) => self.aside().writer.load_topics(topics),
+            WatchFrame::SnapshotTopics(topics) => self.aside().writer.load_topics(&topics),
             WatchFrame::SnapshotEnd { revision } => {
                 if self.snapshot.take() == Some(WatchFrom::Snapshot) {
                     self.aside().writer.end_load();
+                }
+                if self.version < TOPIC_REQUESTS {
+                    self.aside().writer.end_topics();
                 }
                 // A partial replica learns the former connections of each user with its lookup.
                 if self.replica.users_max.is_none() {
@@ -218,7 +286,7 @@ impl WatchFollower {
                     self.replica.departed.note(revision, &events);
                     self.replica.reachability.note(&events);
                     let writer = self.aside.as_mut().map_or(&mut self.shown, |aside| &mut aside.writer);
-                    writer.apply(revision, events, &self.replica.waiters);
+                    writer.apply(revision, events, (&self.replica.waiters, &self.replica.topic_waiters));
                 }
                 self.show_if_newer();
             }
@@ -258,10 +326,32 @@ impl WatchFollower {
     }
 
     fn answer(&mut self, found: Option<FoundUsers>) {
-        if let Some(lookup) = self.lookups.pop_front() {
+        if let Some(Lookup::Users { asker, .. }) = self.lookups.pop_front() {
             // The asker may have given up.
-            let _ = lookup.asker.send(found);
+            let _ = asker.send(found);
         }
+    }
+
+    /// Answers the oldest lookup with the parts that have arrived, and stores its topics if they
+    /// are needed again.
+    fn hold_topics(&mut self, revision: Revision) {
+        let (list, requests) = (std::mem::take(&mut self.found), Arc::clone(&self.replica.requests));
+        let Some(Lookup::Topics { topics, need, asker }) = self.lookups.pop_front() else { return };
+        self.writer().advance(revision);
+        if need == Need::Recurring {
+            let forgotten = self.writer().hold_topics(&topics, &list, &requests);
+            if self.replica.users_max.is_some() {
+                self.outgoing.extend(in_requests(&forgotten, WatchRequest::Forget));
+            }
+        }
+        let (store, epochs) =
+            (&self.writer().store, list.iter().map(|(topic, of)| (topic, of)).collect::<BTreeMap<_, _>>());
+        let live = |topic| AtRevision { value: epochs.get(topic).map_or_else(Vec::new, |of| store.live(of)), revision };
+        let sessions = topics.iter().map(live).collect();
+        self.show_if_newer();
+        topics.iter().for_each(|topic| self.replica.topic_waiters.wake(topic));
+        // The asker may have given up.
+        let _ = asker.map(|asker| asker.send(FoundTopics { sessions, list }));
     }
 
     fn tell(&self, news: WatchNews<'_>) {
@@ -293,31 +383,44 @@ impl WatchFollower {
     }
 
     fn show_if_newer(&mut self) {
-        let shown = self.shown.store.revision();
-        // A full replica waits for its first page, which is the only one of a small directory.
-        let is_partial = self.replica.users_max.is_some();
-        let is_ready = |PendingSnapshot { writer, complete }: &mut PendingSnapshot| {
-            let has_begun = is_partial || writer.store.is_whole() || writer.loaded_to.is_some();
-            *complete && has_begun && writer.store.revision() >= shown
-        };
-        if let Some(aside) = self.aside.take_if(is_ready) {
-            self.replica.reachability.note_gap();
-            self.shown = aside.writer;
-            self.shown.presence.changes = None;
+        if self.show_snapshot() {
+            self.shown.take_member_changes();
             self.show_members(None);
-            self.replica.show(&self.shown.store);
             self.replica.waiters.note_gap();
+            self.replica.topic_waiters.note_gap();
             self.tell(WatchNews::Gap);
-        } else if let Some(changes) = self.shown.presence.changes.take() {
+        } else if let Some(changes) = self.shown.take_member_changes() {
             self.show_members(Some(&changes));
         }
         self.replica.tell_drains(&self.shown.store.drains());
         self.replica.tell_revision(self.shown.store.revision());
     }
 
+    /// Shows the snapshot that was built aside, if it is ready. Returns whether it was.
+    fn show_snapshot(&mut self) -> bool {
+        let (replica, shown) = (&self.replica, &self.shown.store);
+        // A full replica waits for its first page, which is the only one of a small directory.
+        let is_partial = replica.users_max.is_some();
+        let show = |PendingSnapshot { writer, complete }: &mut PendingSnapshot| {
+            let (next, has_page) = (&writer.store, writer.loaded_to.is_some());
+            let show_with_pins = |pins: &BTreeSet<Arc<str>>| {
+                // A pinned topic never vanishes, so its members never seem to leave.
+                let has_pins = pins.iter().all(|topic| next.holds_topic(topic) || !shown.holds_topic(topic));
+                if has_pins {
+                    replica.reachability.note_gap();
+                    replica.show(next);
+                }
+                has_pins
+            };
+            *complete
+                && (is_partial || next.is_whole() || has_page)
+                && next.revision() >= shown.revision()
+                && replica.requests.with_topic_pins(show_with_pins)
+        };
+        self.aside.take_if(show).map(|aside| self.shown = aside.writer).is_some()
+    }
+
     fn show_members(&self, changes: Option<&[MemberChange]>) {
-        let members = &self.shown.presence.members;
-        self.replica.members.store(Arc::new(members.clone()));
-        self.tell(WatchNews::Members(members, changes));
+        self.tell(WatchNews::Members(&self.shown.store.members(&[]).unwrap_or_default(), changes));
     }
 }

@@ -1,4 +1,4 @@
-//! Users that a partial replica holds, and the order of their eviction.
+//! Users or topics that a partial replica holds, and the order of their eviction.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -7,17 +7,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use papaya::HashMap;
 use switchboard_runtime::random::Hashing;
 
-/// Users in memory, for readers. Each lookup records its time.
+/// Names in memory, for readers. Each lookup records its time.
 #[derive(Debug, Default)]
-pub(super) struct CachedUsers {
+pub(super) struct CachedNames {
     used: HashMap<Arc<str>, AtomicU64, Hashing>,
     uses: AtomicU64,
 }
 
-impl CachedUsers {
-    /// Whether a user is in memory. This counts as a use.
-    pub(super) fn uses(&self, user: &str) -> bool {
-        match self.used.pin().get(user) {
+impl CachedNames {
+    /// Whether a name is in memory. This counts as a use.
+    pub(super) fn uses(&self, name: &str) -> bool {
+        match self.used.pin().get(name) {
             Some(used) => {
                 used.store(self.uses.fetch_add(1, Ordering::Relaxed), Ordering::Relaxed);
                 true
@@ -26,9 +26,20 @@ impl CachedUsers {
         }
     }
 
-    /// Whether a user is in memory. This does not count as a use.
-    pub(super) fn contains(&self, user: &str) -> bool {
-        self.used.pin().contains_key(user)
+    /// Whether a name is in memory. This does not count as a use.
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.used.pin().contains_key(name)
+    }
+
+    /// Adds a name, or uses it. Returns the time of that use.
+    pub(super) fn add(&self, name: &Arc<str>) -> u64 {
+        let used = self.uses.fetch_add(1, Ordering::Relaxed);
+        self.used.pin().insert(Arc::clone(name), AtomicU64::new(used));
+        used
+    }
+
+    pub(super) fn clear(&self) {
+        self.used.pin().clear();
     }
 
     pub(super) fn len(&self) -> usize {
@@ -39,35 +50,37 @@ impl CachedUsers {
 /// Eviction order, for the writer.
 #[derive(Debug)]
 pub(super) struct EvictionOrder {
-    users_max: usize,
-    /// Users by their last use, as far as the writer has checked. Before the first one is evicted,
-    /// its last use is checked, and the user moves back if it is newer.
+    names_max: usize,
+    /// Names by their last use, as far as the writer has checked. Before the first one is evicted,
+    /// its last use is checked, and the name moves back if it is newer.
     order: BTreeSet<(u64, Arc<str>)>,
 }
 
 impl EvictionOrder {
-    pub(super) fn new(users_max: usize) -> Self {
-        Self { users_max, order: BTreeSet::new() }
+    pub(super) fn new(names_max: usize) -> Self {
+        Self { names_max, order: BTreeSet::new() }
     }
 
-    pub(super) fn users(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.order.iter().map(|(_, user)| user)
+    pub(super) fn names(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.order.iter().map(|(_, name)| name)
     }
 
-    /// Adds a user. Returns the evicted users, whose last use is the longest ago.
-    pub(super) fn add(&mut self, held: &CachedUsers, user: &Arc<str>) -> Vec<Arc<str>> {
-        let used = held.uses.fetch_add(1, Ordering::Relaxed);
-        held.used.pin().insert(Arc::clone(user), AtomicU64::new(used));
-        self.order.insert((used, Arc::clone(user)));
+    /// Adds a name. Returns the evicted names, whose last use is the longest ago. Pinned names
+    /// stay, and take no place from the others.
+    pub(super) fn add(&mut self, held: &CachedNames, name: &Arc<str>, pinned: &BTreeSet<Arc<str>>) -> Vec<Arc<str>> {
+        self.order.insert((held.add(name), Arc::clone(name)));
         let mut gone = Vec::new();
-        while self.order.len() > self.users_max {
-            let Some((seen, user)) = self.order.pop_first() else { break };
-            let used = held.used.pin().get(&user).map_or(seen, |used| used.load(Ordering::Relaxed));
+        while self.order.len() > self.names_max.saturating_add(pinned.len()) {
+            let Some((seen, name)) = self.order.pop_first() else { break };
+            let used = match pinned.contains(&name) {
+                true => held.add(&name),
+                false => held.used.pin().get(&name).map_or(seen, |used| used.load(Ordering::Relaxed)),
+            };
             if used > seen {
-                self.order.insert((used, user));
+                self.order.insert((used, name));
             } else {
-                held.used.pin().remove(&user);
-                gone.push(user);
+                held.used.pin().remove(&name);
+                gone.push(name);
             }
         }
         gone
@@ -80,9 +93,10 @@ mod tests {
 
     #[test]
     fn who_was_not_asked_for_the_longest_goes() {
-        let (held, mut ages) = (CachedUsers::default(), EvictionOrder::new(3));
-        let mut add =
-            |user: &str| ages.add(&held, &user.into()).iter().map(|gone| gone.to_string()).collect::<String>();
+        let (held, mut ages) = (CachedNames::default(), EvictionOrder::new(3));
+        let mut add = |user: &str| {
+            ages.add(&held, &user.into(), &BTreeSet::new()).iter().map(|gone| gone.to_string()).collect::<String>()
+        };
         assert_eq!([add("a"), add("b"), add("c")].concat(), "");
         assert!(held.uses("b") && held.uses("a") && held.uses("c") && held.uses("a") && !held.uses("d"));
         assert_eq!(add("d"), "b");
@@ -92,5 +106,14 @@ mod tests {
         assert_eq!(add("f"), "a");
         assert_eq!(add("g"), "e");
         assert_eq!(held.len(), 3);
+    }
+
+    #[test]
+    fn pinned_names_stay_beside_the_others() {
+        let (held, mut ages, pinned) = (CachedNames::default(), EvictionOrder::new(1), BTreeSet::from(["a".into()]));
+        let mut add = |name: &str, pinned| ages.add(&held, &name.into(), pinned).concat();
+        assert_eq!(["a", "b", "c", "d"].map(|name| add(name, &pinned)), ["", "", "b", "c"]);
+        let none = BTreeSet::new();
+        assert_eq!(add("e", &none), "ad");
     }
 }

@@ -1,11 +1,11 @@
 //! Replica: a copy of the directory in the memory of a gateway, which follows a watch and knows its
 //! own age.
 //!
-//! *Modes.* A full replica holds all users once it has loaded them. A partial one (`lru:N`) holds
-//! at most N users, the most recently looked up, and its node leaves most other changes out of the
-//! watch. Both kinds ask the node for a user that they do not hold, who may be online; a user who
-//! is held without connections is offline. Both hold all topics with the sessions that have
-//! subscribers, because there are few of them compared with connections.
+//! *Modes.* A full replica holds all users and topics once it has loaded them. A partial one
+//! (`lru:N`) holds the N users and the N topics that were looked up last, and its node leaves most
+//! other changes out of the watch. Both kinds ask the node for a user or a topic that they do not
+//! hold; a user who is held without connections is offline. A held topic has its sessions, and its
+//! members if it is a presence channel. A pinned topic is held for as long as its pin lasts.
 //!
 //! *Freshness.* A stamp is an increasing number from this process's clock. The gateway sends stamps
 //! along the watch. For each stamp, the node starts a linearizable read, sends all changes up to
@@ -16,14 +16,13 @@ mod follow;
 mod health;
 mod lookups;
 mod lru;
-mod members;
 mod requests;
-mod routes;
 mod store;
 #[cfg(any(test, feature = "testing"))]
 mod testing;
 #[cfg(test)]
 mod tests;
+mod topics;
 mod user_count;
 mod watcher;
 
@@ -39,11 +38,12 @@ use tokio::time::Instant;
 
 pub(super) use follow::WatchNews;
 use health::ReplicaHealth;
-pub(super) use members::MemberChange;
 use requests::PendingRequests;
 use store::{Store, Writer};
 #[cfg(any(test, feature = "testing"))]
 pub use testing::LoneReplica;
+use topics::HeldTopics;
+pub(super) use topics::MemberChange;
 pub(super) use watcher::{Owner, follow};
 
 use crate::metrics::GatewayMetrics;
@@ -54,7 +54,7 @@ use switchboard_directory::{
 use switchboard_peer::Directory;
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, Endpoints, FormerConnections, FreshnessError, LINEARIZE_MAX,
-    LocatedConnection, Outage, Reachability, View, Waiters,
+    LocatedConnection, NameChanges, Need, Outage, Reachability, Sessions, View, Waiters,
 };
 use switchboard_runtime::clock;
 use switchboard_wire::delivery::Batch;
@@ -72,7 +72,8 @@ pub struct Replica {
     departed: FormerConnections,
     reachability: Reachability,
     waiters: Waiters,
-    members: ArcSwap<Members>,
+    /// Waiters for topics, each of which pins its topic.
+    topic_waiters: Waiters,
     /// Start time on tokio's clock, and on the clock that also counts sleep.
     started: (Instant, Duration),
     /// Last stamp that was taken.
@@ -84,7 +85,7 @@ pub struct Replica {
     /// Notified when a reader needs a new stamp.
     wanted: Notify,
     requests: Arc<PendingRequests>,
-    /// Number of users that a partial replica may hold.
+    /// Number of users, and of topics, that a partial replica may hold.
     users_max: Option<usize>,
     pub(super) health: ReplicaHealth,
     directory: Directory,
@@ -102,6 +103,8 @@ impl Replica {
             let requests = Arc::clone(&requests);
             Waiters::telling(Box::new(move |user, is_awaited| requests.set_awaited(user, is_awaited)))
         });
+        let pins = Arc::clone(&requests);
+        let topic_waiters = Waiters::telling(Box::new(move |topic, is_pinned| pins.set_topic_pin(topic, is_pinned)));
         Self {
             store: ArcSwap::default(),
             loaded: AtomicBool::new(false),
@@ -110,7 +113,7 @@ impl Replica {
             departed: FormerConnections::default(),
             reachability: Reachability::default(),
             waiters,
-            members: ArcSwap::default(),
+            topic_waiters,
             started: (Instant::now(), clock::boottime()),
             stamped: AtomicU64::new(0),
             echoed: watch::Sender::new(0),
@@ -135,14 +138,36 @@ impl Replica {
         &self.directory
     }
 
-    /// Members of all presence channels.
-    pub(super) fn members(&self) -> Members {
-        Members::clone(&self.members.load())
+    /// Members of at least these presence channels, if the replica holds them.
+    pub(super) fn held_members(&self, topics: &[Arc<str>]) -> Option<Members> {
+        self.store.load().members(topics)
     }
 
-    /// Topics with this prefix and with subscribers.
-    pub(super) fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
+    /// Members of at least these presence channels. `None` if that needs a node, and none answers.
+    pub(super) async fn members(&self, topics: &[Arc<str>]) -> Option<Members> {
+        if let held @ Some(_) = self.held_members(topics) {
+            return held;
+        }
+        let mut found = HeldTopics::default();
+        found.load(&self.find_topics(topics, Need::Recurring).await?.list);
+        Some(found.members)
+    }
+
+    /// Topics with this prefix and with subscribers. `None` unless the replica holds all topics.
+    pub(super) fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
         self.store.load().occupied(prefix)
+    }
+
+    /// Pins a topic. The pin reports its changes, and that the replica has begun to hold it.
+    pub(super) fn pin_topic(&self, topic: &Arc<str>) -> NameChanges {
+        self.topic_waiters.follow(Arc::clone(topic))
+    }
+
+    /// Waits until the replica holds a pinned topic.
+    pub(super) async fn until_held(&self, pin: &mut NameChanges) {
+        while !self.store.load().holds_topic(&pin.name) {
+            pin.next().await;
+        }
     }
 
     /// Creates an empty state, to be filled before readers see it or shown at once.
@@ -221,7 +246,8 @@ impl Replica {
     /// Shows an empty directory.
     #[cfg(test)]
     pub(super) fn load_nothing(&self) {
-        let writer = self.empty();
+        let mut writer = self.empty();
+        writer.end_topics();
         writer.end_load();
         self.show(&writer.store);
     }
@@ -234,6 +260,7 @@ impl Replica {
         let session = Session { gateway, nonce, attempt: 1, lease_ms: 3000, addresses, attachment: None };
         let mut writer = self.empty();
         writer.load_sessions(vec![(epoch, Arc::new(session))], Vec::new());
+        writer.end_topics();
         writer.end_load();
         self.show(&writer.store);
     }
@@ -347,8 +374,20 @@ impl View for Replica {
         &self.reachability
     }
 
-    fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {
+    fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<Sessions>> {
         self.store.load().subscribed(topic)
+    }
+
+    fn holds_all_topics(&self) -> bool {
+        self.store.load().has_all_topics()
+    }
+
+    fn look_up_topics<'a>(
+        &'a self,
+        topics: &'a [Arc<str>],
+        need: Need,
+    ) -> BoxFuture<'a, Option<Vec<AtRevision<Sessions>>>> {
+        Box::pin(async move { Some(self.find_topics(topics, need).await?.sessions) })
     }
 
     fn message_rules(&self) -> Arc<MessageRules> {

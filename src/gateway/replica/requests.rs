@@ -10,7 +10,7 @@ use tokio::sync::Notify;
 
 use super::lookups::{Lookup, enqueue};
 
-/// Maximum users in one request that keeps or forgets them.
+/// Maximum names in one request that keeps or forgets them.
 const USERS_MAX: usize = 1024;
 
 /// Requests that the follower has not taken yet.
@@ -31,11 +31,15 @@ struct State {
     /// Changes of these two that the node does not know yet. A user is in one set at most.
     added: BTreeSet<Arc<str>>,
     removed: BTreeSet<Arc<str>>,
+    /// Topics that the replica has to hold.
+    topic_pins: BTreeSet<Arc<str>>,
+    /// Those of them that the follower has not looked at yet.
+    new_topic_pins: BTreeSet<Arc<str>>,
     /// Revisions that readers wait for.
     awaited: BTreeSet<Revision>,
 }
 
-/// Splits users into requests.
+/// Splits users or topics into requests.
 pub(super) fn in_requests(users: &[Arc<str>], request: fn(Vec<Arc<str>>) -> WatchRequest) -> Vec<WatchRequest> {
     users.chunks(USERS_MAX).map(|some| request(some.to_vec())).collect()
 }
@@ -48,7 +52,7 @@ impl PendingRequests {
 
     pub(super) fn next_lookup(&self) -> Option<Lookup> {
         let lookups = &mut self.state.lock().lookups;
-        std::iter::from_fn(|| lookups.pop_front()).find(|lookup| !lookup.asker.is_closed())
+        std::iter::from_fn(|| lookups.pop_front()).find(|lookup| !lookup.is_abandoned())
     }
 
     pub(super) fn reach(&self, revision: Revision) {
@@ -87,10 +91,34 @@ impl PendingRequests {
         }
     }
 
+    /// Pins a topic, or ends that.
+    pub(super) fn set_topic_pin(&self, topic: &Arc<str>, is_pinned: bool) {
+        let State { topic_pins, new_topic_pins, .. } = &mut *self.state.lock();
+        if is_pinned {
+            topic_pins.insert(Arc::clone(topic));
+            new_topic_pins.insert(Arc::clone(topic));
+            self.added.notify_one();
+        } else {
+            topic_pins.remove(topic);
+            new_topic_pins.remove(topic);
+        }
+    }
+
+    /// Calls `look` with the pinned topics, which stay the same meanwhile.
+    pub(super) fn with_topic_pins<T>(&self, look: impl FnOnce(&BTreeSet<Arc<str>>) -> T) -> T {
+        look(&self.state.lock().topic_pins)
+    }
+
+    /// Takes the topics that were pinned since the last call, or since the watch began.
+    pub(super) fn take_new_topic_pins(&self) -> BTreeSet<Arc<str>> {
+        std::mem::take(&mut self.state.lock().new_topic_pins)
+    }
+
     /// Prepares for a node that knows no pins.
     pub(super) fn begin_watch(&self) {
-        let State { pinned, called, added, removed, .. } = &mut *self.state.lock();
+        let State { pinned, called, added, removed, topic_pins, new_topic_pins, .. } = &mut *self.state.lock();
         *added = &*pinned | &*called;
+        new_topic_pins.clone_from(topic_pins);
         removed.clear();
     }
 

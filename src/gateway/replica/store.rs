@@ -4,38 +4,40 @@
 //! Removing a session from `sessions` hides its connections from all reads at once. Their memory is
 //! reclaimed later, in slices, which no reader notices.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::ArcSwap;
 use switchboard_directory::{
-    Attachment, Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Revision, Session,
+    Attachment, Connection, ConnectionId, ConnectionMap, DrainMark, Epoch, Event, Members, Revision, Session,
 };
 use switchboard_push::view::{
-    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints, LocatedConnection, Waiters,
+    AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoint, Endpoints, LocatedConnection, Sessions, Waiters,
 };
 use switchboard_runtime::lock::ReadMostly;
 use switchboard_wire::delivery::Batch;
 use switchboard_wire::peer::Who;
 
-use super::lru::{CachedUsers, EvictionOrder};
-use super::members::MemberWriter;
-use super::routes::{SessionTopics, TopicSessions};
+use super::lru::{CachedNames, EvictionOrder};
+use super::requests::PendingRequests;
+use super::topics::{HeldTopics, MemberChange};
 use super::user_count::UserCount;
 
 /// State for readers.
 #[derive(Debug, Default)]
 pub(super) struct Store {
     state: ReadMostly<State>,
-    /// Topics and the revision change under the lock of `state`, and can be read without it.
-    topics: TopicSessions,
+    /// The other fields change under the lock of `state`, and can be read without it.
     revision: AtomicU64,
     drains: ArcSwap<BTreeMap<Arc<str>, DrainMark>>,
     /// Whether all connections are loaded.
     is_whole: AtomicBool,
     /// Users that a partial replica holds. `None` for a full replica.
-    held: Option<CachedUsers>,
+    held: Option<CachedNames>,
+    has_all_topics: AtomicBool,
+    /// Topics that the replica holds while it does not have all.
+    held_topics: CachedNames,
 }
 
 #[derive(Debug, Default)]
@@ -44,6 +46,7 @@ struct State {
     sessions: BTreeMap<Epoch, (Arc<Session>, u64)>,
     connections: ConnectionMap,
     census: UserCount,
+    topics: HeldTopics,
 }
 
 impl Store {
@@ -135,17 +138,44 @@ impl Store {
         self.drains.load_full()
     }
 
-    /// Live sessions with subscribers of a topic.
-    pub(super) fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {
-        let state = self.state.read();
-        let live = |epoch: &Epoch| Some((*epoch, Arc::clone(&state.sessions.get(epoch)?.0)));
-        self.now(self.topics.sessions(topic).iter().filter_map(live).collect())
+    pub(super) fn has_all_topics(&self) -> bool {
+        self.has_all_topics.load(Ordering::Acquire)
     }
 
-    /// Topics with this prefix and with subscribers. Changes during the call may or may not show.
-    pub(super) fn occupied(&self, prefix: &str) -> Vec<Arc<str>> {
-        let live: Vec<Epoch> = self.state.read().sessions.keys().copied().collect();
-        self.topics.names(prefix, |epoch| live.binary_search(&epoch).is_ok())
+    /// Whether the replica holds a topic. This does not count as a use.
+    pub(super) fn holds_topic(&self, topic: &str) -> bool {
+        self.has_all_topics() || self.held_topics.contains(topic)
+    }
+
+    fn uses_topic(&self, topic: &str) -> bool {
+        self.has_all_topics() || self.held_topics.uses(topic)
+    }
+
+    /// Live sessions with subscribers of a topic. `None` if the replica does not hold the topic.
+    pub(super) fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<Sessions>> {
+        let state = self.state.read();
+        self.uses_topic(topic).then(|| self.now(state.live(state.topics.sessions.sessions(topic))))
+    }
+
+    /// The live ones among these sessions.
+    pub(super) fn live(&self, epochs: &[Epoch]) -> Sessions {
+        self.state.read().live(epochs.iter().copied())
+    }
+
+    /// Members of all held topics. `None` unless these topics are among them.
+    pub(super) fn members(&self, topics: &[Arc<str>]) -> Option<Members> {
+        let state = self.state.read();
+        topics.iter().all(|topic| self.uses_topic(topic)).then(|| state.topics.members.clone())
+    }
+
+    /// Topics with this prefix and with subscribers. `None` unless the replica holds all topics.
+    pub(super) fn occupied(&self, prefix: &str) -> Option<Vec<Arc<str>>> {
+        let (topics, live): (_, Vec<Epoch>) = {
+            let state = self.state.read();
+            self.has_all_topics().then(|| (state.topics.sessions.clone(), state.sessions.keys().copied().collect()))?
+        };
+        let names = topics.grouped(prefix.into(), |epoch| live.binary_search(&epoch).is_ok()).map(|of| of.topic);
+        Some(names.take_while(|name| name.starts_with(prefix)).collect())
     }
 
     pub(super) fn counts(&self) -> AtRevision<ConnectionCounts> {
@@ -161,6 +191,10 @@ impl Store {
 }
 
 impl State {
+    fn live(&self, epochs: impl Iterator<Item = Epoch>) -> Sessions {
+        epochs.filter_map(|epoch| Some((epoch, Arc::clone(&self.sessions.get(&epoch)?.0)))).collect()
+    }
+
     fn locate(&self, id: ConnectionId, connection: Connection) -> Option<LocatedConnection> {
         let session = Arc::clone(&self.sessions.get(&id.epoch)?.0);
         Some(LocatedConnection { id, connection: Arc::new(connection), session })
@@ -204,25 +238,28 @@ impl State {
 #[derive(Debug)]
 pub(super) struct Writer {
     pub(super) store: Arc<Store>,
-    /// Eviction order of a partial replica.
+    /// Eviction orders of a partial replica, for users and for topics.
     ages: Option<EvictionOrder>,
+    topic_ages: Option<EvictionOrder>,
     /// Connection up to which a full replica has loaded its pages.
     pub(super) loaded_to: Option<ConnectionId>,
-    routes: SessionTopics,
-    pub(super) presence: MemberWriter,
+    /// Name up to which a full replica has loaded its topics.
+    pub(super) topics_loaded_to: Option<Arc<str>>,
+    member_changes: Option<Vec<MemberChange>>,
     /// Ended sessions with connections or topics that are still in memory.
     dead: VecDeque<Epoch>,
 }
 
 impl Writer {
-    /// Creates an empty state for all users, or for at most `users_max`.
+    /// Creates an empty state for all users and topics, or for at most `users_max` of each.
     pub(super) fn new(users_max: Option<usize>) -> Self {
         Self {
-            store: Arc::new(Store { held: users_max.map(|_| CachedUsers::default()), ..Store::default() }),
+            store: Arc::new(Store { held: users_max.map(|_| CachedNames::default()), ..Store::default() }),
             ages: users_max.map(EvictionOrder::new),
+            topic_ages: users_max.map(EvictionOrder::new),
             loaded_to: None,
-            routes: SessionTopics::default(),
-            presence: MemberWriter::default(),
+            topics_loaded_to: None,
+            member_changes: None,
             dead: VecDeque::new(),
         }
     }
@@ -236,7 +273,7 @@ impl Writer {
                 return vec![Arc::clone(user)];
             }
             connections.iter().for_each(|(id, connection)| state.put(*id, connection));
-            let evicted = ages.add(held, user);
+            let evicted = ages.add(held, user, &BTreeSet::new());
             for user in &evicted {
                 state.connections.of_user(user, |id, _| Some(id)).into_iter().for_each(|id| state.remove(id));
             }
@@ -244,9 +281,9 @@ impl Writer {
         })
     }
 
-    /// Users that a partial replica holds.
+    /// Users and topics that a partial replica holds.
     pub(super) fn held(&self) -> impl Iterator<Item = &Arc<str>> {
-        self.ages.iter().flat_map(EvictionOrder::users)
+        self.ages.iter().chain(&self.topic_ages).flat_map(EvictionOrder::names)
     }
 
     /// Adds the sessions and drains of a snapshot, before readers see the state.
@@ -279,31 +316,56 @@ impl Writer {
         self.store.is_whole.store(true, Ordering::Release);
     }
 
-    /// Adds topics of a snapshot, before readers see the state.
-    pub(super) fn load_topics(&mut self, topics: Vec<(Arc<str>, Vec<Epoch>)>) {
-        for (topic, epochs) in topics {
-            for epoch in epochs {
-                self.join(&topic, epoch);
-            }
-        }
+    /// Adds the next topics, as they are at the present revision.
+    pub(super) fn load_topics(&mut self, topics: &[(Arc<str>, Vec<Epoch>)]) {
+        self.change(|_, state| state.topics.load(topics));
     }
 
-    fn join(&mut self, topic: &Arc<str>, epoch: Epoch) {
-        if !self.presence.apply(topic, epoch, true) {
-            self.routes.join(&self.store.topics, topic, epoch);
-        }
+    /// Records that all topics are loaded.
+    pub(super) fn end_topics(&mut self) {
+        self.change(|writer, _| {
+            writer.store.has_all_topics.store(true, Ordering::Release);
+            writer.store.held_topics.clear();
+        });
     }
 
-    fn leave(&mut self, topic: &Arc<str>, epoch: Epoch) {
-        if !self.presence.apply(topic, epoch, false) {
-            self.routes.leave(&self.store.topics, topic, epoch);
-        }
-    }
-
-    /// Applies all changes of one revision.
-    pub(super) fn apply(&mut self, revision: Revision, events: Vec<Event>, waiters: &Waiters) {
+    /// Holds topics, which have the sessions and members in `found` at the present revision.
+    /// Returns the evicted topics, and those that were held already.
+    pub(super) fn hold_topics(
+        &mut self,
+        topics: &[Arc<str>],
+        found: &[(Arc<str>, Vec<Epoch>)],
+        requests: &PendingRequests,
+    ) -> Vec<Arc<str>> {
         self.change(|writer, state| {
-            waiters.note(&events);
+            state.topics.load(found);
+            let (store, mut forgotten) = (&writer.store, Vec::new());
+            for topic in topics {
+                match &mut writer.topic_ages {
+                    _ if store.holds_topic(topic) => forgotten.push(Arc::clone(topic)),
+                    // A reader pins a topic before it reads, so it finds the topic gone or keeps
+                    // it.
+                    Some(ages) => {
+                        forgotten.extend(requests.with_topic_pins(|pins| ages.add(&store.held_topics, topic, pins)));
+                    }
+                    None => drop(store.held_topics.add(topic)),
+                }
+            }
+            forgotten.iter().filter(|topic| !store.holds_topic(topic)).for_each(|topic| state.topics.evict(topic));
+            forgotten
+        })
+    }
+
+    /// Takes the changes of members since the last call; `None` if the memberships are the same.
+    pub(super) fn take_member_changes(&mut self) -> Option<Vec<MemberChange>> {
+        self.member_changes.take()
+    }
+
+    /// Applies all changes of one revision, and wakes the waiters for users and for topics.
+    pub(super) fn apply(&mut self, revision: Revision, events: Vec<Event>, waiters: (&Waiters, &Waiters)) {
+        self.change(|writer, state| {
+            waiters.0.note(&events);
+            waiters.1.note_topics(&events);
             state.connections.prefetch(events.iter().filter_map(Event::user).map(|user| &**user));
             for event in events {
                 writer.apply_one(state, event);
@@ -328,10 +390,10 @@ impl Writer {
         let Some(&epoch) = self.dead.front() else { return };
         let freed = self.change(|_, state| {
             let slice: Vec<ConnectionId> = state.connections.scan(epoch, None).take(limit).map(|(id, _)| id).collect();
-            slice.into_iter().filter_map(|id| state.connections.remove(id)).count()
+            let connections = slice.into_iter().filter_map(|id| state.connections.remove(id)).count();
+            connections.max(state.topics.reclaim(epoch, limit))
         });
-        let topics_left = self.routes.reclaim(&self.store.topics, epoch, limit);
-        if freed < limit && !topics_left {
+        if freed < limit {
             self.dead.pop_front();
         }
     }
@@ -339,11 +401,18 @@ impl Writer {
     fn change<T>(&mut self, change: impl FnOnce(&mut Self, &mut State) -> T) -> T {
         let store = Arc::clone(&self.store);
         let mut state = store.state.write();
-        change(self, &mut state)
+        let result = change(self, &mut state);
+        if let Some(changes) = state.topics.changes.take() {
+            self.member_changes.get_or_insert_default().extend(changes);
+        }
+        result
     }
 
     fn apply_one(&mut self, state: &mut State, event: Event) {
         if event.user().zip(self.store.held.as_ref()).is_some_and(|(user, held)| !held.contains(user)) {
+            return;
+        }
+        if self.topic_ages.is_some() && event.topic().is_some_and(|topic| !self.store.holds_topic(&topic)) {
             return;
         }
         match event {
@@ -357,8 +426,8 @@ impl Writer {
                 }
             }
             Event::Drained { gateway, mark, .. } => self.set_drain(gateway, mark),
-            Event::TopicJoined { topic, epoch, .. } => self.join(&topic, epoch),
-            Event::TopicLeft { topic, epoch, .. } => self.leave(&topic, epoch),
+            Event::TopicJoined { topic, epoch, .. } => state.topics.apply(&topic, epoch, true),
+            Event::TopicLeft { topic, epoch, .. } => state.topics.apply(&topic, epoch, false),
             Event::Attached { epoch, attachment } => state.attach(epoch, attachment),
             Event::ReleaseAsked { .. } => {}
         }

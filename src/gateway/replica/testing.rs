@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use switchboard_directory::{Connection, ConnectionId, Epoch, Revision};
+use switchboard_directory::{Connection, ConnectionId, Epoch, Members, Revision};
 use switchboard_peer::WatchItem;
-use switchboard_push::view::{AtRevision, Drains, View};
+use switchboard_push::view::{AtRevision, Drains, NameChanges, Need, View};
 use switchboard_wire::peer::{WatchFrom, Who};
 use switchboard_wire::watch::WatchRequest;
 use tokio::sync::oneshot;
@@ -32,10 +32,10 @@ impl LoneReplica {
         self.follower.begin()
     }
 
-    /// Starts a watch at a node of this release or an earlier one. Returns `false` if the watch
+    /// Starts a watch at a node with this version of the protocol. Returns `false` if the watch
     /// can't go on.
-    pub fn open(&mut self, takes_requests: bool, gateway: &str) -> bool {
-        let goes_on = self.follower.open(takes_requests).is_ok();
+    pub fn open(&mut self, version: u8, gateway: &str) -> bool {
+        let goes_on = self.follower.open(version).is_ok();
         self.follower.filter(Some(gateway.into()));
         goes_on
     }
@@ -50,18 +50,36 @@ impl LoneReplica {
     /// Asks for a user who is not held.
     pub fn ask(&mut self, user: &str) {
         let (asker, _answer) = oneshot::channel();
-        self.replica.requests.look_up(Lookup { whom: vec![Who::User(user.into())], asker });
+        self.replica.requests.look_up(Lookup::Users { whom: vec![Who::User(user.into())], asker });
         self.follower.collect();
+    }
+
+    /// Asks for a topic that is not held.
+    pub fn ask_topic(&mut self, topic: &str, need: Need) {
+        let (asker, _answer) = oneshot::channel();
+        self.replica.requests.look_up(Lookup::Topics { topics: vec![topic.into()], need, asker: Some(asker) });
+        self.follower.collect();
+    }
+
+    /// Pins a topic.
+    pub fn pin_topic(&self, topic: &str) -> NameChanges {
+        self.replica.pin_topic(&topic.into())
     }
 
     /// Next request for the node.
     pub fn next_request(&mut self) -> Option<WatchRequest> {
+        self.follower.collect();
         self.follower.outgoing.pop_front()
     }
 
     /// Whether all connections are loaded.
     pub fn holds_all(&self) -> bool {
         self.replica.holds_all()
+    }
+
+    /// Whether all topics are loaded.
+    pub fn holds_all_topics(&self) -> bool {
+        self.replica.holds_all_topics()
     }
 
     /// Revision that is shown; `None` before the first snapshot.
@@ -81,10 +99,15 @@ impl LoneReplica {
         self.replica.drains()
     }
 
-    /// Sessions with subscribers of a topic.
-    pub fn subscribed(&self, topic: &str) -> AtRevision<Vec<Epoch>> {
-        let AtRevision { value, revision } = self.replica.subscribed(topic);
-        AtRevision { value: value.into_iter().map(|(epoch, _)| epoch).collect(), revision }
+    /// Sessions with subscribers of a topic. `None` if the replica does not hold the topic.
+    pub fn subscribed(&self, topic: &str) -> Option<AtRevision<Vec<Epoch>>> {
+        let AtRevision { value, revision } = self.replica.subscribed(&topic.into())?;
+        Some(AtRevision { value: value.into_iter().map(|(epoch, _)| epoch).collect(), revision })
+    }
+
+    /// Members in memory.
+    pub fn members(&self) -> Members {
+        self.replica.held_members(&[]).unwrap_or_default()
     }
 
     /// Number of users and connections in memory.

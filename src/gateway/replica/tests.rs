@@ -140,7 +140,7 @@ fn replica() -> (Arc<Replica>, WatchFollower) {
 /// Makes the follower ask for a whole snapshot. The agreement tests load pages.
 fn meet_earlier_release(follower: &mut WatchFollower) {
     assert_eq!(follower.begin(), WatchFrom::Sessions);
-    assert_eq!(follower.open(false), Err(WatchEnd::NoPages));
+    assert_eq!(follower.open(0), Err(WatchEnd::NoPages));
 }
 
 fn take_all(follower: &mut WatchFollower, frames: Vec<WatchFrame>) {

@@ -46,7 +46,7 @@ impl Owner {
 async fn run(follower: &mut WatchFollower, owner: &mut Owner, mut watch: WatchStream) -> Result<(), WatchEnd> {
     let lost = |error: std::io::Error| WatchEnd::Node(error.to_string());
     let (replica, node) = (Arc::clone(&follower.replica), watch.stamper());
-    follower.open(node.takes_requests())?;
+    follower.open(watch.version())?;
     follower.filter(owner.filter());
     follower.stamp(true);
     let mut beat = std::pin::pin!(sleep(STAMP_AFTER));
@@ -95,7 +95,7 @@ pub(crate) async fn follow(
     let endless = async {
         loop {
             let (before, began) = (replica.revision(), Instant::now());
-            match directory.watch(follower.begin()).await {
+            match directory.open_watch(follower.begin(), true).await {
                 Ok(watch) => {
                     let node = watch.node().to_owned();
                     let ended = run(&mut follower, &mut owner, watch).await;

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use imbl::OrdSet;
 use switchboard_directory::Serial;
+use switchboard_push::view::Waiters;
 use switchboard_runtime::random::Hashing;
 use tokio::sync::Notify;
 
@@ -27,8 +28,8 @@ pub(crate) struct Subscriptions {
     /// Wakes the registrar when topics may have lost their last subscribers, see
     /// [`Subscriptions::emptied`].
     pub(crate) left: Notify,
-    /// Wakes tasks that wait for a new version of a topic.
-    pub(crate) changed: Notify,
+    /// Tasks that wait for a change of a topic's subscribers.
+    pub(crate) changed: Waiters,
 }
 
 #[derive(Debug, Default)]
@@ -103,7 +104,7 @@ impl Subscriptions {
             }
             of_connection.extend(added.iter().cloned());
             drop(state);
-            self.changed.notify_waiters();
+            added.iter().for_each(|topic| self.changed.wake(topic));
         }
         Ok(added)
     }
@@ -121,9 +122,9 @@ impl Subscriptions {
         if held.is_empty() {
             state.by_connection.remove(&serial);
         }
-        let emptied = state.remove(serial, gone);
+        let emptied = state.remove(serial, &gone);
         drop(state);
-        self.tell(emptied);
+        self.tell(&gone, emptied);
     }
 
     /// Keeps the subscriptions of a client that is detached now.
@@ -137,19 +138,18 @@ impl Subscriptions {
                 *version += 1;
                 topic.version = *version;
                 *count -= 1;
+                self.changed.wake(name);
             }
         }
-        drop(state);
-        self.tell(false);
     }
 
     /// Ends all subscriptions of a connection.
     pub(crate) fn leave(&self, serial: Serial) {
         let mut state = self.state();
         let Some(held) = state.by_connection.remove(&serial) else { return };
-        let emptied = state.remove(serial, held);
+        let emptied = state.remove(serial, &held);
         drop(state);
-        self.tell(emptied);
+        self.tell(&held, emptied);
     }
 
     /// Adds a client to the topic of a membership. The registrar still has to join it.
@@ -217,10 +217,9 @@ impl Subscriptions {
             if let Some(topic) = by_topic.get_mut(name) {
                 *version += 1;
                 topic.version = *version;
+                self.changed.wake(name);
             }
         }
-        drop(state);
-        self.changed.notify_waiters();
     }
 
     /// Whether this gateway has to join a topic.
@@ -247,8 +246,8 @@ impl Subscriptions {
         self.state().emptied.drain().collect()
     }
 
-    fn tell(&self, emptied: bool) {
-        self.changed.notify_waiters();
+    fn tell(&self, left: &[Arc<str>], emptied: bool) {
+        left.iter().for_each(|topic| self.changed.wake(topic));
         if emptied {
             self.left.notify_one();
         }
@@ -267,10 +266,10 @@ impl State {
     }
 
     /// Removes a connection from topics. Returns whether one of them has lost its last subscriber.
-    fn remove(&mut self, serial: Serial, topics: Vec<Arc<str>>) -> bool {
+    fn remove(&mut self, serial: Serial, topics: &[Arc<str>]) -> bool {
         let mut emptied = false;
         for topic in topics {
-            let Some(held) = self.by_topic.get_mut(&topic) else { continue };
+            let Some(held) = self.by_topic.get_mut(topic) else { continue };
             if held.subscribers.remove(serial) {
                 self.version += 1;
                 held.version = self.version;
@@ -279,8 +278,8 @@ impl State {
                 held.detached.remove(serial);
             }
             if held.subscribers.len() == 0 && held.detached.len() == 0 {
-                self.by_topic.remove(&topic);
-                self.emptied.insert(topic);
+                self.by_topic.remove(topic);
+                self.emptied.insert(Arc::clone(topic));
                 emptied = true;
             }
         }

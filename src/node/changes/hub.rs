@@ -44,6 +44,8 @@ pub(crate) struct WatchHub {
     /// Revision of the oldest change with an end of a session that is not listed and indexed yet.
     unsettled: watch::Sender<Revision>,
     work: Notify,
+    /// Revision of the oldest request for a release that nobody has taken.
+    release: watch::Sender<Option<Revision>>,
     /// Values that take milliseconds to free, which applying must not wait for.
     dropped: Mutex<Vec<Garbage>>,
     retention: Retention,
@@ -113,6 +115,7 @@ impl WatchHub {
             applied: watch::Sender::default(),
             unsettled: watch::Sender::new(Revision::MAX),
             work: Notify::new(),
+            release: watch::Sender::new(None),
             dropped: Mutex::default(),
             retention,
             interests: Arc::default(),
@@ -139,6 +142,9 @@ impl WatchHub {
             self.tell_unsettled(&held);
             drop(held);
             self.interests.route(&change, &events);
+            if events.iter().any(|event| matches!(event, Event::ReleaseAsked { .. })) {
+                self.release.send_modify(|oldest| *oldest = oldest.or(Some(revision)));
+            }
         }
         self.advance(revision);
     }
@@ -188,6 +194,14 @@ impl WatchHub {
     /// Subscribes to the position of the state machine.
     pub(crate) fn follow(&self) -> watch::Receiver<Position> {
         self.applied.subscribe()
+    }
+
+    /// Waits for requests to release connections, and returns the revision of the first one since
+    /// the last call. Cancel-safe.
+    pub(crate) async fn next_release(&self) -> Revision {
+        // The sender lives as long as this hub.
+        let _ = self.release.subscribe().wait_for(Option::is_some).await;
+        self.release.send_replace(None).unwrap_or_default()
     }
 
     /// The changes after `cursor`, at most `limit` of them.

@@ -22,7 +22,7 @@ use super::change::Change;
 /// Maximum events in the inbox of one watcher.
 const INBOX_EVENTS_MAX: Limit = Limit::new("watcher_inbox", 16_384);
 
-/// Users that are added or removed under one lock.
+/// Names that are added or removed under one lock.
 const SLICE: usize = 1024;
 
 type WatcherId = u64;
@@ -41,8 +41,10 @@ struct Routes {
     next_id: WatcherId,
     inboxes: BTreeMap<WatcherId, Inbox>,
     by_gateway: HashMap<Arc<str>, Vec<WatcherId>, Hashing>,
-    /// Hashes of kept users. A tree, because a table would stall the apply path when it grows.
-    by_user: BTreeSet<(u64, WatcherId)>,
+    /// Hashes of kept names. A tree, because a table would stall the apply path when it grows.
+    by_name: BTreeSet<(u64, WatcherId)>,
+    /// Watchers that get the changes of all topics.
+    of_all_topics: BTreeSet<WatcherId>,
 }
 
 /// Changes that wait for a watcher with a filter.
@@ -78,44 +80,48 @@ impl RoutedChange {
     }
 }
 
-/// User and gateway of an event that concerns only some watchers.
-fn subject(event: &Event) -> Option<(&str, &str)> {
+/// Gateway of an event that concerns only some watchers.
+fn gateway_of(event: &Event) -> Option<&str> {
     match event {
         // A confirmation waits while an older view may lead to a connection that was taken over.
         Event::Closed { reason: Reason::Superseded, .. } => None,
-        Event::Opened { connection, gateway, .. } => Some((&connection.user, gateway)),
-        Event::Closed { user, gateway, .. } | Event::MetaChanged { user, gateway, .. } => Some((user, gateway)),
+        Event::Opened { gateway, .. }
+        | Event::Closed { gateway, .. }
+        | Event::MetaChanged { gateway, .. }
+        | Event::TopicJoined { gateway, .. }
+        | Event::TopicLeft { gateway, .. } => Some(gateway),
         // Any gateway may carry the stream of the connection's session.
         Event::ReleaseAsked { .. } => None,
-        Event::SessionOpened { .. }
-        | Event::SessionEnded { .. }
-        | Event::TopicJoined { .. }
-        | Event::TopicLeft { .. }
-        | Event::Drained { .. }
-        | Event::Attached { .. } => None,
+        Event::SessionOpened { .. } | Event::SessionEnded { .. } | Event::Drained { .. } | Event::Attached { .. } => {
+            None
+        }
     }
 }
 
 impl Interests {
     /// Routes a change that is retained already.
     pub(super) fn route(&self, change: &Arc<Change>, events: &[Event]) {
-        let Routes { latest, inboxes, by_gateway, by_user, .. } = &mut *self.routes.lock();
+        let Routes { latest, inboxes, by_gateway, by_name, of_all_topics, .. } = &mut *self.routes.lock();
         *latest = change.revision;
         if inboxes.is_empty() {
             return;
         }
         // A shared frame costs less than a copy of most events for each watcher.
-        if 2 * events.iter().filter(|event| subject(event).is_none()).count() >= events.len() {
+        if 2 * events.iter().filter(|event| gateway_of(event).is_none()).count() >= events.len() {
             return inboxes.values_mut().for_each(|inbox| inbox.add(change, None));
         }
         let mut wanted: Vec<(WatcherId, usize)> = Vec::new();
         for (position, event) in events.iter().enumerate() {
-            let Some((user, gateway)) = subject(event) else {
+            let Some(gateway) = gateway_of(event) else {
                 wanted.extend(inboxes.keys().map(|id| (*id, position)));
                 continue;
             };
-            let hash = self.hashing.hash_one(user);
-            let keepers = by_user.range((hash, 0)..=(hash, WatcherId::MAX)).map(|(_, id)| id);
+            let topic = event.topic();
+            if topic.is_some() {
+                wanted.extend(of_all_topics.iter().map(|id| (*id, position)));
+            }
+            let hash = self.hashing.hash_one(topic.as_ref().or_else(|| event.user()).map_or("", |name| name));
+            let keepers = by_name.range((hash, 0)..=(hash, WatcherId::MAX)).map(|(_, id)| id);
             wanted.extend(by_gateway.get(gateway).into_iter().flatten().chain(keepers).map(|id| (*id, position)));
         }
         wanted.sort_unstable();
@@ -166,15 +172,17 @@ pub(crate) struct Interest {
     gateway: Option<Arc<str>>,
     /// Number of times that each hash is kept.
     kept: BTreeMap<u64, u32>,
+    asks_for_topics: bool,
     wake: Arc<Notify>,
 }
 
 impl Interest {
-    /// Creates a filter that does not apply yet.
-    pub(crate) fn new(of: &Arc<Interests>) -> Self {
+    /// Creates a filter that does not apply yet. It covers topics if the watcher asks for them.
+    pub(crate) fn new(of: &Arc<Interests>, asks_for_topics: bool) -> Self {
         let mut routes = of.routes.lock();
         routes.next_id += 1;
-        Self { of: Arc::clone(of), id: routes.next_id, gateway: None, kept: BTreeMap::new(), wake: Arc::default() }
+        let (id, kept) = (routes.next_id, BTreeMap::new());
+        Self { of: Arc::clone(of), id, gateway: None, kept, asks_for_topics, wake: Arc::default() }
     }
 
     pub(crate) fn is_filtering(&self) -> bool {
@@ -186,6 +194,7 @@ impl Interest {
         let routes = &mut *self.of.routes.lock();
         if let Some(former) = std::mem::replace(&mut self.gateway, gateway) {
             routes.inboxes.remove(&self.id);
+            routes.of_all_topics.remove(&self.id);
             let watchers = routes.by_gateway.entry(Arc::clone(&former)).or_default();
             watchers.retain(|id| *id != self.id);
             if watchers.is_empty() {
@@ -196,28 +205,29 @@ impl Interest {
             let wake = Arc::clone(&self.wake);
             routes.inboxes.insert(self.id, Inbox { from: routes.latest, changes: VecDeque::new(), events: 0, wake });
             routes.by_gateway.entry(Arc::clone(gateway)).or_default().push(self.id);
+            routes.of_all_topics.extend((!self.asks_for_topics).then_some(self.id));
         }
     }
 
-    /// Keeps users once more.
-    pub(crate) fn keep<'a>(&mut self, users: impl IntoIterator<Item = &'a Arc<str>>) {
-        let by_user = &mut self.of.routes.lock().by_user;
-        for user in users {
-            let hash = self.of.hashing.hash_one(&**user);
+    /// Keeps users or topics once more.
+    pub(crate) fn keep<'a>(&mut self, names: impl IntoIterator<Item = &'a Arc<str>>) {
+        let by_name = &mut self.of.routes.lock().by_name;
+        for name in names {
+            let hash = self.of.hashing.hash_one(&**name);
             *self.kept.entry(hash).or_default() += 1;
-            by_user.insert((hash, self.id));
+            by_name.insert((hash, self.id));
         }
     }
 
-    /// Keeps users once less.
-    pub(crate) fn forget(&mut self, users: &[Arc<str>]) {
-        let by_user = &mut self.of.routes.lock().by_user;
-        for hash in users.iter().map(|user| self.of.hashing.hash_one(&**user)) {
+    /// Keeps users or topics once less.
+    pub(crate) fn forget(&mut self, names: &[Arc<str>]) {
+        let by_name = &mut self.of.routes.lock().by_name;
+        for hash in names.iter().map(|name| self.of.hashing.hash_one(&**name)) {
             match self.kept.get_mut(&hash) {
                 Some(count @ 2..) => *count -= 1,
                 _ => {
                     self.kept.remove(&hash);
-                    by_user.remove(&(hash, self.id));
+                    by_name.remove(&(hash, self.id));
                 }
             }
         }
@@ -243,11 +253,11 @@ impl Interest {
         self.wake.notified().await;
     }
 
-    /// Forgets some users. Returns whether any are left.
+    /// Forgets some names. Returns whether any are left.
     pub(crate) fn forget_some(&mut self) -> bool {
-        let by_user = &mut self.of.routes.lock().by_user;
+        let by_name = &mut self.of.routes.lock().by_name;
         for (hash, _) in std::iter::from_fn(|| self.kept.pop_first()).take(SLICE) {
-            by_user.remove(&(hash, self.id));
+            by_name.remove(&(hash, self.id));
         }
         !self.kept.is_empty()
     }

@@ -58,8 +58,7 @@ impl ReleaseCallbacks {
 
     /// Follows the changes, and sends callbacks while this node leads.
     pub(crate) async fn run(self) {
-        let mut position = self.hub.follow();
-        let mut cursor = position.borrow_and_update().applied;
+        let mut cursor = self.hub.follow().borrow().applied;
         let (mut queue, mut in_flight) = (ReleaseQueue::default(), FuturesUnordered::new());
         loop {
             while in_flight.len() < IN_FLIGHT_MAX
@@ -68,12 +67,8 @@ impl ReleaseCallbacks {
                 in_flight.push(self.post(epoch, callback));
             }
             tokio::select! {
-                changed = position.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    let applied = position.borrow_and_update().applied;
-                    cursor = self.enqueue_requests(cursor, &mut queue).max(applied);
+                first = self.hub.next_release() => {
+                    cursor = self.enqueue_requests(cursor.max(first.saturating_sub(1)), &mut queue);
                 }
                 Some((epoch, answered)) = in_flight.next() => {
                     let dropped = queue.complete(epoch, answered);

@@ -17,13 +17,13 @@ use std::time::Duration;
 
 use metrics::Histogram;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{Revision, Topic};
+use switchboard_directory::Revision;
 use switchboard_raft::Raft;
 use switchboard_runtime::net::framed::{Encoded, FrameReader};
 use switchboard_runtime::net::{ReadHalf, WriteHalf};
 use switchboard_wire::frames::WatchMessage;
 use switchboard_wire::peer::{LIVELY, Leader, Stamp, WatchFrame, WatchFrom};
-use switchboard_wire::versions::{APPS, DETACHED_CLIENTS, WATCH_REQUESTS};
+use switchboard_wire::versions::{APPS, DETACHED_CLIENTS, TOPIC_REQUESTS, WATCH_REQUESTS};
 use switchboard_wire::watch::{WatchAnswer, WatchRequest};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -39,10 +39,6 @@ use access::SentAccess;
 use stamps::PendingStamps;
 use writer::WatchWriter;
 
-/// Maximum memberships in one frame. With the longest texts, they take about a quarter of the
-/// largest frame.
-const MEMBERSHIPS_CHUNK: usize = 256;
-
 /// Changes that are read from the hub at a time.
 const GATHER: usize = 256;
 
@@ -51,6 +47,9 @@ const AWAITED_MAX: usize = 1024;
 
 /// Longest silence on a watch, so that the watcher can tell an idle link from a dead one.
 const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+
+/// Longest wait for the first request, which a watcher sends at once.
+const BEGIN_WITHIN: Duration = Duration::from_secs(5);
 
 /// Pause after a read that was not confirmed.
 const CONFIRM_PAUSE: Duration = Duration::from_millis(20);
@@ -104,6 +103,7 @@ impl Watches {
         let _watching = WatchGauge::begin(&self.process);
         let mut writer = WatchWriter::new(writer);
         self.catch_up(version, &mut writer).await?;
+        let asks_for_topics = version >= TOPIC_REQUESTS && asks_for_topics(&mut requests).await?;
         let position = self.hub.follow();
         let restarts = position.borrow().restarts;
         let cursor = match start {
@@ -116,7 +116,7 @@ impl Watches {
             writer,
             cursor,
             awaited: BTreeSet::new(),
-            interest: Interest::new(&self.hub.interests),
+            interest: Interest::new(&self.hub.interests, asks_for_topics),
             stamps: PendingStamps::default(),
             group: (Vec::new(), None),
             position,
@@ -126,8 +126,8 @@ impl Watches {
             access: SentAccess::new(version),
         };
         match start {
-            WatchFrom::Snapshot => watcher.send_snapshot(true).await?,
-            WatchFrom::Sessions => watcher.send_snapshot(false).await?,
+            WatchFrom::Snapshot => watcher.send_snapshot(true, !asks_for_topics).await?,
+            WatchFrom::Sessions => watcher.send_snapshot(false, !asks_for_topics).await?,
             WatchFrom::After(_) => {}
         }
         let ended = watcher.follow(&mut requests).await;
@@ -171,24 +171,16 @@ impl Watches {
 }
 
 impl Watcher<'_> {
-    /// Sends the current state from a frozen copy, in chunks, with or without the connections.
-    async fn send_snapshot(&mut self, with_connections: bool) -> io::Result<()> {
+    /// Sends the current state from a frozen copy, in chunks, with or without these two parts.
+    async fn send_snapshot(&mut self, with_connections: bool, with_topics: bool) -> io::Result<()> {
         let frozen = self.of.state.frozen();
         self.send_access().await?;
         self.writer.send(snapshot::sessions(&frozen, self.of.state.urls())).await?;
         if let Some(attachments) = snapshot::attachments(&frozen) {
             self.writer.send(attachments).await?;
         }
-        let mut of_topics = frozen.topics("");
-        while let Some(chunk) = snapshot::topics(&mut of_topics) {
-            self.writer.send(chunk).await?;
-        }
-        drop(of_topics);
-        let mut memberships =
-            frozen.members().pairs().map(|(topic, epoch)| Topic { topic: Arc::clone(topic), sessions: vec![*epoch] });
-        while self.version >= APPS
-            && let Some(chunk) = snapshot::topics(&mut memberships.by_ref().take(MEMBERSHIPS_CHUNK))
-        {
+        let topics = with_topics.then(|| snapshot::all_topics(&frozen, self.version >= APPS));
+        for chunk in topics.into_iter().flatten() {
             self.writer.send(chunk).await?;
         }
         let mut after = None;
@@ -280,8 +272,20 @@ impl Watcher<'_> {
                 }
                 self.answer(found).await?;
             }
-            WatchRequest::Keep(users) => self.interest.keep(&users),
-            WatchRequest::Forget(users) => self.interest.forget(&users),
+            WatchRequest::LoadTopics(after) => {
+                let page = snapshot::topic_page(&state.frozen(), after.as_ref(), usize::MAX);
+                self.answer(page).await?;
+            }
+            WatchRequest::FindTopics { topics, keep } => {
+                let parts =
+                    lookups::topics(&state.read(), &state.reachability, &topics, keep.then_some(&mut self.interest));
+                for part in parts {
+                    self.answer(part).await?;
+                }
+            }
+            WatchRequest::Begin { .. } => return self.writer.end("the watch has begun already").await,
+            WatchRequest::Keep(names) => self.interest.keep(&names),
+            WatchRequest::Forget(names) => self.interest.forget(&names),
             WatchRequest::Filter(gateway) => self.interest.filter(gateway),
         }
         Ok(())
@@ -290,7 +294,9 @@ impl Watcher<'_> {
     /// Sends an answer at its place among the changes.
     async fn answer(&mut self, answer: WatchAnswer) -> io::Result<()> {
         let revision = match &answer {
-            WatchAnswer::Page { revision, .. } => *revision,
+            WatchAnswer::Page { revision, .. }
+            | WatchAnswer::TopicPage { revision, .. }
+            | WatchAnswer::FoundTopics { revision, .. } => *revision,
             WatchAnswer::Found { users, .. } => users.revision,
             WatchAnswer::TooMany | WatchAnswer::FormerGap(_) => self.cursor,
         };
@@ -353,6 +359,14 @@ impl Watcher<'_> {
         }
         self.cursor = changes.get(GATHER - 1).map_or(until, |last| last.revision);
         Ok(())
+    }
+}
+
+/// Reads the first request of a watcher, which says whether it asks for the topics that it needs.
+async fn asks_for_topics(from: &mut FrameReader<ReadHalf>) -> io::Result<bool> {
+    match Deadline::after(BEGIN_WITHIN).limit(from.next()).await.map_err(|_| io::ErrorKind::TimedOut)?? {
+        Some(WatchRequest::Begin { asks_for_topics }) => Ok(asks_for_topics),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "the watcher has not begun its watch")),
     }
 }
 

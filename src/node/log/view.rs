@@ -11,7 +11,7 @@ use switchboard_directory::{
 };
 use switchboard_push::view::{
     AtRevision, ConnectionCounts, Drains, ENDPOINTS_AT_ONCE, Endpoints, FormerConnections, FreshnessError,
-    LINEARIZE_MAX, LocatedConnection, Outage, Reachability, View, Waiters,
+    LINEARIZE_MAX, LocatedConnection, Outage, Reachability, Sessions, View, Waiters,
 };
 use switchboard_raft::Raft;
 use switchboard_runtime::clock;
@@ -160,11 +160,11 @@ impl View for NodeView {
         &self.state.reachability
     }
 
-    fn subscribed(&self, topic: &str) -> AtRevision<Vec<(Epoch, Arc<Session>)>> {
+    fn subscribed(&self, topic: &Arc<str>) -> Option<AtRevision<Sessions>> {
         let directory = self.state.read();
         let session = |epoch| directory.session(epoch).map(|live| (epoch, Arc::clone(live.session)));
         let value = directory.sessions_of(topic).into_iter().filter_map(session).collect();
-        AtRevision { value, revision: directory.revision() }
+        Some(AtRevision { value, revision: directory.revision() })
     }
 
     fn message_rules(&self) -> Arc<MessageRules> {

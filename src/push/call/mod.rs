@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 use crate::links::GatewayPeer;
 use crate::router::{Local, Router};
 use crate::trace::{PUSH_LOG, log_hop};
-use crate::view::{AtRevision, Endpoint, LINEARIZE_MAX, UserChanges, View};
+use crate::view::{AtRevision, Endpoint, LINEARIZE_MAX, NameChanges, View};
 pub use request::{CallFailure, CallReport, CallRequest, CallResult};
 
 /// First and longest pause after an obstacle. It doubles.
@@ -93,8 +93,8 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Sends the call to its receiver, if the view shows exactly one.
-    async fn try_call(&self, request: &CallRequest, changes: &mut UserChanges<'_>) -> CallResult {
-        let (receiver, resolved) = self.receiver(request, &changes.user).await?;
+    async fn try_call(&self, request: &CallRequest, changes: &mut NameChanges) -> CallResult {
+        let (receiver, resolved) = self.receiver(request, &changes.name).await?;
         let call = Call {
             to: receiver.id,
             resolved,
@@ -128,7 +128,7 @@ impl<V: View, L: Local> Router<V, L> {
     }
 
     /// Sends a call by whichever way its gateway has.
-    async fn send_call(&self, call: Call, receiver: &Endpoint, changes: &mut UserChanges<'_>) -> CallOutcome {
+    async fn send_call(&self, call: Call, receiver: &Endpoint, changes: &mut NameChanges) -> CallOutcome {
         let session = &receiver.session;
         if let Some(trace) = &call.trace {
             log_hop!(PUSH_LOG, trace, message_id = &*call.message.id, gateway = &*session.gateway, "sending a call");
@@ -152,7 +152,7 @@ impl<V: View, L: Local> Router<V, L> {
     async fn while_connected(
         &self,
         id: ConnectionId,
-        changes: &mut UserChanges<'_>,
+        changes: &mut NameChanges,
         outcome: impl Future<Output = CallOutcome>,
     ) -> CallOutcome {
         let mut outcome = pin!(outcome);
@@ -163,7 +163,7 @@ impl<V: View, L: Local> Router<V, L> {
         }
         let ended = async {
             loop {
-                match self.view.user(&changes.user).await.map(|at| at.value.iter().any(|of| of.id == id)) {
+                match self.view.user(&changes.name).await.map(|at| at.value.iter().any(|of| of.id == id)) {
                     Ok(true) => changes.next().await,
                     Ok(false) => break,
                     // The change that a partial replica could not look up may have been the end.

@@ -38,7 +38,7 @@ async fn only_a_name_that_an_old_view_gives_to_somebody_else_waits() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_steady_load_is_read_ahead_of_and_a_single_push_is_not() {
+async fn only_pushes_that_are_more_frequent_than_reads_are_read_ahead_of() {
     let reachability = Reachability::default();
     let gap = async || {
         let began = Instant::now();
@@ -46,16 +46,18 @@ async fn a_steady_load_is_read_ahead_of_and_a_single_push_is_not() {
     };
     for _ in 0..300 {
         reachability.note_push();
+        advance(VIEW_AGE_MAX).await;
+        reachability.note_push();
         assert_eq!(gap().await, None);
         reachability.note_push();
-        advance(Duration::from_millis(200)).await;
+        advance(Duration::from_millis(30)).await;
         reachability.note_push();
         let mut reads = 0;
         while let Some(gap) = gap().await {
             assert!(gap < VIEW_AGE_MAX / 2, "{gap:?}");
             reads += 1;
         }
-        assert!((10..20).contains(&reads), "{reads}");
+        assert!((2..5).contains(&reads), "{reads}");
     }
 }
 
@@ -67,6 +69,7 @@ async fn quick_reads_are_rarer_until_one_is_slow() {
         (0..2).for_each(|_| reachability.note_push());
         reachability.read_is_due().await;
         let began = Instant::now();
+        (0..2).for_each(|_| reachability.note_push());
         reachability.read_is_due().await;
         began.elapsed().as_millis()
     };

@@ -5,13 +5,17 @@
 //! it. The confirmation need not wait if no older view can lead a sender to somebody else under the
 //! same name: a sender that reaches nobody reads linearizably.
 //!
-//! While pushes follow each other closely, the process confirms its view ahead of them, so that no
-//! push waits for a read.
+//! A partial replica sees the joins of its own gateway. For their topics it asks a node, which
+//! knows the other sessions and whether one has just left.
+//!
+//! While pushes are more frequent than such reads, the process confirms its view ahead of them, so
+//! that no push waits for a read.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
+use switchboard_deadline::Deadline;
 use switchboard_directory::{Event, Reason, Revision};
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::expiring_map::ExpiringMap;
@@ -19,7 +23,7 @@ use switchboard_runtime::lock::Lock;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::View;
+use super::{Need, TopicSessions, View};
 
 /// Maximum age of the view in which a sender finds its targets.
 pub const VIEW_AGE_MAX: Duration = Duration::from_millis(40);
@@ -32,7 +36,7 @@ const READ_EVERY: (Duration, Duration) = (Duration::from_millis(15), Duration::f
 const TIMER_SLACK: Duration = Duration::from_millis(5);
 
 /// Longest pause between two pushes of a steady load. Rarer pushes cost fewer reads on their own.
-const STEADY_PAUSE_MAX: Duration = Duration::from_millis(250);
+const STEADY_PAUSE_MAX: Duration = READ_EVERY.1;
 
 /// Changes that senders may not see yet, and the load of pushes in this process.
 #[derive(Debug, Default)]
@@ -103,10 +107,24 @@ impl Reachability {
                 }
                 _ => continue,
             };
-            let (now, by_name) = (Instant::now(), &mut self.unseen.lock().by_name);
-            while by_name.pop_expired(now).is_some() {}
-            by_name.insert((change, Arc::clone(name)), now + VIEW_AGE_MAX, now + VIEW_AGE_MAX);
+            self.note_change(change, name);
         }
+    }
+
+    fn note_change(&self, change: Change, name: &Arc<str>) {
+        let (now, by_name) = (Instant::now(), &mut self.unseen.lock().by_name);
+        while by_name.pop_expired(now).is_some() {}
+        by_name.insert((change, Arc::clone(name)), now + VIEW_AGE_MAX, now + VIEW_AGE_MAX);
+    }
+
+    /// Whether senders may still see a session that has left this topic.
+    pub fn was_just_left(&self, topic: &Arc<str>) -> bool {
+        self.seen_at(Change::Left, topic).is_some_and(|at| at > Instant::now())
+    }
+
+    /// Records that a node has said [`Self::was_just_left`] of a topic.
+    pub fn note_left(&self, topic: &Arc<str>) {
+        self.note_change(Change::Left, topic);
     }
 
     /// Records that any name may have changed.
@@ -179,7 +197,7 @@ impl Confirmation<'_> {
     pub async fn until_reachable(self, view: &dyn View, patience: Duration) {
         let latest = Instant::now() + VIEW_AGE_MAX;
         let due = match view.reach(self.revision, patience).await {
-            Ok(()) => self.seen_at(view).min(Some(latest)),
+            Ok(()) => self.seen_at(view, latest).await.min(Some(latest)),
             Err(_) => Some(latest),
         };
         if let Some(due) = due.filter(|due| *due > Instant::now()) {
@@ -187,14 +205,21 @@ impl Confirmation<'_> {
         }
     }
 
-    fn seen_at(self, view: &dyn View) -> Option<Instant> {
-        let changes = view.reachability();
-        let of_topic = |topic: &Arc<str>| {
-            // In this order, a gateway that leaves the topic meanwhile counts in one of the two.
-            let joined = changes.seen_at(Change::Joined, topic).filter(|at| *at > Instant::now());
-            joined.filter(|_| view.subscribed(topic).value.len() > 1).max(changes.seen_at(Change::Left, topic))
-        };
-        let of_users = self.users.iter().map(|user| changes.seen_at(Change::User, user));
-        of_users.chain(self.topics.iter().map(of_topic)).max().flatten()
+    /// Time from which every sender sees them. A lookup of topics lasts until `latest` at most.
+    async fn seen_at(self, view: &dyn View, latest: Instant) -> Option<Instant> {
+        let (changes, now) = (view.reachability(), Instant::now());
+        let joined = |topic| Some((topic, changes.seen_at(Change::Joined, topic).filter(|at| *at > now)?));
+        let (topics, times): (Vec<_>, Vec<_>) = self.topics.iter().filter_map(joined).unzip();
+        let mut due = None;
+        if !topics.is_empty() {
+            let lookup =
+                Deadline::since(latest, Duration::ZERO).limit(TopicSessions::find_all(view, topics, Need::Once));
+            let Ok(found) = Box::pin(lookup).await else { return Some(latest) };
+            due =
+                found.iter().zip(times).filter(|(of, _)| !of.is_exact || of.sessions.len() > 1).map(|(_, at)| at).max();
+        }
+        // In this order, a gateway that leaves a topic meanwhile counts in one of the two.
+        let left = self.topics.iter().map(|topic| changes.seen_at(Change::Left, topic));
+        self.users.iter().map(|user| changes.seen_at(Change::User, user)).chain(left).max().flatten().max(due)
     }
 }

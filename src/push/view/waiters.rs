@@ -1,4 +1,4 @@
-//! Tasks that wait for a change in the connections of a user. They cost nothing between changes.
+//! Tasks that wait for a change of a user or of a topic. They cost nothing between changes.
 
 use std::collections::HashMap;
 use std::hash::BuildHasher;
@@ -13,91 +13,110 @@ use tokio::sync::watch;
 /// Parts of the table, so that tasks on different threads seldom share a lock.
 const SHARDS: usize = 16;
 
-/// Function that learns when a user gets the first waiter (`true`), and loses the last one.
+/// Function that learns when a name gets the first waiter (`true`), and loses the last one.
 pub(super) type InterestFn = Box<dyn Fn(&Arc<str>, bool) + Send + Sync>;
 
 type Shard = Lock<HashMap<Arc<str>, watch::Sender<()>, Hashing>>;
 
-/// Waiters of a view, by user.
+/// Waiters, by the name of their user or topic.
 #[derive(Default)]
-pub struct Waiters {
+pub struct Waiters(Arc<Table>);
+
+#[derive(Default)]
+struct Table {
     shards: [Shard; SHARDS],
     hashing: Hashing,
-    users: AtomicUsize,
+    names: AtomicUsize,
     interest: Option<InterestFn>,
 }
 
 impl std::fmt::Debug for Waiters {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Waiters").field("users", &self.users).finish_non_exhaustive()
+        f.debug_struct("Waiters").field("names", &self.0.names).finish_non_exhaustive()
     }
 }
 
-/// Subscription to the changes of one user.
+/// Subscription to the changes of one name.
 #[derive(Debug)]
-pub(crate) struct UserChanges<'a> {
-    waiters: &'a Waiters,
-    pub(crate) user: Arc<str>,
+pub struct NameChanges {
+    waiters: Waiters,
+    /// User or topic.
+    pub name: Arc<str>,
     /// `None` only while the subscription ends.
     changes: Option<watch::Receiver<()>>,
 }
 
 impl Waiters {
-    /// Creates the waiters of a view that gets only the changes of users that it asks for.
+    /// Creates the waiters of a view that gets only the changes of names that it asks for.
     pub fn telling(interest: InterestFn) -> Self {
-        Self { interest: Some(interest), ..Self::default() }
+        Self(Arc::new(Table { interest: Some(interest), ..Table::default() }))
     }
 
-    /// Wakes the waiters that these changes concern. Call this once no read can miss them.
+    /// Wakes the waiters for the users of these changes. Call this once no read can miss them.
     pub fn note(&self, events: &[Event]) {
-        if self.users.load(SeqCst) == 0 {
+        let concerns_all = |event: &Event| matches!(event, Event::SessionEnded { .. } | Event::Drained { .. });
+        self.note_names(events, concerns_all, |event| event.user().cloned());
+    }
+
+    /// Like [`Self::note`], for waiters for topics.
+    pub fn note_topics(&self, events: &[Event]) {
+        self.note_names(events, |event| matches!(event, Event::SessionEnded { .. }), Event::topic);
+    }
+
+    fn note_names(&self, events: &[Event], concerns_all: fn(&Event) -> bool, name: fn(&Event) -> Option<Arc<str>>) {
+        if self.0.names.load(SeqCst) == 0 {
             return;
         }
-        if events.iter().any(|event| matches!(event, Event::SessionEnded { .. } | Event::Drained { .. })) {
+        if events.iter().any(concerns_all) {
             return self.note_gap();
         }
-        for user in events.iter().filter_map(Event::user) {
-            self.shard(user).lock().get(user).into_iter().for_each(|sender| sender.send_replace(()));
+        events.iter().filter_map(name).for_each(|name| self.wake(&name));
+    }
+
+    /// Wakes the waiters for a name.
+    pub fn wake(&self, name: &str) {
+        if self.0.names.load(SeqCst) > 0 {
+            self.shard(name).lock().get(name).into_iter().for_each(|sender| sender.send_replace(()));
         }
     }
 
     /// Wakes all waiters.
     pub fn note_gap(&self) {
-        self.shards.iter().for_each(|shard| shard.lock().values().for_each(|sender| sender.send_replace(())));
+        self.0.shards.iter().for_each(|shard| shard.lock().values().for_each(|sender| sender.send_replace(())));
     }
 
     /// Subscribes to the changes that a read after this call does not show.
-    pub(crate) fn follow(&self, user: Arc<str>) -> UserChanges<'_> {
+    pub fn follow(&self, name: Arc<str>) -> NameChanges {
         let first = || {
-            self.users.fetch_add(1, SeqCst);
-            self.interest.iter().for_each(|tell| tell(&user, true));
+            self.0.names.fetch_add(1, SeqCst);
+            self.0.interest.iter().for_each(|tell| tell(&name, true));
             watch::Sender::new(())
         };
-        let changes = self.shard(&user).lock().entry(Arc::clone(&user)).or_insert_with(first).subscribe();
-        UserChanges { waiters: self, user, changes: Some(changes) }
+        let changes = self.shard(&name).lock().entry(Arc::clone(&name)).or_insert_with(first).subscribe();
+        NameChanges { waiters: Self(Arc::clone(&self.0)), name, changes: Some(changes) }
     }
 
-    fn shard(&self, user: &str) -> &Shard {
-        &self.shards[self.hashing.hash_one(user) as usize % SHARDS]
+    fn shard(&self, name: &str) -> &Shard {
+        &self.0.shards[self.0.hashing.hash_one(name) as usize % SHARDS]
     }
 }
 
-impl UserChanges<'_> {
+impl NameChanges {
     /// Waits for a change since the subscription or the last such wait. Cancel-safe.
-    pub(crate) async fn next(&mut self) {
+    pub async fn next(&mut self) {
         let changes = self.changes.as_mut().expect("the subscription has not ended");
         changes.changed().await.expect("the table keeps a sender that has receivers");
     }
 }
 
-impl Drop for UserChanges<'_> {
+impl Drop for NameChanges {
     fn drop(&mut self) {
-        let mut shard = self.waiters.shard(&self.user).lock();
+        let mut shard = self.waiters.shard(&self.name).lock();
         self.changes = None;
-        if shard.get(&self.user).is_some_and(watch::Sender::is_closed) {
-            shard.remove(&self.user);
-            self.waiters.users.fetch_sub(1, SeqCst);
-            self.waiters.interest.iter().for_each(|tell| tell(&self.user, false));
+        if shard.get(&self.name).is_some_and(watch::Sender::is_closed) {
+            shard.remove(&self.name);
+            self.waiters.0.names.fetch_sub(1, SeqCst);
+            self.waiters.0.interest.iter().for_each(|tell| tell(&self.name, false));
         }
     }
 }

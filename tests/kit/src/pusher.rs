@@ -62,10 +62,19 @@ impl PusherApp {
 
     /// Like [`Self::signed_path`], for a body that need not be JSON.
     pub fn signed_path_of_text(&self, route: &str, body: &str) -> String {
+        self.signed("POST", route, &format!("&body_md5={:x}", Md5::digest(body)))
+    }
+
+    /// Like [`Self::signed_path`], for a `GET`.
+    pub fn signed_read(&self, route: &str) -> String {
+        self.signed("GET", route, "")
+    }
+
+    fn signed(&self, method: &str, route: &str, more: &str) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-        let (path, digest) = (format!("/apps/{}/{route}", self.id), Md5::digest(body));
-        let query = format!("auth_key={}&auth_timestamp={now}&auth_version=1.0&body_md5={digest:x}", self.key);
-        let signature = self.sign(&format!("POST\n{path}\n{query}"));
+        let path = format!("/apps/{}/{route}", self.id);
+        let query = format!("auth_key={}&auth_timestamp={now}&auth_version=1.0{more}", self.key);
+        let signature = self.sign(&format!("{method}\n{path}\n{query}"));
         format!("{path}?{query}&auth_signature={signature}")
     }
 }

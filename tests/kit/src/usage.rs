@@ -32,6 +32,15 @@ pub fn thread_cpu_seconds(pid: u32) -> f64 {
     times.filter_map(|times| times.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e9
 }
 
+/// Times that the threads of a process have gone to sleep, without ended threads.
+pub fn thread_sleeps(pid: u32) -> u64 {
+    let threads = std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+    let sleeps = |status: String| {
+        status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:")?.trim().parse::<u64>().ok())
+    };
+    threads.filter_map(|thread| sleeps(std::fs::read_to_string(thread.path().join("status")).ok()?)).sum()
+}
+
 /// Resident memory of a process in bytes; 0 if the process does not exist.
 pub fn resident_bytes(pid: u32) -> u64 {
     status_bytes(pid, "VmRSS:")

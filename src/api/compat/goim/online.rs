@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use switchboard_directory::Role;
 use switchboard_directory::{Epoch, Session, Topic};
-use switchboard_push::view::FreshnessError;
+use switchboard_push::view::{FreshnessError, Need, TopicSessions};
 use switchboard_wire::goim;
 use switchboard_wire::http::TopicCount;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
@@ -120,10 +120,10 @@ async fn room(State(api): State<Api>, caller: Caller, query: Query) -> Result<Re
     }
     let (mut gateways, mut asked) = (BTreeMap::new(), Vec::new());
     // Nobody can be in a room whose topic has no valid name.
-    for topic in rooms.iter().filter_map(|room| caller.tenant.topic(&topic(room)).ok()) {
-        let subscribed = view.subscribed(&topic).value;
-        asked.push(Topic { topic, sessions: subscribed.iter().map(|(epoch, _)| *epoch).collect() });
-        gateways.extend(subscribed);
+    let names: Vec<_> = rooms.iter().filter_map(|room| caller.tenant.topic(&topic(room)).ok()).collect();
+    for (found, topic) in TopicSessions::find_all(view, &names, Need::Recurring).await.into_iter().zip(names) {
+        asked.push(Topic { topic, sessions: found.sessions.iter().map(|(epoch, _)| *epoch).collect() });
+        gateways.extend(found.sessions);
     }
     let (counted, _) = topics::count(&api, &asked, &gateways.into_iter().collect::<Vec<_>>()).await;
     let counts: BTreeMap<&str, u64> = counted.iter().map(|found| (&*found.topic, found.connections)).collect();
@@ -158,7 +158,7 @@ pub(super) async fn clients(api: &Api, tenant: &Tenant) -> BTreeMap<Epoch, Gatew
         // Clients of goim exist only in the default app.
         return BTreeMap::new();
     }
-    let gateways = api.backend.view().subscribed(goim::CLIENTS_TOPIC).value;
+    let gateways = TopicSessions::find(api.backend.view(), &goim::CLIENTS_TOPIC.into()).await.sessions;
     let clients =
         gateways.iter().map(|(epoch, session)| async move { (*epoch, clients_of(api, *epoch, session).await) });
     join_all(clients).await.into_iter().collect()

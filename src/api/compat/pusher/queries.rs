@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::Json;
 use axum::extract::{MatchedPath, State};
 use axum::handler::Handler;
+use axum::http::Uri;
 use axum::http::{Extensions, StatusCode};
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
@@ -14,7 +15,7 @@ use serde_json::{Value, json};
 use switchboard_deadline::Deadline;
 use switchboard_directory::limits::is_user;
 use switchboard_directory::{App, Disconnect, Invalid, Release, Whom, scope};
-use switchboard_push::view::FreshnessError;
+use switchboard_push::view::{FreshnessError, TopicSessions};
 use switchboard_runtime::clock;
 use switchboard_wire::close::CloseCode;
 use switchboard_wire::delivery::CachedEvent;
@@ -25,6 +26,8 @@ use super::parameters::{ANSWERS, APP, CHANNEL, FAILURES, INFO, PREFIX, SIGNATURE
 use super::request::{Refusal, SignedRequest};
 use crate::Api;
 use crate::audit::AuditedRequest;
+use crate::extract::read::Freshness;
+use crate::extract::request::Query;
 use crate::pusher::events::text_of;
 use crate::pusher::names::{ChannelKind, is_cache};
 use crate::pusher::{cache, counts};
@@ -80,8 +83,11 @@ pub(super) async fn describe(api: &Api, app: &App, channels: &[&str], attributes
             object["subscription_count"] = json!(count);
         }
     }
-    if attributes.user_count {
-        let members = api.backend.members();
+    let counted = channels.iter().filter(|channel| attributes.user_count && is_presence(channel));
+    let topics: Vec<Arc<str>> = counted.map(|channel| scope::scoped(&app.id, channel)).collect();
+    if !topics.is_empty()
+        && let Some(members) = api.backend.members(&topics).await
+    {
         for (object, channel) in described.iter_mut().zip(channels).filter(|(_, channel)| is_presence(channel)) {
             object["user_count"] = json!(members.of_channel(&app.id, channel).count());
         }
@@ -157,13 +163,15 @@ pub(crate) const ROUTES: &[Route] = &[
 ];
 
 /// `GET /apps/{app}/channels`
-async fn channels(State(api): State<Api>, request: SignedRequest) -> Answer {
+async fn channels(State(api): State<Api>, uri: Uri, request: SignedRequest) -> Result<Response, Refusal> {
     let (prefix, attributes) = (request.query.get("filter_by_prefix"), Attributes::read(request.query.get("info"))?);
     api.backend.view().linearize().await?;
-    let topics = api.backend.occupied(&scope::scoped(&request.app.id, prefix));
+    let Some(topics) = api.backend.occupied(&scope::scoped(&request.app.id, prefix)) else {
+        return Ok(api.pass_on(&uri, &Freshness::from_query(&Query::default(), &api.limits)?).await?);
+    };
     let channels: Vec<&str> = topics.iter().map(|topic| scope::bare(topic)).collect();
     let described = describe(&api, &request.app, &channels, attributes).await;
-    Ok(Json(json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() })))
+    Ok(Json(json!({ "channels": channels.into_iter().zip(described).collect::<BTreeMap<_, _>>() })).into_response())
 }
 
 /// `GET /apps/{app}/channels/{name}`
@@ -174,7 +182,8 @@ async fn channel(State(api): State<Api>, request: SignedRequest) -> Answer {
     api.backend.view().linearize().await?;
     let topic = scope::scoped(&app.id, &name);
     let mut described = describe(&api, &app, &[&name], attributes).await.remove(0);
-    described["occupied"] = json!(!api.backend.view().subscribed(&topic).value.is_empty());
+    let found = Some(TopicSessions::find(api.backend.view(), &topic).await).filter(|found| found.is_exact);
+    described["occupied"] = json!(!found.ok_or(FreshnessError::Timeout)?.sessions.is_empty());
     if attributes.cache && is_cache(&name) {
         described["cache"] = json!(cache::recall(&*api.backend, &topic).await.as_ref().map(cached));
     }
@@ -194,7 +203,8 @@ async fn users(State(api): State<Api>, request: SignedRequest) -> Result<Respons
     }
     api.backend.view().linearize().await?;
     let has_info = matches!(request.query.get("with_user_info"), "1" | "true");
-    let members = api.backend.members();
+    let topic = [scope::scoped(&request.app.id, &request.name)];
+    let members = api.backend.members(&topic).await.ok_or(FreshnessError::Timeout)?;
     let users = members.of_channel(&request.app.id, &request.name).map(|member| ChannelUser {
         id: member.user,
         user_info: has_info.then(|| serde_json::from_str(member.info).ok()),

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use switchboard_directory::{Epoch, Session};
-use switchboard_push::view::View;
+use switchboard_push::view::TopicSessions;
 use switchboard_runtime::expiring_map::ExpiringMap;
 use switchboard_runtime::lock::Lock;
 use switchboard_wire::peer::{GatewayAnswer, GatewayAsk};
@@ -54,7 +54,7 @@ impl RoomCounts {
     /// Number of clients in a room in the cluster.
     pub(super) async fn count(&self, room: &Arc<str>) -> i32 {
         let own = self.peers.lease.epoch();
-        let mut gateways = self.peers.replica.subscribed(room).value;
+        let mut gateways = TopicSessions::find(&*self.peers.replica, room).await.sessions;
         gateways.retain(|(epoch, _)| Some(*epoch) != own);
         let elsewhere = if gateways.is_empty() { 0 } else { self.elsewhere(room, gateways).await };
         let here = self.peers.table.subscriptions().count(room) as u64;

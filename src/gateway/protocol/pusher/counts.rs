@@ -9,7 +9,7 @@ use serde_json::json;
 use switchboard_api::pusher::counts::subscribers;
 use switchboard_api::pusher::names::ChannelKind;
 use switchboard_directory::{App, AppEvent, scope};
-use switchboard_push::view::View;
+use switchboard_push::view::{NameChanges, TopicSessions, View};
 use switchboard_runtime::random;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -27,18 +27,20 @@ type Counts = BTreeMap<Arc<str>, (u64, u64)>;
 /// Reports changed counts until `end`.
 pub(crate) async fn keep_counting(pusher: Arc<Pusher>, end: CancellationToken) {
     let endless = async {
-        let mut counts = Counts::new();
+        let (mut counts, mut pins) = (Counts::new(), Vec::new());
         loop {
             sleep(random::jittered(EVERY, 0.1)).await;
-            counts = count(&pusher, &counts).await;
+            counts = count(&pusher, &counts, &mut pins).await;
         }
     };
     end.run_until_cancelled(endless).await;
 }
 
-async fn count(pusher: &Pusher, before: &Counts) -> Counts {
+/// Counts once. A partial replica holds the channels by their `pins` until the next time.
+async fn count(pusher: &Pusher, before: &Counts, pins: &mut Vec<NameChanges>) -> Counts {
     let (apps, table, mut counts) = (pusher.backend.apps(), pusher.driver.table(), Counts::new());
     if !apps.iter().any(|app| app.settings.subscription_count) {
+        pins.clear();
         return counts;
     }
     let app_of = |topic: &str| {
@@ -48,6 +50,8 @@ async fn count(pusher: &Pusher, before: &Counts) -> Counts {
     };
     let mut topics = table.subscriptions().topics();
     topics.retain(|topic| app_of(topic).is_some());
+    let replica = pusher.driver.replica();
+    *pins = topics.iter().filter(|_| !replica.holds_all_topics()).map(|topic| replica.pin_topic(topic)).collect();
     for (topic, count) in topics.iter().zip(subscribers(&*pusher.backend, &topics, EVERY).await) {
         let known = before.get(topic).copied();
         // The count is 0 while the first subscription is on its way.
@@ -69,8 +73,8 @@ async fn count(pusher: &Pusher, before: &Counts) -> Counts {
 }
 
 /// Posts a count, if this is the gateway with the oldest session among those of the channel.
-fn post(pusher: &Pusher, app: &App, topic: &str, count: u64) {
-    let gateways = pusher.driver.replica().subscribed(topic).value;
+fn post(pusher: &Pusher, app: &App, topic: &Arc<str>, count: u64) {
+    let gateways = TopicSessions::now(pusher.driver.replica(), topic).sessions;
     if gateways.first().is_some_and(|(epoch, _)| pusher.driver.peers.lease.epoch() == Some(*epoch)) {
         let fields = json!({ "subscription_count": count });
         pusher.webhooks.post(app, AppEvent::SubscriptionCount, scope::bare(topic), fields);

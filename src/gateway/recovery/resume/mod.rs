@@ -33,7 +33,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Epoch, Policy, Revision, Serial};
-use switchboard_push::view::View;
+use switchboard_push::view::{Need, TopicSessions, View};
 use switchboard_runtime::clock::millis;
 use switchboard_runtime::random;
 use switchboard_wire::client::ResumeFrom;
@@ -185,10 +185,12 @@ async fn known_at(
 ) -> Option<Revision> {
     loop {
         let revision = replica.revision();
+        let topics = table.subscriptions().of_connection(connection.serial);
+        let found = deadline.limit(TopicSessions::find_all(replica, &topics, Need::Once)).await.ok()?;
         let is_known =
-            |topic: &Arc<str>| replica.subscribed(topic).value.iter().any(|(epoch, _)| *epoch == connection.epoch);
-        if table.subscriptions().of_connection(connection.serial).iter().all(is_known) {
-            return Some(replica.revision());
+            |of: &TopicSessions| of.is_exact && of.sessions.iter().any(|(epoch, _)| *epoch == connection.epoch);
+        if found.iter().all(is_known) {
+            return Some(found.iter().map(|of| of.revision).fold(replica.revision(), Revision::max));
         }
         replica.reach(revision + 1, deadline.left()).await.ok()?;
     }

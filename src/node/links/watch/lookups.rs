@@ -1,13 +1,14 @@
-//! Lookups of a watcher that does not hold all users.
+//! Lookups of a watcher that does not hold all users or all topics.
 
 use std::sync::Arc;
 
 use switchboard_directory::{Directory, Revision};
-use switchboard_push::view::FormerConnections;
+use switchboard_push::view::{FormerConnections, Reachability};
 use switchboard_runtime::limit::Limit;
 use switchboard_wire::peer::Who;
 use switchboard_wire::watch::{EndedConnection, WatchAnswer};
 
+use super::snapshot;
 use crate::changes::interests::Interest;
 use crate::requests::find::find;
 
@@ -43,4 +44,27 @@ pub(crate) fn answer(
     let gap = all.next().map(|_| users.revision).or_else(|| departed.gap());
     drop(all);
     (WatchAnswer::Found { users, former }, gap)
+}
+
+/// Finds topics with their members, and adds the topics to `keep`. No entry may be applied during
+/// the call. Returns the parts of the answer.
+pub(crate) fn topics(
+    state: &Directory,
+    reachability: &Reachability,
+    names: &[Arc<str>],
+    keep: Option<&mut Interest>,
+) -> Vec<WatchAnswer> {
+    if let Some(interest) = keep {
+        interest.keep(names);
+    }
+    let mut just_left: Vec<_> = names.iter().filter(|topic| reachability.was_just_left(topic)).cloned().collect();
+    let (mut found, mut parts) = (names.iter().flat_map(|topic| state.topic_and_members(topic)).peekable(), Vec::new());
+    loop {
+        let (topics, just_left) = (snapshot::topics(&mut found), std::mem::take(&mut just_left));
+        let more = found.peek().is_some();
+        parts.push(WatchAnswer::FoundTopics { revision: state.revision(), topics, just_left, more });
+        if !more {
+            return parts;
+        }
+    }
 }

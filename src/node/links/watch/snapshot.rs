@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use switchboard_directory::scope::Membership;
 use switchboard_directory::{Connection, ConnectionId, Directory, Topic};
 use switchboard_wire::peer::WatchFrame;
-use switchboard_wire::watch::WatchAnswer;
+use switchboard_wire::watch::{TopicList, WatchAnswer};
 
 use crate::log::url_cipher::UrlCipher;
 
 /// Maximum connections, or topics, in one frame. A gateway stores that many in about a millisecond.
 const CHUNK: usize = 1024;
 
-/// Bytes of metadata and addresses after which a frame takes no further connection.
+/// Bytes of texts after which a frame takes no further connection or topic.
 const CHUNK_TEXT_BYTES: usize = 256 << 10;
 
 /// First chunk of a snapshot: sessions and drained gateways.
@@ -27,10 +28,30 @@ pub(crate) fn attachments(frozen: &Directory) -> Option<WatchFrame> {
     (!all.is_empty()).then_some(WatchFrame::SnapshotAttachments(all))
 }
 
-/// Next chunk of topics, if any are left.
-pub(crate) fn topics(from: &mut impl Iterator<Item = Topic>) -> Option<WatchFrame> {
-    let topics: Vec<_> = from.take(CHUNK).map(|Topic { topic, sessions }| (topic, sessions)).collect();
-    (!topics.is_empty()).then_some(WatchFrame::SnapshotTopics(topics))
+/// Next topics that fit into a frame; none if none are left.
+pub(crate) fn topics(from: &mut impl Iterator<Item = Topic>) -> TopicList {
+    let (mut topics, mut bytes) = (Vec::new(), 0);
+    while topics.len() < CHUNK
+        && bytes <= CHUNK_TEXT_BYTES
+        && let Some(Topic { topic, sessions }) = from.next()
+    {
+        bytes += topic.len() + size_of_val(&*sessions);
+        topics.push((topic, sessions));
+    }
+    topics
+}
+
+/// Frames of a snapshot with all topics, and with the memberships if the watcher knows them.
+pub(crate) fn all_topics(frozen: &Directory, with_members: bool) -> impl Iterator<Item = WatchFrame> {
+    let mut all = frozen.topics_and_members(None).filter(move |of| with_members || Membership::of(&of.topic).is_none());
+    std::iter::repeat_with(move || topics(&mut all)).take_while(|some| !some.is_empty()).map(WatchFrame::SnapshotTopics)
+}
+
+/// Page of the memberships and topics after `after`. `limit` can make it shorter.
+pub(crate) fn topic_page(frozen: &Directory, after: Option<&Arc<str>>, limit: usize) -> WatchAnswer {
+    let mut all = frozen.topics_and_members(after);
+    let topics = topics(&mut all.by_ref().take(limit));
+    WatchAnswer::TopicPage { revision: frozen.revision(), topics, more: all.next().is_some() }
 }
 
 /// Chunk of the connections after `after`, and the id of the last one.

@@ -6,9 +6,10 @@ use std::time::Duration;
 use serde_json::json;
 use switchboard_api::pusher::cache;
 use switchboard_api::pusher::names::{USER_CHANNEL, is_cache};
+use switchboard_deadline::Deadline;
 use switchboard_directory::AppEvent;
 use switchboard_directory::scope::{self, Membership};
-use switchboard_push::view::View;
+use switchboard_push::view::{NameChanges, View};
 use switchboard_wire::close::CloseCode;
 use tokio::time::sleep;
 
@@ -27,11 +28,17 @@ use crate::transport::frames::Frames;
 const AUTH_ERROR: (&str, u16) = ("AuthError", 401);
 const LIMIT_REACHED: (&str, u16) = ("LimitReached", 4100);
 
+/// Longest wait of a partial replica for the members of a channel, before it admits another one.
+/// The client gets nothing else meanwhile.
+const MEMBERS_WITHIN: Duration = Duration::from_millis(500);
+
 /// Channel of a client.
 pub(super) struct Channel {
     pub(super) topic: Arc<str>,
     /// Topic of the membership in a presence channel.
     pub(super) membership: Option<Arc<str>>,
+    /// Pin of a presence channel in the replica.
+    _pin: Option<Box<NameChanges>>,
     pub(super) phase: Phase,
 }
 
@@ -124,10 +131,14 @@ impl Client<'_> {
             Ok(_) if name.starts_with(USER_CHANNEL) => return send(connection, &frames::subscribed(name, None)).await,
             Ok(membership) => {
                 // The application has signed the user, so terminations and bans have to find it.
+                let mut pin = None;
                 if let Some(member) = membership.as_deref().and_then(Membership::of) {
                     self.list_as(connection, member.user).await?;
+                    let replica = self.pusher.driver.replica();
+                    let pin = pin.insert(Box::new(replica.pin_topic(&scope::scoped(member.app, name))));
+                    let _ = Box::pin(Deadline::after(MEMBERS_WITHIN).limit(replica.until_held(pin))).await;
                 }
-                self.enter(&connection.handle, name, membership).map_err(|why| (LIMIT_REACHED, why))
+                self.enter(&connection.handle, name, membership, pin).map_err(|why| (LIMIT_REACHED, why))
             }
             Err(why) => Err((AUTH_ERROR, why)),
         };
@@ -137,10 +148,18 @@ impl Client<'_> {
     }
 
     /// Begins an authorized subscription, unless it exceeds a limit.
-    fn enter(&mut self, handle: &Arc<Handle>, name: &str, membership: Option<Arc<str>>) -> Result<(), String> {
+    fn enter(
+        &mut self,
+        handle: &Arc<Handle>,
+        name: &str,
+        membership: Option<Arc<str>>,
+        pin: Option<Box<NameChanges>>,
+    ) -> Result<(), String> {
         let (peers, topic) = (&self.pusher.driver.peers, scope::scoped(&self.app.id, name));
-        if let Some(own) = membership.as_deref().and_then(Membership::of) {
-            let (members, max) = (peers.replica.members(), self.app.settings.presence_members_max);
+        if let Some(own) = membership.as_deref().and_then(Membership::of)
+            && let Some(members) = peers.replica.held_members(std::slice::from_ref(&topic))
+        {
+            let max = self.app.settings.presence_members_max;
             if !members.contains(&own) && members.of_channel(own.app, name).count() >= max as usize {
                 return Err(format!(
                     "The presence channel has its maximum of {max} members; see presence_members_max of the app"
@@ -161,7 +180,7 @@ impl Client<'_> {
         let (number, is_member) = (self.subscriptions, membership.is_some());
         self.work.add_subscription(Box::pin(settle(self.pusher, Arc::clone(&topic), number, is_member, committed)));
         let phase = Phase::Pending { number, frames: Socket::frames(), has_event: false };
-        self.channels.insert(Channel { topic, membership, phase });
+        self.channels.insert(Channel { topic, membership, _pin: pin, phase });
         Ok(())
     }
 
@@ -248,7 +267,10 @@ async fn settle(
     let (peers, failed) = (&pusher.driver.peers, || DisconnectCause::Closed(CloseCode::Overloaded.into()));
     let revision = confirmed(&*peers.replica, committed, std::slice::from_ref(&topic)).await.map_err(|_| failed())?;
     if is_member {
-        peers.replica.reach(revision, peers.settings.registrar.register_wait).await.map_err(|_| failed())?;
+        let (deadline, mut pin) =
+            (Deadline::after(peers.settings.registrar.register_wait), peers.replica.pin_topic(&topic));
+        deadline.limit(peers.replica.until_held(&mut pin)).await.map_err(|_| failed())?;
+        peers.replica.reach(revision, deadline.left()).await.map_err(|_| failed())?;
     }
     let cached = match is_cache(scope::bare(&topic)) {
         true => Box::pin(cache::recall(&*pusher.backend, &topic)).await,
