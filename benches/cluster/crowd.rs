@@ -42,6 +42,16 @@ pub(crate) enum Pace {
 impl Crowd {
     /// Connects a client for each query and waits until all are welcome.
     pub(crate) async fn gather(clients: &str, queries: Vec<String>, pace: Pace) -> Self {
+        Self::gather_saying(clients, queries, pace, |_| None).await
+    }
+
+    /// Like [`Self::gather`]. Each client sends the frame that `first` makes of its number.
+    pub(crate) async fn gather_saying(
+        clients: &str,
+        queries: Vec<String>,
+        pace: Pace,
+        first: impl Fn(usize) -> Option<String>,
+    ) -> Self {
         let (frames, welcome) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicUsize::new(0)));
         let (mut tasks, all, began) = (JoinSet::new(), queries.len(), Instant::now());
         let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
@@ -58,9 +68,12 @@ impl Crowd {
                 }
             }
             let (clients, frames, welcome) = (clients.to_owned(), Arc::clone(&frames), Arc::clone(&welcome));
-            let tell = tell.clone();
+            let (tell, first) = (tell.clone(), first(n));
             tasks.spawn(async move {
-                let (stream, rest, took) = arrive(&clients, n, &query).await;
+                let (mut stream, rest, took) = arrive(&clients, n, &query).await;
+                if let Some(first) = first {
+                    stream.write_all(&masked(first.as_bytes())).await.expect("the gateway reads");
+                }
                 // `gather` waits for this message.
                 let _ = tell.send(took);
                 welcome.fetch_add(1, Ordering::Release);

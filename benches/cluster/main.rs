@@ -16,6 +16,7 @@ mod builds;
 mod comeback;
 mod crowd;
 mod death;
+mod distant;
 mod etcd;
 mod failover;
 mod fleet;
@@ -27,8 +28,11 @@ mod handover;
 mod idle;
 mod peers;
 mod plot;
+mod presence;
 mod push;
 mod pusher;
+mod quiet;
+mod realistic;
 mod redis;
 mod registrations;
 mod relay;
@@ -37,7 +41,9 @@ mod snapshot;
 mod sockets;
 mod stored;
 mod table;
+mod tap;
 mod tls;
+mod topics;
 mod transfer;
 mod uploads;
 
@@ -50,8 +56,13 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 27] = [
+const PARTS: [(&str, Part); 32] = [
     ("scale", |table| Box::pin(scale::run(table))),
+    ("realistic", |table| Box::pin(realistic::run(table))),
+    ("topics", |table| Box::pin(topics::run(table))),
+    ("presence", |table| Box::pin(presence::run(table))),
+    ("quiet", |table| Box::pin(quiet::run(table))),
+    ("distant", |table| Box::pin(distant::run(table))),
     ("fleet", |table| Box::pin(fleet::run(table))),
     ("peers", |table| Box::pin(peers::run(table))),
     ("instructions", |table| Box::pin(peers::instructions::run(table))),

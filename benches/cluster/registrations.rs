@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesOrdered;
 use futures_util::{FutureExt, StreamExt};
 use switchboard::client::Directory;
-use switchboard::directory::{Batch, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Policy, Register};
+use switchboard::directory::{Batch, Epoch, GatewayAddresses, Op, OpOutcome, OpenSession, Policy, Register, Revision};
 use switchboard::wire::peer::{Answer, Failure, RequestBody};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -63,7 +63,7 @@ pub(crate) async fn run(table: &mut Table) {
         callers: CLIENTS,
         ops: 1,
         in_flight: 1,
-        target: 0.5,
+        target: 0.4,
     };
     let mut bars = Vec::new();
     for (way, label) in [(BATCHED, "batched"), (single, "one by one")] {
@@ -196,9 +196,13 @@ type PendingAnswer = BoxFuture<'static, (Duration, Result<Answer, Failure>)>;
 
 impl Caller {
     pub(crate) async fn new(cluster: &Cluster, n: usize) -> Self {
+        Self::at(cluster, n, GatewayAddresses::default()).await
+    }
+
+    pub(crate) async fn at(cluster: &Cluster, n: usize, addresses: GatewayAddresses) -> Self {
         let name = format!("bench-{n}");
         let directory = cluster.directory(&format!("gateway {name}"));
-        let epoch = open_session(&directory, &name, LEASE_MS).await;
+        let epoch = open_session_at(&directory, &name, LEASE_MS, addresses).await;
         let (mut renewals, to) = (JoinSet::new(), directory.clone());
         renewals.spawn(async move {
             let pause = Duration::from_millis(LEASE_MS.into()) / 5;
@@ -216,16 +220,27 @@ impl Caller {
         let end = self.serial + count;
         while self.serial < end {
             let batch = self.next_batch(batch.min(end - self.serial));
-            let answer = self.directory.ask(batch, Duration::from_secs(60)).await;
-            assert!(matches!(answer, Ok(Answer::Batch(Ok(_)))), "a batch was not applied: {answer:?}");
+            self.apply(batch).await;
         }
     }
 
-    fn next_batch(&mut self, ops: u64) -> RequestBody {
-        self.seq += 1;
+    /// Applies operations, also across elections. Returns their revision.
+    pub(crate) async fn apply(&mut self, ops: Vec<Op>) -> Revision {
+        let batch = self.numbered(ops);
+        let answer = self.directory.ask(batch, Duration::from_secs(60)).await;
+        let Ok(Answer::Batch(Ok(done))) = answer else { panic!("a batch was not applied: {answer:?}") };
+        assert!(!done.ops.iter().any(|outcome| matches!(outcome, OpOutcome::Refused(_))), "{done:?}");
+        done.revision
+    }
+
+    fn next_batch(&mut self, ops: u64) -> Vec<Op> {
         let first = self.serial;
         self.serial += ops;
-        let ops = (first..self.serial).map(|serial| registration(self.n, serial + 1)).collect();
+        (first..self.serial).map(|serial| registration(self.n, serial + 1)).collect()
+    }
+
+    fn numbered(&mut self, ops: Vec<Op>) -> RequestBody {
+        self.seq += 1;
         RequestBody::Batch(Batch { epoch: self.epoch, seq: Some(self.seq), ops })
     }
 
@@ -246,7 +261,8 @@ impl Caller {
     }
 
     fn ask(&mut self, ops: usize) -> PendingAnswer {
-        let batch = self.next_batch(ops as u64);
+        let ops = self.next_batch(ops as u64);
+        let batch = self.numbered(ops);
         let (directory, asked) = (self.directory.clone(), Instant::now());
         let mut answer: PendingAnswer = Box::pin(async move {
             let answer = directory.ask_once(batch).await;
@@ -262,13 +278,11 @@ impl Caller {
 
 /// Opens a session like a gateway.
 pub(crate) async fn open_session(directory: &Directory, gateway: &str, lease_ms: u32) -> Epoch {
-    let open = OpenSession {
-        gateway: gateway.into(),
-        nonce: "bench".into(),
-        attempt: 1,
-        lease_ms,
-        addresses: GatewayAddresses::default(),
-    };
+    open_session_at(directory, gateway, lease_ms, GatewayAddresses::default()).await
+}
+
+async fn open_session_at(directory: &Directory, gateway: &str, lease_ms: u32, addresses: GatewayAddresses) -> Epoch {
+    let open = OpenSession { gateway: gateway.into(), nonce: "bench".into(), attempt: 1, lease_ms, addresses };
     match directory.ask(RequestBody::OpenSession(open), Duration::from_secs(10)).await {
         Ok(Answer::Opened { epoch, .. }) => epoch,
         other => panic!("no session: {other:?}"),

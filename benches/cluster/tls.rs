@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use switchboard_test_kit::{Authority, TlsClient, cpu_seconds, resident_bytes};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpListener;
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 
 use super::crowd::{SHARE, connect_from, upgrade};
 use super::floors::{self, Program};
-use super::processes::{Cluster, SECRET_VARIABLE, load};
+use super::processes::{Cluster, Process, SECRET_VARIABLE, load};
 use super::push::{RATE, Receivers};
 use super::registrations;
 use super::sockets::SERVER;
@@ -75,6 +76,8 @@ pub(crate) async fn run(table: &mut Table) {
     let name = "a bare server on rustls";
     table.line("TLS handshakes per second and core", "1/s", Target::None, of_gateway, Some((name, of_bare)));
 
+    storm(table, &encrypted, &encrypted.gateway(5, "3s").await).await;
+
     let with_tls = idle_bytes(Some(&tls), &gateway.clients, || gateway.resident_bytes()).await;
     let of_bare = idle_bytes(Some(&tls), &bare, || resident_bytes(server.id())).await;
     table.line("memory of an idle client with TLS", "bytes", Target::None, with_tls, Some((name, of_bare)));
@@ -109,6 +112,30 @@ async fn pushes(table: &mut Table, plain: &Cluster, encrypted: &Cluster) {
         let without = of(without);
         table.line(what, "ms", Target::None, of(with), Some(("without encryption", without)));
     }
+}
+
+/// Measures the clients of a killed gateway as they arrive at another one, with their tickets and
+/// without.
+async fn storm(table: &mut Table, cluster: &Cluster, survivor: &Process) {
+    let mut lost = cluster.gateway(4, "3s").await;
+    let clients = |tls: fn(TlsClient) -> TlsClient| (0..IDLE).map(move |_| tls(TlsClient::trusting_anyone()));
+    let (resuming, new): (Vec<_>, Vec<_>) = (clients(TlsClient::resuming).collect(), clients(|tls| tls).collect());
+    let connect_all = async |clients: &[TlsClient], address: &str| {
+        let connect = async |(n, tls): (usize, &TlsClient)| {
+            arrive(tls.handshake(connect_from(address, n).await, SERVER).await.expect("a handshake"), address, n).await
+        };
+        stream::iter(clients.iter().enumerate()).map(connect).buffer_unordered(ARRIVING).collect::<Vec<_>>().await
+    };
+    let _before = connect_all(&resuming, &lost.clients).await;
+    lost.kill();
+    let (mut costs, mut sockets) = (Vec::new(), Vec::new());
+    for clients in [resuming, new] {
+        let before = survivor.cpu();
+        sockets.push(connect_all(&clients, &survivor.clients).await);
+        costs.push((survivor.cpu() - before) * 1e6 / IDLE as f64);
+    }
+    let what = "CPU time of a connect that resumes the TLS session of a killed gateway";
+    table.line(what, "us", Target::None, costs[0], Some(("with a full handshake", costs[1])));
 }
 
 /// Opens and closes connections with full handshakes for some time. Returns the handshakes per

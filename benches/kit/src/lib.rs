@@ -20,7 +20,7 @@ use tempfile::TempDir;
 pub const SECRET_VARIABLE: &str = "SWITCHBOARD_CLUSTER_SECRET_FILE";
 
 /// Maximum wait until a process or the group is ready.
-pub const READY: Duration = Duration::from_secs(120);
+pub const READY: Duration = Duration::from_secs(600);
 
 /// Maximum wait for one answer.
 const ANSWER: Duration = Duration::from_secs(3);
@@ -116,6 +116,8 @@ pub struct Cluster {
     pub http: Client,
     network: Loopback,
     dir: TempDir,
+    /// Port at which the others reach the peer listener of each node.
+    peer_port: u16,
     /// Environment variables of all processes.
     environment: Vec<(String, String)>,
 }
@@ -129,12 +131,23 @@ impl Cluster {
     /// Like [`Self::start`], with environment variables for all processes. `environment` may write
     /// files into the folder of the cluster.
     pub async fn start_with(environment: impl FnOnce(&Path) -> Vec<(String, String)>) -> Self {
+        Self::start_behind(arguments::PEER_PORT, |_| {}, environment).await
+    }
+
+    /// Like [`Self::start_with`], with nodes that name another peer port. `listen` gets the address
+    /// of each node before its start, and has to pass that port on.
+    pub async fn start_behind(
+        peer_port: u16,
+        mut listen: impl FnMut(&str),
+        environment: impl FnOnce(&Path) -> Vec<(String, String)>,
+    ) -> Self {
         // Uses the disk of the build, because the usual temporary directory may be in memory.
         let dir = TempDir::new_in(build_folder()).expect("a directory for the data");
         let (network, http) = (Loopback::reserve().expect("a free network"), Client::default());
         let environment = environment(dir.path());
-        let mut cluster = Self { nodes: Vec::new(), http, network, dir, environment };
+        let mut cluster = Self { nodes: Vec::new(), http, network, dir, peer_port, environment };
         for id in 1..=3 {
+            listen(&cluster.host(id));
             let node = cluster.start_node(id).await;
             cluster.nodes.push(node);
         }
@@ -211,7 +224,7 @@ impl Cluster {
 
     /// Peer addresses of the nodes.
     pub fn peers(&self) -> Vec<String> {
-        (1..=3).map(|id| format!("{}:{}", self.host(id), arguments::PEER_PORT)).collect()
+        (1..=3).map(|id| format!("{}:{}", self.host(id), self.peer_port)).collect()
     }
 
     /// SDK client of this cluster, with its own streams.
