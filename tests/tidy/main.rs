@@ -47,6 +47,7 @@ const EXCEPTIONS: [(&str, &str, &str); 10] = [
         "applies large entries apart; not where there is one thread, as in a simulation",
     ),
     ("src/runtime/threads.rs", "spawn_blocking", "its one home in the service, where a simulation stands in"),
+    ("src/runtime/threads.rs", "block_in_place", "not where there is one thread, as in a simulation"),
     ("src/gateway/testing.rs", "sleep(", "a directory for tests answers late; who uses it pauses the clock"),
     ("raft/tests/it/founding.rs", "sleep(", "restarts at different moments of the founding are what is tested"),
     ("raft/src/tests.rs", "sleep(", "paces a load while a disk stands still"),

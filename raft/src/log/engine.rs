@@ -46,8 +46,8 @@ pub(super) enum Record {
 /// Waits for a flush that has begun. The engine can be read meanwhile.
 pub(super) type FlushCompletion = Box<dyn FnOnce() -> io::Result<()> + Send>;
 
-/// Takes the outcome of a flush.
-pub(super) type AfterFlush = Box<dyn FnOnce(io::Result<()>) + Send>;
+/// Takes the outcome of a flush: the end of the log that it has reached.
+pub(super) type AfterFlush = Box<dyn FnOnce(io::Result<u64>) + Send>;
 
 /// Part of a flush that the caller's thread has to do. The engine can be read meanwhile.
 pub(super) type FlushRest = Box<dyn FnOnce() + Send>;
@@ -70,8 +70,9 @@ pub(super) trait Engine: Send {
     /// Like [`Self::flush`], with a call for the outcome. An engine with a thread of its own makes
     /// the call there, which saves the caller's thread a sleep.
     fn flush_then(&mut self, sync: bool, then: AfterFlush) -> FlushRest {
-        let flushing = self.flush(sync);
-        Box::new(move || then(flushing.and_then(|wait| wait())))
+        // A flush may write a record of its own, so the end is read after its start.
+        let (flushing, end) = (self.flush(sync), self.end());
+        Box::new(move || then(flushing.and_then(|wait| wait()).map(|()| end)))
     }
 
     /// Takes a small step of tidying up, for which nobody waits. Returns whether there is more to

@@ -389,8 +389,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_committed(&mut self, committed: Option<alias::LogIdOf<TypeConfig>>) -> io::Result<()> {
         let Some(committed) = committed else { return Ok(()) };
-        let mut window = self.shared.window();
-        (window.committed, window.unwritten_mark) = (Some(committed), Some((&committed).into()));
+        // A node that starts without a leader must know the members that it has applied.
+        if self.shared.window().commit(committed) {
+            self.shared.write_commit_mark();
+        }
         Ok(())
     }
 

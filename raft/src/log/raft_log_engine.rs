@@ -120,7 +120,7 @@ impl Engine for RaftLogEngine {
     fn flush(&mut self, sync: bool) -> io::Result<FlushCompletion> {
         let (to, flushed) = sync_channel(1);
         self.flush_then(sync, Box::new(move |outcome| drop(to.send(outcome))))();
-        Ok(Box::new(move || flushed.recv().expect("every flush has an outcome")))
+        Ok(Box::new(move || flushed.recv().expect("every flush has an outcome").map(drop)))
     }
 
     /// Purged files are removed only after a sync, so that no restart finds a gap.
@@ -129,7 +129,7 @@ impl Engine for RaftLogEngine {
         let sync = sync && !super::tests::power_cut::without_sync();
         self.newest.flush();
         // This fails only if the thread has ended, which this callback or the next one reports.
-        if let Err(error) = self.log.flush(sync, Some(FlushCallback(Some(then)))) {
+        if let Err(error) = self.log.flush(sync, Some(FlushCallback { then: Some(then), end: self.end })) {
             tracing::error!(%error, "the log's flush thread has ended");
         }
         Box::new(|| ())

@@ -50,19 +50,23 @@ impl raft_log::Types for RaftLogTypes {
 }
 
 /// Callback of a flush, called once when the data is on disk or will never be.
-pub(super) struct FlushCallback(pub(super) Option<AfterFlush>);
+pub(super) struct FlushCallback {
+    pub(super) then: Option<AfterFlush>,
+    /// End of the log that the flush reaches.
+    pub(super) end: u64,
+}
 
 impl raft_log::Callback for FlushCallback {
     fn send(mut self, outcome: io::Result<()>) {
-        if let Some(then) = self.0.take() {
-            then(outcome);
+        if let Some(then) = self.then.take() {
+            then(outcome.map(|()| self.end));
         }
     }
 }
 
 impl Drop for FlushCallback {
     fn drop(&mut self) {
-        if let Some(then) = self.0.take() {
+        if let Some(then) = self.then.take() {
             then(Err(io::Error::other("the log's flush thread ended")));
         }
     }

@@ -23,6 +23,8 @@ pub(super) struct Window {
     pub(super) committed: Option<LogId>,
     /// The same position until the writer has it.
     pub(super) unwritten_mark: Option<DiskLogId>,
+    /// Index of the newest change of the members that was added.
+    members_changed_at: Option<u64>,
     pub(super) purged: Option<LogId>,
     pub(super) last: Option<LogId>,
     /// Index of `entries[0]`, or of the next entry if there is none. Entries below are in the
@@ -48,6 +50,7 @@ impl Window {
             voted: None,
             committed: None,
             unwritten_mark: None,
+            members_changed_at: None,
             purged: None,
             last: None,
             first: 0,
@@ -70,7 +73,17 @@ impl Window {
         debug_assert_eq!(self.first + self.entries.len() as u64, entry.log_id.index, "entries have no gap");
         self.bytes += cost(&entry);
         self.last = Some(entry.log_id);
+        if matches!(entry.payload, EntryPayload::Membership(_)) {
+            self.members_changed_at = Some(entry.log_id.index);
+        }
         self.entries.push_back(entry);
+    }
+
+    /// Moves the commit mark. Returns whether it may have passed a change of the members.
+    pub(super) fn commit(&mut self, committed: LogId) -> bool {
+        let before = self.committed.replace(committed);
+        self.unwritten_mark = Some((&committed).into());
+        before.map(|id| id.index) < self.members_changed_at
     }
 
     /// Notes that the engine has every entry below `next`, so that entries beyond the size limit

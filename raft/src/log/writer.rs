@@ -140,7 +140,6 @@ struct BatchFlush {
     shared: Arc<SharedLog>,
     batch: Batch,
     durable: DurableEnd,
-    end: u64,
     on_disk: u64,
     written: u64,
     at: Instant,
@@ -150,8 +149,8 @@ struct BatchFlush {
 
 impl BatchFlush {
     /// Records the outcome, and reports it to everyone who waits for it.
-    fn settle(mut self, flushed: io::Result<()>) -> EndedFlush {
-        let outcome = flushed.and_then(|()| self.record());
+    fn settle(mut self, flushed: io::Result<u64>) -> EndedFlush {
+        let outcome = flushed.and_then(|end| self.record(end));
         if let Err(e) = &outcome {
             fail(&self.shared, e);
         }
@@ -161,9 +160,9 @@ impl BatchFlush {
         (self.durable, outcome)
     }
 
-    fn record(&mut self) -> io::Result<()> {
+    fn record(&mut self, end: u64) -> io::Result<()> {
         if self.batch.must_sync {
-            self.durable.reached(self.end)?;
+            self.durable.reached(end)?;
             self.shared.counters.flush.measured(self.waited_since.elapsed());
             self.shared.counters.synced(self.at.elapsed(), self.batch.entries, self.on_disk);
         }
@@ -271,13 +270,13 @@ impl Writer {
         }
         let (must_sync, goes_on, ended) = (batch.must_sync, !batch.close, self.flushes.0.clone());
         let (at, waited_since) = (Instant::now(), tokio::time::Instant::now());
-        let (end, on_disk, written) = (log.end(), log.on_disk_bytes(), self.written);
-        let flush = BatchFlush { shared: shared.clone(), batch, durable, end, on_disk, written, at, waited_since };
+        let (on_disk, written) = (log.on_disk_bytes(), self.written);
+        let flush = BatchFlush { shared: shared.clone(), batch, durable, on_disk, written, at, waited_since };
         // The writer waits for this flush before it ends.
         let settle = move |flushed| drop(ended.send(flush.settle(flushed)));
         match failed {
             Ok(()) => (log.flush_then(must_sync, Box::new(settle)), goes_on),
-            failed => (Box::new(move || settle(failed)), goes_on),
+            Err(error) => (Box::new(move || settle(Err(error))), goes_on),
         }
     }
 

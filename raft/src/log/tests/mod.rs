@@ -229,6 +229,20 @@ async fn nothing_is_acknowledged_before_it_is_on_disk(engine: LogEngine) {
     closer.close().await;
 }
 
+#[test]
+fn only_the_commit_mark_of_new_members_is_written_at_once() {
+    run(async {
+        let dir = scratch();
+        let (mut store, closer) = opened(dir.path(), LogEngine::RaftLog, true).unwrap();
+        for (index, size, waits) in [(0, 1, false), (1, 100, true), (2, 1, false), (3, 0, true)] {
+            append(&mut store, vec![entry(id(1, index), size)]).await;
+            store.save_committed(Some(id(1, index))).await.unwrap();
+            assert_eq!(store.shared.window().unwritten_mark.is_some(), waits, "entry {index}");
+        }
+        closer.close().await;
+    });
+}
+
 /// A leader of term 3 appends alone; one of term 4 has entries of term 2 in their places. So ids
 /// may become lower.
 async fn entries_of_a_lower_term_take_the_place_of_those_taken_back(engine: LogEngine) {
