@@ -68,7 +68,7 @@ pub(crate) async fn run(table: &mut Table) {
         table.line("... beside 10 unrelated subscriptions a second", unit, Target::AtMost(2.0), beside, idle);
     }
     let (mut app, url) = (APP.definition(), format!("http://{}/v1/apps", gateways[0].api));
-    app["subscription_count"] = json!(true);
+    (app["subscription_count"], app["clients_without_token"]) = (json!(true), json!(true));
     let created = cluster.http.json(Method::POST, &url, &[], Some(&app), PATIENCE).await.expect("the gateway answers");
     assert_eq!(created.status, 201, "{}", created.body);
     sleep(PHASE / 4).await;

@@ -191,9 +191,12 @@ async fn idle_bytes(tls: Option<&TlsClient>, address: &str, resident: impl Fn() 
 /// Sends the upgrade request of a client, and waits for its welcome.
 async fn arrive<S: AsyncRead + AsyncWrite + Unpin>(mut stream: S, address: &str, n: usize) -> S {
     stream.write_all(upgrade(address, &format!("user=idle-{n}")).as_bytes()).await.expect("the server reads");
+    // A write to a TLS stream may leave its bytes in a buffer.
+    stream.flush().await.expect("the server reads");
     let mut got = Vec::with_capacity(BUFFER);
     while !got.windows(9).any(|nine| nine == b"\"welcome\"") {
-        assert_ne!(stream.read_buf(&mut got).await.expect("the server answers"), 0, "the server hung up");
+        let read = stream.read_buf(&mut got).await;
+        assert!(matches!(read, Ok(1..)), "client {n} at {address}: {read:?} after {}", String::from_utf8_lossy(&got));
     }
     stream
 }

@@ -64,7 +64,7 @@ pub(crate) async fn run(table: &mut Table) {
     let mut sessions = join_all((0..SESSIONS).map(|n| Caller::new(&cluster, n))).await;
     join_all(gateways.iter().map(|gateway| push(gateway, 0))).await;
     let processes = [&gateways[0], &gateways[1], &cluster.nodes[0]];
-    let (empty, mut joined) = (processes.map(Process::resident_bytes), 0);
+    let (mut held, mut joined) = (processes.map(Process::resident_bytes), 0);
     for size in SIZES {
         let target = |most| if size == SIZES[1] { Target::AtMost(most) } else { Target::None };
         let (received, began) = (taps.received(), Instant::now());
@@ -77,9 +77,11 @@ pub(crate) async fn run(table: &mut Table) {
         join_all(gateways.iter().map(|gateway| push(gateway, revision))).await;
         sleep(SETTLE).await;
         let places = [("that replica", 2.0), ("a full replica", 100.0), ("a node", 100.0)];
-        for (((place, most), process), empty) in places.into_iter().zip(processes).zip(empty) {
-            let each = process.resident_bytes().saturating_sub(empty) as f64 / size as f64;
-            table.line(&format!("... memory of a topic in {place}"), "B", target(most), each, None);
+        // The first size also fills the caches of the log, which have limits.
+        for (((place, most), process), held) in places.into_iter().zip(processes).zip(&mut held) {
+            let before = std::mem::replace(held, process.resident_bytes());
+            let each = held.saturating_sub(before) as f64 / added as f64;
+            table.line(&format!("... memory of a further topic in {place}"), "B", target(most), each, None);
         }
         let cpu = || cluster.nodes.iter().chain(&gateways).map(|of| thread_cpu_seconds(of.pid())).sum::<f64>();
         let before = cpu();

@@ -56,6 +56,8 @@ struct Record {
     told: Option<Instant>,
     welcomes: u64,
     resumes: u64,
+    /// Sockets that the gateway has ended after their welcome.
+    cuts: u64,
     has_presence: bool,
 }
 
@@ -124,7 +126,9 @@ impl Audience {
                 sleep(ARRIVE_EVERY * n as u32).await;
                 let mut life = Life { n, client: &clients[n], room: room_of(rooms, n), token: None, seq: 0 };
                 for address in addresses.iter().cycle().skip(n % addresses.len()) {
+                    let welcomes = life.client.note(|of| of.welcomes);
                     let is_own_loss = life.stay_at(address, &waits).await.is_some();
+                    life.client.note(|of| of.cuts += u64::from(!is_own_loss && of.welcomes > welcomes));
                     sleep(if is_own_loss { LOSE_EVERY } else { BACKOFF.mul_f64(fastrand::f64()) }).await;
                 }
             });
@@ -184,9 +188,10 @@ impl Audience {
             ("... received twice", Target::AtMost(0.0), sum(&|of| of.duplicates)),
             ("pushes with an error or a stale answer", Target::None, self.refused.load(Ordering::Relaxed)),
             ("reconnects", Target::None, sum(&|of| of.welcomes - 1)),
+            ("... after the gateway ended the socket", Target::None, sum(&|of| of.cuts)),
             ("... resumed without a loss", Target::None, sum(&|of| of.resumes)),
         ] {
-            table.line(&format!("... {what}"), "count", target, count as f64, None);
+            table.line(what, "count", target, count as f64, None);
         }
     }
 }
@@ -219,7 +224,8 @@ impl Life<'_> {
         let mut is_welcome = false;
         loop {
             while let Some((header, length)) = frame(&held).filter(|(header, length)| held.len() >= header + length) {
-                let frame: Value = serde_json::from_slice(&held[header..header + length]).ok()?;
+                // Frames of the WebSocket protocol itself are no JSON, and need no answer.
+                let frame: Value = serde_json::from_slice(&held[header..header + length]).unwrap_or_default();
                 held.drain(..header + length);
                 if frame["type"] == "welcome" {
                     is_welcome = true;

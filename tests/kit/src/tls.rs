@@ -23,10 +23,13 @@ static VERSIONS: [&SupportedProtocolVersion; 2] = [&version::TLS13, &version::TL
 /// Cryptography of all TLS connections of the kit.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     #[expect(deprecated, reason = "the provider that is advised takes minutes to build")]
-    Arc::new(rustls::crypto::ring::default_provider())
+    let mut provider = rustls::crypto::ring::default_provider();
+    // Browsers begin with this group, too. Another one costs a round trip.
+    provider.kx_groups.sort_by_key(|group| group.name() != rustls::NamedGroup::X25519);
+    Arc::new(provider)
 }
 
-/// TLS client. Every connection has a full handshake.
+/// TLS client. Every connection has a full handshake, unless the client is [`Self::resuming`].
 #[derive(Debug, Clone)]
 pub struct TlsClient {
     /// Trusted authorities; `None` if every server is trusted.
