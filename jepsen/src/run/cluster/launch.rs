@@ -140,7 +140,9 @@ impl Cluster {
             Some((_, address)) => arguments.extend(["--listen-goim".to_owned(), address]),
             None => arguments.extend(self.credentials.iter().flat_map(|credentials| credentials.token_flags())),
         }
-        arguments.extend(self.plan.limits.gateway_flags(host.name != "gw-1"));
+        let may_be_partial = host.name != "gw-1";
+        arguments.extend(self.plan.limits.gateway_flags(may_be_partial));
+        arguments.extend((self.plan.partial_replicas && may_be_partial).then(|| String::from("--replica=lru:4")));
         arguments.extend(self.plan.gateway_flags.iter().cloned());
         arguments
     }

@@ -85,6 +85,8 @@ pub struct Plan {
     pub node_flags: Vec<String>,
     /// Additional flags of every gateway.
     pub gateway_flags: Vec<String>,
+    /// Whether all gateways but the first hold only a few users and topics.
+    pub partial_replicas: bool,
     /// Switchboard program.
     pub binary: PathBuf,
     /// Another version of the program, for upgrades and downgrades.
@@ -127,6 +129,7 @@ impl Plan {
             servers: 0,
             node_flags: Vec::new(),
             gateway_flags: Vec::new(),
+            partial_replicas: false,
             binary,
             previous: None,
             lease: Duration::from_secs(3),

@@ -21,7 +21,7 @@ pub(super) const PRESENCE: Workload = Workload {
     name: "presence",
     about: "Pusher clients join a presence channel, move and leave, while gateways are drained",
     proves: &["I3", "I6", "I12"],
-    plan: |_| {},
+    plan: |plan| plan.partial_replicas = true,
     course: Course::UnderFaults {
         act: |context| Box::pin(act(context)),
         // The last look needs the sockets of `act`.

@@ -20,7 +20,7 @@ pub(super) const REACHABLE: Workload = Workload {
     name: "reachable",
     about: "pushes through any process, right after a second device or a subscription was confirmed",
     proves: &["I13"],
-    plan: |_| {},
+    plan: |plan| plan.partial_replicas = true,
     course: Course::UnderFaults {
         act: |context| Box::pin(act(context)),
         settle: |context| Box::pin(last_look::everywhere(context)),
