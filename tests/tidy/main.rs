@@ -31,7 +31,7 @@ const EMPTY_NAMES: [&str; 8] = ["utils", "util", "helpers", "helper", "common", 
 const LONG_FUNCTIONS: [(&str, &str, &str); 0] = [];
 
 /// What may break a rule: file, a word of the rule, reason.
-const EXCEPTIONS: [(&str, &str, &str); 10] = [
+const EXCEPTIONS: [(&str, &str, &str); 11] = [
     ("src/roles/dev/ports.rs", "TcpSocket", "reserves ports for child processes, and carries no traffic"),
     ("raft/src/log/writer.rs", "std::time::Instant", "measures flushes on the log's own thread, for a metric only"),
     ("raft/src/log/writer.rs", "thread::Builder", "the log's thread: it stands behind openraft's storage trait"),
