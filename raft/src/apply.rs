@@ -19,6 +19,7 @@ use crate::blocking;
 use crate::counters::ReplicaCounters;
 use crate::disk::failure::{is_of_disk, of_disk};
 use crate::entry::{Entry, LogId, MemberRecord, SnapshotMeta, StoredMembership, TypeConfig};
+use crate::log::LogReader;
 use crate::machine::{FrozenState, StateMachine};
 use crate::member_history::MemberHistory;
 use crate::membership_version::{Generation, MembershipVersion};
@@ -142,6 +143,8 @@ pub(crate) struct Applier {
     history: MemberHistory,
     /// Whether every entry must be the next one. openraft's test suite skips indices.
     checks_order: bool,
+    /// Log that writes its commit mark when the machine needs it.
+    log: Option<LogReader>,
 }
 
 impl Applier {
@@ -164,7 +167,12 @@ impl Applier {
             membership: StoredMembership::default(),
             history: MemberHistory::default(),
             checks_order: true,
+            log: None,
         }
+    }
+
+    pub(crate) fn marking(self, log: LogReader) -> Applier {
+        Applier { log: Some(log), ..self }
     }
 
     #[cfg(test)]
@@ -186,6 +194,9 @@ impl Applier {
                 self.progress.record_membership(&self.history, &self.membership);
                 self.machine.applied(id.index);
             }
+        }
+        if let Some(log) = self.log.as_ref().filter(|_| self.machine.needs_commit_mark()) {
+            log.write_commit_mark();
         }
         self.applied = Some(id);
         self.progress.index.store(id.index, Ordering::Release);

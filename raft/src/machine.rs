@@ -25,6 +25,12 @@ pub trait StateMachine: Send + Sync + 'static {
     /// membership). Called in the same order as `apply`.
     fn applied(&self, index: u64);
 
+    /// Whether the latest entry must be in the state after a kill, also if no leader is found then.
+    /// Asked once after each entry. Other entries of the last 100 ms may have to wait for a leader.
+    fn needs_commit_mark(&self) -> bool {
+        false
+    }
+
     /// Copies the current state, between two applies. The copy must be cheap, O(1) at best:
     /// applying waits for the copy, but not for its serialisation.
     fn freeze(&self) -> Box<dyn FrozenState>;

@@ -138,7 +138,8 @@ pub(crate) async fn build(
     });
     let snapshots = Arc::new(directory.snapshots);
     let applier =
-        Applier::new(settings.cluster.clone(), machine, snapshots.clone(), progress.clone(), counters.clone());
+        Applier::new(settings.cluster.clone(), machine, snapshots.clone(), progress.clone(), counters.clone())
+            .marking(log.clone());
     let peers = Peers::new(local.clone(), links.clone());
     let built = openraft::Raft::build(settings.id, Arc::new(config), peers, directory.store, applier).await;
     let raft = match built {

@@ -382,6 +382,7 @@ const RAFT_ARROWS: [(&str, &[&str]); 34] = [
             "counters",
             "disk",
             "entry",
+            "log",
             "machine",
             "member_history",
             "membership_version",

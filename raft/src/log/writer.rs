@@ -340,7 +340,7 @@ fn refuse(operation: Operation, error: &io::Error) -> bool {
     true
 }
 
-/// Writes the commit mark, which only shortens a restart. It must not run ahead of the entries.
+/// Writes the commit mark, up to which a restart applies entries. It must not run ahead of them.
 fn mark_committed(log: &mut dyn Engine, mark: Option<DiskLogId>) -> io::Result<()> {
     let log_state = log.log_state();
     let mark = mark.filter(|_| mark <= log_state.last && mark > log_state.committed);

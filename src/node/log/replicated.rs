@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -50,6 +50,9 @@ pub(crate) struct ReplicatedDirectory {
     pub(crate) reachability: Reachability,
     pub(crate) waiters: Waiters,
     pace: ApplyRate,
+    /// Whether the latest entry had more than batches. A node without a majority relies on the keys
+    /// and the rules on its disk.
+    needs_commit_mark: AtomicBool,
     /// Changes of channels from before format 8, which the state does not hold.
     unstored: Lock<AppOutboxes>,
     session_ended: watch::Sender<()>,
@@ -81,6 +84,7 @@ impl ReplicatedDirectory {
         let (directory, awaited, pace) = (RwLock::default(), RevisionWaiters::default(), ApplyRate::default());
         let (unstored, session_ended) = (Lock::default(), watch::Sender::default());
         Self {
+            needs_commit_mark: AtomicBool::new(false),
             directory,
             rules: ArcSwap::default(),
             awaited,
@@ -282,9 +286,14 @@ impl StateMachine for ReplicatedDirectory {
         if entry.commands.iter().any(|command| !matches!(command, Command::Batch(_))) {
             // Keys, logouts, apps and rules change without events.
             self.hub.interests.wake_all();
+            self.needs_commit_mark.store(true, Ordering::Relaxed);
         }
         self.pace.applied(entry.commands.iter().map(Command::size).sum(), began.elapsed());
         Ok(())
+    }
+
+    fn needs_commit_mark(&self) -> bool {
+        self.needs_commit_mark.swap(false, Ordering::Relaxed)
     }
 
     fn applied(&self, index: Revision) {
