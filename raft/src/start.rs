@@ -136,10 +136,9 @@ pub(crate) async fn build(
         membership_logged_at: AtomicU64::default(),
         second_leader: OnceLock::new(),
     });
-    let snapshots = Arc::new(directory.snapshots);
-    let applier =
-        Applier::new(settings.cluster.clone(), machine, snapshots.clone(), progress.clone(), counters.clone())
-            .marking(log.clone());
+    let (snapshots, cluster) = (Arc::new(directory.snapshots), settings.cluster.clone());
+    let applier = Applier::new(cluster, machine, snapshots.clone(), progress.clone(), counters.clone());
+    let applier = applier.marking(log.clone());
     let peers = Peers::new(local.clone(), links.clone());
     let built = openraft::Raft::build(settings.id, Arc::new(config), peers, directory.store, applier).await;
     let raft = match built {
