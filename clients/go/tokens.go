@@ -47,6 +47,8 @@ type Rights struct {
 	Topics []string `json:"topics,omitempty"`
 	// Subscribe has patterns of topics to which the client can subscribe.
 	Subscribe []string `json:"subscribe,omitempty"`
+	// Publish has patterns of topics to which the client can publish.
+	Publish []string `json:"publish,omitempty"`
 	// Follow has patterns of users whom the client can follow.
 	Follow []string `json:"follow,omitempty"`
 	Device string   `json:"device,omitempty"`

@@ -11,6 +11,7 @@ const CONNECTIONS = ['connections', 'connectionId'];
 const DELIVERY = ['deliverUrl', 'deliverSecret', 'deliverBatches'];
 const CLUSTER = ['apis', 'key', 'app', 'ca'];
 const PROCESS = [...CLUSTER, 'gateway', 'url', 'leaseMs', 'callsMax'];
+const POLICY = ['policy', 'per', 'max'];
 const CALLBACKS = ['onDrain', 'onError', 'onRecovery'];
 
 /** Options of a push that do nothing inside its message. */
@@ -38,7 +39,7 @@ export const NAMES = {
   disconnect: { known: [...CALL, 'code', 'reason', 'devices', 'except', 'timeoutMs'], unsupported: CONNECTIONS },
   watch: { known: ['after', 'types', 'user', 'prefix', 'offlineAfterMs', 'signal'] },
   signer: { known: ['secret', 'privateKey', 'keyId', 'app', 'audience', 'issuer'], unsupported: ['ttlMs'] },
-  rights: { known: ['ttlMs', 'topics', 'subscribe', 'follow', 'device', 'meta', 'policy', 'per', 'handover', 'max'] },
+  rights: { known: ['ttlMs', 'topics', 'subscribe', 'publish', 'follow', 'device', 'meta', ...POLICY, 'handover'] },
   lifetime: { known: ['ttlMs'] },
   verifier: { known: ['toleranceMs'] },
   registry: { known: [...PROCESS, ...DELIVERY, ...CALLBACKS, 'onMessage'] },
@@ -47,5 +48,5 @@ export const NAMES = {
     unsupported: [...DELIVERY, 'onMessage', 'parser'],
   },
   emitter: { known: [...CLUSTER, 'targeted', 'onError'], unsupported: ['parser'] },
-  registration: { known: ['device', 'remote', 'meta', 'policy', 'per', 'max'] },
+  registration: { known: ['device', 'remote', 'meta', ...POLICY] },
 };

@@ -30,6 +30,7 @@ const ALGORITHMS = new Map([
  * @property {number} [ttlMs] lifetime of the token; default 1 hour
  * @property {readonly string[]} [topics] topics with which the connection starts
  * @property {readonly string[]} [subscribe] patterns of topics to which the client can subscribe
+ * @property {readonly string[]} [publish] patterns of topics to which the client can publish
  * @property {readonly string[]} [follow] patterns of users whom the client can follow
  * @property {string} [device]
  * @property {Record<string, unknown>} [meta] metadata that lookups show
@@ -66,8 +67,8 @@ export class TokenSigner {
    */
   connection(user, rights = {}) {
     checkRights(rights, NAMES.rights);
-    const { ttlMs = 3_600_000, topics, subscribe, follow, device, meta, policy, per, handover, max } = rights;
-    return this.#sign(user, ttlMs, { topics, subscribe, follow, device, meta, policy, per, handover, max });
+    const { ttlMs = 3_600_000, topics, subscribe, publish, follow, device, meta, policy, per, handover, max } = rights;
+    return this.#sign(user, ttlMs, { topics, subscribe, publish, follow, device, meta, policy, per, handover, max });
   }
 
   /**

@@ -48,6 +48,7 @@ class TokenSigner:
         ttl: float = 3600,
         topics: Iterable[str] | None = None,
         subscribe: Iterable[str] | None = None,
+        publish: Iterable[str] | None = None,
         follow: Iterable[str] | None = None,
         device: str | None = None,
         meta: Mapping[str, object] | None = None,
@@ -57,8 +58,9 @@ class TokenSigner:
         max: int | None = None,  # noqa: A002
     ) -> str:
         """Token with which a user connects for `ttl` seconds. The connection starts with `topics`.
-        `subscribe` and `follow` are patterns of further topics, and of users."""
-        rights = {"topics": listed(topics), "subscribe": listed(subscribe), "follow": listed(follow)}
+        `subscribe` and `publish` are patterns of topics, and `follow` has patterns of users."""
+        lists = {"topics": topics, "subscribe": subscribe, "publish": publish, "follow": follow}
+        rights = {claim: listed(names) for claim, names in lists.items()}
         limits = {"policy": policy, "per": per, "handover": handover, "max": max}
         return self._sign(
             user, ttl, {"device": device, "meta": None if meta is None else dict(meta), **rights, **limits}

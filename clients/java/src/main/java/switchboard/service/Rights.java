@@ -38,6 +38,11 @@ public final class Rights {
         return with("subscribe", List.of(patterns));
     }
 
+    /** Patterns of the topics to which the client can publish. */
+    public Rights publish(String... patterns) {
+        return with("publish", List.of(patterns));
+    }
+
     /** Patterns of the users whom the client can follow. */
     public Rights follow(String... patterns) {
         return with("follow", List.of(patterns));
