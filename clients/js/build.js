@@ -51,7 +51,7 @@ const project = join(folder, 'tsconfig.build.json');
 execFileSync(process.execPath, [compiler, '-p', project, '--outDir', types], { stdio: 'inherit' });
 
 /** Modules that the public types refer to. */
-const PUBLIC = ['client', 'emitter', 'errors', 'index', 'react', 'subscription', 'types'];
+const PUBLIC = ['client', 'emitter', 'errors', 'events', 'index', 'react', 'subscription', 'types'];
 
 // In CommonJS projects TypeScript reads only declarations that end with .cts.
 for (const file of readdirSync(types)) {

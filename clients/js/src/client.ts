@@ -3,14 +3,19 @@
 import { type Connector, createConnector } from './connector.js';
 import { createCredentials, type Credentials } from './credentials.js';
 import { Emitter, FAILED } from './emitter.js';
-import { appOf, checkUrl, onPageHide, onWake } from './environment.js';
-import { connectionLost, disconnected, SwitchboardError } from './errors.js';
-import { HIDDEN_MS } from './limits.js';
+import { appOf, checkUrl, onPageHide, onWake, resolveUrl } from './environment.js';
+import { disconnected, SwitchboardError } from './errors.js';
+import type { EventData, EventName, PublishArguments, PushListener, PushOf, PushSource, Untyped } from './events.js';
+import { listenTo } from './events.js';
+import { HIDDEN_MS, PUBLISHES_PER_S } from './limits.js';
 import { type Link, refusal } from './link.js';
+import { createOutbox, type Outbox } from './outbox.js';
 import { createPositionStore } from './positions.js';
 import { type Frame, isStored, type PushFrame, type StreamFrame, type WelcomeFrame } from './protocol.js';
+import { createBucket } from './rate.js';
 import { createRegistrations, type Registration, type Registrations } from './registrations.js';
 import { createSession, type Session } from './session.js';
+import { createStatus, type Status } from './status.js';
 import { createStore, type Store } from './storage.js';
 import { createStreams, type Streams } from './streams.js';
 import type { Subscription } from './subscription.js';
@@ -18,14 +23,20 @@ import { after, nothing, soon } from './timers.js';
 import type { Delivery, Topic } from './topic.js';
 import { createTopics, type Topics } from './topics.js';
 import type { ClientEvents, ClosedEvent, ConnectedEvent, Handler, Identity, Options, Push } from './types.js';
-import type { State, SubscribeOptions } from './types.js';
+import type { SendOptions, State, SubscribeOptions } from './types.js';
 
 const DISCONNECTED = 'disconnected';
 
-export class Switchboard extends Emitter<ClientEvents> {
+interface FollowedUser extends Registration {
+  _isOnline?: boolean;
+}
+
+/** `Events` maps the event names of pushes to the types of their data. */
+export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>> {
   private _state: State = DISCONNECTED;
   private _identity: Identity;
   private _session: Session;
+  private readonly _urls: string[];
   private readonly _options: Options;
   private readonly _timeoutMs: number;
   private readonly _credentials: Credentials;
@@ -33,7 +44,10 @@ export class Switchboard extends Emitter<ClientEvents> {
   private readonly _store: Store | undefined;
   private readonly _streams: Streams;
   private readonly _topics: Topics;
-  private readonly _users: Registrations<Registration>;
+  private readonly _users: Registrations<FollowedUser>;
+  private readonly _sends: Outbox;
+  private readonly _publishes: Outbox;
+  private readonly _status: Status;
   /** Handles of the option `topics`. The first `subscribe` of each topic takes its place. */
   private readonly _initial = new Map<string, Subscription>();
   /** Handlers of calls, the newest first. */
@@ -55,6 +69,7 @@ export class Switchboard extends Emitter<ClientEvents> {
     const { topics = [], inbox = {}, timeout = 10_000, presenceGrace = 5000 } = options;
     const renew = options.getToken && (() => this.refresh());
     this._identity = this._options = options;
+    this._urls = urls;
     this._timeoutMs = timeout;
     this._store = createStore(urls, options);
     this._session = createSession(this._store, true);
@@ -73,6 +88,11 @@ export class Switchboard extends Emitter<ClientEvents> {
     this._users = createRegistrations(timeout, 'follow', 'users', renew, (_, error) => {
       if (error) this._failed(error);
     });
+    this._sends = createOutbox(timeout, this);
+    this._publishes = createOutbox(timeout, this, createBucket(PUBLISHES_PER_S));
+    this._status = createStatus(timeout, (error) => {
+      this._failed(error);
+    });
     for (const topic of topics) this._initial.set(topic, this.subscribe(topic));
   }
 
@@ -83,6 +103,8 @@ export class Switchboard extends Emitter<ClientEvents> {
   /** Connects, and stays connected until `disconnect()` or a final refusal. */
   connect(): void {
     if (this._state !== DISCONNECTED) return;
+    // The connector shares the array.
+    Object.assign(this._urls, this._urls.map(resolveUrl));
     this._ignoreWake = onWake(() => {
       this.probe();
     });
@@ -99,8 +121,8 @@ export class Switchboard extends Emitter<ClientEvents> {
   }
 
   /**
-   * Disconnects, and forgets the user: token, resume state, subscriptions and followed users. The
-   * next `connect()` uses this identity, or calls `getToken`.
+   * Disconnects, and forgets the user: token, resume state, subscriptions, status and followed
+   * users. The next `connect()` uses this identity, or calls `getToken`.
    */
   reset(identity: Identity = {}): void {
     const wasRunning = this._state !== DISCONNECTED;
@@ -113,6 +135,7 @@ export class Switchboard extends Emitter<ClientEvents> {
     this._store?._clear();
     this._users._items.clear();
     this._users._held.clear();
+    this._status._set(null);
     this._streams._reset();
     this._topics._reset();
     if (wasRunning) this._emit(DISCONNECTED, event);
@@ -137,21 +160,49 @@ export class Switchboard extends Emitter<ClientEvents> {
         if (this._state === 'connected') resolve();
         else reject(this._state === DISCONNECTED ? disconnected() : new SwitchboardError('timeout', 'not connected', true));
       };
+      const wait = (): void => {
+        if (this._state === 'connecting') this._waiting.add(settle);
+        else settle();
+      };
       const stop = after(timeout, settle);
-      if (this._state === 'connecting') this._waiting.add(settle);
-      else settle();
+      // `connect()` may follow in the same task: React runs the effects of children first.
+      if (this._state === DISCONNECTED) soon(wait);
+      else wait();
     });
   }
 
   /**
    * Sends a message to the upstream service, and returns the data of the response. The message is
-   * sent once: after `connection_lost` or `timeout`, the service may have received it.
+   * sent once: after `connection_lost` or `timeout`, the service may have received it. A volatile
+   * message that is dropped or fails gives `undefined`.
    */
-  async send(event: string, data?: unknown): Promise<unknown> {
-    await this.ready();
-    const answer = await this._connector._link?._request({ type: 'send', event, data }, this._timeoutMs);
-    if (!answer) throw connectionLost();
-    return answer.data;
+  async send(event: string, data?: unknown, options?: SendOptions): Promise<unknown> {
+    return (await this._sends._submit({ type: 'send', event, data }, options?.volatile))?.data;
+  }
+
+  /**
+   * Sends a message to the other subscribers of a topic that the token's claim `publish` allows.
+   * Gives `true` when the gateways have it, and `false` if a volatile message is dropped or fails.
+   */
+  publish<Name extends EventName<Events>>(topic: string, event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean> {
+    const [data, options] = rest;
+    return this._publish(topic, event, data, options);
+  }
+
+  /**
+   * Sets the `status` that presence shows for this client, also after reconnects: JSON of at most
+   * 512 bytes, or `null` for none.
+   */
+  setStatus(data: unknown): void {
+    this._status._set(data);
+  }
+
+  /**
+   * Calls `listener` for the pushes with this event name, to the user or to any topic. Returns a
+   * function that ends this.
+   */
+  onEvent<Name extends EventName<Events>>(event: Name, listener: PushListener<EventData<Events, Name>>): () => void {
+    return listenTo(this as PushSource, event, listener);
   }
 
   /**
@@ -167,7 +218,7 @@ export class Switchboard extends Emitter<ClientEvents> {
   }
 
   /** Subscribes to a topic. Each call returns a handle of its own. */
-  subscribe(topic: string, options: SubscribeOptions = {}): Subscription {
+  subscribe<TopicEvents = Events>(topic: string, options: SubscribeOptions = {}): Subscription<TopicEvents> {
     this._initial.get(topic)?.release();
     this._initial.delete(topic);
     return this._topics._subscribe(topic, options);
@@ -190,12 +241,23 @@ export class Switchboard extends Emitter<ClientEvents> {
     this._users._update();
   }
 
+  /** Returns the last known state of a followed user, or `undefined` before the first report. */
+  isOnline(user: string): boolean | undefined {
+    return this._users._items.get(user)?._isOnline;
+  }
+
   /**
    * Checks the connection, and reconnects soon if it is lost. Browsers need no call; see the
    * documentation for React Native.
    */
   probe(): void {
     if (this._state !== DISCONNECTED) this._connector._probe();
+  }
+
+  /** @internal */
+  async _publish(topic: string, event: string, data: unknown, options?: SendOptions): Promise<boolean> {
+    const volatile = options?.volatile ? true : undefined;
+    return !!(await this._publishes._submit({ type: 'publish', topic, event, data, volatile }, volatile));
   }
 
   /** @internal */
@@ -228,8 +290,10 @@ export class Switchboard extends Emitter<ClientEvents> {
   _lost(state: State, event: ClosedEvent, isQuiet?: unknown): void {
     this._state = state;
     this._topics._lost(state === DISCONNECTED);
-    this._users._use();
+    this._use();
     if (state === DISCONNECTED) {
+      this._sends._stop();
+      this._publishes._stop();
       this._ignoreWake();
       this._ignorePageHide();
       for (const settle of this._waiting) settle();
@@ -246,7 +310,7 @@ export class Switchboard extends Emitter<ClientEvents> {
     this._state = 'connected';
     this._connected = event;
     this._saveAtPageHide();
-    this._users._use(link);
+    this._use(link, arrival._isOtherUser);
     for (const settle of this._waiting) settle();
     this._topics._welcomed(link, arrival, this._isResuming && frame.missed !== undefined);
     this._emit('connected', event);
@@ -271,6 +335,8 @@ export class Switchboard extends Emitter<ClientEvents> {
     } else if (frame.type === 'subscribed' || frame.type === 'unsubscribed') {
       this._topics._decide(frame);
     } else if (frame.type === 'users') {
+      this._noteUsers(frame.online, true);
+      this._noteUsers(frame.offline, false);
       this._emit('users', frame);
     } else if (frame.type === 'error') {
       // An answer may cross the end of its call.
@@ -303,8 +369,23 @@ export class Switchboard extends Emitter<ClientEvents> {
     else deliver();
   }
 
+  /** Changes the connection of the parts that write to it. */
+  private _use(link?: Link, isOtherUser?: boolean): void {
+    this._status._use(link, isOtherUser);
+    this._users._use(link);
+    this._sends._use(link);
+    this._publishes._use(link);
+  }
+
+  private _noteUsers(users: string[], isOnline: boolean): void {
+    for (const user of users) {
+      const followed = this._users._items.get(user);
+      if (followed) followed._isOnline = isOnline;
+    }
+  }
+
   private _emitPush(frame: PushFrame, acknowledge: Delivery[1], subscribed?: Topic): void {
-    const { seq, id, event, topic, position, data, data_b64: base64 } = frame;
+    const { seq, id, event, topic, position, from, volatile, data, data_b64: base64 } = frame;
     const push: Push = {
       id,
       event,
@@ -312,11 +393,12 @@ export class Switchboard extends Emitter<ClientEvents> {
       topic,
       seq,
       position,
+      ...(from && { from, volatile: !!volatile }),
       reply: (answer) => {
         if (acknowledge('', answer ?? null) === false) this._failed(new SwitchboardError('too_late', 'reply after the ack'));
       },
     };
-    const results = [...this._emit('push', push), ...(subscribed?._emit('push', push) ?? [])];
+    const results = [...this._emit('push', push as PushOf<Events>), ...(subscribed?._emit('push', push) ?? [])];
     // The rejection of a listener stays unhandled, as an error of the application.
     void Promise.all(results);
     // A listener that returns a promise may reply later, also after another one has failed.
@@ -325,6 +407,11 @@ export class Switchboard extends Emitter<ClientEvents> {
   }
 
   private _push(link: Link, frame: PushFrame): void {
+    if (frame.volatile) {
+      // After a move, a late one of the old connection would overwrite newer ones.
+      if (link === this._connector._link && this._session._isNew(link, frame)) this._topics._push([frame, nothing]);
+      return;
+    }
     const isNew = this._session._isNew(link, frame);
     if (!frame.position || this._accepts(link, frame)) {
       const acknowledge = frame.ack ? link._pushes._expectAck(frame.seq) : nothing;

@@ -298,7 +298,7 @@ export function createConnector(
       if (isMoving && attempt) unreported = why;
       owner._lost('connecting', why, unreported);
     } else {
-      failed(new SwitchboardError('connection_failed', why.reason, true));
+      failed(new SwitchboardError('connection_failed', why.reason, true, code));
     }
     if (isMoving || isReplaced || stops !== stopsBefore) return;
     hints = goodbye?.redirect ? [goodbye.redirect] : (ending._gateways ?? hints);

@@ -35,10 +35,15 @@ export interface Credentials {
   _renewIn(): number;
 }
 
+/** Removes the quotes of a JWT that a route has sent as JSON. Other tokens may contain anything. */
+export function unquote<Token extends string | undefined>(token: Token): Token | string {
+  return /^\s*"([\w-]+\.[\w-]+\.[\w-]+)"\s*$/.exec(token ?? '')?.[1] ?? token;
+}
+
 /** Asks the application for a token. */
 export async function fetchToken(getToken: TokenSource | undefined, timeoutMs: number): Promise<string> {
   let stop: (() => void) | undefined;
-  let token;
+  let token: unknown;
   try {
     const late = new Promise<never>((_, reject) => {
       stop = after(timeoutMs, () => {
@@ -52,9 +57,11 @@ export async function fetchToken(getToken: TokenSource | undefined, timeoutMs: n
     stop?.();
   }
   if (!token) throw new SwitchboardError('unauthorized', 'getToken returned no token');
+  // The message shows no part of the value, which may contain the token.
+  if (typeof token !== 'string') throw toError(`getToken must return the token as a string, not a value of type ${typeof token}`, 'token');
   // A gateway would refuse the error page of a proxy for good.
   if (/^\s*</.test(token)) throw toError('getToken returned a web page', 'token');
-  return token;
+  return unquote(token);
 }
 
 export function createCredentials({ token, getToken }: Options, timeoutMs: number): Credentials {
@@ -72,7 +79,7 @@ export function createCredentials({ token, getToken }: Options, timeoutMs: numbe
   };
 
   const replace = async (since: number, given?: string, offer?: (token: string) => unknown): Promise<void> => {
-    const renewed = given ?? (await fetchToken(getToken, timeoutMs));
+    const renewed = unquote(given) ?? (await fetchToken(getToken, timeoutMs));
     if (since === login) await offer?.(renewed);
     if (since !== login) throw disconnected();
     credentials._token = renewed;
@@ -80,7 +87,7 @@ export function createCredentials({ token, getToken }: Options, timeoutMs: numbe
   };
 
   const credentials: Credentials = {
-    _token: token,
+    _token: unquote(token),
     _isUsed: true,
     _claims() {
       try {
@@ -113,7 +120,7 @@ export function createCredentials({ token, getToken }: Options, timeoutMs: numbe
       return getToken !== undefined && credentials._isUsed;
     },
     _use(given) {
-      credentials._token = given;
+      credentials._token = unquote(given);
       credentials._isUsed = true;
       isStale = false;
     },

@@ -29,16 +29,31 @@ export function onPageHide(leave: () => void): () => void {
   return () => scope.removeEventListener?.('pagehide', leave);
 }
 
-/** Returns the WebSocket URL of a gateway. The path `/ws` is added if there is none. */
+/**
+ * Returns the WebSocket URL of a gateway. The path `/ws` is added if there is none. Outside of a web
+ * page a relative URL stays as it is, so that a server can render with a client that never connects.
+ */
 export function checkUrl(given: string): string {
   const { location } = globalThis as unknown as Partial<Window>;
-  const url = location && /^\.{0,2}\//.test(given) ? new URL(given, location.href).href : given;
+  if (isRelative(given) && !location) return given;
+  const url = isRelative(given) ? new URL(given, location?.href).href : given;
   const [, host, path = '', query = ''] = /^(?:ws|http)(s?:\/\/[^/?#]+)([^?#]*)(\?[^#]*)?$/i.exec(url) ?? [];
   if (!host || /[?&](user|token|device|topics)=/.test(query)) {
     // The message does not show the URL, because that may have a token.
     throw new TypeError('not a gateway URL, or with user, token, device or topics in it');
   }
   return `ws${host}${path.length > 1 ? path : '/ws'}${query}`;
+}
+
+/** Returns the URL to connect to, which can't be relative any more. */
+export function resolveUrl(given: string): string {
+  const url = checkUrl(given);
+  if (isRelative(url)) throw new TypeError('a relative gateway URL needs a web page');
+  return url;
+}
+
+function isRelative(url: string): boolean {
+  return /^\.{0,2}\//.test(url);
 }
 
 /** Returns the parameter `app` of the URLs, with its name. */

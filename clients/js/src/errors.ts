@@ -6,12 +6,15 @@ export class SwitchboardError extends Error {
   readonly code: string;
   /** Whether a later attempt may succeed. */
   readonly temporary: boolean;
+  /** Close code that ended the attempt of a `connection_failed`: 4105 for too many connections. */
+  declare readonly closeCode?: number;
 
-  constructor(code: string, message: string, temporary = false) {
+  constructor(code: string, message: string, temporary = false, closeCode?: number) {
     super(message);
     this.name = 'SwitchboardError';
     this.code = code;
     this.temporary = temporary;
+    if (closeCode) this.closeCode = closeCode;
   }
 }
 

@@ -93,3 +93,41 @@ export const POST_FRAMES = 100;
 
 /** Longest pause before a failed POST request is repeated for the first time. */
 export const POST_PAUSE_MS = 100;
+
+/** Frames per second that a gateway allows, if its `welcome` names no limit. */
+export const FRAMES_PER_S = 100;
+
+/** Messages per second that a gateway lets a connection publish. It allows bursts of twice that. */
+export const PUBLISHES_PER_S = 50;
+
+/** Part of a gateway's rate that the client uses. The rest covers the drift of two clocks. */
+export const RATE_SHARE = 0.95;
+
+/**
+ * Longest bursts, in seconds of the rate. A gateway allows at least 1 s of frames, and the network
+ * may bunch them. Messages leave room for acknowledgements and subscriptions.
+ */
+export const PROTOCOL_BURST_S = 0.8;
+export const MESSAGE_BURST_S = 0.5;
+export const PUBLISH_BURST_S = 1;
+
+/** Most frames of the protocol, such as replies, that wait for the rate of a connection. */
+export const FRAMES_WAITING_MAX = 1024;
+
+/** Most calls of `send`, and of `publish`, that wait in the client. */
+export const OUTBOX_MAX = 1024;
+
+/**
+ * Most calls of `send`, and of `publish`, that wait for their answer. A gateway queues 64 frames of
+ * a connection for the upstream service, and a stalled network delivers all its frames at once.
+ */
+export const UNANSWERED_MAX = 32;
+
+/** Number of such calls from which volatile ones are dropped, which leaves room for the others. */
+export const UNANSWERED_VOLATILE_MAX = 16;
+
+/** Largest status that a gateway takes, as JSON. */
+export const STATUS_BYTES_MAX = 512;
+
+/** Pause between two changes of the status. A gateway combines the changes of this time. */
+export const STATUS_PAUSE_MS = 100;

@@ -7,6 +7,7 @@ import { connectionLost, SwitchboardError } from './errors.js';
 import { type Liveness, measure, type Network, watchLiveness } from './liveness.js';
 import type { ErrorFrame, Frame, GoodbyeFrame, OkFrame } from './protocol.js';
 import { NO_PONG, WILL_RESUME } from './protocol.js';
+import { createPacer, type Pacer } from './rate.js';
 import { after, nothing } from './timers.js';
 
 /** Request that a gateway answers at once, and that changes nothing. */
@@ -17,9 +18,10 @@ export interface Link {
   _channel: Channel;
   _pushes: PushStream;
   _calls: Calls;
+  _pacer: Pacer;
   _goodbye?: GoodbyeFrame;
-  /** Sends a frame. Returns whether the connection is open. */
-  _write(frame: object): boolean;
+  /** Sends a frame within the gateway's rate. Returns whether the connection is open. */
+  _write(frame: object, isUrgent?: boolean): boolean;
   /** Sends a request and waits for its answer. `confirmed` runs before the frame after `ok`. */
   _request(frame: object, timeoutMs: number, confirmed?: () => void): Promise<OkFrame>;
   /** Asks the gateway for a sign of life, and ends the connection if there is none. */
@@ -61,6 +63,7 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
     stopTimer();
     for (const settle of requests.values()) settle(connectionLost());
     link._calls._end();
+    link._pacer._stop();
     link._channel._close(code, ending?.code === NO_PONG);
     if (ending) owner._ended(link, ending);
   };
@@ -76,8 +79,9 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
       measure(network, Date.now() - openedAt);
     } else if (frame.type === 'welcome') {
       link._calls._bytesMax = Math.min(frame.answer_bytes_max ?? Infinity, frameBytesMax);
+      if (frame.frames_per_s) link._pacer._bucket._rate = frame.frames_per_s;
       liveness = watchLiveness(frame, network, {
-        _ask: () => link._write({ ...PROBE, id: 0 }),
+        _ask: () => link._write({ ...PROBE, id: 0 }, true),
         _suspect(isSuspect) {
           owner._suspect(link, isSuspect);
         },
@@ -93,13 +97,15 @@ export function openLink(dial: Dial, url: string, network: Network, owner: LinkO
     _url: url,
     _channel: dial(url, { _received: receive, _ended: end }),
     _pushes: undefined as unknown as PushStream,
+    // Answers to calls do not count toward the rate.
     _calls: createCalls((text) => link._channel._send(text)),
-    _write(frame) {
+    _pacer: createPacer((text) => link._channel._send(text)),
+    _write(frame, isUrgent) {
       const text = JSON.stringify(frame);
       if (bytesOf(text) > frameBytesMax) {
         throw new SwitchboardError('too_large', 'the frame is too large');
       }
-      return link._channel._send(text);
+      return link._pacer._send(text, isUrgent);
     },
     _request: (frame, timeoutMs, confirmed) =>
       new Promise((resolve, reject) => {

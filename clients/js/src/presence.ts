@@ -1,6 +1,6 @@
 /** Subscribers of a topic, by connection and by user. */
 
-import type { PresenceFrame } from './protocol.js';
+import type { PresenceEntry, PresenceFrame } from './protocol.js';
 import { after } from './timers.js';
 import type { Member, MembersEvent, PresenceEvent } from './types.js';
 
@@ -21,7 +21,22 @@ export interface PresenceOwner {
 
 const differ = (one: unknown, other: unknown): boolean => JSON.stringify(one) !== JSON.stringify(other);
 
-/** A user stays a member for `graceMs` after the last connection, which hides a reload. */
+/** Returns an entry without `replaces`, which describes a change and not the subscriber. */
+function toMember(entry: PresenceEntry): Member {
+  const member = { ...entry };
+  delete member.replaces;
+  return member;
+}
+
+/** Marks the leaves whose subscriber continues with one of the joins. */
+function markReplaced(joins: PresenceEvent['joins'], leaves: PresenceEvent['leaves']): void {
+  for (const [id, { replaces = '' }] of Object.entries(joins)) {
+    const former = leaves[replaces];
+    if (former) leaves[replaces] = { ...former, replacedBy: id };
+  }
+}
+
+/** A user stays a member for `graceMs` after the last connection, which hides a slow reload. */
 export function createPresence(graceMs: number, owner: PresenceOwner): Presence {
   const connections = new Map<string, Member>();
   const members = new Map<string, Member>();
@@ -37,7 +52,7 @@ export function createPresence(graceMs: number, owner: PresenceOwner): Presence 
     const leave = (): void => {
       absent.delete(member.user);
       members.delete(member.user);
-      owner._emit('members', { joins: [], leaves: [member] });
+      owner._emit('members', { joins: [], leaves: [member], updates: [] });
     };
     absent.set(member.user, after(graceMs, leave));
   };
@@ -46,15 +61,17 @@ export function createPresence(graceMs: number, owner: PresenceOwner): Presence 
   const updateMembers = (): MembersEvent | undefined => {
     const present = new Map([...connections.values()].map((member) => [member.user, member]));
     const joins = [...present.values()].filter(({ user }) => !members.has(user));
-    let isChanged = false;
+    const updates = [...present.values()].filter((member) => {
+      const known = members.get(member.user) ?? member;
+      return known !== member && differ(known, member);
+    });
     for (const [user, member] of present) {
-      isChanged ||= member !== members.get(user) && differ(member, members.get(user));
       members.set(user, member);
       absent.get(user)?.();
       absent.delete(user);
     }
     for (const [user, member] of members) if (!present.has(user) && !absent.has(user)) leaveLater(member);
-    return isChanged ? { joins, leaves: [] } : undefined;
+    return joins.length || updates.length ? { joins, leaves: [], updates } : undefined;
   };
 
   /** Forgets all subscribers, because the gateway only counts them. They have not left. */
@@ -63,7 +80,7 @@ export function createPresence(graceMs: number, owner: PresenceOwner): Presence 
     stop();
     connections.clear();
     members.clear();
-    return size ? { joins: [], leaves: [] } : undefined;
+    return size ? { joins: [], leaves: [], updates: [] } : undefined;
   };
 
   const presence: Presence = {
@@ -71,11 +88,13 @@ export function createPresence(graceMs: number, owner: PresenceOwner): Presence 
     _members: members,
     _apply({ state, joins = {}, leaves = {}, count }) {
       if (state) {
-        joins = Object.fromEntries(Object.entries(state).filter(([id, member]) => differ(connections.get(id), member)));
+        joins = Object.fromEntries(Object.entries(state).filter(([id, entry]) => differ(connections.get(id), toMember(entry))));
         leaves = Object.fromEntries([...connections].filter(([id]) => !state[id]));
       }
-      for (const id in leaves) connections.delete(id);
-      for (const [id, member] of Object.entries(joins)) connections.set(id, member);
+      markReplaced(joins, leaves);
+      // A changed connection moves to the end, because a member shows the user's last connection.
+      for (const id in { ...leaves, ...joins }) connections.delete(id);
+      for (const [id, entry] of Object.entries(joins)) connections.set(id, toMember(entry));
       const change = count ? clear() : updateMembers();
       presence._count = count ?? connections.size;
       owner._emit('presence', { joins, leaves, count: presence._count });

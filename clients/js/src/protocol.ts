@@ -1,6 +1,6 @@
 /** Frames of gateways, and the rules of close codes. */
 
-import type { GapEvent, Member } from './types.js';
+import type { GapEvent, Member, Sender } from './types.js';
 
 /** Announcement that the gateway is going to close the connection. */
 export interface GoodbyeFrame {
@@ -27,6 +27,8 @@ export interface WelcomeFrame {
   timeout_ms: number;
   /** Absent from gateways that send no calls. */
   answer_bytes_max?: number;
+  /** Limit of the client's frames. Absent from gateways before 0.4.0. */
+  frames_per_s?: number;
 }
 
 export interface CallFrame {
@@ -55,6 +57,9 @@ export interface PushFrame {
   ack?: boolean;
   /** Present if the message is stored. */
   position?: string;
+  from?: Sender;
+  /** Whether the push stands outside the numbering. It repeats the `seq` of the push before it. */
+  volatile?: boolean;
 }
 
 export interface GapFrame {
@@ -76,11 +81,14 @@ export function isStored(frame: StreamFrame): boolean {
   return frame.type !== 'push' || !!frame.position;
 }
 
+/** Subscriber. After a resume it names the connection whose place it takes. */
+export type PresenceEntry = Member & { replaces?: string };
+
 export interface PresenceFrame {
   type: 'presence';
   topic: string;
-  state?: Record<string, Member>;
-  joins?: Record<string, Member>;
+  state?: Record<string, PresenceEntry>;
+  joins?: Record<string, PresenceEntry>;
   leaves?: Record<string, Member>;
   count?: number;
 }

@@ -3,17 +3,24 @@
 'use client';
 
 import { createContext, createElement, type ReactElement, type ReactNode } from 'react';
-import { useCallback, useContext, useEffect, useInsertionEffect, useRef, useState, useSyncExternalStore } from 'react';
+import { useCallback, useContext, useEffect, useInsertionEffect, useMemo, useRef, useState } from 'react';
+import { useSyncExternalStore } from 'react';
 
 import type { Switchboard } from './client.js';
 import type { SwitchboardError } from './errors.js';
+import type { PushListeners, PushOf, Untyped } from './events.js';
+import type { Subscription } from './subscription.js';
 import type { ClientEvents, Continuity, GapEvent, Handler, Member, MembersEvent, Push, State } from './types.js';
-import type { SubscribeOptions, SubscriptionState, SyncedEvent } from './types.js';
+import type { SendOptions, SubscribeOptions, SubscriptionState, SyncedEvent } from './types.js';
 
 const Context = createContext<Switchboard | undefined>(undefined);
 
 /** Number of mounted providers of each client. */
 const providers = new WeakMap<Switchboard, number>();
+
+/** Events that change the state of the connection, and that of followed users. */
+const STATES = ['connecting', 'connected', 'disconnected'] as const;
+const USERS = ['users', 'disconnected'] as const;
 
 export interface ProviderProps {
   client: Switchboard;
@@ -35,7 +42,7 @@ export function SwitchboardProvider({ client, children }: ProviderProps): ReactE
 }
 
 /** Returns the client of the nearest provider. */
-export function useClient(): Switchboard {
+export function useClient<Events = Untyped>(): Switchboard<Events> {
   const client = useContext(Context);
   if (!client) throw new Error('this hook needs a SwitchboardProvider above it');
   return client;
@@ -64,6 +71,60 @@ export function useClientEvent<Name extends keyof ClientEvents>(
   }, [client, event, latest]);
 }
 
+/** Passes a push to the listener for its event name. Any client may have chosen that name. */
+function dispatch(listeners: PushListeners | undefined, push: Push): unknown {
+  const { event } = push;
+  return listeners && event !== undefined && Object.hasOwn(listeners, event) && listeners[event]?.(push.data, push);
+}
+
+/** Calls the listener for the event name of each push, to the user or to any topic. */
+export function useEvents<Events = Untyped>(listeners: PushListeners<Events>): void {
+  useClientEvent('push', (push) => dispatch(listeners as PushListeners, push));
+}
+
+/** Sets the presence status of the client while the component is mounted. */
+export function useStatus(status: unknown): void {
+  const client = useClient();
+  // An object that is new at each render changes nothing.
+  const text = JSON.stringify(status ?? null);
+  useEffect(() => {
+    client.setStatus(JSON.parse(text));
+    return () => {
+      client.setStatus(null);
+    };
+  }, [client, text]);
+}
+
+/** Number of mounted components that follow each user, for each client. */
+const followers = new WeakMap<Switchboard, Map<string, number>>();
+
+/** Follows users, and returns a function that unfollows those that no other component needs. */
+function follow(client: Switchboard, users: string[]): () => void {
+  const counts = followers.get(client) ?? new Map<string, number>();
+  followers.set(client, counts);
+  for (const user of users) counts.set(user, (counts.get(user) ?? 0) + 1);
+  client.follow(users);
+  const release = (): void => {
+    for (const user of users) counts.set(user, (counts.get(user) ?? 1) - 1);
+    const unused = users.filter((user) => !counts.get(user));
+    for (const user of unused) counts.delete(user);
+    client.unfollow(unused);
+  };
+  // The next run of the effect comes in the same task, and keeps the state of the users that stay.
+  return () => void Promise.resolve().then(release);
+}
+
+/** Follows these users while the component is mounted, and returns those that are online. */
+export function useFollow(users: readonly string[]): ReadonlySet<string> {
+  const client = useClient();
+  // The lists are compared as text, so that an array that is new at each render changes nothing.
+  const wanted = JSON.stringify(users);
+  useEffect(() => follow(client, JSON.parse(wanted) as string[]), [client, wanted]);
+  const read = (): string => JSON.stringify(users.filter((user) => client.isOnline(user)));
+  const online = useClientValue(USERS, read, '[]');
+  return useMemo(() => new Set(JSON.parse(online) as string[]), [online]);
+}
+
 /** Answers the calls of this event while the component is mounted. Without one it does nothing. */
 export function useHandler<Data = unknown>(event: string | null | undefined, handler: Handler<Data>): void {
   const client = useClient();
@@ -74,25 +135,31 @@ export function useHandler<Data = unknown>(event: string | null | undefined, han
   }, [client, event, latest]);
 }
 
-const STATES = ['connecting', 'connected', 'disconnected'] as const;
+/** Returns a value of the client, which can change at these events. */
+function useClientValue<Value>(events: readonly (keyof ClientEvents)[], read: () => Value, onServer: Value): Value {
+  const client = useClient();
+  const watch = useCallback(
+    (changed: () => void) => {
+      for (const event of events) client.on(event, changed);
+      return () => {
+        for (const event of events) client.off(event, changed);
+      };
+    },
+    [client, events],
+  );
+  return useSyncExternalStore(watch, read, () => onServer);
+}
 
 /** Returns the state of the connection. */
 export function useConnectionState(): State {
   const client = useClient();
-  const watch = useCallback(
-    (changed: () => void) => {
-      for (const event of STATES) client.on(event, changed);
-      return () => {
-        for (const event of STATES) client.off(event, changed);
-      };
-    },
-    [client],
-  );
-  return useSyncExternalStore(watch, () => client.state, (): State => 'disconnected');
+  return useClientValue(STATES, () => client.state, 'disconnected');
 }
 
-export interface UseSubscriptionOptions extends SubscribeOptions {
-  onPush?: ((push: Push) => unknown) | undefined;
+export interface UseSubscriptionOptions<Events = Untyped> extends SubscribeOptions {
+  onPush?: ((push: PushOf<Events>) => unknown) | undefined;
+  /** Listeners for the pushes of the topic, by event name. */
+  events?: PushListeners<Events> | undefined;
   /** Pushes arrive from now on. Without `resumed`, the component loads the state of the topic. */
   onSubscribed?: ((event: Continuity) => unknown) | undefined;
   onMembers?: ((event: MembersEvent) => unknown) | undefined;
@@ -110,17 +177,42 @@ export interface SubscriptionStatus {
   members: readonly Member[];
 }
 
+export interface UseSubscriptionResult<Events = Untyped> extends SubscriptionStatus {
+  /** Sends a message to the other subscribers. Without a topic it does nothing, and gives `false`. */
+  publish: Subscription<Events>['publish'];
+}
+
 const IDLE: SubscriptionStatus = { state: 'unsubscribed', error: undefined, members: [] };
 const PENDING: SubscriptionStatus = { ...IDLE, state: 'subscribing' };
 
 /** Subscribes to a topic while the component is mounted. Without a topic it does nothing. */
-export function useSubscription(topic: string | null | undefined, options: UseSubscriptionOptions = {}): SubscriptionStatus {
+export function useSubscription<Events = Untyped>(
+  topic: string | null | undefined,
+  options: UseSubscriptionOptions<Events> = {},
+): UseSubscriptionResult<Events> {
   const client = useClient();
+  const status = useHandle(client, topic, options as UseSubscriptionOptions);
+  const publish = useCallback(
+    (event: string, data?: unknown, how?: SendOptions) => (topic ? client.publish(topic, event, data, how) : Promise.resolve(false)),
+    [client, topic],
+  );
+  return useMemo(() => ({ ...status, publish }) as UseSubscriptionResult<Events>, [status, publish]);
+}
+
+/** Whether a component has a use for the pushes of its topic. */
+function readsPushes({ onPush, events, since, last, remember }: UseSubscriptionOptions): boolean {
+  return [onPush, events, since, last].some((option) => option !== undefined) || !!remember;
+}
+
+/** Holds a subscription while the component is mounted, and returns its status. */
+function useHandle(client: Switchboard, topic: string | null | undefined, options: UseSubscriptionOptions): SubscriptionStatus {
   const latest = useLatest(options);
   const [shown, show] = useState<{ client: Switchboard; topic: string; status: SubscriptionStatus }>();
   /** Last position that the callbacks have had. Another run of the effect continues there. */
   const reached = useRef<{ client: Switchboard; topic: string; position: string | undefined }>(undefined);
+  const held = useRef<Subscription>(undefined);
   const { presence, token } = options;
+  const isReader = readsPushes(options);
   const hasGetToken = !!options.getToken;
   useEffect(() => {
     if (reached.current?.client !== client || reached.current.topic !== topic) reached.current = undefined;
@@ -129,17 +221,13 @@ export function useSubscription(topic: string | null | undefined, options: UseSu
     const { since, last, remember } = latest.current;
     const start = { since: reached.current?.position ?? since, last, remember };
     const handle = client.subscribe(topic, { presence, token, getToken, ...start });
-    const reach = ({ position }: { position?: string | undefined }): void => {
-      if (position) reached.current = { client, topic, position };
-    };
-    handle.on('push', reach).on('synced', reach).on('gap', reach);
+    held.current = handle;
     handle.on('synced', (event) => latest.current.onSynced?.(event));
     handle.on('gap', (event) => latest.current.onGap?.(event));
     let { error, members } = IDLE;
     const update = (): void => {
       show({ client, topic, status: { state: handle.state, error, members } });
     };
-    handle.on('push', (push) => latest.current.onPush?.(push));
     handle.on('subscribed', (event) => {
       error = undefined;
       update();
@@ -166,6 +254,19 @@ export function useSubscription(topic: string | null | undefined, options: UseSu
       show(undefined);
     };
   }, [client, topic, presence, token, hasGetToken, latest]);
+  // Only a reader listens to pushes: a listener keeps other components from asking for earlier ones.
+  useEffect(() => {
+    const handle = held.current;
+    if (!isReader) reached.current = undefined;
+    if (!topic || !handle || !isReader) return undefined;
+    const reach = ({ position }: { position?: string | undefined }): void => {
+      if (position) reached.current = { client, topic, position };
+    };
+    const onPush = (push: Push): unknown => latest.current.onPush?.(push);
+    const onEvent = (push: Push): unknown => dispatch(latest.current.events, push);
+    handle.on('push', reach).on('push', onPush).on('push', onEvent).on('synced', reach).on('gap', reach);
+    return () => void handle.off('push').off('synced', reach).off('gap', reach);
+  }, [client, topic, presence, token, hasGetToken, latest, isReader]);
   if (!topic) return IDLE;
   // The render before the effect must not show the status of the former topic.
   return shown?.client === client && shown.topic === topic ? shown.status : PENDING;

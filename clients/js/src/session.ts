@@ -39,6 +39,15 @@ interface Position {
   _pushes: PushStream;
 }
 
+/** Adds an ID to a set of limited size. Returns whether it is new. */
+function addNew(ids: Set<string>, id: string): boolean {
+  if (ids.has(id)) return false;
+  ids.add(id);
+  const [oldest = ''] = ids;
+  if (ids.size > IDS_MAX) ids.delete(oldest);
+  return true;
+}
+
 /** Starts a session. With `mayRestore`, it continues that of the page before the reload. */
 export function createSession(store: Store | undefined, mayRestore?: boolean): Session {
   let last: Position | undefined;
@@ -48,6 +57,8 @@ export function createSession(store: Store | undefined, mayRestore?: boolean): S
   let claimed: unknown;
   /** IDs of the last pushes. */
   let ids = new Set<string>();
+  /** IDs of the last volatile pushes. They would displace the others, and are not saved. */
+  const volatileIds = new Set<string>();
 
   const restoredTopics = ({ user, resumed }: WelcomeFrame): Arrival['_restored'] => {
     if (last || !mayRestore || !(saved ?? store?._isReload)) return undefined;
@@ -79,15 +90,11 @@ export function createSession(store: Store | undefined, mayRestore?: boolean): S
       store?._put();
       return { ...continuity, _isOtherUser: isOtherUser, _restored: restored };
     },
-    _isNew({ _pushes: pushes }, { seq, id, position }) {
+    _isNew({ _pushes: pushes }, { seq, id, position, volatile }) {
+      if (volatile) return addNew(volatileIds, id);
       const isNext = seq > pushes._seq;
       if (isNext) pushes._seq = seq;
-      if (position) return true;
-      if (!isNext || ids.has(id)) return false;
-      ids.add(id);
-      const [oldest = ''] = ids;
-      if (ids.size > IDS_MAX) ids.delete(oldest);
-      return true;
+      return !!position || (isNext && addNew(ids, id));
     },
     _save(topics, positions) {
       if (last?._token) {

@@ -33,7 +33,7 @@ interface Stream {
 
 export interface Streams {
   /** Applies the options of a subscription. Returns whether its stream starts anew. */
-  _open(name: string, options: StartOptions, isShared: boolean): boolean;
+  _open(name: string, options: StartOptions, isInUse: boolean): boolean;
   _forget(name: string): void;
   /** Forgets the positions of the page before the reload that this page has no use for. */
   _disinherit(isWanted: (name: string) => boolean): void;
@@ -56,6 +56,11 @@ export interface Streams {
   _saved(): NonNullable<Saved['positions']>;
   /** Forgets the user. */
   _reset(): void;
+}
+
+/** Whether options ask for stored messages from before now. */
+export function asksForStart({ since, last, remember }: StartOptions): boolean {
+  return since !== undefined || last !== undefined || !!remember;
 }
 
 /** `lost` gets the gap of a topic that could not be rewound. */
@@ -122,11 +127,12 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
   };
 
   const streams: Streams = {
-    _open(name, { since: position, last, remember }, isShared) {
-      if (position === undefined && last === undefined && !remember) return false;
+    _open(name, options, isInUse) {
+      if (!asksForStart(options)) return false;
+      const { since: position, last, remember } = options;
       const stream = touch(name);
       if (remember) stream._isRemembered = true;
-      if (isShared) return false;
+      if (isInUse) return false;
       stream._start = { since: position, last, remember };
       stream._pause = {};
       stream._isFlowing = false;

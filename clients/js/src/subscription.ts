@@ -1,10 +1,13 @@
 /** Handle of one call of `subscribe`. */
 
 import { Emitter, type Listener } from './emitter.js';
+import type { EventData, EventName, PublishArguments, PushListener, PushSource, Untyped } from './events.js';
+import { listenTo } from './events.js';
 import type { Topic } from './topic.js';
 import type { Member, SubscriptionEvents, SubscriptionState } from './types.js';
 
-export class Subscription extends Emitter<SubscriptionEvents> {
+/** `Events` maps the event names of the topic to the types of their data. */
+export class Subscription<Events = Untyped> extends Emitter<SubscriptionEvents<Events>> {
   readonly topic: string;
   /** Subscribers by connection, if the subscription has `presence`. Empty above 1,000. */
   readonly presence: ReadonlyMap<string, Member>;
@@ -17,17 +20,23 @@ export class Subscription extends Emitter<SubscriptionEvents> {
   readonly _since: number;
   /** @internal */
   readonly _shared: Topic;
+  /**
+   * Whether the handle has asked for a start of the stored messages.
+   * @internal
+   */
+  readonly _hasStart: boolean;
   /** Round of the topic to which the handle belongs, or -1 after its release. */
   private _round: number;
 
   /** @internal */
-  constructor(shared: Topic) {
+  constructor(shared: Topic, hasStart: boolean) {
     super();
     this.topic = shared._name;
     this.presence = shared._presence._connections;
     this.members = shared._presence._members;
     this._since = shared._confirmations + (shared._state === 'subscribed' ? 0 : 1);
     this._shared = shared;
+    this._hasStart = hasStart;
     this._round = shared._round;
   }
 
@@ -38,6 +47,17 @@ export class Subscription extends Emitter<SubscriptionEvents> {
 
   get state(): SubscriptionState {
     return this._isReleased ? 'unsubscribed' : this._shared._state;
+  }
+
+  /** Calls `listener` for the pushes with this event name. Returns a function that ends this. */
+  onEvent<Name extends EventName<Events>>(event: Name, listener: PushListener<EventData<Events, Name>>): () => void {
+    return listenTo(this as PushSource, event, listener);
+  }
+
+  /** Sends a message to the other subscribers of the topic, as `publish` of the client does. */
+  publish<Name extends EventName<Events>>(event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean> {
+    const [data, options] = rest;
+    return this._shared._publish(event, data, options);
   }
 
   /** Leaves the topic. If this handle and another one have listeners, ends only this one. */
@@ -56,9 +76,10 @@ export class Subscription extends Emitter<SubscriptionEvents> {
   }
 
   /** Removes a listener, also if another handle of the topic has it, or all of this handle. */
-  override off<Name extends keyof SubscriptionEvents>(event: Name, listener?: Listener<SubscriptionEvents[Name]>): this {
-    const has = (handle: Subscription) => listener && handle._listenersOf(event).includes(listener);
-    const other = has(this) || this._isReleased ? undefined : [...this._shared._listening].find(has);
+  override off<Name extends keyof SubscriptionEvents>(event: Name, listener?: Listener<SubscriptionEvents<Events>[Name]>): this {
+    const handles = [...this._shared._listening] as Subscription<Events>[];
+    const has = (handle: Subscription<Events>) => listener && handle._listenersOf(event).includes(listener);
+    const other = has(this) || this._isReleased ? undefined : handles.find(has);
     other?.off(event, listener);
     return super.off(event, listener);
   }
@@ -66,7 +87,7 @@ export class Subscription extends Emitter<SubscriptionEvents> {
   /** @internal */
   override _add<Name extends keyof SubscriptionEvents>(
     event: Name,
-    listener: Listener<SubscriptionEvents[Name]>,
+    listener: Listener<SubscriptionEvents<Events>[Name]>,
     once?: boolean,
   ): this {
     if (!this._isReleased) this._shared._listening.add(this);

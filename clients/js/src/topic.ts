@@ -1,24 +1,30 @@
 /** Subscription to one topic, which all its handles share. */
 
 import type { Acknowledge } from './acks.js';
-import { fetchToken } from './credentials.js';
+import { fetchToken, unquote } from './credentials.js';
 import type { Link } from './link.js';
 import { createPresence, type Presence } from './presence.js';
 import type { StreamFrame } from './protocol.js';
 import type { Registration } from './registrations.js';
+import { asksForStart } from './streams.js';
 import { Subscription } from './subscription.js';
 import { soon } from './timers.js';
-import type { SubscribeOptions, SubscriptionEvents, SubscriptionState } from './types.js';
+import type { SendOptions, SubscribeOptions, SubscriptionEvents, SubscriptionState } from './types.js';
 
 /** Push or news of a stream on its way to the listeners. */
 export type Delivery = [frame: StreamFrame, acknowledge: Acknowledge];
 
+export type Publish = (event: string, data: unknown, options?: SendOptions) => Promise<boolean>;
+
 export class Topic implements Registration {
   readonly _name: string;
   readonly _presence: Presence;
+  readonly _publish: Publish;
   /** Handles with listeners. Others are only counted, so that a dropped one takes no memory. */
   readonly _listening = new Set<Subscription>();
   _handles = 0;
+  /** Number of handles that have asked for a start of the stored messages. */
+  private _starters = 0;
   /** Grows when all handles end at once. */
   _round = 0;
   _state: SubscriptionState = 'subscribing';
@@ -34,14 +40,26 @@ export class Topic implements Registration {
   _confirmedBy: Link | undefined;
   private readonly _leave: () => void;
 
-  constructor(name: string, graceMs: number, leave: () => void) {
+  constructor(name: string, graceMs: number, publish: Publish, leave: () => void) {
     this._name = name;
+    this._publish = publish;
     this._presence = createPresence(graceMs, this);
     this._leave = leave;
   }
 
+  /**
+   * Whether a new start of the stored messages would disturb a handle: one that has chosen a start,
+   * or one that gets pushes already. A handle that only shows presence is neither.
+   */
+  _isStreamInUse(): boolean {
+    const hasReader = [...this._listening].some((handle) => handle._listenersOf('push').length);
+    return this._starters > 0 || (hasReader && this._confirmations > 0);
+  }
+
   /** Creates a handle. */
-  _open({ presence, token, getToken }: SubscribeOptions, timeoutMs: number): Subscription {
+  _open(options: SubscribeOptions, timeoutMs: number): Subscription {
+    const { presence, getToken } = options;
+    let token = unquote(options.token);
     if (presence && !this._hasPresence) {
       this._hasPresence = true;
       this._asked = undefined;
@@ -54,7 +72,8 @@ export class Topic implements Registration {
         return isRefused && !getToken ? undefined : token;
       };
     }
-    const handle = new Subscription(this);
+    const handle = new Subscription(this, asksForStart(options));
+    if (handle._hasStart) this._starters += 1;
     this._handles += 1;
     this._introduce(handle);
     return handle;
@@ -63,6 +82,7 @@ export class Topic implements Registration {
   _release(handle: Subscription): void {
     this._listening.delete(handle);
     this._handles -= 1;
+    if (handle._hasStart) this._starters -= 1;
     this._endIfUnused();
   }
 
@@ -70,7 +90,7 @@ export class Topic implements Registration {
     const listening = [...this._listening];
     const called = new Set();
     this._listening.clear();
-    this._handles = 0;
+    this._handles = this._starters = 0;
     this._round += 1;
     this._endIfUnused();
     for (const handle of listening) handle._emit('unsubscribed', { reason: 'unsubscribe called' }, called);
@@ -124,6 +144,6 @@ export class Topic implements Registration {
     };
     if (this._state === 'subscribed') tell('subscribed', () => ({ resumed: false, missed: false }));
     if (count !== undefined) tell('presence', () => ({ joins: Object.fromEntries(connections), leaves: {}, count }));
-    if (members.size) tell('members', () => ({ joins: [...members.values()], leaves: [] }));
+    if (members.size) tell('members', () => ({ joins: [...members.values()], leaves: [], updates: [] }));
   }
 }

@@ -11,7 +11,7 @@ import type { Streams } from './streams.js';
 import type { Subscription } from './subscription.js';
 import { after, nothing, soon } from './timers.js';
 import { type Delivery, Topic } from './topic.js';
-import type { SubscribeOptions } from './types.js';
+import type { SendOptions, SubscribeOptions } from './types.js';
 
 export interface Topics {
   _subscribe(name: string, options: SubscribeOptions): Subscription;
@@ -36,6 +36,7 @@ export interface Topics {
 }
 
 export interface TopicsOwner {
+  _publish(topic: string, event: string, data: unknown, options?: SendOptions): Promise<boolean>;
   _deliver(delivery: Delivery, topic?: Topic): void;
   _emit(event: TopicsFrame['type'], value: { topic: string }): unknown;
   _failed(error: SwitchboardError): void;
@@ -84,7 +85,7 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
   };
 
   const create = (name: string): Topic => {
-    const topic: Topic = new Topic(name, graceMs, () => {
+    const topic: Topic = new Topic(name, graceMs, owner._publish.bind(owner, name), () => {
       for (const [, acknowledge] of topic._backlog.splice(0)) acknowledge();
       const wasParked = parked.get(name) === topic;
       for (const topics of [wanted, parked]) if (topics.get(name) === topic) topics.delete(name);
@@ -169,7 +170,7 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
       const topic = wanted.get(name) ?? parked.get(name) ?? create(name);
       parked.delete(name);
       wanted.set(name, topic);
-      if (name && streams._open(name, options, topic._handles > 0)) {
+      if (name && streams._open(name, options, topic._isStreamInUse())) {
         dropStored(topic);
         topic._asked = undefined;
       }
@@ -217,8 +218,11 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
     },
     _isLeaving: (name) => !parked.has(name) && registrations._isLeaving(name),
     _push(delivery) {
-      const [{ topic: name = '' }, acknowledge] = delivery;
+      const [frame, acknowledge] = delivery;
+      const { topic: name = '' } = frame;
       const [topic, waiting] = [wanted.get(name), parked.get(name)];
+      // A volatile push waits in no backlog, which a reload would also write to the storage.
+      if (frame.type === 'push' && frame.volatile && (waiting ?? topic?._backlog.length)) return;
       if (waiting) {
         if (waiting._backlog.push(delivery) > BACKLOG_MAX) unpark(waiting);
       } else if (topic?._backlog.length) {

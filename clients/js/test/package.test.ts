@@ -13,8 +13,8 @@ import * as esModule from 'switchboard-client';
 import * as esHooks from 'switchboard-client/react';
 
 /** Largest size of the minified client. */
-const BYTES_MAX = 29_696;
-const GZIP_BYTES_MAX = 13_312;
+const BYTES_MAX = 33_792;
+const GZIP_BYTES_MAX = 15_360;
 
 /** Names and texts of all files in a folder. */
 function files(folder: string): [string, string][] {

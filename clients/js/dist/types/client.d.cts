@@ -1,12 +1,15 @@
 /** Client of a Switchboard cluster. */
 import { Emitter } from './emitter.cjs';
+import type { EventData, EventName, PublishArguments, PushListener, Untyped } from './events.cjs';
 import type { Subscription } from './subscription.cjs';
 import type { ClientEvents, Handler, Identity, Options } from './types.cjs';
-import type { State, SubscribeOptions } from './types.cjs';
-export declare class Switchboard extends Emitter<ClientEvents> {
+import type { SendOptions, State, SubscribeOptions } from './types.cjs';
+/** `Events` maps the event names of pushes to the types of their data. */
+export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>> {
     private _state;
     private _identity;
     private _session;
+    private readonly _urls;
     private readonly _options;
     private readonly _timeoutMs;
     private readonly _credentials;
@@ -15,6 +18,9 @@ export declare class Switchboard extends Emitter<ClientEvents> {
     private readonly _streams;
     private readonly _topics;
     private readonly _users;
+    private readonly _sends;
+    private readonly _publishes;
+    private readonly _status;
     /** Handles of the option `topics`. The first `subscribe` of each topic takes its place. */
     private readonly _initial;
     /** Handlers of calls, the newest first. */
@@ -35,8 +41,8 @@ export declare class Switchboard extends Emitter<ClientEvents> {
     /** Closes the connection. The next `connect()` calls `getToken`, and continues subscriptions. */
     disconnect(): void;
     /**
-     * Disconnects, and forgets the user: token, resume state, subscriptions and followed users. The
-     * next `connect()` uses this identity, or calls `getToken`.
+     * Disconnects, and forgets the user: token, resume state, subscriptions, status and followed
+     * users. The next `connect()` uses this identity, or calls `getToken`.
      */
     reset(identity?: Identity): void;
     /**
@@ -48,26 +54,47 @@ export declare class Switchboard extends Emitter<ClientEvents> {
     ready(timeout?: number): Promise<void>;
     /**
      * Sends a message to the upstream service, and returns the data of the response. The message is
-     * sent once: after `connection_lost` or `timeout`, the service may have received it.
+     * sent once: after `connection_lost` or `timeout`, the service may have received it. A volatile
+     * message that is dropped or fails gives `undefined`.
      */
-    send(event: string, data?: unknown): Promise<unknown>;
+    send(event: string, data?: unknown, options?: SendOptions): Promise<unknown>;
+    /**
+     * Sends a message to the other subscribers of a topic that the token's claim `publish` allows.
+     * Gives `true` when the gateways have it, and `false` if a volatile message is dropped or fails.
+     */
+    publish<Name extends EventName<Events>>(topic: string, event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean>;
+    /**
+     * Sets the `status` that presence shows for this client, also after reconnects: JSON of at most
+     * 512 bytes, or `null` for none.
+     */
+    setStatus(data: unknown): void;
+    /**
+     * Calls `listener` for the pushes with this event name, to the user or to any topic. Returns a
+     * function that ends this.
+     */
+    onEvent<Name extends EventName<Events>>(event: Name, listener: PushListener<EventData<Events, Name>>): () => void;
     /**
      * Answers the calls of this event, and returns a function that ends this. Of several handlers for
      * one event, the newest gets the calls.
      */
     handle<Data = unknown>(event: string, handler: Handler<Data>): () => void;
     /** Subscribes to a topic. Each call returns a handle of its own. */
-    subscribe(topic: string, options?: SubscribeOptions): Subscription;
+    subscribe<TopicEvents = Events>(topic: string, options?: SubscribeOptions): Subscription<TopicEvents>;
     /** Leaves a topic, and ends all its handles. */
     unsubscribe(topic: string): void;
     /** Reports the online state of these users in `users` events. */
     follow(users: readonly string[]): void;
     unfollow(users: readonly string[]): void;
+    /** Returns the last known state of a followed user, or `undefined` before the first report. */
+    isOnline(user: string): boolean | undefined;
     /**
      * Checks the connection, and reconnects soon if it is lost. Browsers need no call; see the
      * documentation for React Native.
      */
     probe(): void;
+    /** Changes the connection of the parts that write to it. */
+    private _use;
+    private _noteUsers;
     private _emitPush;
     private _push;
     private _accepts;

@@ -5,7 +5,9 @@ export declare class SwitchboardError extends Error {
     readonly code: string;
     /** Whether a later attempt may succeed. */
     readonly temporary: boolean;
-    constructor(code: string, message: string, temporary?: boolean);
+    /** Close code that ended the attempt of a `connection_failed`: 4105 for too many connections. */
+    readonly closeCode?: number;
+    constructor(code: string, message: string, temporary?: boolean, closeCode?: number);
 }
 /** Error that a handler throws to give the caller a code and data. */
 export declare class HandlerError extends Error {

@@ -2,7 +2,9 @@
 import { type ReactElement, type ReactNode } from 'react';
 import type { Switchboard } from './client.cjs';
 import type { SwitchboardError } from './errors.cjs';
-import type { ClientEvents, Continuity, GapEvent, Handler, Member, MembersEvent, Push, State } from './types.cjs';
+import type { PushListeners, PushOf, Untyped } from './events.cjs';
+import type { Subscription } from './subscription.cjs';
+import type { ClientEvents, Continuity, GapEvent, Handler, Member, MembersEvent, State } from './types.cjs';
 import type { SubscribeOptions, SubscriptionState, SyncedEvent } from './types.cjs';
 export interface ProviderProps {
     client: Switchboard;
@@ -11,15 +13,23 @@ export interface ProviderProps {
 /** Gives a client to the hooks below it, and keeps it connected while it is mounted. */
 export declare function SwitchboardProvider({ client, children }: ProviderProps): ReactElement;
 /** Returns the client of the nearest provider. */
-export declare function useClient(): Switchboard;
+export declare function useClient<Events = Untyped>(): Switchboard<Events>;
 /** Calls `listener` at each such event of the client. */
 export declare function useClientEvent<Name extends keyof ClientEvents>(event: Name, listener: (value: ClientEvents[Name]) => unknown): void;
+/** Calls the listener for the event name of each push, to the user or to any topic. */
+export declare function useEvents<Events = Untyped>(listeners: PushListeners<Events>): void;
+/** Sets the presence status of the client while the component is mounted. */
+export declare function useStatus(status: unknown): void;
+/** Follows these users while the component is mounted, and returns those that are online. */
+export declare function useFollow(users: readonly string[]): ReadonlySet<string>;
 /** Answers the calls of this event while the component is mounted. Without one it does nothing. */
 export declare function useHandler<Data = unknown>(event: string | null | undefined, handler: Handler<Data>): void;
 /** Returns the state of the connection. */
 export declare function useConnectionState(): State;
-export interface UseSubscriptionOptions extends SubscribeOptions {
-    onPush?: ((push: Push) => unknown) | undefined;
+export interface UseSubscriptionOptions<Events = Untyped> extends SubscribeOptions {
+    onPush?: ((push: PushOf<Events>) => unknown) | undefined;
+    /** Listeners for the pushes of the topic, by event name. */
+    events?: PushListeners<Events> | undefined;
     /** Pushes arrive from now on. Without `resumed`, the component loads the state of the topic. */
     onSubscribed?: ((event: Continuity) => unknown) | undefined;
     onMembers?: ((event: MembersEvent) => unknown) | undefined;
@@ -35,7 +45,11 @@ export interface SubscriptionStatus {
     /** One entry for each user in the topic, with `presence`. */
     members: readonly Member[];
 }
+export interface UseSubscriptionResult<Events = Untyped> extends SubscriptionStatus {
+    /** Sends a message to the other subscribers. Without a topic it does nothing, and gives `false`. */
+    publish: Subscription<Events>['publish'];
+}
 /** Subscribes to a topic while the component is mounted. Without a topic it does nothing. */
-export declare function useSubscription(topic: string | null | undefined, options?: UseSubscriptionOptions): SubscriptionStatus;
+export declare function useSubscription<Events = Untyped>(topic: string | null | undefined, options?: UseSubscriptionOptions<Events>): UseSubscriptionResult<Events>;
 /** Returns the users in a topic, one entry for each. */
 export declare function usePresence(topic: string | null | undefined): readonly Member[];

@@ -1,5 +1,6 @@
 /** Options and events of the client. */
 import type { SwitchboardError } from './errors.cjs';
+import type { PushOf, Untyped } from './events.cjs';
 /** Constructor of WebSockets, as in browsers and in the package `ws`. */
 export type WebSocketConstructor = new (url: string, protocols?: string | string[]) => {
     send(data: string): void;
@@ -12,6 +13,8 @@ export interface Member {
     user: string;
     device?: string;
     meta?: Record<string, unknown>;
+    /** Value that the subscriber has given to `setStatus`. */
+    status?: unknown;
 }
 export type State = 'disconnected' | 'connecting' | 'connected';
 export type SubscriptionState = 'subscribing' | 'subscribed' | 'unsubscribed';
@@ -83,16 +86,32 @@ export interface SubscribeOptions extends StartOptions {
     /** Returns such a token: before the first request without `token`, and after a refusal. */
     getToken?: ((topic: string) => ReturnType<TokenSource>) | undefined;
 }
-/** Message from a service. */
-export interface Push {
+export interface SendOptions {
+    /**
+     * Whether the message is dropped instead of queued while the client is offline or behind its rate.
+     * The promise of a volatile message never rejects.
+     */
+    volatile?: boolean | undefined;
+}
+/** Client that has published a message, as its gateway has verified it. */
+export interface Sender {
+    user: string;
+    connection: string;
+}
+/** Message from a service, or from a client that has published it. */
+export interface Push<Data = unknown, Name = string | undefined> {
     id: string;
-    event: string | undefined;
+    event: Name;
     /** JSON value, or `Uint8Array` if the service sent bytes. */
-    data: unknown;
+    data: Data;
     topic: string | undefined;
     seq: number;
     /** Position in the inbox or the topic, if the message is stored. */
     position?: string | undefined;
+    /** Client that has published the message. A push of a service has none. */
+    from?: Sender | undefined;
+    /** Whether the sender has published the message as volatile. */
+    volatile?: boolean | undefined;
     /**
      * Answers the service, if it waits for an acknowledgement. Call it before the listener returns,
      * or before its promise ends.
@@ -158,12 +177,12 @@ export interface ClosedEvent {
     code: number;
     reason: string;
 }
-export interface ClientEvents extends StreamEvents {
+export interface ClientEvents<Events = Untyped> extends StreamEvents {
     connecting: ClosedEvent;
     connected: ConnectedEvent;
     disconnected: ClosedEvent;
     error: SwitchboardError;
-    push: Push;
+    push: PushOf<Events>;
     /** A service has subscribed the client to a topic. */
     subscribed: {
         topic: string;
@@ -179,26 +198,35 @@ export interface ClientEvents extends StreamEvents {
         revision: number;
     };
 }
-/** Change of the subscribers of a topic. */
+/**
+ * Change of the connections in a topic. A client that resumes gets a new connection ID, so it is in
+ * both objects, with `replaces` and `replacedBy`. It has neither joined nor left.
+ */
 export interface PresenceEvent {
     /** New or changed subscribers, by connection. */
-    joins: Record<string, Member>;
-    leaves: Record<string, Member>;
+    joins: Record<string, Member & {
+        replaces?: string;
+    }>;
+    leaves: Record<string, Member & {
+        replacedBy?: string;
+    }>;
     /** Number of subscribers. */
     count: number;
 }
-/** Change of the users in a topic. Both lists are empty if only the data of a member changed. */
+/** Change of the users in a topic. */
 export interface MembersEvent {
     joins: Member[];
     leaves: Member[];
+    /** Users who stay, with another `status`, `meta` or `device`. */
+    updates: Member[];
 }
-export interface SubscriptionEvents extends StreamEvents {
+export interface SubscriptionEvents<Events = Untyped> extends StreamEvents {
     /** The subscription is in effect. */
     subscribed: Continuity;
     unsubscribed: {
         reason: string;
     };
-    push: Push;
+    push: PushOf<Events>;
     presence: PresenceEvent;
     members: MembersEvent;
     error: SwitchboardError;
