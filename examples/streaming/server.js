@@ -12,8 +12,9 @@ import { generate } from './generate.js';
  * Part of an answer.
  * @typedef {object} Piece
  * @property {number} answer number of the answer; a later one has a higher number
- * @property {string} text
- * @property {boolean} done whether the answer ends with this piece
+ * @property {number} index number of the words before this piece, by which a page counts losses
+ * @property {string} text one word
+ * @property {boolean} done whether the answer has ended; this last piece has no text
  */
 
 const {
@@ -22,8 +23,8 @@ const {
   SWITCHBOARD_WS = 'ws://127.0.0.1:8001/ws,ws://127.0.0.1:8002/ws',
 } = process.env;
 
-/** A sentence has at most 10 words, so the longest answer fits into the inbox. */
-const SENTENCES_MAX = 1000;
+/** A section has at most 55 words, so the longest answer fits into the inbox. */
+const SECTIONS_MAX = 200;
 /** Time for which a piece is repeated. The cluster knows its key for 5 minutes. */
 const REPEAT_MS = 240_000;
 
@@ -46,9 +47,9 @@ app.get('/api/urls', (_, response) => response.json(SWITCHBOARD_WS.split(',')));
 app.get('/api/token', (_, response) => response.json(signer.connection(response.locals.user)));
 
 app.post('/api/answer', (request, response) => {
-  const sentences = request.body?.sentences;
-  const isValid = Number.isInteger(sentences) && sentences >= 1 && sentences <= SENTENCES_MAX;
-  if (isValid) stream(response.locals.user, generate(sentences)).catch(console.error);
+  const sections = request.body?.sections;
+  const isValid = Number.isInteger(sections) && sections >= 1 && sections <= SECTIONS_MAX;
+  if (isValid) stream(response.locals.user, generate(sections)).catch(console.error);
   response.sendStatus(isValid ? 202 : 400);
 });
 
@@ -65,12 +66,13 @@ const server = app.listen(Number(PORT), '127.0.0.1', (error) => {
 async function stream(user, words) {
   const answer = Math.max(Date.now(), (answers.get(user) ?? 0) + 1);
   answers.set(user, answer);
+  let index = 0;
   try {
     for await (const text of words) {
       if (answers.get(user) !== answer) return;
-      await push(user, { answer, text, done: false });
+      await push(user, { answer, index: index++, text, done: false });
     }
-    await push(user, { answer, text: '', done: true });
+    await push(user, { answer, index, text: '', done: true });
   } finally {
     if (answers.get(user) === answer) answers.delete(user);
   }

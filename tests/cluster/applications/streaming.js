@@ -1,4 +1,4 @@
-/** Streamed answer over both transports: a reload, a long outage, a drain, a killed gateway. */
+/** Streamed answer over both transports: a reload, an outage, a drain, a kill, and a real loss. */
 import assert from 'node:assert/strict';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { eventually, inBrowser } from './browser.js';
@@ -14,9 +14,39 @@ const [OUTAGE_MS, WINDOW] = settings.isLong ? [120_000, '30s'] : [3000, '1s'];
 
 const { url, apis, network, more, run, kill } = await followGuide('streaming', { SWITCHBOARD_RESUME_WINDOW: WINDOW });
 
-const shown = async (/** @type {Page} */ page) => (await page.locator('#answer').textContent()) ?? '';
-const note = async (/** @type {Page} */ page) => (await page.locator('#notes li').last().textContent()) ?? '';
+const note = async (/** @type {Page} */ page) => (await page.locator('#connection').textContent()) ?? '';
 const gateway = async (/** @type {Page} */ page) => /gw-\d/.exec(await note(page))?.[0] ?? assert.fail('not connected');
+
+/**
+ * Text of a page, its marks with the length of the text before each, and its counters.
+ * @param {Page} page
+ */
+const stateOf = (page) =>
+  page.locator('#answer').evaluate((answer) => {
+    const marks = [];
+    let text = '';
+    for (const node of [...answer.children].flatMap((block) => [...block.childNodes])) {
+      if (node instanceof Text) text += node.data;
+      else marks.push({ at: text.length, label: node.textContent ?? '' });
+    }
+    const counts = Object.fromEntries([...document.querySelectorAll('dd')].map(({ id, textContent }) => [id, textContent]));
+    return { text, marks, counts };
+  });
+
+const shown = async (/** @type {Page} */ page) => (await stateOf(page)).text;
+
+/**
+ * Checks that a page has marked exactly these failures, and lost nothing.
+ * @param {Page} page
+ * @param {RegExp[]} expected
+ */
+async function hasSurvived(page, expected) {
+  const { marks, counts } = await stateOf(page);
+  assert.deepEqual([counts.lost, counts.repeated, counts.survived], ['0', '0', String(expected.length)]);
+  assert.deepEqual(await page.locator('#failures li').allTextContents(), marks.map(({ label }) => label));
+  expected.forEach((label, index) => assert.match(marks[index]?.label ?? '', label));
+  assert.equal(await page.locator('#problem').textContent(), '');
+}
 
 /** Latest answer in the inbox of a user. */
 class StoredAnswer {
@@ -31,7 +61,7 @@ class StoredAnswer {
     const { messages, position, more: hasMore } = await Promise.any(responses);
     for (const { data } of messages) {
       if (data.answer > this.answer) [this.answer, this.#text] = [data.answer, ''];
-      if (data.answer === this.answer) this.#text += data.text;
+      if (data.answer === this.answer) this.#text += data.text.replace('## ', '');
     }
     this.#query = `since=${position}`;
     if (hasMore) await this.read();
@@ -51,12 +81,12 @@ await inBrowser(async (newProfile) => {
 
   /**
    * Starts an answer, and waits until it has replaced the former one.
-   * @param {number} sentences
+   * @param {number} sections
    */
-  async function start(sentences) {
+  async function start(sections) {
     const former = stored.answer;
-    await first.getByLabel('Sentences').fill(String(sentences));
-    await Promise.all([first.waitForResponse(`${url}api/answer`), first.getByRole('button').click()]);
+    await first.getByLabel('Sections').fill(String(sections));
+    await Promise.all([first.waitForResponse(`${url}api/answer`), first.getByRole('button', { name: 'Start' }).click()]);
     await eventually(async () => {
       const [texts, text] = [await Promise.all(pages.map(shown)), await stored.read()];
       assert(stored.answer > former && texts.every((begun) => begun && text.startsWith(begun)), 'no new answer');
@@ -72,18 +102,23 @@ await inBrowser(async (newProfile) => {
       assert.equal(text, (await stored.read()).slice(0, text.length));
       const numbers = text.match(/\d+/g)?.map(Number) ?? [];
       assert.deepEqual(numbers, numbers.map((_, index) => index + 1));
-      assert.doesNotMatch(await page.locator('#notes').innerText(), /missing/);
     }
   }
 
   await each((page, index) => page.goto(`${url}?transport=${TRANSPORTS[index]}`));
   await noted('Connected to');
-  await start(1000);
+  await start(200);
   await pagesGoOn();
 
   console.log('A reload');
+  const beforeReload = await Promise.all(pages.map(shown));
   await each((page) => page.reload());
   await pagesGoOn();
+  await each((page) => hasSurvived(page, [/^Reload gw-\d/]));
+  await each(async (page, index) => {
+    const { text, marks: [{ at } = assert.fail()] } = await stateOf(page);
+    assert(at >= (beforeReload[index] ?? '').length && at < text.length, `the mark is at ${at}`);
+  });
 
   console.log('An outage beyond the resume window');
   await network.outage(async () => {
@@ -91,24 +126,57 @@ await inBrowser(async (newProfile) => {
     const { length } = await stored.read();
     await sleep(OUTAGE_MS);
     await eventually(async () => assert((await stored.read()).length > length + STRETCH, 'the back end has stopped'));
+    await each((page) => page.locator('mark').getByText('Lost network reconnecting…').waitFor());
   });
   await pagesGoOn();
   await noted('Connected to');
+  await each((page) => hasSurvived(page, [/^Reload/, /^Lost network gw-\d.*, \d+\.\d s$/]));
+
+  console.log('A browser that goes offline, which need not close its socket');
+  await profile.setOffline(true);
+  await each((page) => page.locator('mark').getByText('Lost network reconnecting…').waitFor());
+  await profile.setOffline(false);
+  await pagesGoOn();
+  await each((page) => hasSurvived(page, [/^Reload/, /^Lost network/, /^Lost network gw-\d/]));
 
   console.log('A new answer, a drain, and the kill of the gateway that both pages then have');
-  await start(1000);
+  await start(200);
+  const drains = await Promise.all(pages.map(async (page) => ((await gateway(page)) === 'gw-1' ? [/^Drain gw-1 → gw-2/] : [])));
   await run(more.join(''));
   await each((page) => eventually(async () => assert.equal(await gateway(page), 'gw-2')));
   await pagesGoOn();
   kill('gw-2');
   await pagesGoOn();
   await noted('Connected to');
+  await each((page, index) => hasSurvived(page, [...(drains[index] ?? []), /^Lost gateway gw-2 → gw-1/]));
 
   console.log('An answer that ends');
   await start(3);
   await each((page) => page.locator('#answer[aria-busy=false]').waitFor());
   const text = await stored.read();
   assert.deepEqual([await each(shown), text.match(/\d+/g)], [[text, text], ['1', '2', '3']]);
+  await each((page) => hasSurvived(page, []));
+
+  console.log('Words that are deleted during an outage count as lost');
+  await start(200);
+  const inbox = `${apis[0]}/v1/users/${stored.user}/messages`;
+  let firstKept = 0;
+  await network.outage(async () => {
+    await each((page) => eventually(async () => assert.match(await note(page), /^Connecting/)));
+    const { length } = await stored.read();
+    await eventually(async () => assert((await stored.read()).length > length + STRETCH, 'the back end has stopped'));
+    assert.equal((await fetch(inbox, { method: 'DELETE' })).status, 200);
+    await eventually(async () => void (firstKept = (await (await fetch(`${inbox}?last=12000`)).json()).messages[0].data.index));
+  });
+  await each(async (page) => {
+    await page.locator('mark.loss').waitFor();
+    const { text, marks, counts } = await stateOf(page);
+    const { at, label } = marks.at(-1) ?? assert.fail();
+    const wordsIn = (/** @type {string} */ part) => part.trim().split(/\s+/).length;
+    const lost = firstKept - wordsIn(text.slice(0, at));
+    assert.deepEqual([label, counts.lost, counts.repeated], [`${lost} words lost`, String(lost), '0']);
+    assert.equal(counts.words, wordsIn(text).toLocaleString('en'));
+  });
 
   const stranger = await (await newProfile()).newPage();
   await stranger.goto(url);
