@@ -221,7 +221,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   subscribe<TopicEvents = Events>(topic: string, options: SubscribeOptions = {}): Subscription<TopicEvents> {
     this._initial.get(topic)?.release();
     this._initial.delete(topic);
-    return this._topics._subscribe(topic, options);
+    return this._topics._subscribe(topic, options) as Subscription<TopicEvents>;
   }
 
   /** Leaves a topic, and ends all its handles. */

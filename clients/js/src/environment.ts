@@ -30,8 +30,8 @@ export function onPageHide(leave: () => void): () => void {
 }
 
 /**
- * Returns the WebSocket URL of a gateway. The path `/ws` is added if there is none. Outside of a web
- * page a relative URL stays as it is, so that a server can render with a client that never connects.
+ * Returns the WebSocket URL of a gateway. The path `/ws` is added if there is none. Outside of a
+ * web page a relative URL stays as it is, so that a server can render without connecting.
  */
 export function checkUrl(given: string): string {
   const { location } = globalThis as unknown as Partial<Window>;

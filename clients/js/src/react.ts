@@ -45,7 +45,7 @@ export function SwitchboardProvider({ client, children }: ProviderProps): ReactE
 export function useClient<Events = Untyped>(): Switchboard<Events> {
   const client = useContext(Context);
   if (!client) throw new Error('this hook needs a SwitchboardProvider above it');
-  return client;
+  return client as Switchboard<Events>;
 }
 
 /** Holds the value of the last render, so that an effect need not run again for a new callback. */
@@ -79,7 +79,7 @@ function dispatch(listeners: PushListeners | undefined, push: Push): unknown {
 
 /** Calls the listener for the event name of each push, to the user or to any topic. */
 export function useEvents<Events = Untyped>(listeners: PushListeners<Events>): void {
-  useClientEvent('push', (push) => dispatch(listeners as PushListeners, push));
+  useClientEvent('push', (push) => dispatch(listeners, push));
 }
 
 /** Sets the presence status of the client while the component is mounted. */
@@ -178,9 +178,12 @@ export interface SubscriptionStatus {
 }
 
 export interface UseSubscriptionResult<Events = Untyped> extends SubscriptionStatus {
-  /** Sends a message to the other subscribers. Without a topic it does nothing, and gives `false`. */
+  /** Sends a message to the other subscribers. Without a topic it only gives `false`. */
   publish: Subscription<Events>['publish'];
 }
+
+/** Keeps the names of listeners from becoming the event map. `NoInfer` needs TypeScript 5.4. */
+type Uninferred<Events> = [Events][Events extends unknown ? 0 : never];
 
 const IDLE: SubscriptionStatus = { state: 'unsubscribed', error: undefined, members: [] };
 const PENDING: SubscriptionStatus = { ...IDLE, state: 'subscribing' };
@@ -188,7 +191,7 @@ const PENDING: SubscriptionStatus = { ...IDLE, state: 'subscribing' };
 /** Subscribes to a topic while the component is mounted. Without a topic it does nothing. */
 export function useSubscription<Events = Untyped>(
   topic: string | null | undefined,
-  options: UseSubscriptionOptions<Events> = {},
+  options: UseSubscriptionOptions<Uninferred<Events>> = {},
 ): UseSubscriptionResult<Events> {
   const client = useClient();
   const status = useHandle(client, topic, options as UseSubscriptionOptions);
@@ -254,7 +257,7 @@ function useHandle(client: Switchboard, topic: string | null | undefined, option
       show(undefined);
     };
   }, [client, topic, presence, token, hasGetToken, latest]);
-  // Only a reader listens to pushes: a listener keeps other components from asking for earlier ones.
+  // Only a reader listens to pushes, because a listener keeps others from asking for earlier ones.
   useEffect(() => {
     const handle = held.current;
     if (!isReader) reached.current = undefined;

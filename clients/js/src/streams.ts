@@ -35,14 +35,16 @@ export interface Streams {
   /** Applies the options of a subscription. Returns whether its stream starts anew. */
   _open(name: string, options: StartOptions, isInUse: boolean): boolean;
   _forget(name: string): void;
+  /** Leaves the remembered position where it is, because no handle reads the stream any more. */
+  _stopRemembering(name: string): void;
   /** Forgets the positions of the page before the reload that this page has no use for. */
   _disinherit(isWanted: (name: string) => boolean): void;
   /** Whether a topic needs a `subscribe` frame with `since` or `last`. */
   _hasStart(name: string): boolean;
   _last(name: string): number | undefined;
   /**
-   * Returns fields of a `subscribe` frame, and the function to call at its `ok`. `topics` tell which
-   * subscriptions a gateway has confirmed before.
+   * Returns fields of a `subscribe` frame, and the function to call at its `ok`. `topics` tell
+   * which subscriptions a gateway has confirmed before.
    */
   _ask(names: string[], topics?: ReadonlyMap<string, { _isConfirmed?: boolean }>): [fields: object, confirmed: () => void];
   /** Returns fields of the `connect` frame. The user is a guess until `welcome`. */
@@ -140,6 +142,10 @@ export function createStreams(inbox: StartOptions, store: PositionStore, timeout
     },
     _forget(name) {
       if (name) all.delete(name);
+    },
+    _stopRemembering(name) {
+      const stream = name ? all.get(name) : undefined;
+      if (stream) stream._isRemembered = false;
     },
     _disinherit(isWanted) {
       for (const [name, stream] of all) if (stream._isInherited && !stream._isFlowing && !isWanted(name)) streams._forget(name);

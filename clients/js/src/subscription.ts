@@ -3,6 +3,7 @@
 import { Emitter, type Listener } from './emitter.js';
 import type { EventData, EventName, PublishArguments, PushListener, PushSource, Untyped } from './events.js';
 import { listenTo } from './events.js';
+import { soon } from './timers.js';
 import type { Topic } from './topic.js';
 import type { Member, SubscriptionEvents, SubscriptionState } from './types.js';
 
@@ -25,6 +26,11 @@ export class Subscription<Events = Untyped> extends Emitter<SubscriptionEvents<E
    * @internal
    */
   readonly _hasStart: boolean;
+  /**
+   * Whether the task that has created the handle still runs, so that it has had no push.
+   * @internal
+   */
+  _isFresh = true;
   /** Round of the topic to which the handle belongs, or -1 after its release. */
   private _round: number;
 
@@ -38,6 +44,9 @@ export class Subscription<Events = Untyped> extends Emitter<SubscriptionEvents<E
     this._shared = shared;
     this._hasStart = hasStart;
     this._round = shared._round;
+    soon(() => {
+      this._isFresh = false;
+    });
   }
 
   /** @internal */

@@ -39,11 +39,14 @@ export class Topic implements Registration {
   /** Connection of the last confirmation. */
   _confirmedBy: Link | undefined;
   private readonly _leave: () => void;
+  /** Reports that the remaining handles have no use for the stored messages. */
+  private readonly _stopReading: () => void;
 
-  constructor(name: string, graceMs: number, publish: Publish, leave: () => void) {
+  constructor(name: string, graceMs: number, publish: Publish, stopReading: () => void, leave: () => void) {
     this._name = name;
     this._publish = publish;
     this._presence = createPresence(graceMs, this);
+    this._stopReading = stopReading;
     this._leave = leave;
   }
 
@@ -52,7 +55,7 @@ export class Topic implements Registration {
    * or one that gets pushes already. A handle that only shows presence is neither.
    */
   _isStreamInUse(): boolean {
-    const hasReader = [...this._listening].some((handle) => handle._listenersOf('push').length);
+    const hasReader = [...this._listening].some((handle) => !handle._isFresh && handle._listenersOf('push').length);
     return this._starters > 0 || (hasReader && this._confirmations > 0);
   }
 
@@ -129,6 +132,7 @@ export class Topic implements Registration {
   private _endIfUnused(): void {
     soon(() => {
       if (!this._handles) this._end('unsubscribe called');
+      else if (this._state !== 'unsubscribed' && !this._isStreamInUse()) this._stopReading();
     });
   }
 

@@ -85,7 +85,10 @@ export function createTopics(timeoutMs: number, graceMs: number, renew: Renewal,
   };
 
   const create = (name: string): Topic => {
-    const topic: Topic = new Topic(name, graceMs, owner._publish.bind(owner, name), () => {
+    const stopReading = (): void => {
+      streams._stopRemembering(name);
+    };
+    const topic: Topic = new Topic(name, graceMs, owner._publish.bind(owner, name), stopReading, () => {
       for (const [, acknowledge] of topic._backlog.splice(0)) acknowledge();
       const wasParked = parked.get(name) === topic;
       for (const topics of [wanted, parked]) if (topics.get(name) === topic) topics.delete(name);

@@ -5,6 +5,8 @@ import { createRoot } from 'react-dom/client';
 import { Switchboard, type Transport } from 'switchboard-client';
 import { SwitchboardProvider, useClientEvent, useConnectionState, useHandler, usePresence, useSubscription } from 'switchboard-client/react';
 
+import { Board, type BoardProps } from './board.js';
+
 export interface AppProps {
   urls: string[];
   token: string;
@@ -12,6 +14,7 @@ export interface AppProps {
   /** Topic of each panel, by its ID. */
   panels: Record<string, string | null>;
   history?: { topic: string; presence: boolean } | undefined;
+  board?: BoardProps | undefined;
 }
 
 /** Words on the page, which a reload does not keep. */
@@ -64,13 +67,14 @@ function Header() {
   return <p id="header">{useConnectionState()} {users.sort().join()}{words}</p>;
 }
 
-function App({ urls, token, transports, panels, history }: AppProps) {
+function App({ urls, token, transports, panels, history, board }: AppProps) {
   const [client] = useState(() => new Switchboard(urls, { token, transports }));
   return (
     <SwitchboardProvider client={client}>
       <Header />
       {Object.entries(panels).map(([id, topic]) => <Panel key={id} id={id} topic={topic} />)}
       {history && <History {...history} />}
+      {board && <Board {...board} />}
     </SwitchboardProvider>
   );
 }

@@ -303,3 +303,36 @@ test('a steady stream is acknowledged once a second, but not past a pending repl
   await stream(201, 400);
   assert.deepEqual(acks(), [51, 101, 121]);
 });
+
+test('a JWT loses the quotes of JSON, and another token keeps them', async () => {
+  const token = jwt(3600);
+  const quoted = `${JSON.stringify(token)}\n`;
+  for (const options of [{ token: quoted }, { getToken: () => quoted }]) {
+    const [client] = await start(options);
+    client.subscribe('room', { token: quoted });
+    const connect = await latest().welcome();
+    void client.refresh(quoted);
+    await latest().confirmAll();
+    assert.deepEqual([connect, ...latest().frames('subscribe'), ...latest().frames('refresh')].map((frame) => frame?.token), [token, token, token]);
+  }
+  await start({ token: '"opaque"' });
+  assert.equal((await latest().welcome())?.token, '"opaque"');
+});
+
+test('a result of getToken that is no string is explained, and is neither sent nor shown', async () => {
+  const [client] = await start({ getToken: () => ({ token: jwt(3600) }) as unknown as string });
+  const errors: string[] = [];
+  client.on('error', ({ code, message }) => errors.push(`${code}: ${message}`));
+  await pass(250);
+  assert.deepEqual([errors, sockets], [['token: getToken must return the token as a string, not a value of type object'], []]);
+});
+
+test('a failed attempt has its close code, so a page can tell a limit from a broken network', async () => {
+  const [client] = await start();
+  const errors: unknown[] = [];
+  client.on('error', ({ code, closeCode }) => errors.push([code, closeCode]));
+  await latest().end(4105, {});
+  await pass(250);
+  await latest().end(1006);
+  assert.deepEqual(errors, [['connection_failed', 4105], ['connection_failed', 1006]]);
+});

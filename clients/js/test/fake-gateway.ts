@@ -15,6 +15,8 @@ export const sockets: FakeSocket[] = [];
 export class FakeSocket {
   readyState = 1;
   readonly sent: Frame[] = [];
+  /** Time of each sent frame. */
+  readonly sentAt: number[] = [];
   readonly url: string;
   isClosed = false;
   closeCode: number | undefined;
@@ -31,6 +33,7 @@ export class FakeSocket {
 
   send(text: string): void {
     this.sent.push(JSON.parse(text) as Frame);
+    this.sentAt.push(Date.now());
   }
 
   close(code?: number): void {

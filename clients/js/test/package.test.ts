@@ -56,3 +56,15 @@ test('the hooks of both formats render on a server, without a connection', () =>
     assert.throws(() => renderToString(createElement(Status)), /SwitchboardProvider/);
   }
 });
+
+test('a server renders with a relative URL, which only connect() needs to resolve', () => {
+  const { SwitchboardProvider, useFollow, useStatus } = esHooks;
+  const client = new esModule.Switchboard('/ws');
+  const Friends = () => {
+    useStatus('here');
+    return `${String(useFollow(['bob']).size)} online`;
+  };
+  assert.equal(renderToString(createElement(SwitchboardProvider, { client }, createElement(Friends))), '0 online');
+  assert.throws(() => { client.connect(); }, /relative gateway URL needs a web page/);
+  assert.equal(client.state, 'disconnected');
+});

@@ -3,14 +3,16 @@
 import assert from 'node:assert/strict';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
-import { after, test } from 'node:test';
+import { after, test, type TestContext } from 'node:test';
 
 import { buildSync } from 'esbuild';
 import { chromium, type Page } from 'playwright-core';
+import { Switchboard } from 'switchboard-client';
+import { WebSocket } from 'ws';
 
 import type { AppProps } from './app.js';
 import { ARGS } from './page.js';
-import { call, callUser, cluster, mint, until } from './service.js';
+import { call, callUser, cluster, mint, sign, until } from './service.js';
 import { transports } from './transport.js';
 
 const define = { 'process.env.NODE_ENV': '"development"' };
@@ -130,4 +132,89 @@ test('a component answers calls with its latest state, while it is mounted', asy
   // A handler that StrictMode has left behind would answer here.
   await render(page, 'iris', { one: null });
   await until(async () => [await ask('room:8'), await ask('room:9')], ['no_handler', 'no_handler']);
+});
+
+const boardToken = (sub: string) => sign({ sub, subscribe: ['*'], publish: ['board:*'], follow: ['*'] });
+
+/** Opens a page with a board. The returned function renders it. */
+async function openBoard(user: string) {
+  const page = await context.newPage();
+  const token = boardToken(user);
+  const errors: string[] = [];
+  page.on('pageerror', ({ message }) => errors.push(message));
+  await page.goto(`http://127.0.0.1:${String((server.address() as AddressInfo).port)}/`);
+  const show = (board?: AppProps['board']) =>
+    page.evaluate((props) => { globalThis.render(props); }, { urls: cluster.urls, token, transports, panels: {}, board });
+  const has = (selector: string, ...texts: string[]) => until(() => page.locator(selector).allTextContents(), texts);
+  return { page, show, has, errors };
+}
+
+/** Connects a client in Node, until the end of the test. */
+async function connect(t: TestContext, user: string): Promise<Switchboard> {
+  const client = new Switchboard(cluster.urls, { WebSocket, transports, token: boardToken(user), presenceGrace: 0, timeout: cluster.patienceMs });
+  t.after(() => { client.disconnect(); });
+  client.connect();
+  await client.ready();
+  return client;
+}
+
+test('calls on mount wait for the connection, and presence does not hide earlier messages', async () => {
+  await call('message-rules/boards', { topics: ['log:*'] }, 'PUT');
+  for (const data of [1, 2]) await call('topics/log:board:1/push', { data });
+  const { show, has } = await openBoard('jana');
+  await show({ topic: 'board:1', hasLog: true });
+  // This cluster has no upstream service, so that is the answer of the gateway to `send`.
+  await has('#greeting', 'ready,not_implemented');
+  await has('#log', '1,2');
+  await show({ topic: 'board:1' });
+  await has('#log');
+  await call('topics/log:board:1/push', { data: 3 });
+  await show({ topic: 'board:1', hasLog: true });
+  await has('#log', '1,2,3');
+  await has('#board', 'subscribed jana');
+});
+
+test('components share followed users', async (t) => {
+  const { show, has } = await openBoard('karl');
+  const lena = await connect(t, 'lena');
+  await show({ topic: 'board:2', friends: [['lena', 'mona']] });
+  await has('.friends', 'lena');
+  await show({ topic: 'board:2', friends: [['lena', 'mona'], ['lena']] });
+  await has('.friends', 'lena', 'lena');
+  await show({ topic: 'board:2', friends: [['mona', 'lena']] });
+  await connect(t, 'mona');
+  await has('.friends', 'mona,lena');
+  lena.disconnect();
+  await has('.friends', 'mona');
+});
+
+test('a page publishes and has a status, and its reload is no departure', async (t) => {
+  const { page, show, has, errors } = await openBoard('nina');
+  const other = await connect(t, 'otto');
+  const room = other.subscribe('board:3', { presence: true });
+  const seen: unknown[] = [];
+  room.onEvent('cursor', (x, { from }) => seen.push([from?.user, x]));
+  await show({ topic: 'board:3', status: 'busy' });
+  await has('#board', 'subscribed nina');
+  await until(() => room.members.get('nina')?.status, { text: 'busy' });
+  await page.click('button');
+  await until(() => seen, [['nina', 7]]);
+  // The first name is that of a method which every object has.
+  for (const event of ['__defineGetter__', 'cursor']) await room.publish(event, 9, { volatile: true });
+  await has('#heard', 'otto at 9');
+  await call('users/nina/push', { event: 'line', data: 'hello' });
+  await has('#heard', 'otto at 9,hello');
+
+  const changes: unknown[] = [];
+  room.on('members', ({ joins, leaves }) => changes.push(...joins, ...leaves));
+  room.on('presence', ({ joins, leaves }) => {
+    changes.push(...Object.values(leaves).filter(({ replacedBy }) => !replacedBy));
+    if (Object.values(joins).some(({ replaces }) => replaces)) changes.push('replaced');
+  });
+  await page.reload();
+  await show({ topic: 'board:3', status: 'back' });
+  await until(() => room.members.get('nina')?.status, { text: 'back' });
+  assert.deepEqual([changes, room.presence.size, errors], [['replaced'], 2, []]);
+  await show();
+  await until(() => room.members.has('nina'), false);
 });

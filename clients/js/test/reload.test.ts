@@ -202,3 +202,20 @@ test('a page that returns from the back/forward cache resumes, and leaves no sta
   assert.deepEqual((await latest().welcome(RESUMED))?.resume, { token: 'again', seq: 0 });
   assert.deepEqual([connected, items.size], [['new', 'resumed'], 0]);
 });
+
+test('a volatile push waits for no subscription, and is not written to the storage', async () => {
+  const cursor = (seq: number) => push(seq, { id: `cursor-${String(seq)}`, data: 'cursor', topic: 'room', volatile: true });
+  const first = await open({ topics: ['room'] }, {});
+  await latest().receive(cursor(0));
+  assert.equal(first.events.at(-1), 'push cursor');
+  load('reload');
+  await open();
+  await latest().receive(push(1, { topic: 'room' }), cursor(1));
+  load('reload');
+  assert.doesNotMatch([...items.values()].join(), /cursor/);
+  const { client, events } = await open();
+  await latest().receive(cursor(1));
+  client.subscribe('room');
+  await settled();
+  assert.deepEqual(events.slice(2), ['push 1']);
+});

@@ -17,8 +17,13 @@ export const cluster = JSON.parse(process.env.CLUSTER ?? '') as Cluster;
 
 /** Returns a token that allows these topics. */
 export function mint(sub: string, ...subscribe: string[]): string {
+  return sign({ sub, subscribe });
+}
+
+/** Returns a token with these claims, for an hour. */
+export function sign(claims: object): string {
   const encode = (part: object) => Buffer.from(JSON.stringify(part)).toString('base64url');
-  const text = `${encode({ alg: 'HS256' })}.${encode({ sub, subscribe, exp: Math.floor(Date.now() / 1000) + 3600 })}`;
+  const text = `${encode({ alg: 'HS256' })}.${encode({ ...claims, exp: Math.floor(Date.now() / 1000) + 3600 })}`;
   const secret = readFileSync(cluster.secretFile, 'utf8').trim();
   return `${text}.${createHmac('sha256', secret).update(text).digest('base64url')}`;
 }

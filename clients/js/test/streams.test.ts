@@ -233,3 +233,56 @@ test('another user gets no position of the former one, also if the token shows n
     client.disconnect();
   }
 });
+
+test('a handle that only shows presence does not keep another one from its earlier messages', async () => {
+  for (const isLater of [false, true]) {
+    const [client, events] = await start();
+    await latest().welcome();
+    client.subscribe('room', { presence: true }).on('members', () => undefined);
+    if (isLater) await latest().confirmAll();
+    for (const seq of [1, 2]) {
+      const history = client.subscribe('room', { last: 50 }).on('push', () => undefined);
+      await latest().confirmAll();
+      await latest().receive(stored(seq, 'room'));
+      history.release();
+    }
+    const request = [['room'], undefined, 50];
+    assert.deepEqual([requests().slice(Number(isLater)), pushes(events)], [[request, request], [1, 2]]);
+  }
+});
+
+test('a handle that gets pushes already is not given earlier ones', async () => {
+  const [client] = await start();
+  await latest().welcome();
+  client.subscribe('room').on('push', () => undefined);
+  await latest().confirmAll();
+  client.subscribe('room', { last: 50 });
+  await latest().confirmAll();
+  assert.deepEqual(requests(), [[['room'], undefined, undefined]]);
+});
+
+test('handles of one task get earlier messages in any order, also on a running topic', async () => {
+  const [client] = await start();
+  await latest().welcome();
+  client.subscribe('room', { presence: true });
+  await latest().confirmAll();
+  client.subscribe('room').on('push', () => undefined);
+  client.subscribe('room', { last: 50 });
+  await latest().confirmAll();
+  assert.deepEqual(requests().at(-1), [['room'], undefined, 50]);
+});
+
+test('a remembered position stays where its last reader has left, while presence keeps the topic', async () => {
+  const [client] = await start({ positionStorage: memory() });
+  await latest().welcome();
+  client.subscribe('room', { presence: true });
+  const reader = client.subscribe('room', { remember: true });
+  await latest().confirmAll();
+  await latest().receive(stored(1, 'room'));
+  reader.release();
+  await settled();
+  await latest().receive(stored(2, 'room'));
+  client.subscribe('room', { remember: true });
+  await latest().confirmAll();
+  assert.deepEqual(requests().at(-1), [['room'], { room: 'p1' }, undefined]);
+});

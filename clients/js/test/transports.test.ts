@@ -23,7 +23,7 @@ async function emit(...frames: Record<string, unknown>[]): Promise<void> {
 }
 
 const hello = () => emit({ type: 'opened', secret: 's', frame_bytes_max: 65_536 }, { type: 'hello', frame_bytes_max: 65_536 });
-const welcome = () => emit({ type: 'welcome', user: 'alice', resume: 'again', heartbeat_ms: 600_000, timeout_ms: 10_000 });
+const welcome = () => emit({ type: 'welcome', user: 'alice', resume: 'again', heartbeat_ms: 600_000, timeout_ms: 10_000, frames_per_s: 1000 });
 
 async function connectBySse() {
   network.hasStreams = true;

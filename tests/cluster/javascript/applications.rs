@@ -58,6 +58,12 @@ async fn a_sender_learns_of_slow_and_failing_listeners() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_publish_and_set_their_status() {
+    let Some(folder) = built().await else { return };
+    run_with_cluster(&folder, "target/publish.cluster.js", None).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn handlers_answer_calls_over_both_transports() {
     let Some(folder) = built().await else { return };
     run_with_cluster(&folder, "target/calls.cluster.js", None).await;

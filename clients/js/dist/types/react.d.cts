@@ -46,10 +46,13 @@ export interface SubscriptionStatus {
     members: readonly Member[];
 }
 export interface UseSubscriptionResult<Events = Untyped> extends SubscriptionStatus {
-    /** Sends a message to the other subscribers. Without a topic it does nothing, and gives `false`. */
+    /** Sends a message to the other subscribers. Without a topic it only gives `false`. */
     publish: Subscription<Events>['publish'];
 }
+/** Keeps the names of listeners from becoming the event map. `NoInfer` needs TypeScript 5.4. */
+type Uninferred<Events> = [Events][Events extends unknown ? 0 : never];
 /** Subscribes to a topic while the component is mounted. Without a topic it does nothing. */
-export declare function useSubscription<Events = Untyped>(topic: string | null | undefined, options?: UseSubscriptionOptions<Events>): UseSubscriptionResult<Events>;
+export declare function useSubscription<Events = Untyped>(topic: string | null | undefined, options?: UseSubscriptionOptions<Uninferred<Events>>): UseSubscriptionResult<Events>;
 /** Returns the users in a topic, one entry for each. */
 export declare function usePresence(topic: string | null | undefined): readonly Member[];
+export {};

@@ -88,7 +88,7 @@ export interface SubscribeOptions extends StartOptions {
 }
 export interface SendOptions {
     /**
-     * Whether the message is dropped instead of queued while the client is offline or behind its rate.
+     * Whether the message is dropped, not queued, while the client is offline or behind its rate.
      * The promise of a volatile message never rejects.
      */
     volatile?: boolean | undefined;

@@ -1,0 +1,68 @@
+/** Application with event maps, and one without, which the compiler checks. */
+
+import { createElement } from 'react';
+import { type ClientEvents, type Push, type Subscription, Switchboard } from 'switchboard-client';
+import { SwitchboardProvider, type SubscriptionStatus, useClient, useClientEvent, useEvents, useSubscription } from 'switchboard-client/react';
+
+interface Room {
+  cursor: { x: number; y: number };
+  line: string;
+  typing: undefined;
+}
+
+const client = new Switchboard<Room>('/ws');
+const room = client.subscribe('room:7');
+
+client.onEvent('line', (text) => text.length);
+room.onEvent('cursor', ({ x, y }, { from }) => [x + y, from?.user]);
+room.on('push', (push) => (push.event === 'cursor' ? push.data.x : 0));
+client.subscribe<{ price: number }>('prices').onEvent('price', (price) => price.toFixed());
+void room.publish('cursor', { x: 1, y: 2 }, { volatile: true });
+void room.publish('typing');
+// @ts-expect-error: there is no such event.
+room.onEvent('curser', () => undefined);
+// @ts-expect-error: the event needs data.
+void room.publish('line');
+// @ts-expect-error: the data belongs to another event.
+void client.publish('room:7', 'cursor', 'text');
+
+export const provider = createElement(SwitchboardProvider, { client });
+
+export function useRoom(): void {
+  const { publish } = useSubscription<Room>('room:7', { events: { line: (text) => text.length } });
+  void publish('line', 'text');
+  // @ts-expect-error: the data belongs to another event.
+  void publish('line', 7);
+  useEvents<Room>({ cursor: ({ x }) => x + 1 });
+  // @ts-expect-error: there is no such event.
+  useEvents<Room>({ curser: () => undefined });
+  useClient<Room>().onEvent('line', (text) => text.length);
+}
+
+// Without an event map every name is allowed, and data stays unknown.
+export const plain: Switchboard = client;
+export const plainRoom: Subscription = room;
+export const derived: ReturnType<typeof useClient> = plain;
+export const derivedRoom: ReturnType<Switchboard['subscribe']> = plainRoom;
+export const backAgain: [Switchboard, Subscription] = [derived, derivedRoom];
+export const instance: InstanceType<typeof Switchboard> = new Switchboard('/ws');
+
+export class Extended extends Switchboard {}
+export interface Stamped extends Push {
+  at: number;
+}
+export const pushOf = (push: ClientEvents['push']): Stamped => ({ ...push, at: 0 });
+
+void plain.publish('room:7', 'anything', 7);
+// @ts-expect-error: the data is unknown.
+plain.onEvent('anything', (data) => data.x);
+// @ts-expect-error: the data is unknown.
+new Switchboard('/ws').subscribe('room:7').on('push', ({ data }) => data.x);
+
+export function usePlainRoom(): SubscriptionStatus {
+  useClientEvent('push', (push: Push) => push.id);
+  useEvents({ anything: (data) => String(data) });
+  void useSubscription('room:7', { events: { line: (data) => String(data) } }).publish('other', 7);
+  void useSubscription('room:7', { onPush: (push: Push) => push.id }).publish('other', 7);
+  return useSubscription('room:7', { onPush: ({ event, data }) => [event?.length, data] });
+}
