@@ -1,4 +1,4 @@
 import js from '@eslint/js';
 import globals from 'globals';
 
-export default [{ ignores: ['types/'] }, js.configs.recommended, { languageOptions: { globals: globals.node } }];
+export default [{ ignores: ['dist/'] }, js.configs.recommended, { languageOptions: { globals: globals.node } }];

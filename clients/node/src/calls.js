@@ -10,6 +10,7 @@ import { json, segment } from './encoding.js';
 import { HandlerError, SwitchboardError } from './errors.js';
 import { NAMES } from './options.js';
 import { checkNames } from './spelling.js';
+import { userName } from './users.js';
 
 /** @import { CallOptions, Cluster } from './cluster.js' */
 
@@ -85,7 +86,7 @@ const NO_ROUTE = 'there is no route';
 /**
  * @param {Cluster} cluster
  * @param {'user' | 'connection'} kind
- * @param {string} name
+ * @param {import('./users.js').UserId} name
  * @param {{ event: string, data: unknown }} message
  * @param {UserCallOptions} [options]
  * @returns {Promise<CallResult>}
@@ -96,7 +97,7 @@ export async function callClient(cluster, kind, name, { event, data }, options =
   const { devices, deadlineMs, signal } = options;
   const waitMs = kind === 'user' ? milliseconds('waitMs', options.waitMs ?? 0, 0) : 0;
   const timeoutMs = milliseconds('timeoutMs', options.timeoutMs ?? TIMEOUT_MS, 1);
-  const path = `/v1/${kind}s/${segment(name)}/call`;
+  const path = `/v1/${kind}s/${segment(kind === 'user' ? userName(name) : /** @type {string} */ (name))}/call`;
   // The application may change `data` between two attempts.
   const fields = json({ event, data, devices, timeout_ms: timeoutMs }).subarray(1);
   const waitEnd = performance.now() + waitMs;

@@ -8,6 +8,11 @@ export { Watch } from './watch.js';
 export { WebhookVerifier } from './webhooks.js';
 
 /**
+ * @typedef {import('./access.js').Ban} Ban
+ * @typedef {import('./access.js').BanOptions} BanOptions
+ * @typedef {import('./access.js').BanResult} BanResult
+ * @typedef {import('./access.js').Logout} Logout
+ * @typedef {import('./access.js').LogoutOptions} LogoutOptions
  * @typedef {import('./calls.js').CallResult} CallResult
  * @typedef {import('./calls.js').ConnectionCallOptions} ConnectionCallOptions
  * @typedef {import('./calls.js').UserCallOptions} UserCallOptions
@@ -16,6 +21,8 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./events.js').Change} Change
  * @typedef {import('./events.js').ChangeType} ChangeType
  * @typedef {import('./events.js').Compacted} Compacted
+ * @typedef {import('./message-rules.js').MessageRule} MessageRule
+ * @typedef {import('./message-rules.js').MessageRuleOptions} MessageRuleOptions
  * @typedef {import('./messages.js').MessageRange} MessageRange
  * @typedef {import('./messages.js').Messages} Messages
  * @typedef {import('./messages.js').StoredMessage} StoredMessage
@@ -37,6 +44,7 @@ export { WebhookVerifier } from './webhooks.js';
  * @typedef {import('./service.js').Topic} Topic
  * @typedef {import('./service.js').User} User
  * @typedef {import('./tokens.js').Rights} Rights
+ * @typedef {import('./users.js').UserId} UserId
  * @typedef {import('./watch.js').WatchEvent} WatchEvent
  * @typedef {import('./watch.js').WatchOptions} WatchOptions
  */

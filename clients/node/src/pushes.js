@@ -4,7 +4,10 @@ import { SwitchboardError, errorOf, isTransient } from './errors.js';
 import { NAMES } from './options.js';
 import { checkNames } from './spelling.js';
 
-/** @import { Names } from './spelling.js' */
+/**
+ * @import { Names } from './spelling.js'
+ * @import { UserId } from './users.js'
+ */
 
 /**
  * @typedef {object} Push
@@ -21,11 +24,11 @@ import { checkNames } from './spelling.js';
 
 /**
  * Receiver of a push.
- * @typedef {{ user: string } | { connection: string } | { topic: string }
+ * @typedef {{ user: UserId } | { connection: string } | { topic: string }
  *   | { topics: readonly string[] } | { session: string } | { all: true }} Target
  */
 
-/** @typedef {Push & ({ user: string } | { connection: string } | { topic: string })} BatchItem */
+/** @typedef {Push & ({ user: UserId } | { connection: string } | { topic: string })} BatchItem */
 
 /**
  * `idempotencyKey` lets the application repeat the call; by default each call has a random one.

@@ -1,24 +1,30 @@
 /** Client of the HTTP API: pushes, calls, stored messages, lookups, control, and watches. */
 import { randomUUID } from 'node:crypto';
+import { banBody, logoutBody } from './access.js';
 import { callClient } from './calls.js';
 import { Cluster } from './cluster.js';
 import { camelCased, json, query, segment } from './encoding.js';
 import { SwitchboardError } from './errors.js';
 import { itemOf } from './gathering.js';
+import { ruleBody, ruleOf } from './message-rules.js';
 import { readMessages } from './messages.js';
 import { NAMES } from './options.js';
 import { checkPush, errorResult, itemResult, pushBody, pushResult, userResult } from './pushes.js';
 import { checkNames } from './spelling.js';
+import { byUser, optionalUserName, userName, userNames } from './users.js';
 import { Watch } from './watch.js';
 
 /**
+ * @import { Ban, BanOptions, BanResult, Logout, LogoutOptions } from './access.js'
  * @import { CallResult, ConnectionCallOptions, UserCallOptions } from './calls.js'
  * @import { CallOptions, ClusterSettings } from './cluster.js'
  * @import { Receiver } from './gathering.js'
+ * @import { MessageRule, MessageRuleOptions } from './message-rules.js'
  * @import { MessageRange } from './messages.js'
  * @import { Attempts, BatchItem, Offline, Push, PushOptions } from './pushes.js'
  * @import { PushResult, Refused, Unsettled, UserResult } from './pushes.js'
  * @import { Names } from './spelling.js'
+ * @import { UserId, UserKey } from './users.js'
  * @import { WatchOptions } from './watch.js'
  */
 
@@ -86,7 +92,7 @@ import { Watch } from './watch.js';
  * @property {number} [timeoutMs] maximum wait until the connections are gone; default 2,000
  */
 
-/** Members of a topic in one request. */
+/** Members of a topic, or bans, in one request. */
 const PAGE = 1000;
 
 /** Client of one cluster and app. Keep one for the whole process. */
@@ -101,12 +107,12 @@ export class Service {
 
   /**
    * Pushes to all connections of a user.
-   * @param {string} user
+   * @param {UserId} user
    * @param {Push} push
    * @param {PushOptions} [options]
    */
   async pushToUser(user, push, options) {
-    return this.#pushOne({ kind: 'user', name: user }, push, options, NAMES.toSome);
+    return this.#pushOne({ kind: 'user', name: userName(user) }, push, options, NAMES.toSome);
   }
 
   /**
@@ -166,17 +172,22 @@ export class Service {
 
   /**
    * Pushes one message to up to 10,000 users.
-   * @param {readonly string[]} users
+   * @template {UserId} U
+   * @param {readonly U[]} users
    * @param {Push} push
    * @param {PushOptions} [options]
-   * @returns {Promise<Map<string, UserResult>>}
+   * @returns {Promise<Map<UserKey<U>, UserResult>>}
    */
   async pushToUsers(users, push, options) {
     checkPush(push, options, NAMES.toSome);
-    const pushed = await this.#push('/v1/users:push', { users, ...pushBody(push) }, push.timeoutMs, options);
-    if ('outcome' in pushed) return new Map(users.map((user) => [user, pushed]));
+    const body = { users: userNames(users), ...pushBody(push) };
+    // The result for an object is under its text.
+    const keys = users.map((user) => (typeof user === 'object' ? /** @type {U} */ (userName(user)) : user));
+    const pushed = await this.#push('/v1/users:push', body, push.timeoutMs, options);
+    if ('outcome' in pushed) return byUser(keys, () => pushed);
     const { answer } = pushed;
-    return new Map(answer.results.map((/** @type {any} */ entry) => [entry.user, userResult(entry, answer, pushed)]));
+    const entries = new Map(answer.results.map((/** @type {any} */ entry) => [entry.user, entry]));
+    return byUser(keys, (name) => userResult(entries.get(name), answer, pushed));
   }
 
   /**
@@ -187,8 +198,8 @@ export class Service {
    */
   async pushBatch(items, options) {
     for (const item of items) checkPush(item, options, NAMES.item);
-    const body = (/** @type {Push & { user?: string, connection?: string, topic?: string }} */ item) => ({
-      user: item.user,
+    const body = (/** @type {Push & { user?: UserId, connection?: string, topic?: string }} */ item) => ({
+      user: optionalUserName(item.user),
       connection: item.connection,
       topic: item.topic,
       ...pushBody(item),
@@ -203,7 +214,7 @@ export class Service {
   /**
    * Calls the one connection of a user, and returns its answer, or the reason why there is none.
    * A call that may have reached a client is never repeated.
-   * @param {string} user
+   * @param {UserId} user
    * @param {string} event
    * @param {unknown} [data] any JSON value
    * @param {UserCallOptions} [options]
@@ -227,11 +238,11 @@ export class Service {
 
   /**
    * Reads the stored messages of a user. Each page has its own deadline.
-   * @param {string} user
+   * @param {UserId} user
    * @param {MessageRange & CallOptions} [options]
    */
   async userMessages(user, options) {
-    return this.#messages(`/v1/users/${segment(user)}/messages`, options);
+    return this.#messages(`${userPath(user)}/messages`, options);
   }
 
   /**
@@ -245,11 +256,11 @@ export class Service {
 
   /**
    * Deletes the stored messages of a user, and returns their number.
-   * @param {string} user
+   * @param {UserId} user
    * @param {CallOptions} [options]
    */
   async deleteUserMessages(user, options) {
-    return this.#deleteMessages(`/v1/users/${segment(user)}/messages`, options);
+    return this.#deleteMessages(`${userPath(user)}/messages`, options);
   }
 
   /**
@@ -263,23 +274,25 @@ export class Service {
 
   /**
    * Looks up a user.
-   * @param {string} user
+   * @param {UserId} user
    * @param {ReadOptions} [options]
    * @returns {Promise<User>}
    */
   async user(user, options) {
-    return userOf(await this.#read(`/v1/users/${segment(user)}`, options));
+    return userOf(await this.#read(userPath(user), options));
   }
 
   /**
    * Looks up at most 10,000 users at one revision.
-   * @param {readonly string[]} users
+   * @template {UserId} U
+   * @param {readonly U[]} users
    * @param {ReadOptions} [options]
-   * @returns {Promise<Map<string, User>>}
+   * @returns {Promise<Map<UserKey<U>, User>>}
    */
   async users(users, options) {
-    const { users: found, revision } = await this.#read('/v1/users:lookup', options, { body: { users } });
-    return new Map(users.map((user) => [user, userOf({ ...found[user], revision })]));
+    const body = { users: userNames(users) };
+    const { users: found, revision } = await this.#read('/v1/users:lookup', options, { body });
+    return byUser(users, (name) => userOf({ ...found[name], revision }));
   }
 
   /**
@@ -315,22 +328,16 @@ export class Service {
    */
   async members(topic, options) {
     const [members, unknown] = [/** @type {TopicMembers['members']} */ ([]), new Set()];
-    /** @type {string | undefined} */
-    let cursor;
-    do {
-      const page = await this.#read(`/v1/topics/${segment(topic)}/members`, options, {
-        parameters: { limit: PAGE, cursor },
-      });
+    for await (const page of this.#pages(`/v1/topics/${segment(topic)}/members`, options)) {
       members.push(...page.members);
       for (const gateway of page.unknown) unknown.add(gateway);
-      cursor = page.next_cursor;
-    } while (cursor);
+    }
     return { members, unknown: [...unknown] };
   }
 
   /**
    * Subscribes the current connections of a user to topics.
-   * @param {string} user
+   * @param {UserId} user
    * @param {readonly string[]} topics
    * @param {CallOptions} [options]
    * @returns {Promise<SubscriptionResult>}
@@ -342,7 +349,7 @@ export class Service {
 
   /**
    * Ends subscriptions of the current connections of a user.
-   * @param {string} user
+   * @param {UserId} user
    * @param {readonly string[]} topics
    * @param {CallOptions} [options]
    * @returns {Promise<SubscriptionResult>}
@@ -354,7 +361,7 @@ export class Service {
 
   /**
    * Closes the connections of a user. `pending` lists those that were not gone in time.
-   * @param {string} user
+   * @param {UserId} user
    * @param {Disconnect & CallOptions} [options]
    * @returns {Promise<{ disconnected: number, pending: string[], revision: number }>}
    */
@@ -371,13 +378,88 @@ export class Service {
   }
 
   /**
+   * Invalidates the tokens that a user has got so far, and closes the connections that have one.
+   * @param {UserId} user
+   * @param {LogoutOptions & CallOptions} [options]
+   * @returns {Promise<Logout>}
+   */
+  async logout(user, options = {}) {
+    checkNames(options, NAMES.logout);
+    return camelCased(await this.#control(user, 'logout', logoutBody(options), options));
+  }
+
+  /**
+   * Closes the connections of a user, and refuses new ones. Replaces an earlier ban.
+   * @param {UserId} user
+   * @param {BanOptions & CallOptions} [options]
+   * @returns {Promise<BanResult>}
+   */
+  async ban(user, options = {}) {
+    checkNames(options, NAMES.ban);
+    return this.#change('PUT', `/v1/bans/${segment(userName(user))}`, banBody(options), options, options.timeoutMs);
+  }
+
+  /**
+   * Lifts a ban. The result is false if the user was not banned.
+   * @param {UserId} user
+   * @param {CallOptions} [options]
+   */
+  async unban(user, options) {
+    return this.#remove(`/v1/bans/${segment(userName(user))}`, options);
+  }
+
+  /**
+   * Lists all bans in the order of their users, or the ban of one `user`. Each page of 1,000 has
+   * its own deadline.
+   * @param {ReadOptions & { user?: UserId }} [options]
+   * @returns {Promise<Ban[]>}
+   */
+  async bans(options = {}) {
+    checkNames(options, NAMES.bans);
+    const bans = [];
+    for await (const page of this.#pages('/v1/bans', options, { user: optionalUserName(options.user) }))
+      bans.push(...page.bans);
+    return bans;
+  }
+
+  /**
+   * Stores the messages of the topics and users that a rule names. Replaces the whole rule with
+   * this name.
+   * @param {string} name
+   * @param {MessageRuleOptions & CallOptions} rule
+   * @returns {Promise<MessageRule>}
+   */
+  async setMessageRule(name, rule) {
+    checkNames(rule, NAMES.rule);
+    return ruleOf(await this.#change('PUT', `/v1/message-rules/${segment(name)}`, ruleBody(rule), rule));
+  }
+
+  /**
+   * Deletes a rule. The result is false if there was none with this name.
+   * @param {string} name
+   * @param {CallOptions} [options]
+   */
+  async deleteMessageRule(name, options) {
+    return this.#remove(`/v1/message-rules/${segment(name)}`, options);
+  }
+
+  /**
+   * Lists the message rules in the order of their names.
+   * @param {ReadOptions} [options]
+   * @returns {Promise<MessageRule[]>}
+   */
+  async messageRules(options) {
+    return (await this.#read('/v1/message-rules', options)).rules.map(ruleOf);
+  }
+
+  /**
    * Starts a watch. Without `after`, it has every change after this call returns.
    * @param {WatchOptions} [options]
    */
   async watch(options = {}) {
     checkNames(options, NAMES.watch);
     // The lookup names a user that a key with patterns may see.
-    const after = options.after ?? (await this.user(options.user || options.prefix || '-')).revision;
+    const after = options.after ?? (await this.user(optionalUserName(options.user) || options.prefix || '-')).revision;
     return new Watch(this.#cluster, `${after}`, options);
   }
 
@@ -443,6 +525,22 @@ export class Service {
 
   /**
    * @param {string} path
+   * @param {ReadOptions | undefined} options
+   * @param {Record<string, string | undefined>} [filters]
+   * @returns {AsyncGenerator<any>}
+   */
+  async *#pages(path, options, filters) {
+    /** @type {string | undefined} */
+    let cursor;
+    do {
+      const page = await this.#read(path, options, { parameters: { ...filters, limit: PAGE, cursor } });
+      yield page;
+      cursor = page.next_cursor;
+    } while (cursor);
+  }
+
+  /**
+   * @param {string} path
    * @param {MessageRange & CallOptions} [options]
    */
   #messages(path, options = {}) {
@@ -458,21 +556,53 @@ export class Service {
    */
   async #deleteMessages(path, options = {}) {
     checkNames(options, NAMES.deletion);
-    const { deadlineMs, signal } = options;
-    return (await this.#cluster.call({ method: 'DELETE', path, changes: true, deadlineMs, signal })).answer.deleted;
+    return (await this.#change('DELETE', path, undefined, options)).deleted;
   }
 
   /**
-   * @param {string} user
+   * @param {string} path
+   * @param {CallOptions} [options]
+   * @returns {Promise<boolean>} whether the object existed
+   */
+  async #remove(path, options) {
+    checkNames(options, NAMES.removal);
+    try {
+      await this.#change('DELETE', path, undefined, options);
+      return true;
+    } catch (error) {
+      // An unknown route or app, and a proxy, answer 404 without `applied`.
+      if (error instanceof SwitchboardError && error.status === 404 && error.body.error.applied) return false;
+      throw error;
+    }
+  }
+
+  /**
+   * @param {UserId} user
    * @param {string} verb
    * @param {object} body
    * @param {CallOptions} [options]
    * @param {number} [waitMs]
    */
-  async #control(user, verb, body, { deadlineMs, signal } = {}, waitMs = 0) {
-    const request = { method: 'POST', path: `/v1/users/${segment(user)}/${verb}`, body: json(body), changes: true };
+  #control(user, verb, body, options, waitMs) {
+    return this.#change('POST', `${userPath(user)}/${verb}`, body, options, waitMs);
+  }
+
+  /**
+   * @param {string} method
+   * @param {string} path
+   * @param {object | undefined} body
+   * @param {CallOptions} [options]
+   * @param {number} [waitMs]
+   */
+  async #change(method, path, body, { deadlineMs, signal } = {}, waitMs = 0) {
+    const request = { method, path, body: body && json(body), changes: true };
     return (await this.#cluster.call({ ...request, waitMs, deadlineMs, signal })).answer;
   }
+}
+
+/** @param {UserId} user */
+function userPath(user) {
+  return `/v1/users/${segment(userName(user))}`;
 }
 
 /** @param {Freshness} options */

@@ -11,6 +11,7 @@ const UNIT = /(ms|millis|milliseconds|secs?|seconds|mins?|minutes|hours|pers|per
 const SYNONYMS = new Map(
   Object.entries({
     after: ['since', 'from', 'fromRevision', 'mark'],
+    ageMs: ['ageS', 'maxAge', 'ttl', 'ttlMs'],
     audience: ['aud'],
     devices: ['deviceId', 'deviceIds', 'onlyDevice', 'onlyDevices'],
     except: ['exclude', 'excluded', 'excludeConnections', 'exceptConnections', 'exceptId', 'excludeId', 'excludeIds'],
@@ -20,6 +21,7 @@ const SYNONYMS = new Map(
     max: ['maxConnections', 'connectionsMax'],
     since: ['after', 'from', 'position'],
     ttlMs: ['exp', 'expires', 'expiresIn', 'expiresAt', 'expiry', 'lifetime', 'maxAge'],
+    until: ['duration', 'durationMs', 'expires', 'expiresAt', 'expiresIn', 'ttl', 'ttlMs'],
   }),
 );
 

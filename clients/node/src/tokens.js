@@ -2,6 +2,9 @@
 import { KeyObject, createHmac, createPrivateKey, createSecretKey, sign } from 'node:crypto';
 import { NAMES } from './options.js';
 import { checkNames } from './spelling.js';
+import { userName, userNames } from './users.js';
+
+/** @import { UserId } from './users.js' */
 
 /** Shortest secret that a gateway accepts. */
 const SECRET_BYTES_MIN = 32;
@@ -31,7 +34,7 @@ const ALGORITHMS = new Map([
  * @property {readonly string[]} [topics] topics with which the connection starts
  * @property {readonly string[]} [subscribe] patterns of topics to which the client can subscribe
  * @property {readonly string[]} [publish] patterns of topics to which the client can publish
- * @property {readonly string[]} [follow] patterns of users whom the client can follow
+ * @property {readonly UserId[]} [follow] patterns of users whom the client can follow
  * @property {string} [device]
  * @property {Record<string, unknown>} [meta] metadata that lookups show
  * @property {'multi' | 'newest_wins' | 'oldest_wins'} [policy]
@@ -62,18 +65,19 @@ export class TokenSigner {
 
   /**
    * Token with which a user connects.
-   * @param {string} user
+   * @param {UserId} user
    * @param {Rights} [rights]
    */
   connection(user, rights = {}) {
     checkRights(rights, NAMES.rights);
-    const { ttlMs = 3_600_000, topics, subscribe, publish, follow, device, meta, policy, per, handover, max } = rights;
+    const { ttlMs = 3_600_000, topics, subscribe, publish, device, meta, policy, per, handover, max } = rights;
+    const follow = Array.isArray(rights.follow) ? userNames(rights.follow) : rights.follow;
     return this.#sign(user, ttlMs, { topics, subscribe, publish, follow, device, meta, policy, per, handover, max });
   }
 
   /**
    * Token with which a connected user subscribes to exactly this topic.
-   * @param {string} user
+   * @param {UserId} user
    * @param {string} topic
    * @param {{ ttlMs?: number }} [options] lifetime of the token; default 5 minutes
    */
@@ -84,18 +88,19 @@ export class TokenSigner {
   }
 
   /**
-   * @param {string} user
+   * @param {UserId} user
    * @param {number} ttlMs
    * @param {object} rights
    */
   #sign(user, ttlMs, rights) {
     if (user === '' || user === undefined || user === null) throw new TypeError('user: missing or empty');
+    const sub = Number.isSafeInteger(user) ? user : userName(user);
     // JSON writes other numbers as null.
     if (!Number.isFinite(ttlMs)) throw new TypeError('ttlMs: not a finite number');
     const now = Date.now();
     // With its fraction, `iat` tells a login from a logout in the same second.
     const times = { iat: now / 1000, exp: Math.ceil((now + ttlMs) / 1000) };
-    const signed = `${this.#header}.${encode({ sub: user, ...times, ...this.#claims, ...rights })}`;
+    const signed = `${this.#header}.${encode({ sub, ...times, ...this.#claims, ...rights })}`;
     const signature =
       this.#key.type === 'secret'
         ? createHmac('sha256', this.#key).update(signed).digest()
@@ -105,10 +110,11 @@ export class TokenSigner {
 }
 
 /**
- * Pattern that matches exactly this text. Use it for every name that goes into a pattern.
- * @param {string} text
+ * Pattern that matches exactly this name. Use it for every name that goes into a pattern.
+ * @param {UserId} name
  */
-export function escapePattern(text) {
+export function escapePattern(name) {
+  const text = userName(name);
   if (text.includes('{user}')) throw new TypeError('no pattern matches the text {user} itself');
   return text.replace(/[\\*]/g, '\\$&');
 }

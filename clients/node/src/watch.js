@@ -2,6 +2,7 @@
 import { backoff, pause } from './cluster.js';
 import { camelCased, query } from './encoding.js';
 import { SwitchboardError, isTransient } from './errors.js';
+import { optionalUserName } from './users.js';
 
 /** @import { Change, ChangeType, Compacted } from './events.js' */
 
@@ -9,7 +10,7 @@ import { SwitchboardError, isTransient } from './errors.js';
  * @typedef {object} WatchOptions
  * @property {string | number} [after] mark or revision after which the watch starts; default: now
  * @property {readonly ChangeType[]} [types] only these types
- * @property {string} [user] only this user
+ * @property {import('./users.js').UserId} [user] only this user
  * @property {string} [prefix] only users whose ID starts with this text
  * @property {number} [offlineAfterMs] grace period for `user.offline`
  * @property {AbortSignal} [signal] ends the watch, as `close` does
@@ -35,7 +36,7 @@ export class Watch {
   constructor(cluster, mark, { types, user, prefix, offlineAfterMs, signal }) {
     this.#cluster = cluster;
     this.#mark = mark;
-    this.#filters = { types: types?.join(','), user, prefix, offline_after_ms: offlineAfterMs };
+    this.#filters = { types: types?.join(','), user: optionalUserName(user), prefix, offline_after_ms: offlineAfterMs };
     if (!(signal instanceof AbortSignal)) return;
     if (signal.aborted) this.close();
     else signal.addEventListener('abort', () => this.close(), { once: true, signal: this.#closing.signal });

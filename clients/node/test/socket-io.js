@@ -1,12 +1,16 @@
 /** What the adapter for Socket.IO can do beyond Redis. `clients/conformance` compares the rest. */
 import assert from 'node:assert/strict';
+import { spawn } from 'node:child_process';
 import { randomUUID } from 'node:crypto';
 import { once } from 'node:events';
 import { createServer } from 'node:http';
+import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 import { Server } from 'socket.io';
 import { io as dial } from 'socket.io-client';
+import { Service, TokenSigner } from 'switchboard-service';
 import { Emitter, createAdapter } from 'switchboard-service/socket.io';
+import { WebSocket } from 'ws';
 import { LIMIT, PATIENCE_MS, apis, eventually, openRelay, range, service, untilOutcome } from './testbed.js';
 
 /**
@@ -223,4 +227,34 @@ test('without a cluster sockets connect, local emits arrive, and losses are coun
 test('a mistake in the settings is named', () => {
   assert.throws(() => createAdapter(/** @type {any} */ ({ api: apis })), /apis/);
   assert.throws(() => new Emitter({ apis, targeted: /** @type {any} */ ([/t:.*/]) }), /patterns/);
+});
+
+test('a message that a client of a gateway publishes is dropped and reported', LIMIT, async (t) => {
+  const flags = 'dev --ports=auto --directories=1 --gateways=1 --lease=60s'.split(' ');
+  const secret = randomUUID();
+  const env = { SWITCHBOARD_CLIENT_TOKEN_HMAC_SECRET_KEY: secret };
+  const cluster = spawn(process.env.SWITCHBOARD_PROGRAM ?? '', flags, { env, stdio: ['ignore', 'pipe', 'ignore'] });
+  const ended = once(cluster, 'exit');
+  try {
+    const [{ api, clients }] = JSON.parse((await once(createInterface(cluster.stdout), 'line'))[0]).gateways;
+    const own = new Service({ apis: `http://${api}`, attemptMs: PATIENCE_MS });
+    const { io, url, log } = await openServer(t, { apis: `http://${api}` });
+    const { got } = await connect(t, url, { rooms: ['t:room'] });
+    await eventually(async () => assert.equal((await own.topic('t:room')).gateways.length, 1));
+    await own.pushToTopic('t:room', { event: 'news', data: 1 });
+
+    const token = new TokenSigner({ secret }).connection('mallory', { publish: ['*'] });
+    const publisher = new WebSocket(`ws://${clients}/ws?token=${token}`);
+    await once(publisher, 'message');
+    publisher.send(JSON.stringify({ type: 'publish', topic: 't:room', event: 'news', data: 'forged' }));
+    await eventually(() => assert.match(log.join(), /clients publish, such as one of mallory to t:room/));
+    await own.pushToTopic('t:room', { event: 'news', data: 2 });
+    await got([['news', 1], ['news', 2]]);
+    publisher.terminate();
+    own.close();
+    await io.close();
+  } finally {
+    cluster.kill();
+    await ended;
+  }
 });

@@ -38,6 +38,10 @@ const CALLS = [
   [(more) => service.disconnect('a', more), ['device', 'exclude', 'connection', 'connectionId', 'timeout']],
   [(more) => service.subscribe('a', ['t'], more), ['device', 'devices', 'except', 'exclude', 'connection', 'ttl']],
   [(more) => service.unsubscribe('a', ['t'], more), ['device', 'devices', 'except']],
+  [(more) => service.logout('a', more), ['issued_before', 'device', 'except']],
+  [(more) => service.ban('banned', more), ['ttl', 'ttlMs', 'duration', 'expiresAt', 'untill', 'devices']],
+  [(more) => service.bans(more), ['users']],
+  [(more) => service.setMessageRule('r', { topics: ['stored'], ...more }), ['age', 'age_s', 'ttl', 'user']],
   [(more) => service.user('a', more), ['min_revision', 'maxStale', 'consistancy']],
   [(more) => service.members('t', more), ['maxStale']],
   [(more) => service.watch(more), ['type', 'users', 'since', 'offlineAfter']],
@@ -77,6 +81,22 @@ test('properties of the application, and near misses that change nothing, are ig
   const both = { data: 1, devices: ['web'], device: 'web', ttlMs: 0, idempotencyKey: 'one object for both' };
   assert.equal((await service.pushToUser('a', both, both)).outcome, 'offline');
   assert.equal((await service.pushToTopic('t', { data: 1, user: 'the author' })).outcome, 'offline');
+});
+
+test('a time that JSON would write as null is refused', async () => {
+  for (const until of [new Date(NaN), NaN, 60_000]) await refuses(() => service.ban('a', { until }), 'until');
+  await refuses(() => service.setMessageRule('r', { topics: ['stored'], ageMs: NaN }), 'ageMs');
+  const until = new Date('2100-01-31');
+  assert.equal((await service.ban('banned', { until })).until, until.toISOString());
+});
+
+test('a user is an integer, or an object with a text of its own', async () => {
+  const objectId = { toString: () => 'f00d' };
+  const found = await service.users([7, 2n ** 64n, '7', objectId]);
+  assert.deepEqual([7, 2n ** 64n, '7', objectId].map((id) => found.get(id).user), ['7', `${2n ** 64n}`, '7', 'f00d']);
+  assert.deepEqual([...(await service.pushToUsers([7, objectId], { data: 1 })).keys()], [7, 'f00d']);
+  for (const user of [2 ** 53, NaN, true, undefined, new Date(), Promise.resolve(7), Object.create(null)])
+    await refuses(() => service.pushToUser(user, { data: 1 }), 'user: expected');
 });
 
 test('a signal ends a watch', async () => {

@@ -15,6 +15,8 @@ const TIMEOUT_MS = 1900;
  * @typedef {object} Message
  * @property {string} [event]
  * @property {string} [topic] topic through which the client gets the message
+ * @property {{ user: string, connection: string }} [from] verified sender of a message that a
+ *   client has published. A push of a service never has it
  * @property {unknown} [data] any JSON value; on the session stream also bytes, in a `Buffer`
  * @property {string} [data_b64] with a `deliverUrl`: bytes in base64, in place of `data`
  */

@@ -163,8 +163,9 @@ export class Dispatcher {
  * @param {string} [topic]
  * @returns {Message}
  */
-function messageOf({ event, data, data_b64 }, topic) {
-  return topic === undefined ? { event, data, data_b64 } : { event, topic, data, data_b64 };
+function messageOf({ event, data, data_b64, from }, topic) {
+  const message = topic === undefined ? { event, data, data_b64 } : { event, topic, data, data_b64 };
+  return from ? { ...message, from } : message;
 }
 
 /**

@@ -8,6 +8,7 @@ import { NAMES } from '../options.js';
 import { checkPush } from '../pushes.js';
 import { Service } from '../service.js';
 import { checkNames } from '../spelling.js';
+import { userName } from '../users.js';
 import { Dispatcher } from './dispatch.js';
 import { HttpLink } from './http-link.js';
 import { Log } from './log.js';
@@ -22,6 +23,7 @@ import { topicError } from './topics.js';
  * @import { CallOptions, ClusterSettings } from '../cluster.js'
  * @import { Push, PushResult, Target } from '../pushes.js'
  * @import { Names } from '../spelling.js'
+ * @import { UserId } from '../users.js'
  * @import { Client, Message } from './deliveries.js'
  * @import { Anonymous, RegisterOptions, Registration } from './registration.js'
  * @import { EncodedPush } from './stream-pushes.js'
@@ -152,7 +154,7 @@ export class Registry {
 
   /**
    * Registers the user of a new socket. Throws a `TypeError` for an invalid user or option.
-   * @param {string} user 1 to 255 bytes
+   * @param {UserId} user 1 to 255 bytes
    * @param {Client} client
    * @param {RegisterOptions} [options]
    * @returns {Registration}
@@ -160,7 +162,7 @@ export class Registry {
   register(user, client, options = {}) {
     if (this.#session.isClosed) throw new Error('the registry is closed');
     checkNames(options, NAMES.registration);
-    const entry = new Entry(this.#serial + 1, user, client, options);
+    const entry = new Entry(this.#serial + 1, userName(user), client, options);
     this.#serial++;
     this.#session.add(entry);
     this.start();
@@ -237,7 +239,7 @@ export class Registry {
 
   /**
    * Pushes to all connections of a user. For all pushes, the key needs the role `push`.
-   * @param {string} user
+   * @param {UserId} user
    * @param {Push} push
    * @param {OwnPushOptions} [options]
    */
@@ -297,7 +299,7 @@ export class Registry {
   /**
    * Calls the one connection of a user, and returns its answer, or the reason why there is none.
    * The key needs the role `push`.
-   * @param {string} user
+   * @param {UserId} user
    * @param {string} event
    * @param {unknown} [data] any JSON value
    * @param {UserCallOptions} [options]
@@ -348,6 +350,7 @@ export class Registry {
   #push(target, push, options, names) {
     try {
       checkPush(push, options, names, NAMES.ownPushOptions);
+      if ('user' in target) target = { user: userName(target.user) };
       if (!Object.values(target)[0]) throw new TypeError('a name is missing or empty');
       this.start();
       if (!this.#session.isClosed) return this.#link.push(target, push, options);

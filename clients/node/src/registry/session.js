@@ -359,7 +359,7 @@ export class Session {
     if (!entry) return;
     if (error) {
       entry.owner = error.owner;
-      this.#evict(entry, error.temporary ? 1013 : 4004, error.code);
+      this.#evict(entry, closeCodeOf(error), error.code);
     } else if (granted) {
       // Between two sessions, and before the first grant, no push was sent here.
       if (entry.served && !entry.granted) this.#behind.add(entry);
@@ -409,4 +409,13 @@ export class Session {
  */
 function registration({ serial, since, fields }) {
   return { op: 'register', serial, since, ...fields };
+}
+
+/**
+ * Close code of a refused socket. A user at the connection limit may come back, as at a gateway.
+ * @param {{ code: string, temporary?: boolean }} error
+ */
+function closeCodeOf({ code, temporary }) {
+  if (code === 'connection_limit') return 4105;
+  return temporary ? 1013 : 4004;
 }

@@ -164,6 +164,19 @@ export class Hub {
     });
   }
 
+  /**
+   * Reports a message that a client of a gateway has published. An event has no place for its
+   * sender, so the receivers would take it for an emit of a server.
+   * @param {import('../registry/deliveries.js').Message} push
+   * @returns {boolean} whether the push is such a message, which the caller must drop
+   */
+  dropsPublished({ from, topic }) {
+    if (!from) return false;
+    const line = `the adapter drops messages that clients publish, such as one of ${from.user} to ${topic}`;
+    this.internals.log.refusal('published', new SwitchboardError('forbidden', line));
+    return true;
+  }
+
   async #start() {
     const holder = this.#holder(() => {
       this.tellMissed([...this.#namespaces.values()].flatMap((namespace) => [...namespace.localSockets()]));
@@ -239,9 +252,10 @@ export class Hub {
     return result?.outcome === 'offline';
   }
 
-  /** @param {{ event?: string, data?: unknown }} push */
-  #receive({ event, data }) {
-    if (event !== EVENT || !Array.isArray(data)) return;
+  /** @param {import('../registry/deliveries.js').Message} push */
+  #receive(push) {
+    const { event, data } = push;
+    if (this.dropsPublished(push) || event !== EVENT || !Array.isArray(data)) return;
     for (const message of data) {
       try {
         const whole = message.kind === 'part' ? this.#reassembly.add(message.data) : message;

@@ -16,7 +16,7 @@ import { JOIN_WITHIN_MS, roomOf } from './routes.js';
 const CONNECTIONS_MAX = 2 ** 32 - 1;
 
 /** Close codes after which the client should connect again. */
-const TEMPORARY = [1001, 1012, 1013];
+const TEMPORARY = [1001, 1012, 1013, 4105];
 
 export class Member {
   #hub;
@@ -135,6 +135,7 @@ export class Member {
    * @returns {boolean | Promise<boolean>}
    */
   push(message) {
+    if (this.#hub.dropsPublished(message)) return false;
     if (this.#isEarly) return this.#later().then(() => this.push(message));
     return !this.#hasEnded && this.#socket.emit(message.event || 'message', message.data);
   }
