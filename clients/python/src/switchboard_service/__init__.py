@@ -1,12 +1,14 @@
 """Switchboard for services: tokens, pushes, calls, lookups, watches, webhooks, and a registry."""
 
+from ._access import Ban, BanResult, Logout
 from ._async_service import AsyncService
 from ._calls import CallError, CallNotSent, CallReply, CallResult, CallUnknown, Candidate
-from ._clients import AcknowledgingClient, Client, Message, SubscribingClient
+from ._clients import AcknowledgingClient, Client, Message, Publisher, SubscribingClient
 from ._control import Disconnection, Subscription, SubscriptionRefusal
 from ._errors import HandlerError, SwitchboardError
 from ._events import Change, ChangeType, Compacted
 from ._lookups import Connection, Member, Members, Topic, User
+from ._message_rules import MessageRule
 from ._messages import Messages, StoredMessage
 from ._open_calls import AnsweringClient, IncomingCall
 from ._options import BatchItem
@@ -15,6 +17,7 @@ from ._registrations import Owner, Registration
 from ._registry import Registry
 from ._service import Service
 from ._tokens import TokenSigner, escape_pattern
+from ._users import UserId
 from ._watch import AsyncWatch, Watch
 from ._webhooks import WebhookVerifier
 
@@ -23,6 +26,8 @@ __all__ = [
     "AnsweringClient",
     "AsyncService",
     "AsyncWatch",
+    "Ban",
+    "BanResult",
     "BatchItem",
     "CallError",
     "CallNotSent",
@@ -38,12 +43,15 @@ __all__ = [
     "Disconnection",
     "HandlerError",
     "IncomingCall",
+    "Logout",
     "Member",
     "Members",
     "Message",
+    "MessageRule",
     "Messages",
     "Offline",
     "Owner",
+    "Publisher",
     "PushResult",
     "Receipt",
     "Refused",
@@ -60,6 +68,7 @@ __all__ = [
     "Topic",
     "Unsettled",
     "User",
+    "UserId",
     "Watch",
     "WebhookVerifier",
     "escape_pattern",

@@ -3,18 +3,25 @@
 from collections.abc import Iterable
 from typing import Self, Unpack
 
-from . import _calls, _control, _lookups, _messages, _pushes, _watch
+from . import _access, _calls, _control, _lookups, _message_rules, _messages, _pushes, _watch
+from ._access import Ban, BanResult, Logout
 from ._calls import CallResult
 from ._control import Disconnection, Subscription
+from ._encoding import Encoder
 from ._failover import ATTEMPT, Cluster
 from ._lookups import Connection, Members, Topic, User
+from ._message_rules import MessageRule
 from ._messages import Messages
 from ._options import (
+    BanListOptions,
+    BanOptions,
     BatchItem,
     BatchOptions,
     CallOptions,
     ConnectionCallOptions,
     DisconnectOptions,
+    LogoutOptions,
+    MessageRuleOptions,
     PushOptions,
     RangeOptions,
     ReadOptions,
@@ -23,6 +30,7 @@ from ._options import (
 )
 from ._pushes import PushResult, Refused
 from ._transport import AsyncTransport
+from ._users import AnyUser, UserId, user_name
 from ._watch import AsyncWatch
 
 
@@ -39,49 +47,54 @@ class AsyncService:
         ca: str | None = None,
         deadline: float | None = None,
         attempt: float = ATTEMPT,
+        encoder: Encoder | None = None,
     ) -> None:
         """`apis` are URLs of some processes, and `ca` certificate authorities in PEM. `deadline`
         limits all attempts of a call, and `attempt` each of them, in seconds. The default
-        deadline is 10 s, and 20 s for a push."""
-        self._transport = AsyncTransport(Cluster(apis, key, app, deadline, attempt), ca)
+        deadline is 10 s, and 20 s for a push. `encoder` replaces values in `data` that JSON
+        lacks."""
+        self._transport = AsyncTransport(Cluster(apis, key, app, deadline, attempt, encoder), ca)
+        self._encoder = encoder
 
-    async def push_to_user(self, user: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
+    async def push_to_user(self, user: UserId, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes a JSON value, or bytes, to all connections of a user."""
-        return await self._transport.run(_pushes.to_one(("user", user), data, options))
+        return await self._transport.run(_pushes.to_one(("user", user_name(user)), data, options, self._encoder))
 
     async def push_to_connection(self, connection: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes to one connection."""
-        return await self._transport.run(_pushes.to_one(("connection", connection), data, options))
+        return await self._transport.run(_pushes.to_one(("connection", connection), data, options, self._encoder))
 
     async def push_to_topic(self, topic: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes to the subscribers of a topic."""
-        return await self._transport.run(_pushes.to_one(("topic", topic), data, options))
+        return await self._transport.run(_pushes.to_one(("topic", topic), data, options, self._encoder))
 
     async def push_to_topics(self, topics: Iterable[str], data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes to the subscribers of up to 256 topics, once to each. Nothing is stored."""
-        return await self._transport.run(_pushes.to_topics(topics, data, options))
+        return await self._transport.run(_pushes.to_topics(topics, data, options, self._encoder))
 
     async def push_to_session(self, session: str, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes to the process that holds a session on a stream, not to its clients."""
-        return await self._transport.run(_pushes.to_session(session, data, options))
+        return await self._transport.run(_pushes.to_session(session, data, options, self._encoder))
 
     async def broadcast(self, data: object, **options: Unpack[PushOptions]) -> PushResult:
         """Pushes to every connection."""
-        return await self._transport.run(_pushes.to_everybody(data, options))
+        return await self._transport.run(_pushes.to_everybody(data, options, self._encoder))
 
     async def push_to_users(
-        self, users: Iterable[str], data: object, **options: Unpack[PushOptions]
-    ) -> dict[str, PushResult | Refused]:
+        self, users: Iterable[AnyUser], data: object, **options: Unpack[PushOptions]
+    ) -> dict[AnyUser, PushResult | Refused]:
         """Pushes one message to up to 10,000 users."""
-        return await self._transport.run(_pushes.to_users(users, data, options))
+        return await self._transport.run(_pushes.to_users(users, data, options, self._encoder))
 
     async def push_batch(
         self, items: Iterable[BatchItem], **options: Unpack[BatchOptions]
     ) -> list[PushResult | Refused]:
         """Sends up to 1,000 messages in order, and returns a result for each."""
-        return await self._transport.run(_pushes.batch(items, options))
+        return await self._transport.run(_pushes.batch(items, options, self._encoder))
 
-    async def call(self, user: str, event: str, data: object = None, **options: Unpack[UserCallOptions]) -> CallResult:
+    async def call(
+        self, user: UserId, event: str, data: object = None, **options: Unpack[UserCallOptions]
+    ) -> CallResult:
         """Calls the one connection of a user, and returns its answer, or the reason why there is
         none. A call that may have reached a client is never repeated."""
         return await self._transport.call_client(_calls.to_user(self._transport.cluster, user, event, data, options))
@@ -93,27 +106,27 @@ class AsyncService:
         call = _calls.to_connection(self._transport.cluster, connection, event, data, options)
         return await self._transport.call_client(call)
 
-    async def user_messages(self, user: str, **options: Unpack[RangeOptions]) -> Messages:
+    async def user_messages(self, user: UserId, **options: Unpack[RangeOptions]) -> Messages:
         """Reads the stored messages of a user. Each page has its own deadline."""
-        return await self._read(_messages.Reader("users", user, options))
+        return await self._read(_messages.Reader("users", user_name(user), options))
 
     async def topic_messages(self, topic: str, **options: Unpack[RangeOptions]) -> Messages:
         """Reads the stored messages of a topic. Each page has its own deadline."""
         return await self._read(_messages.Reader("topics", topic, options))
 
-    async def delete_user_messages(self, user: str, **options: Unpack[CallOptions]) -> int:
+    async def delete_user_messages(self, user: UserId, **options: Unpack[CallOptions]) -> int:
         """Deletes the stored messages of a user, and returns their number."""
-        return await self._transport.run(_messages.delete("users", user, options))
+        return await self._transport.run(_messages.delete("users", user_name(user), options))
 
     async def delete_topic_messages(self, topic: str, **options: Unpack[CallOptions]) -> int:
         """Deletes the stored messages of a topic, and returns their number."""
         return await self._transport.run(_messages.delete("topics", topic, options))
 
-    async def user(self, user: str, **options: Unpack[ReadOptions]) -> User:
+    async def user(self, user: UserId, **options: Unpack[ReadOptions]) -> User:
         """Looks up a user."""
         return await self._transport.run(_lookups.user(user, options))
 
-    async def users(self, users: Iterable[str], **options: Unpack[ReadOptions]) -> dict[str, User]:
+    async def users(self, users: Iterable[AnyUser], **options: Unpack[ReadOptions]) -> dict[AnyUser, User]:
         """Looks up at most 10,000 users at one revision."""
         return await self._transport.run(_lookups.users(users, options))
 
@@ -132,17 +145,49 @@ class AsyncService:
             pass
         return found
 
-    async def subscribe(self, user: str, topics: Iterable[str], **options: Unpack[CallOptions]) -> Subscription:
+    async def subscribe(self, user: UserId, topics: Iterable[str], **options: Unpack[CallOptions]) -> Subscription:
         """Subscribes the current connections of a user to topics."""
         return await self._transport.run(_control.subscription(user, "subscribe", topics, options))
 
-    async def unsubscribe(self, user: str, topics: Iterable[str], **options: Unpack[CallOptions]) -> Subscription:
+    async def unsubscribe(self, user: UserId, topics: Iterable[str], **options: Unpack[CallOptions]) -> Subscription:
         """Ends subscriptions of the current connections of a user."""
         return await self._transport.run(_control.subscription(user, "unsubscribe", topics, options))
 
-    async def disconnect(self, user: str, **options: Unpack[DisconnectOptions]) -> Disconnection:
+    async def disconnect(self, user: UserId, **options: Unpack[DisconnectOptions]) -> Disconnection:
         """Closes the connections of a user."""
         return await self._transport.run(_control.disconnect(user, options))
+
+    async def logout(self, user: UserId, **options: Unpack[LogoutOptions]) -> Logout:
+        """Invalidates the tokens that a user has got so far, and closes their connections."""
+        return await self._transport.run(_access.logout(user, options))
+
+    async def ban(self, user: UserId, **options: Unpack[BanOptions]) -> BanResult:
+        """Closes the connections of a user, and refuses new ones. Replaces an earlier ban."""
+        return await self._transport.run(_access.ban(user, options))
+
+    async def unban(self, user: UserId, **options: Unpack[CallOptions]) -> bool:
+        """Lifts a ban. Returns False if the user was not banned."""
+        return await self._transport.run(_access.unban(user, options))
+
+    async def bans(self, **options: Unpack[BanListOptions]) -> list[Ban]:
+        """Lists all bans in the order of their users. Each page of 1,000 has its own deadline."""
+        found, cursor = list[Ban](), None
+        while cursor := await self._transport.run(_access.bans_page(cursor, found, options)):
+            pass
+        return found
+
+    async def set_message_rule(self, name: str, **options: Unpack[MessageRuleOptions]) -> MessageRule:
+        """Stores the messages of the topics and users that a rule names. Replaces the whole rule
+        with this name."""
+        return await self._transport.run(_message_rules.put(name, options))
+
+    async def delete_message_rule(self, name: str, **options: Unpack[CallOptions]) -> bool:
+        """Deletes a rule. Returns False if there was none with this name."""
+        return await self._transport.run(_message_rules.delete(name, options))
+
+    async def message_rules(self, **options: Unpack[ReadOptions]) -> list[MessageRule]:
+        """Lists the message rules in the order of their names."""
+        return await self._transport.run(_message_rules.read_all(options))
 
     async def watch(self, **options: Unpack[WatchOptions]) -> AsyncWatch:
         """Starts a watch. Without `after`, it has every change after this call returns."""

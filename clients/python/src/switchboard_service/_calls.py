@@ -15,6 +15,7 @@ from ._encoding import Json, encode, listed, present, segment
 from ._errors import HandlerError, SwitchboardError
 from ._failover import DEADLINE, Call, Cluster, backoff
 from ._options import ConnectionCallOptions, UserCallOptions, check
+from ._users import UserId, user_segment
 
 TIMEOUT, SECONDS_MAX = 30.0, 300.0
 """Default of `timeout`, and maximum of `timeout` and `wait`, as in the API."""
@@ -112,7 +113,7 @@ class ClientCall:
         self._timeout = _seconds("timeout", options.get("timeout"), default=TIMEOUT, least=0.001)
         terms = present({"devices": listed(options.get("devices")), "timeout_ms": round(self._timeout * 1000)})
         # The application may change `data` between two attempts.
-        self._fields = encode({"event": event, "data": data, **terms}).removeprefix(b"{")
+        self._fields = encode({"event": event, "data": data, **terms}, cluster.encoder).removeprefix(b"{")
         self._wait_end = time.monotonic() + self._wait
         deadlines = options.get("deadline"), cluster.deadline, DEADLINE
         self._end = self._wait_end + next(deadline for deadline in deadlines if deadline is not None)
@@ -161,9 +162,9 @@ class ClientCall:
         return CallNotSent(chosen.reason, _restated(chosen.error, chosen.error.code, message))
 
 
-def to_user(cluster: Cluster, user: str, event: str, data: object, options: UserCallOptions) -> ClientCall:
+def to_user(cluster: Cluster, user: UserId, event: str, data: object, options: UserCallOptions) -> ClientCall:
     check(options, UserCallOptions)
-    return ClientCall(cluster, f"/v1/users/{segment(user)}/call", event, data, options)
+    return ClientCall(cluster, f"/v1/users/{user_segment(user)}/call", event, data, options)
 
 
 def to_connection(cluster: Cluster, name: str, event: str, data: object, options: ConnectionCallOptions) -> ClientCall:

@@ -9,8 +9,18 @@ from ._trouble import log
 T = TypeVar("T")
 
 
-class Message(TypedDict, total=False):
-    """Push as the cluster sends it."""
+class Publisher(TypedDict):
+    """Verified sender of a message that a client has published."""
+
+    user: str
+    connection: str
+
+
+_Origin = TypedDict("_Origin", {"from": Publisher}, total=False)
+
+
+class Message(_Origin, total=False):
+    """Push as the cluster sends it. Only a message that a client has published has `from`."""
 
     event: str
     topic: str

@@ -4,9 +4,11 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
-from ._encoding import Json, decode, encode, listed, milliseconds, present, segment
+from ._encoding import Json, decode, encode, listed, milliseconds, present
+from ._errors import SwitchboardError
 from ._failover import Call
 from ._options import CallOptions, DisconnectOptions, check
+from ._users import UserId, user_segment
 
 T = TypeVar("T")
 
@@ -40,7 +42,7 @@ class Disconnection:
 
 
 def subscription(
-    user: str, verb: Literal["subscribe", "unsubscribe"], topics: Iterable[str], options: CallOptions
+    user: UserId, verb: Literal["subscribe", "unsubscribe"], topics: Iterable[str], options: CallOptions
 ) -> Call[Subscription]:
     check(options, CallOptions)
 
@@ -49,10 +51,10 @@ def subscription(
             Subscription, answer, refused=[decode(SubscriptionRefusal, one) for one in answer.get("refused", [])]
         )
 
-    return _change(user, verb, {"topics": listed(topics)}, read, options)
+    return change("POST", f"/v1/users/{user_segment(user)}/{verb}", {"topics": listed(topics)}, read, options)
 
 
-def disconnect(user: str, options: DisconnectOptions) -> Call[Disconnection]:
+def disconnect(user: UserId, options: DisconnectOptions) -> Call[Disconnection]:
     check(options, DisconnectOptions)
     body = {
         "code": options.get("code"),
@@ -61,13 +63,27 @@ def disconnect(user: str, options: DisconnectOptions) -> Call[Disconnection]:
         "except": listed(options.get("exclude")),
         "timeout_ms": milliseconds(options.get("timeout")),
     }
-    return _change(user, "disconnect", present(body), lambda answer: decode(Disconnection, answer), options)
+    path = f"/v1/users/{user_segment(user)}/disconnect"
+    return change("POST", path, present(body), lambda answer: decode(Disconnection, answer), options)
 
 
-def _change(user: str, verb: str, body: Json, read: Callable[[Json], T], options: CallOptions) -> Call[T]:
+def removal(path: str, options: CallOptions) -> Call[bool]:
+    """Deletion whose result says whether the object existed."""
+    check(options, CallOptions)
+
+    def recover(error: SwitchboardError) -> bool:
+        # An unknown route or app, and a proxy, answer 404 without `applied`.
+        if error.status != 404 or "applied" not in error.body["error"]:
+            raise error
+        return False
+
+    return Call("DELETE", path, lambda _, lost: True, recover, changes=True, deadline=options.get("deadline"))
+
+
+def change(method: str, path: str, body: Json, read: Callable[[Json], T], options: CallOptions) -> Call[T]:
     return Call(
-        "POST",
-        f"/v1/users/{segment(user)}/{verb}",
+        method,
+        path,
         lambda answer, _: read(answer),
         body=encode(body),
         changes=True,

@@ -2,11 +2,20 @@
 
 import dataclasses
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import suppress
+from datetime import date, time
+from decimal import Decimal
+from enum import Enum
+from functools import partial
 from typing import Any, TypeVar
 from urllib.parse import quote, urlencode
+from uuid import UUID
 
 Json = dict[str, Any]
+
+Encoder = Callable[[Any], object]
+"""Replacement of a value that JSON lacks. With a `TypeError` it leaves the value to the library."""
 
 T = TypeVar("T")
 
@@ -30,7 +39,7 @@ def present(fields: Mapping[str, object]) -> Json:
     return {name: value for name, value in fields.items() if value is not None}
 
 
-def listed(names: Iterable[str] | None) -> list[str] | None:
+def listed(names: Iterable[T] | None) -> list[T] | None:
     """Names as a list. A single name would become a list of its characters."""
     if isinstance(names, str):
         raise TypeError(f"expected a list of names, not the text {names!r}")
@@ -41,10 +50,37 @@ def milliseconds(seconds: float | None) -> int | None:
     return None if seconds is None else round(seconds * 1000)
 
 
-def encode(value: object) -> bytes:
+def encode(value: object, encoder: Encoder | None = None) -> bytes:
     """JSON in UTF-8, with lone surrogates as escapes."""
-    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+    replace = partial(_replacement, encoder)
+    text = json.dumps(value, ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=replace)
     return text.encode(errors="backslashreplace")
+
+
+def plain(value: object, encoder: Encoder | None) -> Any:
+    """Copy of a value that has only the types of JSON."""
+    return json.loads(encode(value, encoder))
+
+
+def _replacement(encoder: Encoder | None, value: Any) -> object:
+    if encoder:
+        with suppress(TypeError):
+            # An encoder may also return a value that it does not know.
+            if (replacement := encoder(value)) is not value:
+                return replacement
+    match value:
+        case date() | time():
+            return value.isoformat()
+        case UUID() | Decimal():
+            return str(value)
+        case Enum():
+            return value.value
+    # Pydantic is known by its method, so it needs no import. FastAPI also writes the aliases.
+    if hasattr(type(value), "model_dump"):
+        return value.model_dump(mode="json", by_alias=True)
+    if dataclasses.is_dataclass(type(value)):
+        return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
+    raise TypeError(f"Object of type {type(value).__name__} is not JSON serializable; an `encoder` can replace it")
 
 
 def decode(kind: type[T], body: Json, **more: object) -> T:

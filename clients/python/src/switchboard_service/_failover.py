@@ -9,7 +9,7 @@ from typing import Any, Generic, TypeVar
 
 import httpx
 
-from ._encoding import present
+from ._encoding import Encoder, present
 from ._errors import SwitchboardError, is_transient
 from ._gathering import Item
 
@@ -87,7 +87,13 @@ class Cluster:
     """HTTP APIs of one cluster."""
 
     def __init__(
-        self, apis: str | Iterable[str], key: str | None, app: str | None, deadline: float | None, attempt: float
+        self,
+        apis: str | Iterable[str],
+        key: str | None,
+        app: str | None,
+        deadline: float | None,
+        attempt: float,
+        encoder: Encoder | None = None,
     ) -> None:
         # `X-API-Key` leaves `Authorization` to the credentials of a proxy in the URL.
         texts = {"Content-Type": "application/json", "X-API-Key": key.strip() if key else None, "Switchboard-App": app}
@@ -97,6 +103,8 @@ class Cluster:
         if not self._endpoints:
             raise ValueError("apis: at least one URL is needed")
         self.deadline, self.attempt = deadline, attempt
+        self.encoder = encoder
+        """Encoder for the data of pushes and calls."""
         self._preferred = 0
 
     @property

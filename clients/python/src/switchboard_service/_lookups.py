@@ -8,9 +8,10 @@ from ._encoding import Json, decode, encode, listed, milliseconds, query, segmen
 from ._errors import SwitchboardError
 from ._failover import Call
 from ._options import ReadOptions, check
+from ._users import AnyUser, UserId, user_name, user_segment
 
 PAGE = 1000
-"""Members of a topic in one request."""
+"""Members of a topic, or bans, in one request."""
 
 T = TypeVar("T")
 
@@ -67,17 +68,18 @@ class Members:
     """Gateways that have subscribers and can't name them."""
 
 
-def user(name: str, options: ReadOptions) -> Call[User]:
-    return _read(f"/v1/users/{segment(name)}", options, _user_of)
+def user(name: UserId, options: ReadOptions) -> Call[User]:
+    return lookup(f"/v1/users/{user_segment(name)}", options, _user_of)
 
 
-def users(names: Iterable[str], options: ReadOptions) -> Call[dict[str, User]]:
-    wanted = listed(names) or []
+def users(ids: Iterable[AnyUser], options: ReadOptions) -> Call[dict[AnyUser, User]]:
+    wanted = [(one, user_name(one)) for one in listed(ids) or []]
 
-    def read(answer: Json) -> dict[str, User]:
-        return {name: _user_of({**answer["users"][name], "revision": answer["revision"]}) for name in wanted}
+    def read(answer: Json) -> dict[AnyUser, User]:
+        return {one: _user_of({**answer["users"][name], "revision": answer["revision"]}) for one, name in wanted}
 
-    return replace(_read("/v1/users:lookup", options, read), method="POST", body=encode({"users": wanted}))
+    body = encode({"users": [name for _, name in wanted]})
+    return replace(lookup("/v1/users:lookup", options, read), method="POST", body=body)
 
 
 def connection(name: str, options: ReadOptions) -> Call[Connection | None]:
@@ -86,12 +88,12 @@ def connection(name: str, options: ReadOptions) -> Call[Connection | None]:
             raise error
 
     path = f"/v1/connections/{segment(name)}"
-    call: Call[Connection | None] = _read(path, options, lambda answer: decode(Connection, answer))
+    call: Call[Connection | None] = lookup(path, options, lambda answer: decode(Connection, answer))
     return replace(call, recover=recover)
 
 
 def topic(name: str, options: ReadOptions) -> Call[Topic]:
-    return _read(f"/v1/topics/{segment(name)}", options, lambda answer: decode(Topic, answer))
+    return lookup(f"/v1/topics/{segment(name)}", options, lambda answer: decode(Topic, answer))
 
 
 def members_page(name: str, cursor: str | None, found: Members, options: ReadOptions) -> Call[str | None]:
@@ -102,7 +104,7 @@ def members_page(name: str, cursor: str | None, found: Members, options: ReadOpt
         found.unknown.extend(gateway for gateway in page["unknown"] if gateway not in found.unknown)
         return page.get("next_cursor")
 
-    return _read(f"/v1/topics/{segment(name)}/members", options, read, limit=PAGE, cursor=cursor)
+    return lookup(f"/v1/topics/{segment(name)}/members", options, read, limit=PAGE, cursor=cursor)
 
 
 def freshness(options: ReadOptions) -> Json:
@@ -113,7 +115,7 @@ def freshness(options: ReadOptions) -> Json:
     }
 
 
-def _read(path: str, options: ReadOptions, read: Callable[[Json], T], **parameters: object) -> Call[T]:
+def lookup(path: str, options: ReadOptions, read: Callable[[Json], T], **parameters: object) -> Call[T]:
     check(options, ReadOptions)
     path += query(freshness(options) | parameters)
     return Call("GET", path, lambda answer, _: read(answer), deadline=options.get("deadline"))

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from ._clients import Client
-from ._encoding import Json, encode, present
+from ._encoding import Encoder, Json, plain, present
 from ._errors import HandlerError
 from ._trouble import log
 
@@ -51,8 +51,8 @@ class _OpenCall:
 class OpenCalls:
     """Open calls of one server."""
 
-    def __init__(self, most: int) -> None:
-        self._most = most
+    def __init__(self, most: int, encoder: Encoder | None) -> None:
+        self._most, self._encoder = most, encoder
         self._all: set[_OpenCall] = set()
         self._by_serial: dict[int, set[_OpenCall]] = {}
 
@@ -72,7 +72,7 @@ class OpenCalls:
         try:
             with contextlib.suppress(TimeoutError):
                 async with entry.limit:
-                    status = await _answer(client, call)
+                    status = await _answer(client, call, self._encoder)
             # The result of a handler that has caught its cancellation is no answer of the client.
             return {"status": entry.interruption} if entry.limit.expired() else status
         finally:
@@ -89,11 +89,13 @@ class OpenCalls:
                 entry.loop.call_soon_threadsafe(entry.disconnect)
 
 
-async def _answer(client: Any, call: IncomingCall) -> Json:
+async def _answer(client: Any, call: IncomingCall, encoder: Encoder | None) -> Json:
     try:
-        return _answered({"reply": await client.answer_call(call)})
+        return _answered({"reply": await client.answer_call(call)}, encoder)
     except HandlerError as error:
-        return _answered({"error": present({"code": error.code, "message": error.message, "data": error.data})})
+        return _answered(
+            {"error": present({"code": error.code, "message": error.message, "data": error.data})}, encoder
+        )
     except asyncio.CancelledError:
         # Only a future that the application has cancelled leaves this task running.
         if (task := asyncio.current_task()) is None or task.cancelling():
@@ -103,9 +105,9 @@ async def _answer(client: Any, call: IncomingCall) -> Json:
     return {"status": "disconnected"}
 
 
-def _answered(answer: Json) -> Json:
+def _answered(answer: Json, encoder: Encoder | None) -> Json:
     try:
-        encode(answer)
+        answer = plain(answer, encoder)
     except (TypeError, ValueError, RecursionError) as error:
         answer = {"error": {"code": "invalid", "message": f"the answer has no JSON form: {error}"}}
     return {"status": "answered", **answer}

@@ -1,9 +1,11 @@
 """Keyword arguments of the services. Times are seconds."""
 
 from collections.abc import Iterable, Mapping
+from datetime import datetime
 from typing import Any, Literal, Required, TypedDict
 
 from ._events import ChangeType
+from ._users import UserId
 
 
 class CallOptions(TypedDict, total=False):
@@ -59,7 +61,7 @@ class BatchItem(MessageOptions, total=False):
     """Message of a batch, for exactly one of `user`, `connection` and `topic`."""
 
     data: Required[object]
-    user: str
+    user: UserId
     connection: str
     topic: str
 
@@ -99,11 +101,45 @@ class DisconnectOptions(CallOptions, total=False):
     """Maximum wait until the connections are gone; default 2."""
 
 
+class LogoutOptions(CallOptions, total=False):
+    issued_before: datetime | str
+    """Refuses the tokens from before this time; default: now."""
+    until: datetime | str
+    """Time when the last of these tokens has expired by itself; default: in 400 days."""
+
+
+class BanOptions(CallOptions, total=False):
+    until: datetime | str | None
+    """End of the ban; default: never."""
+    reason: str
+    """Text for the client."""
+    timeout: float
+    """Maximum wait until the connections are gone; default 2."""
+
+
+class BanListOptions(ReadOptions, total=False):
+    user: UserId
+    """Only the ban of this user."""
+
+
+class MessageRuleOptions(CallOptions, total=False):
+    """Patterns of a rule, at least one in all, and its limits for each topic or user."""
+
+    topics: Iterable[str]
+    users: Iterable[UserId]
+    count: int
+    """Maximum number of messages; default 1,000."""
+    age: float
+    """Maximum age of a message, rounded up to whole seconds; default 1 day."""
+    bytes: int
+    """Maximum size of the messages; default 1 MiB."""
+
+
 class WatchOptions(TypedDict, total=False):
     after: str | int | None
     """Mark or revision after which the watch starts; default: now."""
     types: Iterable[ChangeType]
-    user: str
+    user: UserId
     prefix: str
     """Only users whose ID starts with this text."""
     offline_after: float

@@ -5,7 +5,7 @@ from collections import OrderedDict
 from dataclasses import dataclass, field
 from functools import partial
 
-from ._encoding import Json, encode
+from ._encoding import Encoder, Json, encode
 from ._errors import SwitchboardError
 from ._failover import PUSH_DEADLINE
 from ._frames import ENVELOPE_BYTES, Limits
@@ -33,11 +33,11 @@ class Entry:
     sendings: int = 0
 
     @staticmethod
-    def of(fields: Json, data: object) -> "Entry":
+    def of(fields: Json, data: object, encoder: Encoder | None) -> "Entry":
         if isinstance(data, BINARY):
             payload = bytes(data)
             return Entry(encode(fields), payload, (len(payload) + 2) // 3 * 4)
-        text = encode(data)
+        text = encode(data, encoder)
         return Entry(b'%s,"data":%s}' % (encode(fields)[:-1], text), None, len(text))
 
     @property
@@ -56,7 +56,8 @@ class Entry:
 
 
 class PushQueue:
-    def __init__(self, trouble: Trouble) -> None:
+    def __init__(self, trouble: Trouble, encoder: Encoder | None) -> None:
+        self._encoder = encoder
         self._trouble, self._overflow = trouble, Trouble()
         self._stream: Stream | None = None
         self._sender: Stream | None = None
@@ -83,7 +84,7 @@ class PushQueue:
 
     def submit(self, fields: Json, data: object) -> Entry:
         """Queues a push without a deadline, which the caller keeps with `give_up`."""
-        entry = Entry.of(fields, data)
+        entry = Entry.of(fields, data, self._encoder)
         self._admit(entry)
         return entry
 

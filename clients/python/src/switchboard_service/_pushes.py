@@ -6,12 +6,13 @@ from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Literal, TypeVar
 
-from ._encoding import Json, decode, encode, listed, milliseconds, present, query, segment
+from ._encoding import Encoder, Json, decode, encode, listed, milliseconds, present, query, segment
 from ._errors import SwitchboardError, error_of, is_transient
 from ._failover import Call, header_value
 from ._gathering import Receiver, item_of
 from ._lookups import freshness
 from ._options import BatchItem, BatchOptions, MessageOptions, PushOptions, check
+from ._users import AnyUser, optional_user_name, user_name
 
 BINARY = (bytes, bytearray, memoryview)
 """Types of a binary payload."""
@@ -96,26 +97,29 @@ class Refused:
 PushResult = Sent | Offline | Unsettled
 
 
-def to_one(receiver: Receiver, data: object, options: PushOptions) -> Call[PushResult]:
+def to_one(receiver: Receiver, data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
     kind, name = receiver
-    return _single(f"/v1/{kind}s/{segment(name)}/push", data, options, receiver)
+    return _single(f"/v1/{kind}s/{segment(name)}/push", data, options, encoder, receiver)
 
 
-def to_topics(topics: Iterable[str], data: object, options: PushOptions) -> Call[PushResult]:
-    return _single("/v1/topics:push", data, options, names={"topics": listed(topics)})
+def to_topics(topics: Iterable[str], data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
+    return _single("/v1/topics:push", data, options, encoder, names={"topics": listed(topics)})
 
 
-def to_session(session: str, data: object, options: PushOptions) -> Call[PushResult]:
-    return _single(f"/v1/sessions/{segment(session)}/push", data, options)
+def to_session(session: str, data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
+    return _single(f"/v1/sessions/{segment(session)}/push", data, options, encoder)
 
 
-def to_everybody(data: object, options: PushOptions) -> Call[PushResult]:
-    return _single("/v1/broadcast", data, options)
+def to_everybody(data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
+    return _single("/v1/broadcast", data, options, encoder)
 
 
-def to_users(users: Iterable[str], data: object, options: PushOptions) -> Call[dict[str, PushResult | Refused]]:
+def to_users(
+    users: Iterable[AnyUser], data: object, options: PushOptions, encoder: Encoder | None
+) -> Call[dict[AnyUser, PushResult | Refused]]:
     check(options, PushOptions)
-    names, push = listed(users) or [], Push(options)
+    ids, push = listed(users) or [], Push(options, encoder)
+    names = [user_name(one) for one in ids]
 
     def result(entry: Json, answer: Json, lost: bool) -> PushResult | Refused:
         code = entry["outcome"]
@@ -124,18 +128,24 @@ def to_users(users: Iterable[str], data: object, options: PushOptions) -> Call[d
         error = {"code": code, "message": f"the result for this user is {code}"}
         return push.not_sent(error_of({**entry, "error": error}, changes=True), lost)
 
+    def read(answer: Json, lost: bool) -> dict[AnyUser, PushResult | Refused]:
+        entries = {entry["user"]: entry for entry in answer["results"]}
+        return {one: result(entries[name], answer, lost) for one, name in zip(ids, names, strict=True)}
+
     return push.call(
         "/v1/users:push",
         {"users": names, **_message(data, options)},
         options.get("timeout") or 0,
-        lambda answer, lost: {entry["user"]: result(entry, answer, lost) for entry in answer["results"]},
-        lambda result: dict.fromkeys(names, result),
+        read,
+        lambda result: dict.fromkeys(ids, result),
     )
 
 
-def batch(items: Iterable[BatchItem], options: BatchOptions) -> Call[list[PushResult | Refused]]:
+def batch(
+    items: Iterable[BatchItem], options: BatchOptions, encoder: Encoder | None
+) -> Call[list[PushResult | Refused]]:
     check(options, BatchOptions)
-    bodies, push = [_item(item) for item in items], Push(options)
+    bodies, push = [_item(item) for item in items], Push(options, encoder)
 
     def result(answer: Json, lost: bool) -> PushResult | Refused:
         return push.not_sent(error_of(answer, changes=True), lost) if "error" in answer else push.sent(answer, lost)
@@ -150,16 +160,23 @@ def batch(items: Iterable[BatchItem], options: BatchOptions) -> Call[list[PushRe
 
 
 def _single(
-    path: str, data: object, options: PushOptions, receiver: Receiver | None = None, names: Json | None = None
+    path: str,
+    data: object,
+    options: PushOptions,
+    encoder: Encoder | None,
+    receiver: Receiver | None = None,
+    names: Json | None = None,
 ) -> Call[PushResult]:
     check(options, PushOptions)
-    push, body = Push(options, receiver), (names or {}) | _message(data, options)
+    push, body = Push(options, encoder, receiver), (names or {}) | _message(data, options)
     return push.call(path, body, options.get("timeout") or 0, push.sent, lambda result: result)
 
 
 def _item(item: BatchItem) -> Json:
     check(item, BatchItem)
-    return present({name: item.get(name) for name in ("user", "connection", "topic")}) | _message(item["data"], item)
+    user = optional_user_name(item.get("user"))
+    receiver = present({"user": user, "connection": item.get("connection"), "topic": item.get("topic")})
+    return receiver | _message(item["data"], item)
 
 
 def _message(data: object, options: MessageOptions) -> Json:
@@ -186,11 +203,11 @@ def terms(options: MessageOptions) -> Json:
 class Push:
     """All attempts of a push, with one key. `lost`: an earlier one may have been delivered."""
 
-    def __init__(self, options: BatchOptions, receiver: Receiver | None = None) -> None:
+    def __init__(self, options: BatchOptions, encoder: Encoder | None = None, receiver: Receiver | None = None) -> None:
         """A push with a `receiver` may share a request."""
         key = options.get("idempotency_key")
         self.key = str(uuid.uuid4()) if key is None else key
-        self._options, self._receiver = options, receiver
+        self._options, self._encoder, self._receiver = options, encoder, receiver
 
     def call(
         self, path: str, body: Json, wait: float, read: Callable[[Json, bool], T], spread: Callable[[PushResult], T]
@@ -198,7 +215,7 @@ class Push:
         """`spread` applies one result to all receivers."""
 
         key = header_value("idempotency_key", self.key)
-        parameters, text = query(freshness(self._options)), encode(body)
+        parameters, text = query(freshness(self._options)), encode(body, self._encoder)
         return Call(
             "POST",
             path + parameters,

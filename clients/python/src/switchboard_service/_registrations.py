@@ -5,7 +5,8 @@ import json
 from dataclasses import dataclass, field
 
 from ._clients import Client
-from ._encoding import Json, encode, present
+from ._encoding import Encoder, Json, encode, present
+from ._users import user_name
 
 NAME_BYTES_MAX, META_BYTES_MAX = 255, 4096
 """Maximum sizes: of a user, device or address, and of metadata."""
@@ -59,13 +60,15 @@ class Registration:
         return present({"op": "register", "serial": self.serial, "since": self.since, **self._fields})
 
 
-def checked(fields: Json) -> Json:
+def checked(fields: Json, encoder: Encoder | None = None) -> Json:
     """Fields of a registration. The cluster refuses a whole request for one malformed operation,
     which would hold up all other users."""
+    if "user" in fields:
+        fields = fields | {"user": _name_of(fields["user"])}
     names = {
         name: str(fields[name]).encode(errors="replace") for name in ("user", "device", "remote") if name in fields
     }
-    meta, most = encode(dict(fields.get("meta", {}))), fields.get("max", 1)
+    meta, most = encode(dict(fields.get("meta", {})), encoder), fields.get("max", 1)
     validity = {name: len(text) <= NAME_BYTES_MAX for name, text in names.items()} | {
         "user": 0 < len(names.get("user", b"")) <= NAME_BYTES_MAX,
         "meta": len(meta) <= META_BYTES_MAX,
@@ -77,3 +80,13 @@ def checked(fields: Json) -> Json:
         if not is_valid:
             raise ValueError(f"{name}: invalid or too long")
     return fields | {name: text.decode() for name, text in names.items()} | {"meta": json.loads(meta) or None}
+
+
+def _name_of(user: object) -> str:
+    """Text of an ID, or of an object that defines a text of its own, such as an ObjectId."""
+    try:
+        return user_name(user)
+    except TypeError:
+        if type(user).__str__ is object.__str__:
+            raise
+        return str(user)

@@ -11,7 +11,7 @@ from . import _calls, _pushes
 from ._calls import CallResult
 from ._clients import Client
 from ._deliveries import MessageHandler
-from ._encoding import Json, listed, milliseconds, present
+from ._encoding import Encoder, Json, listed, milliseconds, present
 from ._errors import SwitchboardError
 from ._failover import ATTEMPT, Call, Cluster
 from ._options import ConnectionCallOptions, PushOptions, RegistryPushOptions, UserCallOptions, check
@@ -23,6 +23,7 @@ from ._session import Session
 from ._stream_link import StreamLink
 from ._topics import APP_TOPIC_BYTES_MAX, TOPIC_BYTES_MAX, check_topic
 from ._transport import AsyncTransport
+from ._users import UserId, user_name
 from ._waiting import in_time, running_loop
 from ._webhooks import Headers, WebhookVerifier
 
@@ -56,12 +57,14 @@ class Registry:
         on_message: MessageHandler | None = None,
         deliver_secret: str | None = None,
         deliver_batches: bool = False,
+        encoder: Encoder | None = None,
     ) -> None:
         """`apis` are URLs of some gateways. `gateway` is the name of this process, unique in the
         cluster; default: host, process ID and a random part. A silent process leaves the directory
         after `lease` seconds, 3 to 60. `url` is for clients: other servers get it as that of an
         `owner`. `calls_max` limits the open calls to all sockets. `on_message`, a function or a
-        coroutine function, gets the pushes to the session.
+        coroutine function, gets the pushes to the session. `encoder` replaces values that JSON
+        lacks: in the data of pushes and calls, in replies, and in `meta`.
 
         With a `deliver_url` the registry opens no stream, and the server passes POST requests at
         that URL to `deliver`. The cluster signs them with `deliver_secret`, and with
@@ -74,12 +77,13 @@ class Registry:
         lease = (STREAM_LEASE if self._has_stream else HTTP_LEASE) if lease is None else lease
         apis = apis if isinstance(apis, str) else list(apis)
         # Half a lease leaves time for a second request.
-        link = AsyncTransport(Cluster(apis, key, app, deadline=lease, attempt=lease / 2), ca)
-        self._pusher = link.with_cluster(Cluster(apis, key, app, deadline=None, attempt=ATTEMPT))
+        link = AsyncTransport(Cluster(apis, key, app, deadline=lease, attempt=lease / 2, encoder=encoder), ca)
+        self._pusher = link.with_cluster(Cluster(apis, key, app, deadline=None, attempt=ATTEMPT, encoder=encoder))
         self._caller = self._pusher if self._has_stream else link
         opening = {"gateway": gateway, "url": url, "lease_ms": milliseconds(lease), "deliver_url": deliver_url}
         opening |= {"deliver_secret": deliver_secret, "deliver_batches": deliver_batches or None}
         self._settings = Settings(link, present(opening), calls_max, on_message)
+        self._encoder = encoder
         self._verifier = None if deliver_secret is None else WebhookVerifier(deliver_secret)
         # A key can belong to an app. The cluster then has the last word.
         self._topic_bytes_max = APP_TOPIC_BYTES_MAX if key or app else TOPIC_BYTES_MAX
@@ -116,7 +120,7 @@ class Registry:
 
     def register(
         self,
-        user: str,
+        user: UserId,
         client: Client,
         *,
         device: str | None = None,
@@ -129,7 +133,7 @@ class Registry:
         """Registers the user of a new socket. Raises `ValueError` for an invalid user or option."""
         fields = {"user": user, "device": device, "remote": remote, "meta": meta}
         return self._start().session.register(
-            client, checked(present(fields | {"policy": policy, "per": per, "max": max}))
+            client, checked(present(fields | {"policy": policy, "per": per, "max": max}), self._encoder)
         )
 
     def unregister(self, registration: Registration) -> None:
@@ -173,10 +177,10 @@ class Registry:
         if (runtime := self._started()) and runtime.session.is_open(registration):
             runtime.session.in_loop(lambda: runtime.session.leave(registration, topic))
 
-    async def push_to_user(self, user: str, data: object, **options: Unpack[RegistryPushOptions]) -> PushResult:
+    async def push_to_user(self, user: UserId, data: object, **options: Unpack[RegistryPushOptions]) -> PushResult:
         """Pushes a JSON value, or bytes, to all connections of a user. The key needs the role
         `push`. On a stream, pushes arrive in the order in which their coroutines start."""
-        return await self._push({"user": user}, data, options)
+        return await self._push({"user": user_name(user)}, data, options)
 
     async def push_to_connection(
         self, connection: str, data: object, **options: Unpack[RegistryPushOptions]
@@ -202,7 +206,9 @@ class Registry:
         """Pushes to every connection."""
         return await self._push({"all": True}, data, options)
 
-    async def call(self, user: str, event: str, data: object = None, **options: Unpack[UserCallOptions]) -> CallResult:
+    async def call(
+        self, user: UserId, event: str, data: object = None, **options: Unpack[UserCallOptions]
+    ) -> CallResult:
         """Calls the one connection of a user, and returns its answer, or the reason why there is
         none. The key needs the role `push`."""
         return await self._caller.call_client(_calls.to_user(self._caller.cluster, user, event, data, options))
@@ -306,19 +312,19 @@ class Registry:
         runtime = self._start()
         if isinstance(runtime.link, StreamLink):
             return await runtime.in_loop(runtime.link.pushes.push(receiver, data, options))
-        return await self._pusher.run(_by_http(receiver, data, cast(PushOptions, options)))
+        return await self._pusher.run(_by_http(receiver, data, cast(PushOptions, options), self._encoder))
 
 
 def _is_settled(session: Session, registration: Registration, holds: Callable[[Session, Registration], bool]) -> bool:
     return not session.is_open(registration) or holds(session, registration)
 
 
-def _by_http(receiver: Json, data: object, options: PushOptions) -> Call[PushResult]:
+def _by_http(receiver: Json, data: object, options: PushOptions, encoder: Encoder | None) -> Call[PushResult]:
     match next(iter(receiver.items())):
         case "user" | "connection" | "topic" as kind, name:
-            return _pushes.to_one((kind, name), data, options)
+            return _pushes.to_one((kind, name), data, options, encoder)
         case "topics", topics:
-            return _pushes.to_topics(topics, data, options)
+            return _pushes.to_topics(topics, data, options, encoder)
         case "session", session:
-            return _pushes.to_session(session, data, options)
-    return _pushes.to_everybody(data, options)
+            return _pushes.to_session(session, data, options, encoder)
+    return _pushes.to_everybody(data, options, encoder)

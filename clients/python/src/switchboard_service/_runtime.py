@@ -41,7 +41,7 @@ class Settings:
 class Runtime:
     def __init__(self, settings: Settings, draining: asyncio.Event) -> None:
         self.process = this_process()
-        self.session = Session(draining, settings.calls_max)
+        self.session = Session(draining, settings.calls_max, settings.transport.cluster.encoder)
         self.deliveries = Deliveries(self.session, settings.on_message)
         identity = {"gateway": _default_name(), "nonce": uuid.uuid4().hex, **settings.opening}
         self.link: HttpLink | StreamLink

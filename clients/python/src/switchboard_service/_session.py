@@ -12,7 +12,7 @@ import time
 from collections.abc import Callable
 
 from ._clients import Background, Client
-from ._encoding import Json, decode, encode, present
+from ._encoding import Encoder, Json, decode, encode, present
 from ._errors import SwitchboardError, error_of
 from ._open_calls import OpenCalls
 from ._registrations import Owner, Registration
@@ -37,14 +37,15 @@ REASON_BYTES_MAX = 123
 class Session:
     """State in the event loop of a registry. Other threads may `register` and `unregister`."""
 
-    def __init__(self, draining: asyncio.Event, calls_max: int) -> None:
+    def __init__(self, draining: asyncio.Event, calls_max: int, encoder: Encoder | None) -> None:
         self.loop = asyncio.get_running_loop()
         self.id: str | None = None
         self.revision = 0
         self.is_closing = False
         self.sockets: dict[int, Registration] = {}
         self.topics = Topics()
-        self.calls = OpenCalls(calls_max)
+        self.encoder = encoder
+        self.calls = OpenCalls(calls_max, encoder)
         self.background = Background()
         self.trouble = Trouble()
         self._draining = draining
@@ -290,7 +291,7 @@ class Session:
             return
         if error := result.get("error"):
             registration.owner = decode(Owner, error["owner"]) if error.get("owner") else None
-            self.evict(registration, 1013 if error["temporary"] else 4004, error["code"])
+            self.evict(registration, _close_code(error), error["code"])
         elif granted := result.get("granted"):
             # Between two sessions, and before the first grant, no push was sent here.
             if registration._served and not registration.connection:
@@ -335,3 +336,10 @@ class Session:
     def _resume_waiters(self) -> None:
         self._progress.set()
         self._progress = asyncio.Event()
+
+
+def _close_code(error: Json) -> int:
+    """Close code of a refused socket. A user at the connection limit may come back."""
+    if error["code"] == "connection_limit":
+        return 4105
+    return 1013 if error["temporary"] else 4004

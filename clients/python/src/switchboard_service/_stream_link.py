@@ -49,7 +49,7 @@ HINTS = {
 
 class StreamLink:
     def __init__(self, session: Session, deliveries: Deliveries, transport: AsyncTransport, identity: Json) -> None:
-        self.pushes = PushQueue(session.trouble)
+        self.pushes = PushQueue(session.trouble, session.encoder)
         self._session, self._deliveries, self._transport, self._identity = session, deliveries, transport, identity
         self._current: Stream | None = None
         self._streams: set[Stream] = set()

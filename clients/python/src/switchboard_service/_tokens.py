@@ -7,7 +7,8 @@ from typing import Any, Literal
 
 import jwt
 
-from ._encoding import Json, listed, present
+from ._encoding import Encoder, Json, listed, plain, present
+from ._users import UserId, user_name, user_names
 
 SECRET_BYTES_MIN = 32
 """Shortest secret that a gateway accepts."""
@@ -25,13 +26,16 @@ class TokenSigner:
         app: str | None = None,
         audience: str | None = None,
         issuer: str | None = None,
+        encoder: Encoder | None = None,
     ) -> None:
         """Takes the `secret` that the gateways share, or a `private_key` in PEM: RSA, P-256, P-384
-        or Ed25519. `key_id` is its `kid` in a key set."""
+        or Ed25519. `key_id` is its `kid` in a key set. `encoder` replaces values in `meta` that
+        JSON lacks."""
         self._algorithm, self._key = _signing_key(secret, private_key)
         self._key_texts = secret, private_key
         self._header = present({"kid": key_id})
         self._claims = {"app": app, "aud": audience, "iss": issuer}
+        self._encoder = encoder
 
     def __getstate__(self) -> Json:
         # A parsed private key can't be pickled.
@@ -43,13 +47,13 @@ class TokenSigner:
 
     def connection(
         self,
-        user: str,
+        user: UserId,
         *,
         ttl: float = 3600,
         topics: Iterable[str] | None = None,
         subscribe: Iterable[str] | None = None,
         publish: Iterable[str] | None = None,
-        follow: Iterable[str] | None = None,
+        follow: Iterable[UserId] | None = None,
         device: str | None = None,
         meta: Mapping[str, object] | None = None,
         policy: Literal["multi", "newest_wins", "oldest_wins"] | None = None,
@@ -59,28 +63,29 @@ class TokenSigner:
     ) -> str:
         """Token with which a user connects for `ttl` seconds. The connection starts with `topics`.
         `subscribe` and `publish` are patterns of topics, and `follow` has patterns of users."""
-        lists = {"topics": topics, "subscribe": subscribe, "publish": publish, "follow": follow}
+        lists = {"topics": topics, "subscribe": subscribe, "publish": publish, "follow": user_names(follow)}
         rights = {claim: listed(names) for claim, names in lists.items()}
         limits = {"policy": policy, "per": per, "handover": handover, "max": max}
-        return self._sign(
-            user, ttl, {"device": device, "meta": None if meta is None else dict(meta), **rights, **limits}
-        )
+        metadata = None if meta is None else plain(dict(meta), self._encoder)
+        return self._sign(user, ttl, {"device": device, "meta": metadata, **rights, **limits})
 
-    def subscription(self, user: str, topic: str, *, ttl: float = 300) -> str:
+    def subscription(self, user: UserId, topic: str, *, ttl: float = 300) -> str:
         """Token with which a connected user subscribes to exactly this topic."""
         return self._sign(user, ttl, {"subscribe": [escape_pattern(topic)]})
 
-    def _sign(self, user: str, ttl: float, rights: Json) -> str:
-        if user in ("", None):
+    def _sign(self, user: UserId, ttl: float, rights: Json) -> str:
+        if not (name := user_name(user)):
             raise ValueError("user: missing or empty")
+        subject = user if type(user) is int and user.bit_length() < 64 else name
         # With its fraction, `iat` tells a login from a logout in the same second.
         now = time.time()
-        claims = present({"sub": user, "iat": now, "exp": math.ceil(now + ttl), **self._claims, **rights})
+        claims = present({"sub": subject, "iat": now, "exp": math.ceil(now + ttl), **self._claims, **rights})
         return jwt.encode(claims, self._key, self._algorithm, self._header)
 
 
-def escape_pattern(text: str) -> str:
+def escape_pattern(text: UserId) -> str:
     """Pattern that matches exactly this text. Use it for every name that goes into a pattern."""
+    text = user_name(text)
     if "{user}" in text:
         raise ValueError("no pattern matches the text {user} itself")
     return text.replace("\\", "\\\\").replace("*", "\\*")

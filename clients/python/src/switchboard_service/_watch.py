@@ -16,11 +16,12 @@ from ._lookups import User, user
 from ._options import WatchOptions, check
 from ._pools import Process, abandon, this_process
 from ._transport import AsyncTransport, Transport
+from ._users import optional_user_name
 
 
 def start(options: WatchOptions) -> Call[User]:
     """Lookup for the current revision. It names a user that a key with patterns may see."""
-    return user(options.get("user") or options.get("prefix") or "-", {})
+    return user(optional_user_name(options.get("user")) or options.get("prefix") or "-", {})
 
 
 class _Position:
@@ -32,7 +33,7 @@ class _Position:
         self._mark = str(mark)
         self._filters = {
             "types": ",".join(listed(options.get("types")) or []) or None,
-            "user": options.get("user"),
+            "user": optional_user_name(options.get("user")),
             "prefix": options.get("prefix"),
             "offline_after_ms": milliseconds(options.get("offline_after")),
         }

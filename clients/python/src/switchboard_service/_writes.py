@@ -4,10 +4,11 @@ import asyncio
 import hashlib
 from collections import OrderedDict
 from collections.abc import Callable, Coroutine, Sequence
+from contextlib import suppress
 from typing import Any, cast
 
 from ._clients import Message
-from ._encoding import Json
+from ._encoding import Json, plain
 from ._registrations import Registration
 from ._session import Session
 
@@ -104,14 +105,18 @@ class Writes:
             return {"status": "written" if await client.push(message) else "gone"}
         try:
             async with asyncio.timeout(within):
-                return {"status": "acked", "reply": await client.ask(message)}
+                reply = await client.ask(message)
         except TimeoutError:
             return {"status": "timeout"}
+        # The writer of the response reports a reply without a JSON form.
+        with suppress(TypeError, ValueError, RecursionError):
+            reply = plain(reply, self._session.encoder)
+        return {"status": "acked", "reply": reply}
 
 
 def _content(push: Json) -> tuple[Message, bytes | None]:
     """Message of a push, and its fingerprint if the push can come again."""
-    message = cast(Message, {name: push[name] for name in ("event", "data", "data_b64") if name in push})
+    message = cast(Message, {name: push[name] for name in ("event", "data", "data_b64", "from") if name in push})
     return message, hashlib.sha256(ascii(message).encode()).digest() if push["id"].startswith(KEYED_PREFIX) else None
 
 

@@ -6,7 +6,7 @@ import itertools
 import time
 import uuid
 from collections import OrderedDict
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import cast
 
@@ -239,7 +239,16 @@ class Relay(Outbox):
 
     # Incoming pushes
 
+    def drops_published(self, push: Mapping[str, object]) -> bool:
+        """Reports a message that a client of a gateway has published, which the caller must drop.
+        Its receivers would take it for a message of a server."""
+        if "from" in push:
+            self.lose("forbidden", f"the adapter drops messages that clients publish, as to {push.get('topic')}")
+        return "from" in push
+
     def _receive(self, push: Json) -> Answer | Json:
+        if self.drops_published(push):
+            return TAKEN
         envelope = push.get("data")
         if push.get("event") != self.settings.event or not isinstance(envelope, bytes) or self._is_repeated(push["id"]):
             return TAKEN

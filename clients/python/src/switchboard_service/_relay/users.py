@@ -5,6 +5,7 @@ from typing import NewType
 
 from .._encoding import Json, present
 from .._registrations import checked
+from .._users import user_name
 
 Identity = NewType("Identity", Json)
 """Checked fields of a registration."""
@@ -16,14 +17,12 @@ NO_MAX = (1 << 32) - 1
 
 
 def identity_of(value: object) -> Identity | None:
-    """Takes a name, a number, a mapping with `user` and options, or `None` for a guest."""
+    """Takes an ID, a mapping with `user` and options, or `None` for a guest."""
     fields = present(value if isinstance(value, Mapping) else {"user": value})
     if unknown := fields.keys() - OPTIONS:
         raise TypeError(f"unexpected options of a user: {', '.join(sorted(unknown))}")
     if "user" not in fields:
         return None
-    # The text of any other object could be the same for all users, as that of True.
-    if not isinstance(fields["user"], str | int) or isinstance(fields["user"], bool):
-        raise TypeError(f"user: expected a text or an integer, not {type(fields['user']).__name__}")
+    fields["user"] = user_name(fields["user"])
     limit = {"max": NO_MAX} if fields.get("policy", "multi") == "multi" else {}
     return Identity(checked({"policy": "multi", "per": "user", **limit, **fields}))

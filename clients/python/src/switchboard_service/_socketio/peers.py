@@ -169,7 +169,7 @@ class Peer:
 
     async def push(self, message: Message) -> bool:
         event, data = message.get("event") or "message", message.get("data")
-        if not self._takes(event):
+        if self._relay.drops_published(message) or not self._takes(event):
             return False
         self._station.inbox.put(partial(self._emit, event, data), _size_of(data))
         return True

@@ -68,7 +68,8 @@ class Exchange:
     async def register(self, inbox: Inbox, identity: Identity, on_close: CloseHandler) -> Registration | None:
         if self.inboxes.find(inbox.name) is not inbox:
             return None
-        self._registrations[inbox] = self._open().register(identity, Member(self.inboxes, inbox, on_close))
+        relay = self._open()
+        self._registrations[inbox] = relay.register(identity, Member(relay, self.inboxes, inbox, on_close))
         return self._registrations[inbox]
 
     async def may_serve(self, registration: Registration) -> bool:
@@ -107,7 +108,8 @@ class Exchange:
                 self._open().leave(registration, topic)
             return None
         if registration is None:
-            registration = self._registrations[inbox] = self._open().guest(Member(self.inboxes, inbox))
+            relay = self._open()
+            registration = self._registrations[inbox] = relay.guest(Member(relay, self.inboxes, inbox))
         return self._open().enter(registration, topic)
 
     def _unregister(self, inbox: Inbox) -> None:

@@ -8,6 +8,7 @@ from concurrent.futures import Future, InvalidStateError
 from .._clients import Message
 from .._errors import HandlerError
 from .._open_calls import IncomingCall
+from .._relay import Relay
 from ._inbox import CALL, PUSH, Inbox
 from ._inboxes import Inboxes
 
@@ -19,10 +20,12 @@ NO_HANDLER = "no_handler", "the consumer has no method switchboard_call"
 class Member:
     """Client of the registry, whose methods run in the thread of the layer."""
 
-    def __init__(self, inboxes: Inboxes, inbox: Inbox, on_close: CloseHandler | None = None) -> None:
-        self._inboxes, self._inbox, self._on_close = inboxes, inbox, on_close
+    def __init__(self, relay: Relay, inboxes: Inboxes, inbox: Inbox, on_close: CloseHandler | None = None) -> None:
+        self._relay, self._inboxes, self._inbox, self._on_close = relay, inboxes, inbox, on_close
 
     async def push(self, message: Message) -> bool:
+        if self._relay.drops_published(message):
+            return False
         event = {"type": PUSH, "event": message.get("event") or "message", "data": message.get("data")}
         is_wanted = PUSH in self._inbox.events
         return is_wanted and self._inboxes.deliver(self._inbox.name, event | {"topic": message.get("topic")})
