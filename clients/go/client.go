@@ -52,11 +52,19 @@ type Message struct {
 	Event string `json:"event,omitempty"`
 	// Topic is the one through which the client gets the message, if any.
 	Topic string `json:"topic,omitempty"`
+	// From is the sender of a message that a client has published, and nil for a push of a service.
+	From *Publisher `json:"from,omitempty"`
 	// Data is a JSON payload.
 	Data json.RawMessage `json:"data,omitempty"`
 	// Binary is a binary payload, and nil for a JSON one.
 	Binary []byte `json:"data_b64,omitempty"`
 	Trace  Trace  `json:"-"`
+}
+
+// Publisher is the verified sender of a message that a client has published.
+type Publisher struct {
+	User       string `json:"user"`
+	Connection string `json:"connection"`
 }
 
 // Trace is the W3C trace context of a push or a call. It is empty if the sender has none.

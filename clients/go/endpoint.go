@@ -28,6 +28,8 @@ type endpoint struct {
 
 // request is a POST if it has a body, and otherwise a GET.
 type request struct {
+	// method is GET by default, and POST with a body.
+	method         string
 	path           string
 	body           []byte
 	idempotencyKey string
@@ -84,7 +86,7 @@ func (e *endpoint) send(ctx context.Context, r request, within time.Duration) ([
 		}
 		return nil, failure
 	}
-	if !json.Valid(body) {
+	if !json.Valid(body) && (response.StatusCode != http.StatusNoContent || r.method != http.MethodDelete) {
 		return nil, unsettled(r.changes, fmt.Errorf("a response that is not JSON: %.*q", excerptMax, body))
 	}
 	return body, nil
@@ -92,9 +94,9 @@ func (e *endpoint) send(ctx context.Context, r request, within time.Duration) ([
 
 // roundTrip uses the transport without an http.Client, so it follows no redirect.
 func (e *endpoint) roundTrip(ctx context.Context, r request) (*http.Response, []byte, error) {
-	method := http.MethodGet
+	method := orDefault(r.method, http.MethodGet)
 	if r.body != nil {
-		method = http.MethodPost
+		method = orDefault(r.method, http.MethodPost)
 	}
 	outgoing, err := http.NewRequestWithContext(ctx, method, e.base+r.path, bytes.NewReader(r.body))
 	if err != nil {

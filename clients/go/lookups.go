@@ -10,8 +10,8 @@ import (
 	"time"
 )
 
-// membersPerPage is the number of members of a topic in one request.
-const membersPerPage = "1000"
+// itemsPerPage is the number of members of a topic, or of bans, in one request.
+const itemsPerPage = "1000"
 
 // User is the state of a user.
 type User struct {
@@ -115,7 +115,7 @@ func (s *Service) Members(ctx context.Context, topic string) (Members, error) {
 		return Members{}, failure
 	}
 	var all Members
-	for parameters := (url.Values{"limit": {membersPerPage}}); ; {
+	for parameters := (url.Values{"limit": {itemsPerPage}}); ; {
 		var page struct {
 			Members
 			NextCursor string `json:"next_cursor"`

@@ -14,6 +14,8 @@ const (
 	// Close codes for a socket that can come back later, and for one that should not.
 	closeTryAgain   = 1013
 	closeSuperseded = 4004
+	// closeConnectionLimit is the code of gateways for a user with too many connections.
+	closeConnectionLimit = 4105
 
 	closeReasonBytesMax = 123
 	remoteBytesMax      = 255

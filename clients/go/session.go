@@ -320,7 +320,9 @@ func (g *Registration) settle(result operationResult, missed map[*Registration]s
 	case g.err != nil:
 	case result.Error != nil:
 		code := closeSuperseded
-		if result.Error.Temporary {
+		if result.Error.Code == "connection_limit" {
+			code = closeConnectionLimit
+		} else if result.Error.Temporary {
 			code = closeTryAgain
 		}
 		g.owner = result.Error.Owner

@@ -108,7 +108,7 @@ func (c *client) greet(ctx context.Context) {
 func (c *client) Push(_ context.Context, message switchboard.Message) error {
 	if message.Binary == nil {
 		event, topic := orNull(message.Event), orNull(message.Topic)
-		return c.write(frame{"type": "push", "event": event, "topic": topic, "data": message.Data})
+		return c.write(frame{"type": "push", "event": event, "topic": topic, "from": message.From, "data": message.Data})
 	}
 	c.writing.Lock()
 	defer c.writing.Unlock()

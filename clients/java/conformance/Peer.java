@@ -190,6 +190,7 @@ final class Peer implements Client.WithCalls {
             return wire.write(Wire.BINARY, message.bytes());
         }
         return write(frame("push").put("event", message.event()).put("topic", message.topic())
+                .putPOJO("from", message.from())
                 .putRawValue("data", new RawValue(message.json())));
     }
 

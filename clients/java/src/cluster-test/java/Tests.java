@@ -9,7 +9,7 @@ import java.util.List;
 public final class Tests {
     private static final List<Class<? extends Fixture>> CLASSES =
             List.of(ServiceTests.class, TokenTests.class, RegistryTests.class, TopicTests.class, OutageTests.class,
-                    SecurityTests.class, ExampleTests.class);
+                    AccessTests.class, SecurityTests.class, ExampleTests.class);
 
     private Tests() { }
 

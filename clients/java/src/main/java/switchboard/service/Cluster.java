@@ -91,7 +91,13 @@ final class Cluster {
         // The timeout of a request would not cover the body of its response.
         Future<?> timer = Threads.after(withinMs, () -> fail.accept("no response within " + withinMs + " ms"));
         exchange.thenAccept(response -> read(response, request.changes, result)).exceptionally(error -> {
-            fail.accept(describe(error));
+            // Without a body, only this error shows that the request has not left.
+            if (body == null && unwrap(error) instanceof ConnectException) {
+                result.completeExceptionally(
+                        new SwitchboardException(SwitchboardException.UNAVAILABLE, describe(error)));
+            } else {
+                fail.accept(describe(error));
+            }
             return null;
         });
         result.whenComplete((answer, error) -> {
@@ -111,6 +117,8 @@ final class Cluster {
         }
         if (body != null) {
             builder.header("Content-Type", "application/json").method(request.method, body);
+        } else if (request.method.equals("DELETE")) {
+            builder.DELETE();
         }
         return builder.build();
     }

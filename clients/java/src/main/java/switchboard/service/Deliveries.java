@@ -66,7 +66,10 @@ final class Deliveries {
     private static Message messageOf(JsonNode body, byte[] payload) {
         byte[] bytes =
                 body.hasNonNull("data_b64") ? Base64.getDecoder().decode(body.get("data_b64").asText()) : payload;
-        return new Message(Json.text(body, "event"), null, bytes == null
+        JsonNode from = body.path("from");
+        Message.Publisher publisher =
+                from.isObject() ? new Message.Publisher(Json.text(from, "user"), Json.text(from, "connection")) : null;
+        return new Message(Json.text(body, "event"), null, publisher, bytes == null
                 ? body.path("data").asText("null")
                 : null, bytes);
     }

@@ -9,6 +9,7 @@ import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
 import com.fasterxml.jackson.databind.util.RawValue;
 import java.io.IOException;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.List;
@@ -85,6 +86,11 @@ final class Json {
     /** Text of a field, or null. */
     static String text(JsonNode object, String name) {
         return object.path(name).textValue();
+    }
+
+    /** Time in a field, or null. */
+    static Instant time(JsonNode object, String name) {
+        return object.hasNonNull(name) ? Instant.parse(text(object, name)) : null;
     }
 
     static List<String> texts(JsonNode array) {

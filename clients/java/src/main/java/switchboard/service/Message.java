@@ -10,12 +10,17 @@ import java.security.NoSuchAlgorithmException;
 public final class Message {
     private final String event;
     private final String topic;
+    private final Publisher from;
     private final String json;
     private final byte[] bytes;
 
-    Message(String event, String topic, String json, byte[] bytes) {
+    /** Verified sender of a message that a client has published. */
+    public record Publisher(String user, String connection) { }
+
+    Message(String event, String topic, Publisher from, String json, byte[] bytes) {
         this.event = event;
         this.topic = topic;
+        this.from = from;
         this.json = json;
         this.bytes = bytes;
     }
@@ -28,6 +33,11 @@ public final class Message {
     /** Topic under which this socket gets the message, or null. */
     public String topic() {
         return topic;
+    }
+
+    /** Sender of a message that a client has published, or null for a push of a service. */
+    public Publisher from() {
+        return from;
     }
 
     /** Whether the payload is in {@link #bytes}. */
@@ -51,7 +61,7 @@ public final class Message {
     }
 
     Message under(String name) {
-        return new Message(event, name, json, bytes);
+        return new Message(event, name, from, json, bytes);
     }
 
     int size() {

@@ -3,6 +3,7 @@ package switchboard.service;
 import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.node.ArrayNode;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.time.Instant;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
@@ -10,6 +11,7 @@ import java.util.LinkedHashMap;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.Set;
 import java.util.UUID;
@@ -18,7 +20,7 @@ import java.util.function.Function;
 
 /** Client of the HTTP API for one cluster and app. It is thread-safe; keep one for the program. */
 public final class Service implements Sender, AutoCloseable {
-    /** Members of a topic in one request. */
+    /** Members of a topic, or bans, in one request. */
     private static final String PAGE = "1000";
 
     /** Outcomes of a user in a list that have a report. */
@@ -158,6 +160,63 @@ public final class Service implements Sender, AutoCloseable {
         return members(path, freshness.with("limit", PAGE), new ArrayList<>(), new LinkedHashSet<>());
     }
 
+    /** Invalidates the tokens that a user has got so far, and closes their connections. */
+    public CompletableFuture<Logout> logout(String user) {
+        return logout(user, null, null);
+    }
+
+    /**
+     * Invalidates the tokens of a user that were issued before a time; null means now.
+     * {@code until} is the time when the last of them has expired; null means in 400 days.
+     */
+    public CompletableFuture<Logout> logout(String user, Instant issuedBefore, Instant until) {
+        ObjectNode body = Json.object().put("issued_before", Objects.toString(issuedBefore, null))
+                .put("until", Objects.toString(until, null));
+        return change("POST", "/v1/users/" + Names.segment(user) + "/logout", body, Logout::of);
+    }
+
+    /** Closes the connections of a user, and refuses new ones. Replaces an earlier ban. */
+    public CompletableFuture<Ban.Result> ban(String user) {
+        return ban(user, null, null);
+    }
+
+    /** Bans a user until a time, with a text for the client. Each of the two can be null. */
+    public CompletableFuture<Ban.Result> ban(String user, Instant until, String reason) {
+        ObjectNode body = Json.object().put("until", Objects.toString(until, null)).put("reason", reason);
+        return change("PUT", "/v1/bans/" + Names.segment(user), body, Ban.Result::of);
+    }
+
+    /** Lifts a ban. The result is false if the user was not banned. */
+    public CompletableFuture<Boolean> unban(String user) {
+        return remove("/v1/bans/" + Names.segment(user));
+    }
+
+    /** Lists all bans in the order of their users. Each page of 1,000 has its own deadline. */
+    public CompletableFuture<List<Ban>> bans() {
+        return bans(freshness.with("limit", PAGE), new ArrayList<>());
+    }
+
+    /** Looks up the ban of a user. */
+    public CompletableFuture<Optional<Ban>> banOf(String user) {
+        return bans(freshness.with("user", user), new ArrayList<>()).thenApply(bans -> bans.stream().findFirst());
+    }
+
+    /** Replaces the whole rule with this name, and returns the rule with all its limits. */
+    public CompletableFuture<MessageRule> setMessageRule(MessageRule rule) {
+        return change("PUT", "/v1/message-rules/" + Names.segment(rule.name()), rule.body(), MessageRule::of);
+    }
+
+    /** Deletes a rule. The result is false if there was none with this name. */
+    public CompletableFuture<Boolean> deleteMessageRule(String name) {
+        return remove("/v1/message-rules/" + Names.segment(name));
+    }
+
+    /** Lists the message rules in the order of their names. */
+    public CompletableFuture<List<MessageRule>> messageRules() {
+        return read("/v1/message-rules" + freshness.query(), null,
+                body -> Json.list(body.required("rules"), MessageRule::of));
+    }
+
     /** Ends all open requests, also those of the views of this service. */
     @Override
     public void close() {
@@ -175,6 +234,33 @@ public final class Service implements Sender, AutoCloseable {
                     ? CompletableFuture.completedFuture(new Topic.Members(List.copyOf(members), List.copyOf(unknown)))
                     : members(path, query.with("cursor", cursor), members, unknown);
         });
+    }
+
+    private CompletableFuture<List<Ban>> bans(Freshness query, List<Ban> bans) {
+        return read("/v1/bans" + query.query(), null, page -> page).thenCompose(page -> {
+            bans.addAll(Json.list(page.required("bans"), Ban::of));
+            String cursor = Json.text(page, "next_cursor");
+            return cursor == null
+                    ? CompletableFuture.completedFuture(List.copyOf(bans))
+                    : bans(query.with("cursor", cursor), bans);
+        });
+    }
+
+    private <T> CompletableFuture<T> change(String method, String path, JsonNode body, Function<JsonNode, T> convert) {
+        Cluster.Request request = new Cluster.Request(method, path, Json.write(body), null, true);
+        return new RepeatedRequest<T>(cluster, request, cluster.deadlineMs, 0, (answer, lost) -> convert.apply(answer),
+                RepeatedRequest::rethrow).start();
+    }
+
+    private CompletableFuture<Boolean> remove(String path) {
+        Cluster.Request request = new Cluster.Request("DELETE", path, null, null, true);
+        return new RepeatedRequest<Boolean>(cluster, request, cluster.deadlineMs, 0, (answer, lost) -> true, error -> {
+            // An unknown route or app, and a proxy, answer 404 without `applied`.
+            if (error.code().equals("not_found") && error.body().path("error").has("applied")) {
+                return false;
+            }
+            throw error;
+        }).start();
     }
 
     private <T> CompletableFuture<T> read(String path, String body, Function<JsonNode, T> convert) {

@@ -18,6 +18,7 @@ import java.util.function.Predicate;
 final class Sockets {
     private static final int CODE_TRY_AGAIN = 1013;
     private static final int CODE_REFUSED = 4004;
+    private static final int CODE_CONNECTION_LIMIT = 4105;
     private static final int CODE_SLOW = 4130;
     private static final int REASON_BYTES_MAX = 123;
 
@@ -107,9 +108,9 @@ final class Sockets {
         }
         if (error.isObject()) {
             socket.owner = error.hasNonNull("owner") ? Owner.of(error.get("owner")) : null;
-            evict(socket, error.path("temporary").asBoolean()
-                    ? CODE_TRY_AGAIN
-                    : CODE_REFUSED, error.path("code").asText());
+            String reason = error.path("code").asText();
+            int code = error.path("temporary").asBoolean() ? CODE_TRY_AGAIN : CODE_REFUSED;
+            evict(socket, reason.equals("connection_limit") ? CODE_CONNECTION_LIMIT : code, reason);
             return;
         }
         socket.connection = Json.text(result, "connection");

@@ -1,0 +1,71 @@
+// Rules that name the topics and users whose messages are stored.
+
+package switchboard
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+)
+
+// MessageRule has patterns, at least one in all, and limits for each topic or user. In
+// [Service.SetMessageRule], a zero limit selects the default.
+type MessageRule struct {
+	Name   string   `json:"name,omitempty"`
+	Topics []string `json:"topics,omitempty"`
+	Users  []string `json:"users,omitempty"`
+	// Count is the maximum number of messages: 1,000 by default.
+	Count int `json:"count,omitempty"`
+	// Age is the maximum age of a message, rounded up to seconds: 1 day by default.
+	Age time.Duration `json:"-"`
+	// Bytes is the maximum size of the messages: 1 MiB by default.
+	Bytes int64 `json:"bytes,omitempty"`
+}
+
+// ruleBody is a rule as the API spells it.
+type ruleBody struct {
+	MessageRule
+	AgeSeconds int64 `json:"age_s,omitempty"`
+}
+
+func (b ruleBody) rule() MessageRule {
+	b.Age = time.Duration(b.AgeSeconds) * time.Second
+	return b.MessageRule
+}
+
+// SetMessageRule replaces the whole rule with this name, and returns it with all its limits.
+func (s *Service) SetMessageRule(ctx context.Context, rule MessageRule) (MessageRule, error) {
+	if failure := checkName("Name", rule.Name, nameBytesMax); failure != nil {
+		return MessageRule{}, failure
+	}
+	if rule.Age < 0 {
+		return MessageRule{}, errorf(CodeBadRequest, "Age: %v is negative", rule.Age)
+	}
+	body := ruleBody{rule, (millis(rule.Age) + 999) / 1000}
+	body.Name = ""
+	var answer ruleBody
+	r := request{method: http.MethodPut, path: "/v1/message-rules/" + segment(rule.Name), body: mustMarshal(body)}
+	err := s.change(ctx, r, 0, &answer)
+	return answer.rule(), err
+}
+
+// DeleteMessageRule deletes a rule, and reports whether there was one with this name.
+func (s *Service) DeleteMessageRule(ctx context.Context, name string) (existed bool, err error) {
+	if failure := checkName("name", name, nameBytesMax); failure != nil {
+		return false, failure
+	}
+	return s.remove(ctx, "/v1/message-rules/"+segment(name))
+}
+
+// MessageRules lists the rules in the order of their names.
+func (s *Service) MessageRules(ctx context.Context) (rules []MessageRule, _ error) {
+	var list struct{ Rules []ruleBody }
+	if err := s.lookUp(ctx, request{path: "/v1/message-rules" + s.query(url.Values{})}, &list); err != nil {
+		return nil, err
+	}
+	for _, body := range list.Rules {
+		rules = append(rules, body.rule())
+	}
+	return rules, nil
+}

@@ -1,0 +1,67 @@
+package switchboard.service;
+
+import com.fasterxml.jackson.databind.JsonNode;
+import com.fasterxml.jackson.databind.node.ObjectNode;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+
+/**
+ * Patterns of the topics and users whose messages are stored, and the limits for each of them. A
+ * limit of null selects the default. Immutable: each option returns a copy.
+ *
+ * @param count maximum number of messages; default 1,000
+ * @param age maximum age of a message, rounded up to seconds; default 1 day
+ * @param bytes maximum size of the messages; default 1 MiB
+ */
+public record MessageRule(String name, List<String> topics, List<String> users, Long count, Duration age, Long bytes) {
+    /** Copies the lists. */
+    public MessageRule {
+        Objects.requireNonNull(name, "name");
+        topics = List.copyOf(topics);
+        users = List.copyOf(users);
+    }
+
+    /** Rule with the default limits. It still needs a pattern. */
+    public static MessageRule named(String name) {
+        return new MessageRule(name, List.of(), List.of(), null, null, null);
+    }
+
+    /** Patterns of the topics whose messages are stored. */
+    public MessageRule forTopics(String... patterns) {
+        return new MessageRule(name, List.of(patterns), users, count, age, bytes);
+    }
+
+    /** Patterns of the users who have an inbox. */
+    public MessageRule forUsers(String... patterns) {
+        return new MessageRule(name, topics, List.of(patterns), count, age, bytes);
+    }
+
+    /** Maximum number of messages. */
+    public MessageRule count(long messages) {
+        return new MessageRule(name, topics, users, messages, age, bytes);
+    }
+
+    /** Maximum age of a message. */
+    public MessageRule age(Duration time) {
+        return new MessageRule(name, topics, users, count, time, bytes);
+    }
+
+    /** Maximum size of the messages. */
+    public MessageRule bytes(long size) {
+        return new MessageRule(name, topics, users, count, age, size);
+    }
+
+    ObjectNode body() {
+        ObjectNode body = Json.object().put("count", count).put("bytes", bytes)
+                .put("age_s", age == null ? null : age.plusSeconds(1).minusNanos(1).toSeconds());
+        body.set("topics", Json.array(topics));
+        return body.set("users", Json.array(users));
+    }
+
+    static MessageRule of(JsonNode body) {
+        return new MessageRule(body.required("name").asText(), Json.texts(body.path("topics")),
+                Json.texts(body.path("users")), body.path("count").asLong(),
+                Duration.ofSeconds(body.path("age_s").asLong()), body.path("bytes").asLong());
+    }
+}
