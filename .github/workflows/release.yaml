@@ -1,4 +1,5 @@
-# A tag such as v1.2.3 makes a draft release with the packages.
+# A tag such as v1.2.3 makes a draft release with the packages and the libraries. When somebody
+# publishes the draft, publish.yaml uploads the libraries to their registries.
 #
 # Optional settings of the repository:
 #   variable PACKAGE_MAINTAINER   `Name <address>` in the .deb
@@ -45,8 +46,32 @@ jobs:
           path: target/package/switchboard*
           if-no-files-found: error
 
+  libraries:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    container:
+      image: rust:1.95-bookworm
+      options: --init
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/machine
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 22
+      - run: .ci/full build recipes publishing
+      - run: deploy/package/libraries
+        env:
+          PACKAGE_URL: ${{ github.server_url }}/${{ github.repository }}
+      - uses: actions/upload-artifact@v4
+        with:
+          name: libraries
+          path: target/libraries/switchboard*
+          if-no-files-found: error
+
   publish:
-    needs: [gate, packages]
+    needs: [gate, packages, libraries]
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     permissions:

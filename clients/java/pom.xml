@@ -6,6 +6,7 @@
   <groupId>switchboard</groupId>
   <artifactId>switchboard-service</artifactId>
   <version>0.1.0</version>
+  <name>Switchboard for Java</name>
   <description>Switchboard for Java: a registry for WebSocket servers, pushes, calls, lookups and tokens</description>
 
   <licenses>
@@ -14,6 +15,12 @@
       <url>https://www.apache.org/licenses/LICENSE-2.0</url>
     </license>
   </licenses>
+
+  <developers>
+    <developer>
+      <name>The Switchboard authors</name>
+    </developer>
+  </developers>
 
   <properties>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
@@ -31,6 +38,15 @@
   </dependencies>
 
   <build>
+    <resources>
+      <resource>
+        <directory>${project.basedir}</directory>
+        <includes>
+          <include>LICENSE</include>
+        </includes>
+        <targetPath>META-INF</targetPath>
+      </resource>
+    </resources>
     <plugins>
       <plugin>
         <artifactId>maven-resources-plugin</artifactId>
