@@ -29,7 +29,7 @@ const PAGE: &str = include_str!("../web/console/index.html");
 /// Client for browsers, which the page uses as a test client.
 const CLIENT: (&str, &str) = ("switchboard.js", include_str!("../../clients/js/dist/switchboard.js"));
 
-const FILES: [(&str, &str); 35] = files![
+const FILES: [(&str, &str); 37] = files![
     "access.js",
     "api.js",
     "app.js",
@@ -38,6 +38,7 @@ const FILES: [(&str, &str); 35] = files![
     "curves.js",
     "dom.js",
     "format.js",
+    "frame.css",
     "health.js",
     "icon.svg",
     "live.js",
@@ -65,6 +66,7 @@ const FILES: [(&str, &str); 35] = files![
     "store.js",
     "style.css",
     "table.js",
+    "tables.css",
 ];
 
 /// Sources that the page may use. `connect-src` continues with the address of a test client.

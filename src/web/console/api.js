@@ -9,6 +9,15 @@ const EXACT_WITHIN_MS = 2000;
 /** Time for which exact reads are not tried again after one failed. */
 const CACHED_FOR_MS = 10_000;
 
+/**
+ * Message of a process without the error numbers of its system, which repeat the words before them.
+ *
+ * @param {string} message
+ */
+export function withoutErrno(message) {
+  return message.replace(/ \(os error \d+\)/g, '');
+}
+
 /** Error of a request, with the message of the API. */
 export class ApiError extends Error {
   /**
@@ -18,7 +27,7 @@ export class ApiError extends Error {
    * @param {Record<string, unknown>} [body]
    */
   constructor(message, status, code, body = {}) {
-    super(message);
+    super(withoutErrno(message));
     this.status = status;
     this.code = code;
     this.body = body;

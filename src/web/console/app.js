@@ -44,32 +44,42 @@ import { page as webhooks } from './pages/webhooks.js';
  * @property {boolean} [isShared] whether the page is closed to the keys of apps
  */
 
-/** @type {Place[]} */
-const PLACES = [
-  { path: '', label: 'Overview', page: overview, role: 'read', isShared: true },
-  { path: 'nodes', label: 'Directory nodes', page: nodes, role: 'read', isShared: true },
-  {
-    path: 'gateways',
-    label: 'Gateways',
-    page: gateways,
-    detail: gateway,
-    role: 'read',
-    needsAll: true,
-    isShared: true,
-  },
-  { path: 'users', label: 'Users', page: users, detail: user, role: 'read' },
-  { path: 'topics', label: 'Topics', page: topics, detail: topics, role: 'read' },
-  { path: 'changes', label: 'Changes', page: changes, role: 'read' },
-  { path: 'push', label: 'Push', page: push, role: 'push' },
-  { path: 'call', label: 'Call', page: call, role: 'push' },
-  { path: 'bans', label: 'Bans', page: bans, role: 'control', needsAll: true },
-  { path: 'webhooks', label: 'Webhooks', page: webhooks, role: 'control', needsAll: true },
-  { path: 'rules', label: 'Message rules', page: rules, role: 'admin', needsAll: true },
-  { path: 'apps', label: 'Apps', page: apps, role: 'admin', needsAll: true, isShared: true },
-  { path: 'keys', label: 'Keys', page: keys, role: 'admin', needsAll: true, isShared: true },
-  { path: 'audit', label: 'Audit log', page: audit, role: 'admin', needsAll: true, isShared: true },
-  { path: 'api', label: 'API', page: reference, role: null },
-];
+/** Groups of the menu, by their titles. @type {Record<string, Place[]>} */
+const GROUPS = {
+  Cluster: [
+    { path: '', label: 'Overview', page: overview, role: 'read', isShared: true },
+    { path: 'nodes', label: 'Directory nodes', page: nodes, role: 'read', isShared: true },
+    {
+      path: 'gateways',
+      label: 'Gateways',
+      page: gateways,
+      detail: gateway,
+      role: 'read',
+      needsAll: true,
+      isShared: true,
+    },
+  ],
+  Clients: [
+    { path: 'users', label: 'Users', page: users, detail: user, role: 'read' },
+    { path: 'topics', label: 'Topics', page: topics, detail: topics, role: 'read' },
+    { path: 'changes', label: 'Changes', page: changes, role: 'read' },
+  ],
+  Tools: [
+    { path: 'push', label: 'Push', page: push, role: 'push' },
+    { path: 'call', label: 'Call', page: call, role: 'push' },
+    { path: 'api', label: 'API', page: reference, role: null },
+  ],
+  Administration: [
+    { path: 'bans', label: 'Bans', page: bans, role: 'control', needsAll: true },
+    { path: 'webhooks', label: 'Webhooks', page: webhooks, role: 'control', needsAll: true },
+    { path: 'rules', label: 'Message rules', page: rules, role: 'admin', needsAll: true },
+    { path: 'apps', label: 'Apps', page: apps, role: 'admin', needsAll: true, isShared: true },
+    { path: 'keys', label: 'Keys', page: keys, role: 'admin', needsAll: true, isShared: true },
+    { path: 'audit', label: 'Audit log', page: audit, role: 'admin', needsAll: true, isShared: true },
+  ],
+};
+
+const PLACES = Object.values(GROUPS).flat();
 
 /** Characters of a heading that fit a phone. */
 const HEADING = 48;
@@ -97,21 +107,35 @@ function isAllowed({ role, needsAll = false, isShared = false }) {
   return (role === null || access.can(role)) && reaches;
 }
 
+/** Path of the first page for which the key has a role, or of the one that needs none. */
+function home() {
+  return PLACES.find((place) => place.role !== null && isAllowed(place))?.path ?? 'api';
+}
+
+/**
+ * Links to the allowed pages, in their groups.
+ *
+ * @param {string} current path of the page that is shown
+ */
+function menuGroups(current) {
+  const entry = (/** @type {Place} */ { path, label }) =>
+    h('a', { href: address(path === '' ? [] : [path]), 'aria-current': path === current && 'page' }, label);
+  return Object.entries(GROUPS).map(([title, places]) => {
+    const [id, links] = [`menu-${title}`, places.filter(isAllowed).map(entry)];
+    return links.length > 0 && h('div', { role: 'group', 'aria-labelledby': id }, h('p', { id }, title), links);
+  });
+}
+
 /** Shows the page of the address. */
 function show() {
   leaving.abort();
   leaving = new AbortController();
   const [path = '', search = ''] = location.hash.replace(/^#\/?/, '').split('?');
   const [given = '', ...names] = path.split('/').map(decoded);
-  const first = given === '' ? (PLACES.find(isAllowed)?.path ?? '') : given;
+  const first = given === '' ? home() : given;
   const place = PLACES.find((place) => place.path === first);
   const { title, content } = pageOf(place, { names, query: new URLSearchParams(search), signal: leaving.signal });
-  fill(
-    navigation,
-    PLACES.filter(isAllowed).map(({ path, label }) =>
-      h('a', { href: address(path === '' ? [] : [path]), 'aria-current': path === first && 'page' }, label),
-    ),
-  );
+  fill(navigation, menuGroups(first));
   document.title = `${plain(title)} – Switchboard`;
   main.className = first === '' ? 'overview' : '';
   main.replaceChildren(heading(title), ...content.map((child) => h('div', { class: 'part' }, child)));
@@ -224,18 +248,9 @@ function frame() {
   const skip = h('a', { class: 'skip', href: '#content', onclick: toContent }, 'Skip to the content');
   const leave =
     access.current() && h('button', { type: 'button', class: 'quiet', onclick: () => signIn('') }, 'Sign out');
-  const side = h(
-    'header',
-    {},
-    mark,
-    cluster,
-    menu,
-    appChoice,
-    access.can('read') && find,
-    navigation,
-    h('div', { class: 'signed' }, whoami(), leave),
-  );
-  document.body.replaceChildren(skip, side, main, resultRegion);
+  const signed = leave && h('div', { class: 'signed' }, whoami(), leave);
+  const bar = h('header', {}, mark, cluster, menu, appChoice, access.can('read') && find, signed);
+  document.body.replaceChildren(skip, bar, navigation, main, resultRegion);
 }
 
 /** @param {Event} event */
@@ -310,7 +325,8 @@ async function showCluster() {
   /** @type {import('./bodies.js').Info} */
   const info = await get('v1/info');
   const process = info.role === 'gateway' ? `gateway ${plain(info.id)}` : `directory node ${info.id}`;
-  fill(cluster, name(info.cluster), h('span', { class: 'hint' }, `seen by ${process}, version ${info.version}`));
+  const source = h('span', { class: 'hint' }, `seen by ${process}, version ${info.version}`);
+  fill(cluster, h('span', {}, 'Cluster ', name(info.cluster)), source);
 }
 
 keyEvents.addEventListener('refused', (event) => signIn(/** @type {CustomEvent<string>} */ (event).detail));

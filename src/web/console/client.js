@@ -129,7 +129,7 @@ export function testClient(signal, onConnected) {
     start();
   }
   const about =
-    'It connects as a user of its own. If a push to that user arrives here, the whole path works. ' +
-    `It answers a call of the event “${TEST_EVENT}” with the data of that call.`;
+    'This page can connect as a test user. If a push to that user arrives here, the whole path works. ' +
+    `The client answers a call of the event “${TEST_EVENT}” with the data of that call.`;
   return h('section', {}, h('h2', {}, 'Test client'), h('p', { class: 'facts' }, about), form, state, messages);
 }

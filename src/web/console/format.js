@@ -1,5 +1,6 @@
-/** Numbers and times as text. */
-import { h } from './dom.js';
+/** Numbers, times and messages as text. */
+import { withoutErrno } from './api.js';
+import { h, plain } from './dom.js';
 
 const NUMBER = new Intl.NumberFormat('en');
 const RATE = new Intl.NumberFormat('en', { maximumFractionDigits: 1 });
@@ -35,6 +36,18 @@ export function rate(perSecond) {
  */
 export function listed(names, most = 4) {
   return LIST.format(names.length > most ? [...names.slice(0, most - 1), `${names.length - most + 1} more`] : names);
+}
+
+/**
+ * Message of a process as a sentence.
+ *
+ * @param {string} message
+ */
+export function sentence(message) {
+  const text = plain(withoutErrno(message))
+    .replace(/`([^`]+)`/g, '“$1”')
+    .replace(/^[a-z](?=[a-z]* )/, (first) => first.toUpperCase());
+  return /[^.!?]$/.test(text) ? `${text}.` : text;
 }
 
 /** @param {number} ms */

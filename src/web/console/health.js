@@ -26,13 +26,14 @@
  * @property {number | null} ageMs greatest age of the totals
  * @property {string | null} unready message of `/readyz`
  * @property {string | null} warning
+ * @property {string[]} unreported processes that run, and report no results of pushes
  */
 import { app } from './api.js';
 import { plain } from './dom.js';
-import { ago, count, duration, number, size } from './format.js';
+import { ago, count, duration, listed, number, sentence, size } from './format.js';
 import { COUNTED } from './losses.js';
 import { ofCounts, ofDelivery, ofOutages, ofUnknown, withDelivery } from './pushes.js';
-import { nodeOfStore, ofStore } from './store.js';
+import { isStoreDown, nodeOfStore, ofStore, STORED_PUSHES_FAIL } from './store.js';
 
 /** Part of the lease after which a gateway is late: it renews after a fifth. */
 const LATE = 0.5;
@@ -121,54 +122,115 @@ export function stateOfNode(member) {
 }
 
 /**
- * Findings about the directory nodes.
+ * Findings about the directory nodes and the message store. A silent node that takes the store down
+ * is one fault, and gets one finding.
  *
  * @param {Cluster} cluster
- * @param {number | null} storeNode node with the message store
+ * @param {Store | Error | null} store `null` if it was not read
  * @returns {Finding[]}
  */
-export function ofNodes(cluster, storeNode) {
-  const voters = cluster.members.filter((member) => member.role === 'voter');
-  const silent = cluster.members.filter((member) => member.state === 'unknown');
-  const answering = voters.length - silent.filter((member) => member.role === 'voter').length;
-  const names = silent.map((member) => `node ${member.id} (${member.peer})`).join(' and ');
-  const lacksStore = silent.some((member) => member.id === storeNode);
-  if (cluster.leader === null || answering < cluster.quorum) {
-    return [
-      {
-        level: 'bad',
-        effect: 'New clients can’t connect',
-        title: 'The directory has no majority',
-        text:
-          `${answering} of ${count(voters.length, 'directory node')} answer here, and ${cluster.quorum} must. ` +
-          `Connected users still get their pushes${lacksStore ? ', except for stored ones,' : ','} ` +
-          'and this page shows the last known state.',
-        remedy:
-          names === '' ? 'An election is under way, or this node is cut off from the others.' : `Start ${names} again.`,
-        path: ['nodes'],
-      },
-    ];
+export function ofDirectory(cluster, store) {
+  const silent = cluster.members.filter(isSilent);
+  const holder = silent.find(({ id }) => id === nodeOfStore(store));
+  if (!hasMajority(cluster)) {
+    return [ofLostMajority(cluster, holder), ...(holder ? [] : ofStore(store))];
   }
-  const now = lacksStore ? `Node ${storeNode} has the message store.` : 'Clients are not affected now.';
-  return [...ofSilentNodes(silent, answering - cluster.quorum, names, now), ...cluster.members.flatMap(ofNode)];
+  const others = cluster.members.flatMap(ofNode);
+  if (holder && isStoreDown(store)) {
+    return [ofSilentStore(cluster, holder), ...others];
+  }
+  return [...ofStore(store), ...(silent.length === 0 ? [] : [ofSilentNodes(cluster, holder)]), ...others];
+}
+
+/** @param {Member} member */
+function isSilent({ state }) {
+  return state === 'unknown';
+}
+
+/** @param {Cluster} cluster */
+function answeringVoters({ members }) {
+  return members.filter((member) => member.role === 'voter' && !isSilent(member)).length;
+}
+
+/** @param {Cluster} cluster */
+function hasMajority(cluster) {
+  return cluster.leader !== null && answeringVoters(cluster) >= cluster.quorum;
 }
 
 /**
- * @param {Member[]} silent
- * @param {number} spare voters that can fail before the majority is lost
- * @param {string} names
- * @param {string} now sentence about the present effect
- * @returns {Finding[]}
+ * Sentence about the number of voters that can still fail.
+ *
+ * @param {Cluster} cluster
  */
-function ofSilentNodes(silent, spare, names, now) {
-  if (silent.length === 0) {
-    return [];
-  }
-  const left = spare === 0 ? 'If one more fails, no client can connect.' : `${count(spare, 'more node')} can fail.`;
-  const title =
-    silent.length === 1 ? `Directory node ${silent[0]?.id} does not answer` : 'Directory nodes do not answer';
-  const text = `${now} ${left}`;
-  return [{ level: 'warn', title, text, remedy: `Start ${names} again, or replace it.`, path: ['nodes'] }];
+function margin(cluster) {
+  const spare = answeringVoters(cluster) - cluster.quorum;
+  return spare === 0 ? 'If one more node fails, no new client can connect.' : `${count(spare, 'more node')} can fail.`;
+}
+
+/**
+ * Instruction to start the silent nodes.
+ *
+ * @param {Cluster} cluster
+ */
+function restart({ members }) {
+  return `Start ${listed(members.filter(isSilent).map(({ id, peer }) => `node ${id} (${peer})`))} again.`;
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {Member | undefined} holder silent node with the message store
+ * @returns {Finding}
+ */
+function ofLostMajority(cluster, holder) {
+  const voters = count(cluster.members.filter(({ role }) => role === 'voter').length, 'directory node');
+  const stored = holder ? ` Stored pushes fail, because node ${holder.id} has the message store.` : '';
+  return {
+    level: 'bad',
+    effect: 'New clients can’t connect',
+    title: 'The directory has no majority',
+    text:
+      `${answeringVoters(cluster)} of ${voters} answer here, and ${cluster.quorum} must. ` +
+      `Connected users still get their pushes, and this page shows the last known state.${stored}`,
+    remedy: cluster.members.some(isSilent)
+      ? restart(cluster)
+      : 'Wait for the election. If no node wins, check the network between the nodes.',
+    path: ['nodes'],
+  };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {Member} holder silent node with the message store
+ * @returns {Finding}
+ */
+function ofSilentStore(cluster, { id }) {
+  return {
+    level: 'bad',
+    effect: STORED_PUSHES_FAIL,
+    title: `Stored messages are down: node ${id} has the store, and does not answer`,
+    text: `Other pushes and lookups still work. ${margin(cluster)}`,
+    remedy:
+      `${restart(cluster)} Only if the disk of node ${id} is lost, run “switchboard members remove ${id}”. ` +
+      'Another node then begins an empty store.',
+    path: ['nodes'],
+  };
+}
+
+/**
+ * @param {Cluster} cluster
+ * @param {Member | undefined} holder silent node with the message store
+ * @returns {Finding}
+ */
+function ofSilentNodes(cluster, holder) {
+  const ids = cluster.members.filter(isSilent).map(({ id }) => String(id));
+  const now = holder ? `Node ${holder.id} has the message store.` : 'Clients are not affected now.';
+  return {
+    level: 'warn',
+    title: `Directory ${ids.length === 1 ? `node ${ids[0]} does` : `nodes ${listed(ids)} do`} not answer`,
+    text: `${now} ${margin(cluster)}`,
+    remedy: `${restart(cluster)} Replace a node whose disk is lost.`,
+    path: ['nodes'],
+  };
 }
 
 /**
@@ -189,12 +251,24 @@ function ofNode(member) {
 }
 
 /**
+ * Gateways of a snapshot. Without a majority no gateway can renew its lease, so the leases say
+ * nothing about the gateways.
+ *
+ * @param {Snapshot} snapshot
+ * @returns {Gateway[]}
+ */
+export function gatewaysOf({ cluster, stats }) {
+  const gateways = stats?.gateways ?? [];
+  return hasMajority(cluster) ? gateways : gateways.map((gateway) => ({ ...gateway, lease_remaining_ms: null }));
+}
+
+/**
  * Findings about the gateways.
  *
- * @param {Stats} stats
+ * @param {Gateway[]} gateways
  * @returns {Finding[]}
  */
-function ofGateways({ gateways }) {
+function ofGateways(gateways) {
   const remedy = 'Start a gateway.';
   if (gateways.length === 0) {
     const text = 'No gateway is registered in the directory.';
@@ -314,19 +388,35 @@ export function lossInWords({ reason, census }) {
  */
 function ofProcess({ unready, warning, ageMs }) {
   if (unready !== null) {
-    return [{ level: 'warn', title: 'The process behind this page is not ready', text: unready }];
+    return [{ level: 'warn', title: 'The process behind this page is not ready', text: sentence(unready) }];
   }
   if (ageMs !== null && ageMs > OLD_MS) {
     const text = `The process behind this page has heard nothing new from the directory for ${duration(ageMs)}.`;
     return [{ level: 'warn', title: 'This page shows old data', text, remedy: 'Open the console of another process.' }];
   }
-  return warning === null ? [] : [{ level: 'warn', title: 'The process behind this page warns', text: warning }];
+  const title = 'The process behind this page warns';
+  return warning === null ? [] : [{ level: 'warn', title, text: sentence(warning) }];
+}
+
+/**
+ * Processes that report no results of pushes, although they run. A silent node, and a silent or
+ * lost gateway, have their own findings.
+ *
+ * @param {Pick<Snapshot, 'cluster' | 'stats'>} snapshot
+ * @param {PushStats | Error | null} pushes
+ */
+export function unreported({ cluster, stats }, pushes) {
+  const silent = new Set(cluster.members.filter(isSilent).map(({ id }) => `node ${id}`));
+  const running = new Set(stats?.gateways.filter((one) => silence(one) === null).map(({ id }) => `gateway ${id}`));
+  const missing = pushes === null || pushes instanceof Error ? [] : pushes.unknown;
+  return missing.filter((name) => (name.startsWith('gateway ') ? running.has(name) : !silent.has(name)));
 }
 
 /**
  * Snapshot without the faults that the one before did not have. A change of the leader makes nodes
- * silent for a moment, and concerns nobody. `null` if the first snapshot has a fault, because only
- * the next one shows whether the fault stays.
+ * silent for a moment, and concerns nobody. The report of a dead process is missing before its
+ * death is known. `null` if the first snapshot has a fault, because only the next one shows whether
+ * the fault stays.
  *
  * @param {Snapshot} now
  * @param {Snapshot | null} before
@@ -336,18 +426,20 @@ export function settled(now, before) {
   if (before === null) {
     const { leader, members } = now.cluster;
     const isFine = leader !== null && now.unready === null && members.every(({ state }) => state !== 'unknown');
-    return isFine ? now : null;
+    return isFine ? { ...now, unreported: [] } : null;
   }
   const states = new Map(before.cluster.members.map(({ id, state }) => [id, state]));
   const members = now.cluster.members.map((member) =>
     member.state === 'unknown' ? { ...member, state: states.get(member.id) ?? member.state } : member,
   );
   const cluster = { ...now.cluster, members, leader: now.cluster.leader ?? before.cluster.leader };
-  return { ...now, cluster, unready: before.unready === null ? null : now.unready };
+  const lasting = now.unreported.filter((name) => before.unreported.includes(name));
+  return { ...now, cluster, unreported: lasting, unready: before.unready === null ? null : now.unready };
 }
 
 /**
- * All findings. Without a majority the others follow from that, and are left out.
+ * All findings, the red ones first. Without a majority most others follow from that, and are left
+ * out.
  *
  * @param {Snapshot} snapshot
  * @param {PushStats | Error | null} pushes `null` if they were not read
@@ -357,19 +449,20 @@ export function settled(now, before) {
  * @returns {Finding[]}
  */
 export function judge(snapshot, pushes, store, losses, webhooks) {
-  const nodes = ofNodes(snapshot.cluster, nodeOfStore(store));
-  const stored = ofStore(store);
-  const gateways = snapshot.stats ? ofGateways(snapshot.stats) : [];
+  const directory = ofDirectory(snapshot.cluster, store);
+  const gateways = snapshot.stats ? ofGateways(gatewaysOf(snapshot)) : [];
   const delivery = ofDelivery(withDelivery(snapshot.stats?.gateways ?? [], pushes));
-  if (nodes.some(({ level }) => level === 'bad')) {
-    return [...nodes, ...gateways, ...delivery, ...stored];
+  if (!hasMajority(snapshot.cluster)) {
+    return [...directory, ...gateways, ...delivery];
   }
-  const isStoreNamed = stored.some(({ level }) => level === 'bad');
-  const counts =
-    pushes === null || pushes instanceof Error ? [] : [...ofOutages(pushes, isStoreNamed), ...ofCounts(pushes)];
-  const unknown = pushes === null ? [] : ofUnknown(pushes);
-  const urgent = [...gateways, ...delivery, ...stored, ...counts, ...nodes, ...ofLosses(losses)];
-  return [...urgent, ...unknown, ...webhooks, ...ofProcess(snapshot)];
+  const isStoreNamed = directory.some(({ effect }) => effect === STORED_PUSHES_FAIL);
+  const results = pushes instanceof Error ? null : pushes;
+  const outages = results ? ofOutages(results, isStoreNamed) : [];
+  const counts = results ? ofCounts(results, isStoreNamed || outages.length > 0) : [];
+  const unknown = pushes === null ? [] : ofUnknown(pushes, snapshot.unreported);
+  const urgent = [...gateways, ...delivery, ...directory, ...outages, ...counts, ...ofLosses(losses)];
+  const all = [...urgent, ...unknown, ...webhooks, ...ofProcess(snapshot)];
+  return all.toSorted((one, other) => Number(other.level === 'bad') - Number(one.level === 'bad'));
 }
 
 /**
@@ -380,8 +473,8 @@ export function ofWebhooks(webhooks) {
   const failing = webhooks.filter((webhook) => webhook.failing !== null);
   return failing.slice(0, NAMED).map(({ id, failing }) => ({
     level: 'warn',
-    title: `Webhook ${id} fails since ${ago(failing?.since).replace(' ago', '')}`,
-    text: plain(failing?.error ?? ''),
+    title: `Webhook ${id} has been failing for ${ago(failing?.since).replace(' ago', '')}`,
+    text: sentence(failing?.error ?? ''),
     path: ['webhooks'],
   }));
 }
@@ -399,5 +492,6 @@ export function verdict(findings, text) {
   if (worst?.effect !== undefined) {
     return { level: worst.level, text: worst.effect };
   }
-  return findings.length === 0 ? { level: 'good', text } : { level: 'warn', text: `${text}, but look at this` };
+  const warnings = count(findings.length, 'warning');
+  return findings.length === 0 ? { level: 'good', text } : { level: 'warn', text: `${text}, with ${warnings}` };
 }

@@ -1,5 +1,5 @@
 /** Data that stays current: repeated reads and the stream of changes. Both rest in a hidden tab. */
-import { ApiError, send } from './api.js';
+import { ApiError, send, withoutErrno } from './api.js';
 
 /** @typedef {import('./bodies.js').Change} Change */
 
@@ -118,7 +118,7 @@ function report(event, body, reader) {
   } else if (body.error.code === 'compacted') {
     reader.onGap?.(body.oldest_revision);
   } else {
-    reader.onState?.(body.error.message);
+    reader.onState?.(withoutErrno(body.error.message));
   }
 }
 

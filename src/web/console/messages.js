@@ -102,7 +102,7 @@ async function read(target, signal) {
 /** @param {MessagePage} page */
 function summary({ position, more, recovered }) {
   return [
-    more ? `The messages after position ${position} are too large for this page.` : `Position ${position}.`,
+    more ? `The messages after position ${position} are too large for this page.` : `Latest position: ${position}.`,
     !recovered && ' The stream has a gap here: the store may have lost messages.',
   ];
 }

@@ -9,7 +9,7 @@
  */
 import { get } from './api.js';
 import { plain } from './dom.js';
-import { count, duration, listed, number } from './format.js';
+import { count, duration, listed, number, sentence } from './format.js';
 import { STORED_PUSHES_FAIL } from './store.js';
 
 /** Age up to which a failure describes the present. */
@@ -201,7 +201,7 @@ export function ofOutages(stats, isStoreNamed) {
         level: 'bad',
         effect: STORED_PUSHES_FAIL,
         title: `The message store did not take pushes at ${names(store)}`,
-        text: plain(store[0]?.message ?? ''),
+        text: sentence(store[0]?.message ?? ''),
         remedy: 'If this goes on, run “switchboard messages store” with --api of that process.',
       },
     recent.length === 0 &&
@@ -221,9 +221,10 @@ export function ofOutages(stats, isStoreNamed) {
  * Findings from the numbers of pushes.
  *
  * @param {PushStats} stats
+ * @param {boolean} isOutageNamed whether another finding explains the pushes that got 503
  * @returns {Finding[]}
  */
-export function ofCounts(stats) {
+export function ofCounts(stats, isOutageNamed) {
   const inMinute = (/** @type {(keyof PushCounts)[]} */ ...results) => total(stats, results, NOW_MS);
   const [missed, failed] = [inMinute('missed'), inMinute('failed', 'unavailable')];
   const share = (/** @type {number} */ part) =>
@@ -238,7 +239,7 @@ export function ofCounts(stats) {
         text: 'Their gateways answer, but the clients had left, read too slowly, or did not acknowledge.',
         remedy: 'Send a test push to such a user: its result names the reason.',
       },
-    failed > 0 &&
+    (isOutageNamed ? inMinute('failed') : failed) > 0 &&
       stats.failing.length === 0 && {
         level: 'warn',
         title: `${share(failed)} failed in the last minute`,
@@ -252,15 +253,17 @@ export function ofCounts(stats) {
  * Finding about results that are missing.
  *
  * @param {PushStats | Error} stats
+ * @param {string[]} unreported processes that run, and report no results
  * @returns {Finding[]}
  */
-export function ofUnknown(stats) {
-  const effect = 'Not known whether everybody can be reached';
+export function ofUnknown(stats, unreported) {
+  const effect = 'Delivery can’t be confirmed';
   const title = 'Results of pushes are missing';
   if (stats instanceof Error) {
-    return [{ level: 'warn', effect, title, text: plain(stats.message) }];
+    return [{ level: 'warn', effect, title, text: sentence(stats.message) }];
   }
-  const text = `No report came from ${listed(stats.unknown.map(plain))}. Pushes that services send there may fail unseen.`;
-  const remedy = 'Start such a process, or upgrade it if it runs an earlier release.';
-  return stats.unknown.length === 0 ? [] : [{ level: 'warn', effect, title, text, remedy }];
+  const names = listed(unreported.map(plain));
+  const text = `No report came from ${names}, so this page does not see the pushes that services send there.`;
+  const remedy = `Upgrade ${names} to the release of this console. If that is done, check the network path there.`;
+  return unreported.length === 0 ? [] : [{ level: 'warn', effect, title, text, remedy }];
 }

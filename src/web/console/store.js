@@ -6,8 +6,7 @@
  */
 import { reachesCluster } from './access.js';
 import { cached } from './api.js';
-import { plain } from './dom.js';
-import { size } from './format.js';
+import { sentence, size } from './format.js';
 import { repeat } from './live.js';
 import { mark } from './marks.js';
 
@@ -19,7 +18,7 @@ const NEARLY_FULL = 0.85;
 /** Headline while the store refuses messages. */
 export const STORED_PUSHES_FAIL = 'Stored pushes fail';
 
-const NOT_KNOWN = 'Not known whether stored pushes work';
+const MAY_FAIL = 'Stored pushes may fail';
 
 /** @type {Record<import('./bodies.js').StoreState, Omit<Finding, 'text'>>} */
 const STATES = {
@@ -27,7 +26,7 @@ const STATES = {
   paused: { level: 'warn', title: 'is paused', effect: 'Stored pushes wait' },
   full: { level: 'bad', title: 'is full', effect: STORED_PUSHES_FAIL },
   unavailable: { level: 'bad', title: 'is unavailable', effect: STORED_PUSHES_FAIL },
-  unknown: { level: 'warn', title: 'does not tell its state', effect: NOT_KNOWN },
+  unknown: { level: 'warn', title: 'does not report its state', effect: MAY_FAIL },
 };
 
 /**
@@ -65,7 +64,9 @@ export function storeFacts(store) {
   }
   const { state = 'unknown', node, in_use: isInUse } = store;
   const place = node === null ? 'The message store is Redis.' : `The message store is on directory node ${node}.`;
-  return [place, ' ', mark(STATES[state].level, state), room(store), isInUse === false && ' No rule needs it.'];
+  const used = room(store);
+  const end = `${used && `, with ${used}`}.${isInUse === false ? ' No rule needs it.' : ''}`;
+  return [place, ' State: ', mark(STATES[state].level, state), end];
 }
 
 /** @param {Store} store */
@@ -73,7 +74,7 @@ function room({ bytes, bytes_max: max }) {
   if (bytes === undefined) {
     return '';
   }
-  return max === undefined ? ` ${size(bytes)} used, no limit.` : ` ${size(bytes)} of ${size(max)} used.`;
+  return max === undefined ? `${size(bytes)} used and no limit` : `${size(bytes)} of ${size(max)} used`;
 }
 
 /**
@@ -85,7 +86,7 @@ function room({ bytes, bytes_max: max }) {
 export function ofStore(store) {
   if (store instanceof Error) {
     const title = 'The state of the message store is not known';
-    return [{ level: 'warn', effect: NOT_KNOWN, title, text: plain(store.message) }];
+    return [{ level: 'warn', effect: MAY_FAIL, title, text: sentence(store.message) }];
   }
   if (store === null || store.engine === null || store.in_use === false) {
     return [];
@@ -93,10 +94,10 @@ export function ofStore(store) {
   const { state = 'unknown', node, message = '', bytes = 0, bytes_max: max = Infinity } = store;
   const name = `The message store ${node === null ? 'in Redis' : `on node ${node}`}`;
   if (state !== 'ready') {
-    return [{ ...STATES[state], title: `${name} ${STATES[state].title}`, text: plain(message) }];
+    return [{ ...STATES[state], title: `${name} ${STATES[state].title}`, text: sentence(message) }];
   }
   const remedy = 'Give it more room, or lower the limits of the message rules.';
-  const text = room(store).trim();
+  const text = `The store has ${room(store)}.`;
   return bytes > NEARLY_FULL * max ? [{ level: 'warn', title: `${name} is nearly full`, text, remedy }] : [];
 }
 
@@ -107,4 +108,13 @@ export function ofStore(store) {
  */
 export function nodeOfStore(store) {
   return store === null || store instanceof Error || store.in_use === false ? null : store.node;
+}
+
+/**
+ * Whether the process behind this page gets no answer from the store.
+ *
+ * @param {Store | Error | null} store
+ */
+export function isStoreDown(store) {
+  return store !== null && !(store instanceof Error) && (store.state === 'unavailable' || store.state === 'unknown');
 }

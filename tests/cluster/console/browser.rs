@@ -72,6 +72,11 @@ impl Browser {
         self.run(json!(["height", selector])).await.as_f64().unwrap()
     }
 
+    /// `x`, `y`, `width` and `height` of the last element that a selector finds, in pixels.
+    pub async fn last_box(&mut self, selector: &str) -> Value {
+        self.run(json!(["lastBox", selector])).await
+    }
+
     /// Clicks the button with this name.
     pub async fn press(&mut self, button: &str) {
         self.run(json!(["click", "button", button])).await;

@@ -80,16 +80,21 @@ async fn every_page_names_a_store_that_fails_and_none_blames_the_directory() {
     cluster.nodes.get_mut(&node).unwrap().kill();
     assert_eq!(try_store(&http, &gateway, "ann", "b").await, None);
     let (down, remedy) = (format!("The message store on node {node} is unavailable"), format!("start node {node}"));
-    let silent = format!("Node {node} has the message store. If one more fails");
-    browser.sees(&[&down, &remedy, &silent]).await;
+    let both = format!("Stored messages are down: node {node} has the store, and does not answer");
+    browser.sees(&[&both, &remedy, "If one more node fails"]).await;
     browser.sees_verdict("Stored pushes fail").await;
+    eventually("the dead node has one card", async || {
+        (browser.run(json!(["texts", ".findings li"])).await.as_array()?.len() == 1).then_some(())
+    })
+    .await;
     let shown = browser.run(json!(["recorded"])).await.to_string();
     assert!(!shown.contains("no answer in the directory") && !shown.contains("not affected"), "{shown}");
     assert_usable(&mut browser).await;
 
-    for (page, own) in [("#/nodes", "must answer; node"), ("#/rules", "Create a rule")] {
+    for (page, own, title) in [("#/nodes", "leads in term", &both), ("#/rules", "Create a rule", &down)] {
         browser.go(page).await;
-        browser.sees(&[own, &down, &remedy, &place]).await;
+        browser.sees(&[own, title, &remedy, &place]).await;
+        assert_no_errno(&mut browser).await;
         assert_usable(&mut browser).await;
     }
     let refusal = format!("node {node} has the message store, and");
@@ -99,7 +104,13 @@ async fn every_page_names_a_store_that_fails_and_none_blames_the_directory() {
     browser.run(json!(["select", "Store the message", "yes"])).await;
     browser.press("Push").await;
     browser.sees(&[&refusal]).await;
+    assert_no_errno(&mut browser).await;
     browser.expect_no_problems().await;
+}
+
+async fn assert_no_errno(browser: &mut Browser) {
+    let shown = browser.run(json!(["texts", "main"])).await.to_string();
+    assert!(!shown.contains("os error"), "{shown}");
 }
 
 async fn assert_usable(browser: &mut Browser) {

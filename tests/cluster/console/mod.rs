@@ -17,6 +17,9 @@ use browser::Browser;
 const DESKTOP: u32 = 1280;
 const PHONE: u32 = 360;
 
+/// Pixels that a browser leaves to the page on a screen that is 768 pixels high.
+const LAPTOP_HEIGHT: f64 = 660.0;
+
 /// Headline without any fault.
 const FINE: &str = "Everybody can be reached";
 
@@ -37,10 +40,14 @@ async fn the_first_screen_names_the_process_that_failed() {
     let watched = [1, 2, 3].into_iter().find(|id| *id != follower).unwrap();
     browser.open(&cluster.node(watched).api(), "light", DESKTOP).await;
     browser.sees(&[FINE, "gw-2 started"]).await;
+    browser.run(json!(["record", ".findings"])).await;
 
     cluster.nodes.get_mut(&follower).unwrap().kill();
     browser.sees(&[&format!("Directory node {follower} does not answer"), "If one more fails"]).await;
-    browser.sees_verdict("Not known whether everybody can be reached").await;
+    browser.sees_verdict("Everybody can be reached, with 1 warning").await;
+    let shown = browser.run(json!(["recorded"])).await.to_string();
+    assert!(!shown.contains(&format!("No report came from node {follower}")), "one fault has one card: {shown}");
+    assert_eq!(browser.last_box(".findings li").await["width"], browser.last_box(".table").await["width"]);
 
     cluster.gateways.get_mut("gw-2").unwrap().kill();
     browser.sees(&["Gateway gw-2 was lost", "It had 1 user. 1 of them has not come back."]).await;
@@ -79,6 +86,7 @@ async fn a_key_shows_what_it_allows_and_its_end_leads_back_to_the_form() {
         browser.sees(&[name, roles[0]]).await;
         assert_eq!(places(&mut browser).await, expected, "{name}");
     }
+    assert_eq!(browser.run(json!(["texts", "nav p"])).await, json!(["CLUSTER", "CLIENTS", "TOOLS"]), "no empty group");
     browser.go("#/users/alice").await;
     browser.sees(&["online with 1 connection"]).await;
     assert_eq!(browser.run(json!(["texts", "main button:visible"])).await, json!([]), "a reader can change nothing");
@@ -108,6 +116,8 @@ async fn an_admin_selects_an_app_and_a_key_of_an_app_stays_in_it() {
     browser.run(json!(["select", "App", "shop"])).await;
     browser.sees(&["bob"]).await;
     browser.run(json!(["misses", "alice"])).await;
+    let last = browser.last_box("nav a").await;
+    assert!(last["y"].as_f64().unwrap() + last["height"].as_f64().unwrap() <= LAPTOP_HEIGHT, "the menu fits: {last}");
     assert_eq!(browser.run(json!(["violations"])).await, json!([]));
     browser.go("#/gateways").await;
     browser.sees(&["1 gateway with 2 connections"]).await;

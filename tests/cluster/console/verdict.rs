@@ -8,7 +8,7 @@ use super::{Browser, DESKTOP, FINE};
 use crate::harness::{Cluster, LEASE, eventually, scaled};
 
 const UNREACHED: &str = "Some users can’t be reached";
-const UNKNOWN: &str = "Not known whether everybody can be reached";
+const UNKNOWN: &str = "Delivery can’t be confirmed";
 
 async fn push(cluster: &Cluster, api: &str, user: &str) -> Value {
     cluster.http.post(api, &format!("/v1/users/{user}/push"), json!({ "data": 1 })).await.body
@@ -60,7 +60,7 @@ async fn a_process_of_an_earlier_release_makes_the_verdict_unknown() {
     cluster.start_steady_gateways(1).await;
     browser.open(&cluster.node(1).api(), "light", DESKTOP).await;
     browser.sees_verdict(UNKNOWN).await;
-    browser.sees(&["No report came from gateway gw-1"]).await;
+    browser.sees(&["No report came from gateway gw-1", "Upgrade gateway gw-1"]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

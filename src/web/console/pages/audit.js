@@ -15,8 +15,8 @@ export function page({ query, signal }) {
   const filter = h(
     'form',
     { class: 'filters', onsubmit: apply },
-    field('By the key', key),
-    field('On the user', user),
+    field('Name of the key', key),
+    field('Affected user', user),
     h('button', {}, 'Filter'),
   );
   /** @param {Event} event */
@@ -31,7 +31,7 @@ export function page({ query, signal }) {
     {
       caption: 'Audit log, the newest entries first',
       key: (row) => `${row.at} ${row.request_id}`,
-      empty: 'There is no entry. Without keys, only the logs of the processes have them.',
+      empty: 'There is no entry. A cluster without keys records actions only in the logs of its processes.',
       columns: [
         { title: 'Time', kind: 'line', cell: (row) => time(row.at) },
         { title: 'Key', cell: (row) => (row.key === null ? 'none' : name(row.key)) },

@@ -59,13 +59,14 @@ export function changeColumns(without = []) {
 export function page({ query, signal }) {
   const prefix = query.get('prefix') ?? '';
   const kind = query.get('kind') ?? 'all';
-  const status = h('p', { class: 'facts', role: 'status' }, 'Waiting for changes …');
+  const status = h('p', { class: 'facts', role: 'status' }, 'Connecting …');
   const changes = table({
     caption: 'Changes',
     key: (row) => `${row.revision}.${row.n}`,
-    empty: 'Nothing has changed since this page was opened.',
+    empty: 'No change has arrived since this page was opened.',
     columns: changeColumns(),
   });
+  changes.show([]);
   const filters = filterForm(prefix, kind);
   if (!reachesAll() && prefix === '') {
     const why = `${reach()} Enter a prefix that all of these users have.`;

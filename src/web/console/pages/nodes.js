@@ -4,9 +4,9 @@ import { change, get, path } from '../api.js';
 import { confirm } from '../confirm.js';
 import { fill, h } from '../dom.js';
 import { count, number } from '../format.js';
-import { ofNodes, stateOfNode } from '../health.js';
+import { ofDirectory, stateOfNode } from '../health.js';
 import { repeat } from '../live.js';
-import { followStore, nodeOfStore, ofStore, storeFacts } from '../store.js';
+import { followStore, storeFacts } from '../store.js';
 import { table } from '../table.js';
 import { findingList, mark } from '../marks.js';
 
@@ -31,7 +31,7 @@ export function nodeTable(more = []) {
       {
         title: 'Lag',
         kind: 'number',
-        cell: (member) => (member.lag === null ? '–' : count(member.lag, 'entry', 'entries')),
+        cell: ({ lag, state }) => (lag === null || state === 'unknown' ? '–' : count(lag, 'entry', 'entries')),
       },
       { title: 'Address', kind: 'wide', cell: (member) => member.peer },
       ...more,
@@ -63,14 +63,8 @@ export function page({ signal }) {
     try {
       const cluster = /** @type {Cluster} */ (await get('v1/cluster', signal));
       nodes.show(await Promise.all(cluster.members.map((member) => withApplied(member, signal))));
-      const leader = cluster.leader === null ? 'no leader' : `node ${cluster.leader} leads`;
-      const changing = cluster.changing ? ', a change of the members is under way' : '';
-      const voters = cluster.members.filter((member) => member.role === 'voter').length;
-      fill(
-        facts,
-        `${cluster.quorum} of ${count(voters, 'voter')} must answer; ${leader}, term ${number(cluster.term)}${changing}.`,
-      );
-      fill(findings, findingList([...ofStore(store), ...ofNodes(cluster, nodeOfStore(store))], false));
+      fill(facts, leadership(cluster));
+      fill(findings, findingList(ofDirectory(cluster, store), false));
     } catch (error) {
       if (!signal.aborted) {
         nodes.fail(error);
@@ -78,6 +72,18 @@ export function page({ signal }) {
     }
   });
   return { title: 'Directory nodes', content: [findings, facts, nodes.element, storeLine] };
+}
+
+/**
+ * Leader and quorum in words.
+ *
+ * @param {Cluster} cluster
+ */
+function leadership({ leader, term, quorum, members, changing }) {
+  const voters = count(members.filter(({ role }) => role === 'voter').length, 'voter');
+  const who = leader === null ? 'No node' : `Node ${leader}`;
+  const change = changing ? ' A change of the members is under way.' : '';
+  return `${who} leads in term ${number(term)}. For a majority, ${quorum} of ${voters} must answer.${change}`;
 }
 
 /**

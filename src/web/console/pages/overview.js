@@ -59,7 +59,8 @@ export function page({ signal }) {
       if (body) {
         fill(totals, tiles(body));
       }
-      const now = { cluster, stats: body, ageMs, ...process };
+      const unreported = health.unreported({ cluster, stats: body }, pushes);
+      const now = { cluster, stats: body, ageMs, unreported, ...process };
       seen = health.settled(now, last);
       last = now;
       judge();
@@ -74,14 +75,18 @@ export function page({ signal }) {
 
   function judge() {
     if (last?.stats) {
-      gateways.show(gatewayRows(last.stats.gateways, pushes, history.losses).slice(0, GATEWAYS));
+      gateways.show(gatewayRows(health.gatewaysOf(last), pushes, history.losses).slice(0, GATEWAYS));
     }
-    if (seen) {
+    if (seen && last) {
       const found = health.judge(seen, pushes, store, history.isCurrent ? history.losses : [], webhooks);
       const { level, text } = health.verdict(found, reachesAll() ? 'Everybody can be reached' : 'The directory works');
       // Bad news need no confirmation by the other sources.
       const isSure = level === 'bad' || (store !== null && (!reachesAll() || (pushes !== null && history.isCurrent)));
-      fill(verdict, isSure ? mark(level, text) : LOOKING);
+      // The headline waits until the next snapshots show why a report is missing.
+      const isOpen = health.unreported(last, pushes).length > seen.unreported.length;
+      if (level === 'bad' || !isOpen) {
+        fill(verdict, isSure ? mark(level, text) : LOOKING);
+      }
       fill(findings, findingList(found, true));
     }
   }
@@ -115,7 +120,7 @@ export function page({ signal }) {
     webhooks = can('control') ? health.ofWebhooks(await failing(signal)) : [];
     judge();
   });
-  const all = link(['gateways'], 'All gateways with filters');
+  const all = link(['gateways'], 'All gateways');
   const content = [verdict, findings, totals, part('Pushes', rates), part('Gateways', gateways.element, all)];
   return { title: 'Overview', content: [...content, ...directory, part('Latest events', events)] };
 }

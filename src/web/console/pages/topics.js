@@ -57,7 +57,7 @@ export function page({ names: [topic], query, signal }) {
       { title: 'Gateways', kind: 'number', cell: (row) => number(row.gateways) },
     ],
   });
-  const note = h('p', { class: 'facts' }, `The ${LIMIT} topics with the most subscribers.`);
+  const note = h('p', { class: 'facts' }, `Up to ${LIMIT} topics, those with the most subscribers first.`);
   const search = new URLSearchParams({ limit: String(LIMIT), prefix });
   const read = cached(`v1/topics?${search}`, signal);
   read

@@ -1,5 +1,5 @@
 /** Webhooks with their failures and dead letters. */
-import { cached, change, get, path } from '../api.js';
+import { cached, change, get, path, withoutErrno } from '../api.js';
 import { confirm } from '../confirm.js';
 import { checkbox, failure, field, fill, h, name } from '../dom.js';
 import { ago, number, time } from '../format.js';
@@ -132,8 +132,8 @@ function state({ failing, ended, delivered, dead }) {
   if (failing === null) {
     return mark('good', 'delivering');
   }
-  const text = ended ? 'ended by its receiver' : `failing since ${ago(failing.since)}`.replace(' ago', '');
-  return [mark('bad', text), h('br'), name(failing.error)];
+  const text = ended ? 'ended by its receiver' : `failing for ${ago(failing.since)}`.replace(' ago', '');
+  return [mark('bad', text), h('br'), name(withoutErrno(failing.error))];
 }
 
 /** @param {Letter[]} rows */
@@ -144,7 +144,7 @@ function letterTable(rows) {
     empty: 'There is none.',
     columns: [
       { title: 'Time', cell: (row) => time(row.at) },
-      { title: 'Error', kind: 'wide', cell: (row) => name(row.error) },
+      { title: 'Error', kind: 'wide', cell: (row) => name(withoutErrno(row.error)) },
       { title: 'Event', kind: 'wide', cell: (row) => h('code', {}, name(JSON.stringify(row.event))) },
     ],
   });

@@ -81,6 +81,8 @@ const commands = {
       .locator(selector)
       .first()
       .evaluate((element) => element.getBoundingClientRect().height),
+  /** Place and size of the last element that a selector finds. */
+  lastBox: (selector) => page.locator(selector).last().boundingBox(),
   /** Part of an element that its children leave empty, in whole tens of percent. */
   uncovered: (selector) =>
     page.locator(selector).evaluate((element) => {

@@ -1,11 +1,11 @@
-/** Findings about servers on session streams, and about gateways that share a `deliver_url`. */
+/** Findings and headlines for given states of a cluster. */
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
-import { judge, stateOf, verdict } from '../health.js';
+import { judge, settled, stateOf, unreported, verdict } from '../health.js';
 import { ofDelivery, withDelivery } from '../pushes.js';
 
-/** @import { Gateway, PushStats } from '../bodies.js' */
+/** @import { Gateway, Member, MessageStore, PushStats } from '../bodies.js' */
 
 const FINE = 'Everybody can be reached';
 
@@ -29,16 +29,94 @@ function pushes(fields) {
 }
 
 /**
- * Findings about these gateways, in a cluster whose directory works.
+ * Snapshot of a cluster with three nodes.
  *
  * @param {Gateway[]} gateways
- * @param {Partial<PushStats>} [results]
+ * @param {Partial<PushStats>} results
+ * @param {number[]} [silent] nodes that do not answer
  */
-function findings(gateways, results = {}) {
-  const cluster = { cluster: 'c', node: 1, leader: 1, term: 1, quorum: 0, changing: false, applied: 1, members: [] };
+function snapshot(gateways, results, silent = []) {
+  /** @type {Member[]} */
+  const members = [1, 2, 3].map((id) => {
+    const state = silent.includes(id) ? 'unknown' : 'follower';
+    return { id, role: 'voter', peer: `n${id}:7000`, api: '', state, applied: 1, lag: 0, short_of_space: null };
+  });
+  const cluster = { cluster: 'c', node: 1, leader: 1, term: 1, quorum: 2, changing: false, applied: 1, members };
   const stats = { connections: 0, users: 0, topics: 0, gateways, revision: 1 };
-  return judge({ cluster, stats, ageMs: 0, unready: null, warning: null }, pushes(results), null, [], []);
+  const missing = unreported({ cluster, stats }, pushes(results));
+  return { cluster, stats, ageMs: 0, unready: null, warning: null, unreported: missing };
 }
+
+/**
+ * @param {Gateway[]} gateways
+ * @param {Partial<PushStats>} [results]
+ * @param {number[]} [silent] nodes that do not answer
+ * @param {MessageStore | null} [store]
+ */
+function findings(gateways, results = {}, silent = [], store = null) {
+  return judge(snapshot(gateways, results, silent), pushes(results), store, [], []);
+}
+
+/** Store on node 3 that refuses connections. @type {MessageStore} */
+const DEAD_STORE = {
+  engine: 'embedded',
+  node: 3,
+  state: 'unavailable',
+  message: 'node 3 can’t be reached: Connection refused (os error 111); start node 3',
+};
+
+test('a dead node gets one finding, and the headline says that users are reached', () => {
+  const found = findings([gateway('a')], { unknown: ['node 3'] }, [3]);
+  assert.deepEqual(
+    found.map(({ title, remedy }) => [title, remedy]),
+    [['Directory node 3 does not answer', 'Start node 3 (n3:7000) again. Replace a node whose disk is lost.']],
+  );
+  assert.equal(verdict(found, FINE).text, `${FINE}, with 1 warning`);
+});
+
+test('a dead node with the message store gets one finding, also after a stored push', () => {
+  const intervals = [{ delivered: 0, offline: 0, missed: 0, failed: 0, unavailable: 1 }];
+  const found = findings([gateway('a')], { unknown: ['node 3'], intervals }, [3], DEAD_STORE);
+  assert.deepEqual(
+    found.map(({ title }) => title),
+    ['Stored messages are down: node 3 has the store, and does not answer'],
+  );
+  assert.equal(verdict(found, FINE).text, 'Stored pushes fail');
+
+  const [majority, ...others] = findings([gateway('a')], {}, [2, 3], DEAD_STORE);
+  assert.match(majority?.text ?? '', /Stored pushes fail, because node 3 has the message store/);
+  assert.deepEqual(others, []);
+});
+
+test('without a majority no gateway is blamed for its lease', () => {
+  const found = findings([gateway('a', { lease_remaining_ms: 0 })], {}, [2, 3]);
+  assert.deepEqual(
+    found.map(({ title }) => title),
+    ['The directory has no majority'],
+  );
+});
+
+test('the message of a process is a sentence without an error number', () => {
+  const [finding] = findings([gateway('a')], {}, [], DEAD_STORE);
+  assert.equal(finding?.text, 'Node 3 can’t be reached: Connection refused; start node 3.');
+});
+
+test('only a process that runs is blamed for a missing report', () => {
+  const gateways = [gateway('old'), gateway('frozen', { lease_remaining_ms: 1000 })];
+  const found = findings(gateways, { unknown: ['gateway frozen', 'gateway killed', 'gateway old'] });
+  assert.deepEqual(
+    found.map(({ title }) => title),
+    ['Gateway frozen is silent', 'Results of pushes are missing'],
+  );
+  assert.match(found[1]?.remedy ?? '', /^Upgrade gateway old to/);
+});
+
+test('a missing report counts from the second snapshot on', () => {
+  const [fine, lacking] = [snapshot([], {}), snapshot([], { unknown: ['node 3'] })];
+  assert.deepEqual(settled(lacking, fine)?.unreported, []);
+  assert.deepEqual(settled(snapshot([], { unknown: ['node 3'] }, [3]), lacking)?.unreported, []);
+  assert.deepEqual(settled(lacking, lacking)?.unreported, ['node 3']);
+});
 
 test('only a session without a stream needs a deliver_url', () => {
   const results = { without_deliver_url: ['chat'] };
@@ -71,7 +149,7 @@ test('gateways that share a deliver_url get one finding', () => {
   assert.equal(verdict(found, FINE).text, 'Some users can’t get pushes');
 
   const empty = ['a', 'b'].map((id) => gateway(id, { connections: 0 }));
-  assert.equal(verdict(findings(empty, results), FINE).text, `${FINE}, but look at this`);
+  assert.equal(verdict(findings(empty, results), FINE).text, `${FINE}, with 1 warning`);
 });
 
 test('the page of a gateway names the others that share a deliver_url', () => {
