@@ -5,6 +5,7 @@ import { confirmedBy, DEVICE, send } from './live.js';
 import { Switchboard } from './switchboard.js';
 
 /** @import { Delivery } from './live.js' */
+/** @import { Fate } from './traffic.js' */
 
 /**
  * @typedef {object} Arrival new connection of a chat, as the library reports it
@@ -18,7 +19,7 @@ import { Switchboard } from './switchboard.js';
  *
  * @typedef {object} ChatEvents
  * @property {(arrival: Arrival) => void} connected
- * @property {(number: number) => void} received called for each message in the background
+ * @property {(number: number) => void} received called for each numbered message
  */
 
 /** Topic whose subscribers see each other. */
@@ -34,6 +35,12 @@ const OPTIONS = { device: DEVICE, heartbeat: 1000, storage: null, transports: ['
 /** Messages in a window. Older ones are removed. */
 const MESSAGES_MAX = 100;
 
+/** Squares in the strip of numbered messages. */
+const SQUARES = 108;
+
+/** Rows of the strip, as in the style sheet. The strip moves on by whole columns. */
+const ROWS = 3;
+
 /**
  * Result of a message in words.
  * @param {Delivery} delivery
@@ -45,8 +52,17 @@ function result(delivery, name) {
   if (gateway) return `delivered through ${gateway} in ${duration(at - asked)}${answer.stale ? ', stale' : ''}`;
   if (answer.outcome === 'accepted') return `waits for ${name} to resume`;
   if (!answer.error) return `${name} did not confirm it`;
-  if (answer.error.code === 'offline') return `${name} is offline: a fact at revision ${String(answer.as_of_revision)}`;
+  if (answer.error.code === 'offline') return `${name} is offline, as of revision ${String(answer.as_of_revision)}`;
   return `unknown: ${answer.error.message}`;
+}
+
+/**
+ * Note about a new connection.
+ * @param {Arrival} arrival
+ */
+function reconnection({ gateway, missed, isByPage }) {
+  if (isByPage) return `Moved to ${gateway} by this page`;
+  return missed ? `Reconnected to ${gateway}, with a possible gap` : `Resumed on ${gateway}, without a gap`;
 }
 
 export class Chat {
@@ -56,6 +72,8 @@ export class Chat {
   #status = create('span', { class: 'pill', role: 'status' }, 'connecting');
   #presence = create('p', { class: 'presence' });
   #log = create('div', { class: 'messages', role: 'log' });
+  #squares = Array.from({ length: SQUARES }, () => create('i'));
+  #count = create('small', { class: 'count' });
   #other;
   #client;
 
@@ -66,6 +84,7 @@ export class Chat {
    * @param {ChatEvents} events
    */
   constructor(user, other, urls, events) {
+    this.user = user;
     this.#other = other;
     this.#draw(user);
     this.#client = new Switchboard(urls, { user, meta: { name: nameOf(user) }, ...OPTIONS });
@@ -93,6 +112,34 @@ export class Chat {
     await this.#client.ready().catch(() => undefined);
   }
 
+  /** Sends a message to the other chat, and shows its result. @param {string} text */
+  async say(text) {
+    const note = create('small', {}, 'sending');
+    this.#add('ours', text, note);
+    try {
+      const delivery = await send(this.#other, { text });
+      setText(note, result(delivery, nameOf(this.#other)));
+      note.classList.toggle('failed', !confirmedBy(delivery).length);
+    } catch (error) {
+      setText(note, messageOf(error));
+      note.classList.add('failed');
+    }
+    this.#log.scrollTop = this.#log.scrollHeight;
+  }
+
+  /**
+   * Shows the numbered messages to this user: their count, and a square for each of the latest.
+   * @param {{ arrived: number, fates: Fate[] }} numbered
+   */
+  drawNumbered({ arrived, fates }) {
+    const first = Math.max(0, Math.ceil((fates.length - SQUARES) / ROWS) * ROWS);
+    for (const [i, square] of this.#squares.entries()) {
+      const fate = fates[first + i] ?? '';
+      if (square.className !== fate) square.className = fate;
+    }
+    setText(this.#count, `Numbered messages: ${String(arrived)} arrived`);
+  }
+
   /** @param {string} user */
   #draw(user) {
     const input = create('input', {
@@ -105,12 +152,16 @@ export class Chat {
     form.addEventListener('submit', (event) => {
       event.preventDefault();
       const text = input.value.trim();
-      if (text) void this.#say(text);
+      if (text) void this.say(text);
       input.value = '';
     });
     this.#log.setAttribute('aria-label', `Messages of ${nameOf(user)}`);
-    const title = create('h2', { id: `${user}-title` }, nameOf(user));
-    byId(user).replaceChildren(create('header', {}, title, this.#presence, this.#status), this.#log, form);
+    new ResizeObserver(() => (this.#log.scrollTop = this.#log.scrollHeight)).observe(this.#log);
+    const title = create('h2', { id: `${user}-title` }, `${nameOf(user)}’s chat`);
+    const header = create('header', {}, title, this.#status);
+    const strip = create('div', { class: 'strip' }, ...this.#squares);
+    const numbered = create('div', {}, this.#count, strip);
+    byId(user).replaceChildren(header, numbered, this.#log, create('div', {}, this.#presence, form));
   }
 
   /**
@@ -123,6 +174,7 @@ export class Chat {
       this.#latest = { user, connection, gateway, revision, former, missed, isByPage: this.#isByPage };
       this.#isByPage = false;
       setState(this.#status, 'connected', `on ${gateway}`);
+      if (former && !(this.#latest.isByPage && former === gateway)) this.#add('event', reconnection(this.#latest));
       connected(this.#latest);
     });
     this.#client.on('connecting', () => {
@@ -147,23 +199,8 @@ export class Chat {
     this.#client.on('connected', show);
   }
 
-  /** @param {string} text */
-  async #say(text) {
-    const note = create('small', {}, 'sending');
-    this.#add('ours', text, note);
-    try {
-      const delivery = await send(this.#other, { text });
-      setText(note, result(delivery, nameOf(this.#other)));
-      note.classList.toggle('failed', !confirmedBy(delivery).length);
-    } catch (error) {
-      setText(note, messageOf(error));
-      note.classList.add('failed');
-    }
-    this.#log.scrollTop = this.#log.scrollHeight;
-  }
-
   /**
-   * @param {'ours' | 'theirs'} side
+   * @param {'ours' | 'theirs' | 'event'} side
    * @param {string} text
    * @param {...Node} notes
    */

@@ -26,16 +26,17 @@ function setRows(body, rows) {
 }
 
 /** @param {Reading['lookup']} lookup */
-function lookupText({ user, status, online, revision }) {
-  const fact = `${online ? 'Yes' : 'No'}, a fact at revision ${String(revision)}.`;
-  return `Is ${nameOf(user)} online? ${online === null ? `Unknown: the lookup answers ${String(status)}.` : fact}`;
+function answerText({ status, online, revision }) {
+  if (online === null) return `Unknown (${String(status)}). The directory does not guess without a majority.`;
+  return `${online ? 'Online' : 'Offline'}. The answer is exact, as of revision ${String(revision)}.`;
 }
 
 /** Shows the latest reading. Without a majority the last known rows stay. @param {Reading} reading */
 export function drawDirectory({ contents, lookup }) {
   byId('directory').classList.toggle('unknown', !contents);
   setText(byId('revision'), contents ? `at revision ${String(contents.revision)}` : 'as last known');
-  setText(byId('lookup'), lookupText(lookup));
+  setText(byId('question'), `To test lookups, this page asks for ${nameOf(lookup.user)}, a user without a chat:`);
+  setText(byId('answer'), answerText(lookup));
   if (!contents) return;
   const rows = contents.connections.map(({ user, id, gateway }) => [user, id, gateway]);
   setRows(byId('connections'), rows.sort());

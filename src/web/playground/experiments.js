@@ -29,7 +29,7 @@ import { tally } from './traffic.js';
  * @typedef {object} Account
  * @property {string} cause
  * @property {Effect[]} effects
- * @property {string} [messages] fate of the messages in the background
+ * @property {string} [messages] fate of the numbered messages
  * @property {Removal} [removal]
  */
 
@@ -195,7 +195,7 @@ function afterNodeKill(action, facts, wasLeader) {
   if (action.nodes_running * 2 <= action.nodes) {
     return [
       ...effectOf(stale, () => 'Pushes go on, to the connections that were known. Their answers say "stale":true.'),
-      ...effectOf(unknown, ({ lookup }) => `Lookups answer ${String(lookup.status)}. Nobody is called offline.`),
+      ...effectOf(unknown, ({ lookup }) => `Lookups answer ${String(lookup.status)}. They never guess.`),
     ];
   }
   if (!wasLeader) return effectOf(exact, () => 'Lookups go on, and are exact.');
@@ -230,7 +230,8 @@ function afterNodeStart(action, facts) {
  */
 function ofNode(action, facts) {
   const { id, nodes, nodes_running: running } = action;
-  const count = `${running * 2 > nodes ? 'A' : 'No'} majority runs: ${String(running)}\u00a0of\u00a0${String(nodes)}.`;
+  const share = `${String(running)}\u00a0of\u00a0${String(nodes)}`;
+  const count = `Nodes running: ${share}, ${running * 2 > nodes ? 'a' : 'no'} majority.`;
   if (action.action === 'start') {
     return { cause: `Node ${id} starts again. ${count}`, effects: afterNodeStart(action, facts) };
   }

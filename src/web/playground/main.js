@@ -5,7 +5,7 @@ import { drawDirectory, drawRemoval } from './directory.js';
 import { byId, setText } from './element.js';
 import { follow } from './live.js';
 import { Cards } from './processes.js';
-import { areCrowded } from './spread.js';
+import { areCrowded, areSettled } from './spread.js';
 import { Story } from './story.js';
 import { Traffic } from './traffic.js';
 
@@ -17,6 +17,9 @@ const DRAW_EVERY = 150;
 
 const ADVICE = 'Start it with: switchboard dev --gateways 2';
 const SILENT = 'switchboard dev does not answer. This page continues when it runs again.';
+
+/** First messages, which Alice and Bob send in turn. */
+const GREETINGS = ['Hi Bob, will we survive a crash?', 'Kill a gateway and see.'];
 
 const notice = byId('notice');
 const cards = new Cards(tell);
@@ -34,6 +37,7 @@ let contents = null;
 
 let isSpreading = false;
 let isTalking = false;
+let hasGreeted = false;
 
 /** Shows a problem, or none. @param {string} text */
 function tell(text) {
@@ -75,6 +79,13 @@ async function spread() {
   isSpreading = false;
 }
 
+/** Opens the conversation, once the page has no more reason to reconnect Bob. */
+async function greet() {
+  if (hasGreeted || isSpreading || !contents || !areSettled(chats, contents)) return;
+  hasGreeted = true;
+  for (const [turn, text] of GREETINGS.entries()) await chats[turn % 2]?.say(text);
+}
+
 /** Points the links to a process that runs. @param {Processes} processes */
 function link({ nodes, gateways }) {
   const api = [...nodes, ...gateways].find(({ state }) => state === 'running')?.api;
@@ -95,6 +106,7 @@ function show(item) {
     contents = item.contents;
     drawDirectory(item);
     void spread();
+    void greet();
   }
   if (processes) cards.draw(processes, contents);
 }
@@ -104,6 +116,7 @@ follow(show, () => {
 });
 setInterval(() => {
   traffic.draw();
+  for (const chat of chats) chat.drawNumbered(traffic.sentTo(chat.user));
   story.draw(traffic.messages);
   drawRemoval(story.removal, story.now);
 }, DRAW_EVERY);

@@ -7,6 +7,16 @@
 /** @import { Contents } from './live.js' */
 
 /**
+ * Whether both chats are connected, and stay where they are.
+ * @param {Chat[]} chats
+ * @param {Contents} contents
+ */
+export function areSettled(chats, contents) {
+  const areKnown = chats.every(({ connection }) => connection && connection.revision <= contents.revision);
+  return chats.length > 0 && areKnown && !areCrowded(chats, contents);
+}
+
+/**
  * Whether both chats are at one working gateway while another one takes clients.
  * @param {Chat[]} chats
  * @param {Contents} contents

@@ -1,4 +1,4 @@
-/** Numbered messages in the background, which show whether any is lost. */
+/** Numbered messages to both chats, which show whether any is lost. */
 
 import { byId, setText } from './element.js';
 import { confirmedBy, send } from './live.js';
@@ -13,6 +13,7 @@ const MESSAGES_MAX = 4000;
 
 /**
  * @typedef {object} Message
+ * @property {string} user receiver
  * @property {boolean} hasArrived
  * @property {Delivery | null} [delivery] result for the sender; `null` if the service gave none
  *
@@ -20,21 +21,30 @@ const MESSAGES_MAX = 4000;
  * @property {number} arrived
  * @property {number} undelivered messages that have not arrived, as their sender was told
  * @property {number} lost messages that have not arrived, although their sender was told so
+ *
+ * @typedef {keyof Tally} Fate
  */
 
 /**
- * Counts messages. A client acknowledges a push after its listeners, so a confirmed message has
- * arrived before its result.
+ * Fate of a message; none while it is on its way. A client acknowledges a push after its listeners,
+ * so a confirmed message has arrived before its result.
+ * @param {Message} message
+ * @returns {Fate | undefined}
+ */
+function fateOf({ hasArrived, delivery }) {
+  if (hasArrived) return 'arrived';
+  if (delivery === undefined) return undefined;
+  return delivery && confirmedBy(delivery).length ? 'lost' : 'undelivered';
+}
+
+/**
+ * Counts messages.
  * @param {Message[]} messages
  * @param {Tally} [before] figures to add
  */
 export function tally(messages, before) {
   const sum = { arrived: 0, undelivered: 0, lost: 0, ...before };
-  for (const { hasArrived, delivery } of messages) {
-    if (hasArrived) sum.arrived += 1;
-    else if (delivery && confirmedBy(delivery).length) sum.lost += 1;
-    else if (delivery !== undefined) sum.undelivered += 1;
-  }
+  for (const fate of messages.map(fateOf)) if (fate) sum[fate] += 1;
   return sum;
 }
 
@@ -43,6 +53,8 @@ export class Traffic {
   #messages = new Map();
   /** Figures of older messages. */
   #forgotten = tally([]);
+  /** Number of messages that have arrived at each user. @type {Map<string, number>} */
+  #arrived = new Map();
   #number = 0;
   /** Message without a result for each receiver. @type {Map<string, Promise<void>>} */
   #sending = new Map();
@@ -71,11 +83,19 @@ export class Traffic {
   /** Notes the arrival of a message. @param {number} number */
   received(number) {
     const message = this.#messages.get(number);
-    if (message) message.hasArrived = true;
+    if (!message || message.hasArrived) return;
+    message.hasArrived = true;
+    this.#arrived.set(message.user, (this.#arrived.get(message.user) ?? 0) + 1);
   }
 
   get messages() {
     return [...this.#messages.values()];
+  }
+
+  /** Arrivals at a user, and the fates of the remembered messages. @param {string} user */
+  sentTo(user) {
+    const fates = this.messages.flatMap((message) => (message.user === user ? (fateOf(message) ?? []) : []));
+    return { arrived: this.#arrived.get(user) ?? 0, fates };
   }
 
   /** Shows the totals. */
@@ -89,7 +109,7 @@ export class Traffic {
   /** @param {string} user */
   async #send(user) {
     /** @type {Message} */
-    const message = { hasArrived: false };
+    const message = { user, hasArrived: false };
     const number = (this.#number += 1);
     this.#messages.set(number, message);
     this.#forget(number - MESSAGES_MAX);

@@ -111,15 +111,35 @@ async function assertOnScreen(...selectors) {
   assert.deepEqual(outside, []);
 }
 
+/** Asserts that the chats show the messages that the counter adds up. */
+async function assertChatsShowTheCounter() {
+  const { total, counts, squares } = await page.evaluate(() => ({
+    total: Number(document.querySelector('#arrived')?.textContent),
+    counts: [...document.querySelectorAll('.chat .count')].map(({ textContent }) => Number(/\d+/.exec(textContent))),
+    squares: [...document.querySelectorAll('.strip')].map((strip) => strip.querySelectorAll('.arrived').length),
+  }));
+  assert.equal(
+    counts.reduce((sum, count) => sum + count, 0),
+    total,
+  );
+  assert.deepEqual(
+    squares.map((shown, i) => shown >= Math.min(counts[i] ?? Infinity, 100)),
+    [true, true],
+  );
+}
+
 async function chat() {
   await page.goto(url);
   await settled();
   await shows('#alice .presence', 'Bob is online');
-  await write('Alice', 'bob', screenshots ? 'Hello, Bob.' : '<img src=x onerror=alert(1)> & "héllo"');
+  assert.match(await page.locator('#alice header').innerText(), /^Alice’s chat\s+on gw-\d$/);
+  await shows('#bob .theirs', 'Hi Bob');
+  await shows('#alice .theirs', 'Kill a gateway and see.');
+  await write('Alice', 'bob', screenshots ? 'Here goes mine.' : '<img src=x onerror=alert(1)> & "héllo"');
   await shows('#alice .ours', /delivered through gw-\d|did not confirm|waits for Bob/);
-  if (screenshots) await write('Bob', 'alice', 'Hello. I will kill your gateway now.');
   await shows('#arrived', /\d\d/);
   await shows('#undelivered', /^0$/);
+  await assertChatsShowTheCounter();
   await picture('healthy');
 }
 
@@ -149,6 +169,7 @@ async function kill() {
   await shows(LATEST, /Lookups no longer find \w+/);
   await shows('#removed', 'A registry with a 30 s timeout');
   await shows(LATEST, /is back, on gw-\d\. The library reports that pushes may be missing.*Messages meanwhile/);
+  await shows('.chat .event', /Reconnected to gw-\d, with a possible gap/);
   if (screenshots) await write('Alice', 'bob', 'Still here.');
   await picture('killed');
   await repair(gateway);
@@ -184,14 +205,14 @@ async function loseNodes() {
   await shows(LATEST, /(the leader.*The others elect node \d, in term|^Node \d is killed).*Lookups go on/);
   await picture('elected');
   await killLeader();
-  await shows(LATEST, /No majority.*Lookups answer 50\d/);
+  await shows(LATEST, /, no majority.*Lookups answer 50\d/);
   await shows(LATEST, 'Their answers say "stale":true');
   await shows('#lookup', 'Unknown');
   await picture('no-majority');
   await press(`Start ${first}`);
   await shows(LATEST, 'Lookups are exact again');
   await shows(LATEST, 'has caught up');
-  await shows('#lookup', 'No, a fact at revision');
+  await shows('#lookup', /this page asks for Carol, a user without a chat: Offline\. The answer is exact/);
 }
 
 async function lookAround() {
