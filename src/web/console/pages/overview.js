@@ -82,12 +82,12 @@ export function page({ signal }) {
       const { level, text } = health.verdict(found, reachesAll() ? 'Everybody can be reached' : 'The directory works');
       // Bad news need no confirmation by the other sources.
       const isSure = level === 'bad' || (store !== null && (!reachesAll() || (pushes !== null && history.isCurrent)));
-      // The headline waits until the next snapshots show why a report is missing.
+      // Headline and cards wait until the next snapshots show why a report is missing.
       const isOpen = health.unreported(last, pushes).length > seen.unreported.length;
       if (level === 'bad' || !isOpen) {
         fill(verdict, isSure ? mark(level, text) : LOOKING);
+        fill(findings, findingList(found, true));
       }
-      fill(findings, findingList(found, true));
     }
   }
 
