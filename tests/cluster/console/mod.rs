@@ -43,7 +43,7 @@ async fn the_first_screen_names_the_process_that_failed() {
     browser.run(json!(["record", ".findings"])).await;
 
     cluster.nodes.get_mut(&follower).unwrap().kill();
-    browser.sees(&[&format!("Directory node {follower} does not answer"), "If one more fails"]).await;
+    browser.sees(&[&format!("Directory node {follower} does not answer"), "If one more node fails"]).await;
     browser.sees_verdict("Everybody can be reached, with 1 warning").await;
     let shown = browser.run(json!(["recorded"])).await.to_string();
     assert!(!shown.contains(&format!("No report came from node {follower}")), "one fault has one card: {shown}");
