@@ -182,7 +182,8 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
 
   /**
    * Sends a message to the other subscribers of a topic that the token's claim `publish` allows.
-   * Gives `true` when the gateways have it, and `false` if a volatile message is dropped or fails.
+   * Gives `true` when the gateways have it. Gives `false` if some gateways or connections did not
+   * take it, or if a volatile message is dropped or fails.
    */
   publish<Name extends EventName<Events>>(topic: string, event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean> {
     const [data, options] = rest;
@@ -257,7 +258,8 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   /** @internal */
   async _publish(topic: string, event: string, data: unknown, options?: SendOptions): Promise<boolean> {
     const volatile = options?.volatile ? true : undefined;
-    return !!(await this._publishes._submit({ type: 'publish', topic, event, data, volatile }, volatile));
+    const answer = await this._publishes._submit({ type: 'publish', topic, event, data, volatile }, volatile);
+    return !!answer && !(answer.data as { failed?: number } | undefined)?.failed;
   }
 
   /** @internal */

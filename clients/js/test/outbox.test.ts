@@ -151,3 +151,11 @@ test('a call waits for a connect() in the same task, as the effects of React mak
   await latest().confirmAll();
   assert.deepEqual([await results, sentData('send')], [['ok', 'ok', 'ok'], [1]]);
 });
+
+test('publish gives false if some gateways or connections did not take the message', async () => {
+  const [client] = await start();
+  const result = client.publish('room', 'line');
+  await latest().welcome();
+  await latest().confirm('publish', { data: { failed: 1 } });
+  assert.equal(await result, false);
+});

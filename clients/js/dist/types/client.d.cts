@@ -60,7 +60,8 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
     send(event: string, data?: unknown, options?: SendOptions): Promise<unknown>;
     /**
      * Sends a message to the other subscribers of a topic that the token's claim `publish` allows.
-     * Gives `true` when the gateways have it, and `false` if a volatile message is dropped or fails.
+     * Gives `true` when the gateways have it. Gives `false` if some gateways or connections did not
+     * take it, or if a volatile message is dropped or fails.
      */
     publish<Name extends EventName<Events>>(topic: string, event: Name, ...rest: PublishArguments<EventData<Events, Name>>): Promise<boolean>;
     /**
