@@ -9,8 +9,8 @@ import { callThrough } from './calls.js';
  * @import { Trial } from '../harness/trial.js'
  */
 
-/** Close codes: by a service or a ban, by a policy, for a temporary refusal, and for a drain. */
-export const CLOSE = { kicked: 4003, superseded: 4004, later: 1013, restart: 1012 };
+/** Close codes: by a service or a ban, by a policy, at the connection limit, and for a drain. */
+export const CLOSE = { kicked: 4003, superseded: 4004, limit: 4105, restart: 1012 };
 
 /** @param {Trial} trial */
 export async function newestWins(trial) {

@@ -21,6 +21,7 @@ export const CASES = new Map([
   ['queries', rooms.queries],
   ['subscribe', rooms.subscribeByService],
   ['topic-lists', rooms.listsOfTopics],
+  ['published', rooms.publishedByClient],
   ['churn', rooms.churn],
   ['newest-wins', control.newestWins],
   ['oldest-wins', control.oldestWins],

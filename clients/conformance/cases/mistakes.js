@@ -47,7 +47,7 @@ export async function limits(trial) {
   const nameless = trial.open(server, { user: 'u'.repeat(256), policy: 'oldest_wins' });
   await nameless.closed();
   assert(!nameless.find('welcome'), 'a user with a name of 256 bytes gets welcome');
-  await assertClosed(trial.open(server, { user, max: 1 }), [CLOSE.superseded, CLOSE.later], 'connection_limit');
+  await assertClosed(trial.open(server, { user, max: 1 }), [CLOSE.limit], 'connection_limit');
 
   const topic = trial.name('room').padEnd(128, 't');
   await client.join(topic);

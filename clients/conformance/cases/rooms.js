@@ -1,6 +1,8 @@
 /** Topics: joining, leaving, and the questions of the cluster about subscribers. */
 import assert from 'node:assert/strict';
-import { becomes, eventually, show } from '../harness/time.js';
+import { on } from 'node:events';
+import { WebSocket } from 'ws';
+import { PATIENCE_MS, becomes, eventually, show } from '../harness/time.js';
 
 /**
  * @import { Client } from '../harness/client.js'
@@ -52,6 +54,25 @@ export async function leave(trial) {
   await isAt(service, topic, []);
   await first.join(topic);
   await pushes.deliver(service, { topic }, [first]);
+}
+
+/** @param {Trial} trial */
+export async function publishedByClient(trial) {
+  const [client, user, topic] = [await trial.connect('single'), trial.name('user'), trial.name('room')];
+  await client.join(topic);
+  await trial.pushes.deliver(trial.service.at(trial.cluster.gateway('gw-1').api), { topic }, [client]);
+  assert(!client.all('push').some(({ from }) => from), 'a push of a service has a sender');
+
+  const publisher = new WebSocket(trial.cluster.clientUrl({ sub: user, publish: [topic] }));
+  trial.signal.addEventListener('abort', () => publisher.terminate());
+  const frames = on(publisher, 'message', { signal: AbortSignal.timeout(PATIENCE_MS) });
+  const { connection } = JSON.parse((await frames.next()).value[0]);
+  for (const volatile of [false, true]) {
+    const event = trial.name('published');
+    publisher.send(JSON.stringify({ type: 'publish', topic, event, data: 7, volatile }));
+    const frame = await client.until(`gets ${event}`, () => client.find('push', event));
+    assert.deepEqual([frame.topic, frame.data, frame.from], [topic, 7, { user, connection }]);
+  }
 }
 
 /** @param {Trial} trial */

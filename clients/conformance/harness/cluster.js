@@ -1,5 +1,5 @@
 /** Cluster with keys: three directory nodes and three gateways, each with its own address. */
-import { randomBytes } from 'node:crypto';
+import { createHmac, randomBytes } from 'node:crypto';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { Process } from './process.js';
@@ -18,6 +18,7 @@ const NUMBERS = [1, 2, 3];
 export class Cluster {
   /** Key with all rights. */
   key = `swk_${randomBytes(32).toString('base64url')}`;
+  #tokenSecret = randomBytes(32).toString('base64url');
   #program;
   #folder;
 
@@ -32,6 +33,7 @@ export class Cluster {
     this.#folder = folder;
     writeFileSync(join(folder, 'cluster.secret'), randomBytes(32).toString('base64url'), { mode: 0o600 });
     writeFileSync(join(folder, 'first.key'), this.key, { mode: 0o600 });
+    writeFileSync(join(folder, 'token.secret'), this.#tokenSecret, { mode: 0o600 });
     const peer = (/** @type {number} */ id) => `${network}.${id}:${PORTS.peer}`;
     this.nodes = NUMBERS.map((id) =>
       this.#start('directory', `node-${id}`, `${network}.${id}`, {
@@ -48,6 +50,7 @@ export class Cluster {
         id: `gw-${number}`,
         directory: NUMBERS.map(peer).join(),
         'listen-clients': `${network}.${100 + number}:${PORTS.clients}`,
+        'client-token-hmac-secret-file': join(folder, 'token.secret'),
         // No case waits for this lease, so it can outlast longer stalls than that of a worker.
         lease: `${Math.min(2 * LEASE_MS, LEASE_MAX_MS)}ms`,
         // This leaves the open files to calls.
@@ -72,6 +75,17 @@ export class Cluster {
    */
   serviceAt(turn) {
     return this.service.at(/** @type {Member} */ (this.members[turn % this.members.length]).api);
+  }
+
+  /**
+   * URL at which a client with these claims connects to the first gateway.
+   * @param {object} claims
+   */
+  clientUrl(claims) {
+    const parts = [{ alg: 'HS256' }, claims].map((part) => Buffer.from(JSON.stringify(part)).toString('base64url'));
+    const signature = createHmac('sha256', this.#tokenSecret).update(parts.join('.')).digest('base64url');
+    const { hostname } = new URL(this.gateway('gw-1').api);
+    return `ws://${hostname}:${PORTS.clients}/ws?token=${[...parts, signature].join('.')}`;
   }
 
   /** Wakes frozen processes, starts ended ones, and waits until all are ready. */
