@@ -34,12 +34,14 @@ func TestRightsOfClientsAndMessageRules(t *testing.T) {
 		s.ok(socket.WriteJSON(map[string]any{"type": "publish", "id": 1, "topic": topic}))
 		s.equal(next(socket).Type, answer)
 	}
+	// A logout spares the tokens of its own second.
+	issued := time.Now().Unix()
+	s.eventually("the next second begins", func() bool { return time.Now().Unix() > issued })
 	until := time.Now().Add(time.Hour).Truncate(time.Second).UTC()
 	logout := must(service.Logout(s.ctx, user, LogoutOptions{Until: until}))
 	s.equal([]any{logout.User, logout.Until}, []any{user, until})
 	s.equal(next(socket).Code, 4001.0)
 
-	s.eventually("a new token is newer", func() bool { return time.Since(logout.IssuedBefore) > time.Millisecond })
 	socket = connect()
 	banned := must(service.Ban(s.ctx, user, BanOptions{Until: until, Reason: "spam", Timeout: patience}))
 	s.equal(banned.Ban, Ban{user, until, "spam", banned.Revision})
@@ -53,6 +55,9 @@ func TestRightsOfClientsAndMessageRules(t *testing.T) {
 		s.equal([]bool{found, must(service.Unban(s.ctx, user))}, []bool{wasBanned, wasBanned})
 	}
 
+	for _, preset := range must(service.MessageRules(s.ctx)) {
+		s.equal(must(service.DeleteMessageRule(s.ctx, preset.Name)), true)
+	}
 	rule := MessageRule{Name: "rooms", Topics: []string{"room:*"}, Count: 5, Age: 59500 * time.Millisecond}
 	stored := MessageRule{"rooms", rule.Topics, []string{}, 5, time.Minute, 1 << 20}
 	s.equal(must(service.SetMessageRule(s.ctx, rule)), stored)

@@ -104,7 +104,7 @@ func (s *TokenSigner) Connection(user string, rights Rights) (string, error) {
 	}
 	now, all := time.Now(), s.claims
 	all.Subject, all.Rights = user, rights
-	// With its fraction, iat tells a login from a logout in the same second.
+	// Without iat, a gateway refuses every token of a user who was once logged out.
 	all.IssuedAt = float64(now.UnixMilli()) / 1000
 	all.Expires = now.Add(orDefault(rights.TTL, defaultConnectionTTL)).Add(time.Second - 1).Unix()
 	payload, err := marshal(all)

@@ -98,7 +98,7 @@ export class TokenSigner {
     // JSON writes other numbers as null.
     if (!Number.isFinite(ttlMs)) throw new TypeError('ttlMs: not a finite number');
     const now = Date.now();
-    // With its fraction, `iat` tells a login from a logout in the same second.
+    // Without `iat`, a gateway refuses every token of a user who was once logged out.
     const times = { iat: now / 1000, exp: Math.ceil((now + ttlMs) / 1000) };
     const signed = `${this.#header}.${encode({ sub, ...times, ...this.#claims, ...rights })}`;
     const signature =

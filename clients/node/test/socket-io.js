@@ -236,7 +236,10 @@ test('a message that a client of a gateway publishes is dropped and reported', L
   const cluster = spawn(process.env.SWITCHBOARD_PROGRAM ?? '', flags, { env, stdio: ['ignore', 'pipe', 'ignore'] });
   const ended = once(cluster, 'exit');
   try {
-    const [{ api, clients }] = JSON.parse((await once(createInterface(cluster.stdout), 'line'))[0]).gateways;
+    const lines = /** @type {string[]} */ ([]);
+    createInterface(cluster.stdout).on('line', (line) => line.startsWith('{') && lines.push(line));
+    await eventually(() => assert.ok(lines.length > 0, 'the cluster starts'));
+    const [{ api, clients }] = JSON.parse(lines[0] ?? '').gateways;
     const own = new Service({ apis: `http://${api}`, attemptMs: PATIENCE_MS });
     const { io, url, log } = await openServer(t, { apis: `http://${api}` });
     const { got } = await connect(t, url, { rooms: ['t:room'] });
@@ -250,6 +253,7 @@ test('a message that a client of a gateway publishes is dropped and reported', L
     await eventually(() => assert.match(log.join(), /clients publish, such as one of mallory to t:room/));
     await own.pushToTopic('t:room', { event: 'news', data: 2 });
     await got([['news', 1], ['news', 2]]);
+    assert.equal(log.length, 1, log.join());
     publisher.terminate();
     own.close();
     await io.close();

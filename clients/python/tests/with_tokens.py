@@ -9,6 +9,7 @@ import signal
 import socket
 import subprocess
 import tempfile
+import time
 import unittest
 from pathlib import Path
 from typing import Any
@@ -123,5 +124,8 @@ class Guide(TokenTest):
             self.assertEqual((await page.post("/orders", json={"total": "9.90"})).status_code, 200)
             push = await frame(client, "push")
             self.assertEqual([push["event"], push["data"]["total"]], ["order.created", "9.90"])
+            # A logout spares the tokens of its own second.
+            issued = int(time.time())
+            await eventually(lambda: int(time.time()) > issued)
             await page.post("/logout")
             self.assertEqual((await frame(client, "goodbye"))["code"], 4001)

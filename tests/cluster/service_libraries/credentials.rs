@@ -76,8 +76,7 @@ async fn a_gateway_accepts_tokens_with_their_rights() {
 
 async fn use_rights(cluster: &Cluster, driver: &mut Driver) {
     let user = format!("Zoë/{}", driver.name);
-    let rights =
-        json!({ "topics": ["in:{user}"], "subscribe": ["room:*"], "device": "ios", "meta": { "plan": "pro" } });
+    let rights = json!({ "topics": ["in:{user}"], "subscribe": ["room:*"], "publish": ["room:7"], "device": "ios", "meta": { "plan": "pro" } });
     let mut socket = open(cluster, &driver.call_with("signer.connection", json!([user]), rights).await).await.unwrap();
     driver.use_apis(&cluster.apis()).await;
     let connection = driver.call("service.connection", json!([socket.id])).await;
@@ -85,6 +84,10 @@ async fn use_rights(cluster: &Cluster, driver: &mut Driver) {
     driver.call("service.push_to_topic", json!([format!("in:{user}"), 1])).await;
     assert_eq!(socket.expect_push().await, 1);
     assert!(may_subscribe(&mut socket, "room:7", None).await);
+    for (topic, answer) in [("room:7", "ok"), ("room:8", "error")] {
+        socket.send(json!({ "type": "publish", "id": 1, "topic": topic })).await;
+        socket.frame(answer).await;
+    }
 
     let topic = r"dm:\*";
     let token = driver.call("signer.subscription", json!([user, topic])).await;

@@ -12,10 +12,11 @@ use tokio::sync::OnceCell;
 use crate::harness::packages::{Packages, project_file, run};
 use crate::harness::{in_time, patience};
 
-/// Builds the package in a copy, because `npm pack` writes declarations beside the sources.
+/// Builds the package in a copy, because `npm pack` writes `dist` beside the sources.
 const INSTALL_NODE: &str = r#"mkdir build && tar -C "$source" --exclude=node_modules -cf - . | tar -C build -xf - &&
     ln -s "$source/node_modules" build && (cd build && npm pack --silent --pack-destination ..) && rm -r build &&
     echo '{"type":"module"}' >package.json && npm install --prefer-offline --no-audit --no-fund ./*.tgz &&
+    ln -s "$source"/node_modules/socket.io* node_modules &&
     cp "$source"/test/* ."#;
 
 /// The wheel itself has to name its dependencies; the constraints only fix their versions.

@@ -1,6 +1,7 @@
 //! Libraries for services in `clients/node` and `clients/python`, as installed packages. Each test
 //! makes the same calls in Node, in Python with asyncio, and in blocking Python.
 
+mod access;
 mod call_failures;
 mod calls;
 mod credentials;
@@ -53,14 +54,13 @@ async fn connect(cluster: &Cluster, user: &str) -> Socket {
 }
 
 #[tokio::test]
-async fn the_packages_have_types_and_a_licence_and_load_with_require() {
+async fn the_packages_have_types_and_a_licence() {
     let (Some(node), Some(python)) = tokio::join!(NODE.folder(), PYTHON.folder()) else { return };
     let tools = NODE.sources.folder().await.unwrap().join("node_modules");
     let (tools, package) = (tools.display(), "node_modules/switchboard-service");
     run(&format!("ls {package}/LICENSE {package}/README.md"), &node).await;
-    run("node --input-type=commonjs -e \"new (require('switchboard-service').WebhookVerifier)('a')\"", &node).await;
-    let flags = format!("--strict --noEmit --module nodenext --lib es2023 --types node --typeRoots '{tools}/@types'");
-    run(&format!("'{tools}/.bin/tsc' --ignoreConfig {flags} consumer.mts"), &node).await;
+    let flags = format!("--strict --noEmit --module node16 --lib es2023 --types node --typeRoots '{tools}/@types'");
+    run(&format!("'{tools}/.bin/tsc' --ignoreConfig {flags} consumer.mts consumer.cts"), &node).await;
     run("cd lib/*/site-packages && ls switchboard_service/py.typed switchboard_service-*/licenses/LICENSE", &python)
         .await;
 }

@@ -50,6 +50,18 @@ async fn a_service_in_node_works_in_workers_and_threads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_loads_with_require_also_where_that_takes_no_es_module() {
+    let Some(folder) = NODE.folder().await else { return };
+    let mut cluster = Cluster::start(1, 0).await;
+    cluster.start_steady_gateways(1).await;
+    for flag in ["--experimental-require-module", "--no-experimental-require-module"] {
+        let mut node = Command::new("node");
+        node.arg(flag).arg(folder.join("commonjs.cjs")).env("GATEWAY_API", cluster.gateway("gw-1").api());
+        run_with(&cluster, &mut node).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_refuses_near_misses_of_options() {
     let Some(folder) = NODE.folder().await else { return };
     run_with_cluster(Command::new("node").arg(folder.join("spelling.js"))).await;

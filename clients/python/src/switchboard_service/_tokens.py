@@ -77,7 +77,7 @@ class TokenSigner:
         if not (name := user_name(user)):
             raise ValueError("user: missing or empty")
         subject = user if type(user) is int and user.bit_length() < 64 else name
-        # With its fraction, `iat` tells a login from a logout in the same second.
+        # Without `iat`, a gateway refuses every token of a user who was once logged out.
         now = time.time()
         claims = present({"sub": subject, "iat": now, "exp": math.ceil(now + ttl), **self._claims, **rights})
         return jwt.encode(claims, self._key, self._algorithm, self._header)

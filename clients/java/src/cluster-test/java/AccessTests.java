@@ -26,12 +26,14 @@ final class AccessTests extends Fixture {
         browser.send("{\"type\":\"publish\",\"id\":2,\"topic\":\"hall\"}");
         equal("forbidden", browser.next("re", "2").path("code").asText());
 
+        // A logout spares the tokens of its own second.
+        long issued = Instant.now().getEpochSecond();
+        eventually("the next second begins", () -> Instant.now().getEpochSecond() > issued);
         Instant until = Instant.now().plusSeconds(3600).truncatedTo(ChronoUnit.SECONDS);
         Logout logout = await(service.logout(USER, null, until));
         equal(List.of(USER, until), List.of(logout.user(), logout.until()));
         equal(4001, browser.next("type", "goodbye").path("code").asInt());
 
-        eventually("a new token is newer", () -> Instant.now().isAfter(logout.issuedBefore().plusMillis(1)));
         browser = publisher(gateway);
         Ban ban = await(service.ban(USER, until, "spam")).ban();
         equal(new Ban(USER, until, "spam", ban.revision()), ban);
@@ -47,6 +49,9 @@ final class AccessTests extends Fixture {
     }
 
     private static void changeRules(Service service) throws Exception {
+        for (MessageRule preset : await(service.messageRules())) {
+            equal(true, await(service.deleteMessageRule(preset.name())));
+        }
         MessageRule rule = MessageRule.named("rooms").forTopics("room:*").count(5).age(Duration.ofMillis(59_500));
         MessageRule stored = rule.age(Duration.ofMinutes(1)).bytes(1 << 20);
         equal(stored, await(service.setMessageRule(rule)));

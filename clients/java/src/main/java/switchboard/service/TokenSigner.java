@@ -123,7 +123,7 @@ public final class TokenSigner {
     public String connection(String user, Rights rights) {
         long now = System.currentTimeMillis();
         ObjectNode payload = Json.object().put("sub", Names.checked("user", user, 1, Names.USER_BYTES_MAX));
-        // With its fraction, `iat` tells a login from a logout in the same second.
+        // Without `iat`, a gateway refuses every token of a user who was once logged out.
         payload.put("iat", BigDecimal.valueOf(now, 3))
                 .put("exp", Math.floorDiv(now + rights.ttl.toMillis() + 999, 1000));
         payload.<ObjectNode>setAll(claims).setAll(rights.claims);
