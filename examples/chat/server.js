@@ -1,9 +1,9 @@
-/** Back end of the chat: sessions, tokens, and the checks before each push. */
+/** Back end of the chat in Express: sessions, tokens, and the checks before each push. */
 import { randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import express from 'express';
 import { Service, TokenSigner } from 'switchboard-service';
-import { addMessage, addRoom, messagesOf, roomsOf } from './rooms.js';
+import { addMember, addMessage, addRoom, markRead, roomsOf, viewOf } from './rooms.js';
 
 /**
  * @import { Request } from 'express'
@@ -20,6 +20,8 @@ const {
 const ROOM_TOKEN_MS = 10_000;
 /** Time after which no gateway accepts such a token, with its leeway of 5 s. */
 const ROOM_TOKEN_END_MS = ROOM_TOKEN_MS + 7000;
+/** Time for which a push to a user waits for a page that is reconnecting. */
+const PUSH_TTL_MS = 30_000;
 
 const service = new Service({ apis: SWITCHBOARD_API });
 const signer = new TokenSigner({ secret: readFileSync('secret', 'utf8').trim() });
@@ -42,17 +44,19 @@ app.post('/api/logout', async (request, response) => {
 
 app.get('/api/session', (request, response) => {
   const { user, device } = sessionOf(request);
-  response.json({ user, device, rooms: roomsOf(user), urls: SWITCHBOARD_WS.split(',') });
+  const rooms = roomsOf(user).map((room) => viewOf(room, user));
+  response.json({ user, device, rooms, urls: SWITCHBOARD_WS.split(',') });
 });
 
+// Pages publish only typing signals, and ignore those of users who are no members of the room.
 app.get('/api/token', (request, response) => {
   const { user, device } = sessionOf(request);
-  response.json(signer.connection(user, { device, subscribe: ['public:*'] }));
+  response.json(signer.connection(user, { device, subscribe: ['public:*'], publish: ['public:*', 'private:*'] }));
 });
 
 app.post('/api/rooms', async (request, response) => {
   const { user } = sessionOf(request);
-  addRoom(user, textOf(request, 40));
+  addRoom(textOf(request, 40), user);
   response.json(await announceRooms([user]));
 });
 
@@ -62,30 +66,38 @@ app.get('/api/rooms/:topic/token', (request, response) => {
 });
 
 app.get('/api/rooms/:topic/messages', (request, response) => {
-  response.json(messagesOf(membershipOf(request).room));
+  response.json(membershipOf(request).room.messages);
 });
 
 // The message is stored first: a page that misses the push finds it by the route above.
 app.post('/api/rooms/:topic/messages', async (request, response) => {
   const { user, room } = membershipOf(request);
   const message = addMessage(room, user, textOf(request, 2000));
-  response.json(report([await service.pushToTopic(room.topic, { data: message })]));
+  response.json(report([await service.pushToTopic(room.topic, { event: 'message', data: message })]));
+});
+
+// The push clears the unread mark in the other tabs and browsers of the user.
+app.post('/api/rooms/:topic/read', async (request, response) => {
+  const { user, room } = membershipOf(request);
+  if (!Number.isInteger(request.body?.id)) refuse(400, 'The request is invalid.');
+  const data = { topic: room.topic, id: markRead(room, user, request.body.id) };
+  response.json(report([await service.pushToUser(user, { event: 'read', data, ttlMs: PUSH_TTL_MS })]));
 });
 
 app.post('/api/rooms/:topic/invite', async (request, response) => {
-  const { room, guest, others } = guestOf(request);
-  room.members = [...others, guest];
-  response.json(await announceRooms(room.members));
+  const { room, guest } = guestOf(request);
+  addMember(room, guest);
+  response.json(await announceRooms([...room.members.keys()]));
 });
 
 app.post('/api/rooms/:topic/remove', async (request, response) => {
-  const { room, guest, others } = guestOf(request);
-  room.members = others;
-  const evict = async () => room.members?.includes(guest) || service.unsubscribe(guest, [room.topic]);
+  const { room, guest } = guestOf(request);
+  room.members.delete(guest);
+  const evict = async () => room.members.has(guest) || service.unsubscribe(guest, [room.topic]);
   // Until its end, a token from before the removal lets the guest subscribe again.
   setTimeout(() => evict().catch(console.error), ROOM_TOKEN_END_MS);
   await evict();
-  response.json(await announceRooms([...others, guest]));
+  response.json(await announceRooms([...room.members.keys(), guest]));
 });
 
 app.use(
@@ -100,13 +112,14 @@ const server = app.listen(Number(PORT), '127.0.0.1', (error) => {
 });
 
 /**
- * Each session is a device, so its end closes its own tabs and no other browser.
+ * Ends a session and revokes all tokens of its user. The user's other browsers still have their
+ * sessions, so they fetch a new token and reconnect.
  * @param {string} cookie
  */
 async function endSession(cookie) {
   const session = sessions.get(cookie);
   sessions.delete(cookie);
-  if (session) await service.disconnect(session.user, { devices: [session.device] });
+  if (session) await service.logout(session.user);
 }
 
 /**
@@ -114,7 +127,7 @@ async function endSession(cookie) {
  * @param {string[]} users
  */
 async function announceRooms(users) {
-  const results = await service.pushToUsers(users, { event: 'rooms', data: null, ttlMs: 30_000 });
+  const results = await service.pushToUsers(users, { event: 'rooms', data: null, ttlMs: PUSH_TTL_MS });
   return report([...results.values()]);
 }
 
@@ -145,15 +158,15 @@ function membershipOf(request) {
 }
 
 /**
- * User whom the owner of a room names, and the other members.
+ * Room of the requesting owner, and the user whom the request names.
  * @param {Request} request
  */
 function guestOf(request) {
   const { user, room } = membershipOf(request);
   const guest = textOf(request, 40);
-  if (user !== room.owner || !room.members) refuse(403, 'Only the owner changes the members.');
+  if (user !== room.owner) refuse(403, 'Only the owner changes the members.');
   if (guest === user) refuse(400, 'You own this room.');
-  return { room, guest, others: room.members.filter((member) => member !== guest) };
+  return { room, guest };
 }
 
 /** @param {Request} request @param {number} max */

@@ -1,6 +1,15 @@
 /** Requests to the back end. */
 
-export type { Message, Room } from '../rooms.js';
+import type { Message, RoomView as Room } from '../rooms.js';
+
+export type { Message, Room };
+
+export interface Session {
+  user: string;
+  device: string;
+  rooms: Room[];
+  urls: string[];
+}
 
 /** Returns `null` if the user may not have this, and throws after any other failure. */
 export async function get<Value>(path: string): Promise<Value | null> {
@@ -22,8 +31,8 @@ export async function load<Value>(path: string): Promise<Value | null> {
 }
 
 /** Makes a change. With `error` it may not have happened; with `warning` it has. */
-export async function post(path: string, text = ''): Promise<{ error?: string; warning?: string }> {
-  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify({ text }) };
+export async function post(path: string, body: object): Promise<{ error?: string; warning?: string }> {
+  const request = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) };
   return fetch(`/api/${path}`, request)
     .then((response) => response.json())
     .catch(() => ({ error: 'The server has failed. Try again.' }));

@@ -8,17 +8,24 @@ interface Props {
   /** Name of the text field. Without it, the form is only a button. */
   label?: string;
   value?: string;
+  /** Gets the draft after each edit. */
+  onEdit?: (draft: string) => void;
   onDone?: () => void;
 }
 
-export function Form({ path, button, label, value, onDone }: Props) {
+export function Form({ path, button, label, value, onEdit, onDone }: Props) {
   const [draft, setDraft] = useState('');
   const [problem, setProblem] = useState<string>();
 
+  function edit(text: string) {
+    setDraft(text);
+    onEdit?.(text);
+  }
+
   async function submit(event: SubmitEvent) {
     event.preventDefault();
-    setDraft('');
-    const { error, warning } = await post(path, value ?? draft);
+    edit('');
+    const { error, warning } = await post(path, { text: value ?? draft });
     if (error) setDraft((newer) => newer || draft);
     setProblem(error ?? warning);
     onDone?.();
@@ -27,7 +34,7 @@ export function Form({ path, button, label, value, onDone }: Props) {
   return (
     <form onSubmit={submit}>
       {label && (
-        <input aria-label={label} placeholder={label} value={draft} onChange={(e) => setDraft(e.target.value)} required />
+        <input aria-label={label} placeholder={label} value={draft} onChange={(e) => edit(e.target.value)} required />
       )}
       <button>{button}</button>
       {problem && <p role="alert">{problem}</p>}

@@ -9,9 +9,9 @@ import { createInterface } from 'node:readline';
 import { Network } from './network.js';
 
 /**
- * A script has `browser`, or `host` as a loopback address of its own.
+ * A script has `browser`, or `host` as a loopback address of its own. The chat has a `backEnd`.
  * @type {{ project: string, program: string, browser: string, host: string, leaseMs: number,
- *   patienceMs: number, isLong: boolean }}
+ *   patienceMs: number, isLong: boolean, backEnd?: 'express' | 'fastapi' }}
  */
 export const settings = JSON.parse(process.env.SETTINGS ?? '');
 
@@ -23,6 +23,8 @@ const CARGO = `cargo() {
   shift 4
   exec target/quick/switchboard "$@" --ports auto --directories 1 --lease ${settings.leaseMs}ms
 }`;
+
+const isFastApi = settings.backEnd === 'fastapi';
 
 export const checkout = mkdtempSync(join(tmpdir(), 'checkout-'));
 
@@ -42,7 +44,7 @@ export function commandsOf(name) {
  * @param {Record<string, string>} [variables] further settings of the cluster
  */
 export async function startCluster(name, commands, variables) {
-  checkOut(`clients/js clients/node examples/${name}`);
+  checkOut(`clients/js clients/node examples/${name} ${isFastApi ? `clients/python examples/${name}-fastapi` : ''}`);
   const dev = terminal(`${CARGO}\n${commands}`, variables);
   /** @type {{ gateways: Gateway[], directories: { api: string, peer: string }[] }} */
   const ready = JSON.parse(await lineOf(dev, /"ready":true/));
@@ -72,8 +74,9 @@ export async function followGuide(name, variables) {
   const network = new Network();
   const urls = await Promise.all(gateways.map(async ({ clients }) => `ws://${await network.route(clients)}/ws`));
   const addresses = { SWITCHBOARD_API: gateways.map(({ api }) => `http://${api}`).join() };
-  const backEnd = terminal(second, { ...addresses, SWITCHBOARD_WS: urls.join(), PORT: '0' });
-  const url = (await lineOf(backEnd, /^Open /)).slice('Open '.length);
+  const start = isFastApi ? (more.find((block) => block.includes('uvicorn')) ?? assert.fail('no uvicorn')) : second;
+  const backEnd = terminal(start, { ...addresses, SWITCHBOARD_WS: urls.join(), PORT: '0', UVICORN_PORT: '0' });
+  const url = `${/http:[/\d.:]*\d/.exec(await lineOf(backEnd, /^Open |Uvicorn running on /))}/`;
 
   return {
     url,
@@ -96,7 +99,8 @@ export async function followGuide(name, variables) {
 
 /** @param {string} folders */
 function checkOut(folders) {
-  const copy = `tar -cf - --exclude=node_modules --exclude=target --exclude=examples/agents/run ${folders} | tar -xf - -C "$0"`;
+  const excluded = ['node_modules', '.venv', 'target', 'examples/agents/run'].map((name) => `--exclude=${name}`);
+  const copy = `tar -cf - ${excluded.join(' ')} ${folders} | tar -xf - -C "$0"`;
   execFileSync('sh', ['-c', copy, checkout], { cwd: settings.project });
   mkdirSync(join(checkout, 'target/quick'), { recursive: true });
   symlinkSync(settings.program, join(checkout, 'target/quick/switchboard'));
@@ -111,6 +115,8 @@ export function terminal(commands, variables) {
     npm_config_prefer_offline: 'true',
     npm_config_audit: 'false',
     npm_config_update_notifier: 'false',
+    PIP_COMPILE: 'false',
+    PIP_DISABLE_PIP_VERSION_CHECK: 'true',
     ...variables,
   };
   return spawn('sh', ['-ec', `exec 2>&1\n${commands}`], { cwd: checkout, env, stdio: ['ignore', 'pipe', 'inherit'] });

@@ -19,16 +19,24 @@ const SCRIPT_TIMEOUT: Duration = Duration::from_secs(240);
 static SCRIPTS: Packages = Packages::of("tests/cluster/applications");
 static AGENTS: Packages = Packages::of("examples/agents");
 static CHAT: Packages = Packages::of("examples/chat");
+static CHAT_FASTAPI: Packages = Packages::of("examples/chat-fastapi");
 static STREAMING: Packages = Packages::of("examples/streaming");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_chat_starts_as_printed_and_keeps_rooms_and_users_apart() {
-    follow_guide("chat.js", &CHAT).await;
+    follow_guide("chat.js", &CHAT, json!({ "backEnd": "express" })).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_chat_does_the_same_with_its_fastapi_back_end() {
+    if CHAT_FASTAPI.folder().await.is_some() {
+        follow_guide("chat.js", &CHAT, json!({ "backEnd": "fastapi" })).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_streamed_answer_starts_as_printed_and_stays_whole_through_failures() {
-    follow_guide("streaming.js", &STREAMING).await;
+    follow_guide("streaming.js", &STREAMING, json!({})).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -38,9 +46,10 @@ async fn the_agents_start_as_printed_and_run_no_job_twice_through_a_crash_and_an
     run_script("agents.js", &AGENTS, json!({ "host": addresses.gateway_ip("gw-1") })).await;
 }
 
-async fn follow_guide(script: &str, example: &Packages) {
+async fn follow_guide(script: &str, example: &Packages, mut settings: Value) {
     let Some(browser) = chromium() else { return };
-    run_script(script, example, json!({ "browser": browser })).await;
+    settings["browser"] = json!(browser);
+    run_script(script, example, settings).await;
 }
 
 async fn run_script(script: &str, example: &Packages, mut settings: Value) {
