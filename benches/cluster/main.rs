@@ -29,6 +29,7 @@ mod idle;
 mod peers;
 mod plot;
 mod presence;
+mod publishing;
 mod push;
 mod pusher;
 mod quiet;
@@ -56,11 +57,12 @@ use table::Table;
 
 type Part = for<'a> fn(&'a mut Table) -> LocalBoxFuture<'a, ()>;
 
-const PARTS: [(&str, Part); 32] = [
+const PARTS: [(&str, Part); 33] = [
     ("scale", |table| Box::pin(scale::run(table))),
     ("realistic", |table| Box::pin(realistic::run(table))),
     ("topics", |table| Box::pin(topics::run(table))),
     ("presence", |table| Box::pin(presence::run(table))),
+    ("publishing", |table| Box::pin(publishing::run(table))),
     ("quiet", |table| Box::pin(quiet::run(table))),
     ("distant", |table| Box::pin(distant::run(table))),
     ("fleet", |table| Box::pin(fleet::run(table))),

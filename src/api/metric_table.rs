@@ -119,6 +119,7 @@ pub(crate) const METRICS: &[Metric] = &[
             "limit=push_bytes_max|push_items_max|push_users_max|open_calls|open_pushes",
             "limit=connections_max|connections_per_address_max|handshakes_max|connect_timeout|max",
             "limit=frame_bytes_max|messages_per_second|outbox|pong_timeout|subscriptions_max",
+            "limit=publish_bytes|publish_rate|open_publishes",
         ]),
     counter(SERVERS, "switchboard_undecodable_frames_total", "Frames of other processes that can't be decoded, by stream.")
         .by(&["stream=hello|control|watch|link|queries"])
@@ -232,6 +233,7 @@ pub(crate) const METRICS: &[Metric] = &[
     gauge("switchboard_gateway_send_queue_bytes", "Bytes that wait for client sockets."),
     counter(GATEWAY, "switchboard_gateway_slow_consumers_total", "Clients closed because they read too slowly."),
     counter(GATEWAY, "switchboard_gateway_dropped_messages_total", "Messages dropped because clients close the connection on receiving them."),
+    counter(GATEWAY, "switchboard_gateway_volatile_drops_total", "Volatile messages dropped for receivers that were away or behind."),
     counter(GATEWAY, "switchboard_gateway_stream_reads_total", "Reads of the message store for clients: the bounds of a stream, or a page of its messages.")
         .by(&["kind=bounds|page"]),
     counter(GATEWAY, "switchboard_gateway_recovered_messages_total", "Messages that clients got from the store."),

@@ -57,6 +57,9 @@ pub struct MintArgs {
     /// repeatable
     #[arg(long = "subscribe", value_name = "PATTERN")]
     pub subscribe: Vec<String>,
+    /// Topics that the client may publish to, as patterns like those of --subscribe; repeatable
+    #[arg(long = "publish", value_name = "PATTERN")]
+    pub publish: Vec<String>,
     /// Time until the token expires
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = super::times::duration)]
     pub expires: Duration,
@@ -194,7 +197,8 @@ pub(super) fn claims(args: &MintArgs) -> Result<Map<String, Value>, CommandError
     }
     // `*` configures gateways that accept any audience. It is not an audience itself.
     let audience = args.audience.iter().filter(|name| *name != ANY_AUDIENCE).cloned().collect();
-    for (name, texts) in [("topics", &args.topics), ("subscribe", &args.subscribe), ("aud", &audience)] {
+    let rights = [("topics", &args.topics), ("subscribe", &args.subscribe), ("publish", &args.publish)];
+    for (name, texts) in rights.into_iter().chain([("aud", &audience)]) {
         if !texts.is_empty() {
             claims.insert(name.to_owned(), json!(texts));
         }
@@ -271,6 +275,7 @@ fn described(grant: &Grant) -> Value {
         "expires_at": grant.expires_ms.map(clock::rfc3339),
         "topics": rights.topics.iter().map(|topic| &**topic).collect::<Vec<_>>(),
         "subscribe": rights.subscribe.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "publish": rights.publish.iter().map(ToString::to_string).collect::<Vec<_>>(),
         "meta": meta,
     });
     json!(InApp::new(grant.app.as_deref(), described))
@@ -286,6 +291,7 @@ fn show(grant: &Grant) -> Result<(), CommandError> {
         ("expires", grant.expires_ms.map_or_else(|| String::from("never"), clock::rfc3339)),
         ("topics", listed(rights.topics.iter().map(ToString::to_string).collect())),
         ("subscribe", listed(rights.subscribe.iter().map(ToString::to_string).collect())),
+        ("publish", listed(rights.publish.iter().map(ToString::to_string).collect())),
         ("meta", or_none(grant.meta.as_deref())),
     ])
 }

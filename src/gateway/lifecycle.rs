@@ -241,7 +241,7 @@ struct Parts {
 
 /// Starts the tasks that serve all clients: timers, token keys, online users, revocations.
 fn serve_clients(tasks: &mut JoinSet<()>, native: &Native, end: impl Fn() -> CancellationToken) {
-    let Native { driver, authenticator, following } = native;
+    let Native { driver, authenticator, following, .. } = native;
     tasks.spawn(look_after(Arc::clone(driver), end()));
     tasks.spawn(Arc::clone(authenticator).keep_keys(end()));
     let (table, replica) = (Arc::clone(driver.table()), Arc::clone(&driver.peers.replica));
@@ -256,19 +256,22 @@ struct StopSignals {
     rest: CancellationToken,
 }
 
-fn deliveries(PeerContext { table, lease, replica, common, settings, carrier, .. }: &PeerContext) -> Arc<Deliveries> {
+pub(crate) fn deliveries(
+    PeerContext { table, lease, replica, common, settings, carrier, .. }: &PeerContext,
+) -> Arc<Deliveries> {
     let (table, lease, replica) = (Arc::clone(table), Arc::clone(lease), Arc::clone(replica));
     Arc::new(Deliveries::new(table, lease, replica, Arc::clone(common), settings.peers.clone(), Arc::clone(carrier)))
 }
 
 /// Builds the backend of the HTTP API.
-fn backend(
+pub(crate) fn backend(
     driver: &Driver,
     directory: &Directory,
     deliveries: &Arc<Deliveries>,
-    links: Links,
+    name: &str,
     nonce: &Arc<str>,
 ) -> Arc<GatewayBackend> {
+    let links = Links::new(&driver.peers.settings.cluster, name, directory.routes().clone());
     let to_callers = Client::to_callers(Arc::clone(&driver.peers.settings.api.destinations));
     let process = telemetry::process_name("gateway", &driver.peers.settings.id);
     let router = Router::new(
@@ -342,7 +345,6 @@ impl Parts {
         let peers = Arc::new(PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries, peer));
         let driver = Arc::new(Driver::new(Arc::clone(&peers)));
         let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), metrics.clone()));
-        let native = Arc::new(Native { driver: Arc::clone(&driver), authenticator, following: Arc::default() });
         let ours =
             Arc::new(DirectoryEventHandler::new(Arc::clone(&table), Arc::clone(&lease), driver.peers.commands.clone()));
         let ((session, session_out), (fenced, fenced_out)) = (watch::channel(None), watch::channel(0));
@@ -371,8 +373,8 @@ impl Parts {
             channels,
         );
         let deliveries = deliveries(&peers);
-        let links = Links::new(&settings.cluster, &name, directory.routes().clone());
-        let serving = backend(&driver, &directory, &deliveries, links, &nonce);
+        let serving = backend(&driver, &directory, &deliveries, &name, &nonce);
+        let native = Native::new(&driver, authenticator, serving.clone());
         let pusher = Pusher::new(&driver, &native.following, serving.clone());
         let news = pass_on(ours, Arc::clone(&native.following), Arc::clone(&pusher), Arc::clone(&peers.carrier));
         let ends = StopSignals::default();

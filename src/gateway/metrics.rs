@@ -49,6 +49,7 @@ struct Handles {
     queued: Counter,
     refused: Counter,
     dropped: Counter,
+    volatile_drops: Counter,
     bounds_reads: Counter,
     page_reads: Counter,
     recovered: Counter,
@@ -64,6 +65,11 @@ impl GatewayMetrics {
     /// Id of the gateway, for log lines.
     pub(super) fn gateway(&self) -> &str {
         self.0.process.split_once('/').map_or("", |(_, id)| id)
+    }
+
+    /// Value of the label `process`.
+    pub(super) fn process(&self) -> &Arc<str> {
+        &self.0.process
     }
 
     /// Looks up the handles for the gateway `id` in the recorder that is installed now.
@@ -108,6 +114,7 @@ impl GatewayMetrics {
             queued: target("queued"),
             refused: target("refused"),
             dropped: counter!("switchboard_gateway_dropped_messages_total", "process" => p()),
+            volatile_drops: counter!("switchboard_gateway_volatile_drops_total", "process" => p()),
             bounds_reads: reads("bounds"),
             page_reads: reads("page"),
             recovered: counter!("switchboard_gateway_recovered_messages_total", "process" => p()),
@@ -236,6 +243,11 @@ impl GatewayMetrics {
     /// Counts a message that was dropped because its client closes the connection over it.
     pub(super) fn message_dropped(&self) {
         self.0.dropped.increment(1);
+    }
+
+    /// Counts a volatile message that a client does not get, because it is away or behind.
+    pub(super) fn volatile_dropped(&self) {
+        self.0.volatile_drops.increment(1);
     }
 
     /// Counts a read of the message store: a page of a stream, or its bounds.

@@ -10,7 +10,8 @@ use switchboard_directory::{ConnectionId, Epoch, Revision, scope};
 use switchboard_runtime::random;
 use switchboard_wire::call::{Call, CallAnswer, CallOutcome, Interruption, Obstacle};
 use switchboard_wire::delivery::{
-    BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryResult, Message, Payload, Receipt, Recipients,
+    BroadcastFilter, BroadcastTotals, ClientReply, Delivery, DeliveryResult, Message, Payload, Publisher, Receipt,
+    Recipients,
 };
 use switchboard_wire::http::{DeliverAnswer, DeliverResult};
 use switchboard_wire::peer::{Ack, MissedPushes, ReplyError, TargetStatus};
@@ -43,6 +44,10 @@ pub(crate) struct PushBody<'a> {
     rate_per_s: u32,
     #[serde(skip_serializing_if = "is_default")]
     event: Option<&'a str>,
+    #[serde(skip_serializing_if = "is_default")]
+    from: Option<Publisher<'a>>,
+    #[serde(skip_serializing_if = "is_default")]
+    volatile: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     data: Option<&'a RawValue>,
     #[serde(skip_serializing_if = "is_default")]
@@ -92,7 +97,7 @@ impl<'a> PushBody<'a> {
         }
     }
 
-    fn content(Message { id, event, data, ack, timeout_ms, .. }: &'a Message) -> Self {
+    fn content(message @ Message { id, event, data, ack, timeout_ms, .. }: &'a Message) -> Self {
         // The data was read from JSON, so this can't fail. If it did, no data is better than wrong
         // data.
         let (data, data_b64) = match data {
@@ -101,7 +106,8 @@ impl<'a> PushBody<'a> {
         };
         let ack = Some(*ack).filter(|ack| *ack == Ack::Client);
         let timeout_ms = ack.map(|_| answer_ms(*timeout_ms));
-        Self { id, event: event.as_deref(), data, data_b64, ack, timeout_ms, ..Self::default() }
+        let (from, volatile) = (message.publisher(), message.is_volatile);
+        Self { id, event: event.as_deref(), from, volatile, data, data_b64, ack, timeout_ms, ..Self::default() }
     }
 }
 

@@ -174,7 +174,7 @@ impl Links {
         let room_by = Deadline::after(timeout);
         let Ok(Some(link)) = room_by.limit(self.open(to, trace.map(Arc::as_ref))).await else { return };
         let (version, mut frames) = (link.version(), Batch::new());
-        if stream.is_some() && version < SESSION_STREAMS {
+        if (stream.is_some() && version < SESSION_STREAMS) || !LinkRequest::fits(version, deliveries) {
             return;
         }
         for part in LinkRequest::split(version, deliveries) {

@@ -11,6 +11,7 @@ use super::delivery::CachedEvent;
 use super::detached::{DetachedAnswer, DetachedAsk};
 use super::legacy::forms;
 use super::recovery::{ClientState, Missed, ResumeOffer};
+use super::tagged::is_default;
 
 /// Proof that a client received the resume token of a connection.
 pub type Proof = [u8; 16];
@@ -251,7 +252,7 @@ pub enum GatewayAnswer {
     },
     /// To `Subscribe`: one result for each connection, in order.
     Subscribed(Vec<Subscribed>),
-    /// To `Presence`.
+    /// Form of `Subscribers` before version 14.
     Presence {
         /// Version of the list. A new version means that the list may have changed.
         version: u64,
@@ -293,6 +294,16 @@ pub enum GatewayAnswer {
     Called(CallOutcome),
     /// To `Carried`: the gateway has no such stream, or the process has not answered.
     Unanswered,
+    /// To `Presence`.
+    Subscribers {
+        /// Version of the list. A new version means that the list may have changed.
+        version: u64,
+        /// Number of subscribers.
+        count: u64,
+        /// All subscribers, or an empty list if there are more than [`PRESENCE_MEMBERS_MAX`].
+        /// `None`: the caller has the current list.
+        members: Option<Vec<Subscriber>>,
+    },
 }
 
 /// Decisions about the topics of one client, by topic.
@@ -321,6 +332,25 @@ pub struct Member {
     /// In answers to `Presence`: metadata, a JSON object, if it has at most
     /// [`PRESENCE_META_BYTES_MAX`].
     pub meta: Option<Arc<str>>,
+}
+
+/// Subscriber of a topic, with all that presence shows.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Subscriber {
+    /// Connection, with its metadata.
+    pub member: Member,
+    /// JSON text that the client has set, of at most [`PRESENCE_META_BYTES_MAX`].
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub status: Option<Arc<str>>,
+    /// Earlier connection that this one has resumed.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub replaces: Option<ConnectionId>,
+}
+
+impl From<Member> for Subscriber {
+    fn from(member: Member) -> Self {
+        Self { member, status: None, replaces: None }
+    }
 }
 
 /// Result of changed subscriptions for one connection.

@@ -51,9 +51,29 @@ pub struct Message {
     /// Place of a stored message in its stream.
     #[serde(skip_serializing_if = "is_default")]
     pub link: Option<Link>,
-    /// Member of a presence channel that has sent this event.
+    /// User who has published the message, or member of a presence channel that has sent it.
     #[serde(skip_serializing_if = "is_default")]
     pub sender: Option<Arc<str>>,
+    /// Connection that has published the message in our own protocol.
+    #[serde(skip_serializing_if = "is_default")]
+    pub sender_connection: Option<ConnectionId>,
+    /// Whether the message is dropped, without a notice, for a client that is away or behind.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_volatile: bool,
+}
+
+impl Message {
+    /// Client that has published the message; `None` for a message of a service.
+    pub fn publisher(&self) -> Option<Publisher<'_>> {
+        Some(Publisher { connection: self.sender_connection?.to_string(), user: self.sender.as_deref()? })
+    }
+}
+
+/// Verified identity of a client, as the receivers of its message get it in `from`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Publisher<'a> {
+    user: &'a str,
+    connection: String,
 }
 
 /// Payload of a message.

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use super::ask::ResumeTarget as Onward;
 pub use super::ask::{
     ClientPost, GatewayAnswer, GatewayAsk, GatewayRequest, GatewayResponse, Member, MissedPushes, PRESENCE_MEMBERS_MAX,
-    PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed, TopicDecision, TopicDecisions,
+    PRESENCE_META_BYTES_MAX, PostOutcome, Proof, ResumeTarget, Subscribed, Subscriber, TopicDecision, TopicDecisions,
 };
 pub use super::delivery::{Payload, RESULTS_MAX};
 pub use super::hello::{

@@ -54,6 +54,7 @@ mod ownership;
 mod partial_topics;
 mod playground;
 mod proxies;
+mod publishing;
 mod pusher;
 mod refusals;
 mod released;

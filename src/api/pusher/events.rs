@@ -14,7 +14,7 @@ use super::names::USER_CHANNEL;
 use crate::Backend;
 
 /// Longest wait for a gateway to queue an event, in ms.
-const QUEUE_TIMEOUT_MS: u32 = 500;
+pub const QUEUE_TIMEOUT_MS: u32 = 500;
 
 /// Event for one channel.
 #[derive(Debug, Clone, Copy)]

@@ -43,6 +43,7 @@ impl Credentials {
             return Ok(Self(None));
         }
         let args = MintArgs {
+            publish: Vec::new(),
             user: String::new(),
             app: app.map(str::to_owned),
             device: None,

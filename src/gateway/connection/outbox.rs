@@ -20,7 +20,8 @@
 //! A push can arrive before the answer that grants its connection, because other processes see the
 //! committed grant first. The outbox holds such a push until the `welcome` or `rebound`.
 //!
-//! A push gets its `seq` when it is sent, and then stays in the replay buffer for a while.
+//! A push gets its `seq` when it is sent, and then stays in the replay buffer for a while. A
+//! volatile message does neither, and enters only a queue that is nearly empty.
 
 use std::cell::Cell;
 use std::collections::VecDeque;
@@ -155,6 +156,8 @@ pub(crate) enum EnqueueOutcome {
     Gone,
     /// The client gets the message through its old gateway.
     Elsewhere,
+    /// The message is volatile, and the client is not ready for it.
+    Dropped,
     /// The queue is full, so the connection has to be closed.
     Full,
 }
@@ -327,6 +330,10 @@ impl Outbox {
         if self.is_ending() || !self.belongs_to(epoch) {
             return EnqueueOutcome::Gone;
         }
+        if tail.is_volatile() {
+            let push = Push { publication: publication.cloned(), epoch, ..Push::without_ticket(Arc::clone(tail)) };
+            return self.push_volatile(push, limits);
+        }
         let Some(ticket) = self.unless_repeated(tail, ticket) else { return EnqueueOutcome::Queued };
         if !self.is_due(tail) {
             settle(ticket, TargetStatus::Queued);
@@ -340,6 +347,18 @@ impl Outbox {
         if queued.messages > 1 && queued.exceeds(limits) {
             settle(push.ticket, TargetStatus::Slow);
             return EnqueueOutcome::Full;
+        }
+        self.append(push);
+        EnqueueOutcome::Queued
+    }
+
+    /// Adds a volatile message, unless it would wait. Such messages get a quarter of the `limits`,
+    /// so that they make no client a slow one.
+    fn push_volatile(&mut self, push: Push, limits: BufferLimits) -> EnqueueOutcome {
+        let quarter = BufferLimits { messages: limits.messages / 4, bytes: limits.bytes / 4 };
+        let is_behind = self.is_stalled() || (self.queued.messages > 0 && self.queued.plus(&push).exceeds(quarter));
+        if is_behind || self.is_resuming() {
+            return EnqueueOutcome::Dropped;
         }
         self.append(push);
         EnqueueOutcome::Queued
@@ -465,17 +484,19 @@ impl Outbox {
             burst.sent.tickets = SPARE_TICKETS.take();
             burst.sent.tickets.reserve(self.pushes.len());
         }
-        let mut call_bytes = 0;
-        while burst.sent.bytes + call_bytes < bytes_max && self.has_due_push() {
+        let mut unnumbered_bytes = 0;
+        while burst.sent.bytes + unnumbered_bytes < bytes_max && self.has_due_push() {
             let Some(push) = self.pushes.pop_front() else { break };
-            if push.origin == Origin::Call {
-                call_bytes += push.bytes();
-                self.note_call_sent(&push);
+            let is_call = push.origin == Origin::Call;
+            if is_call || push.tail.is_volatile() {
+                unnumbered_bytes += push.bytes();
+                self.queued.remove(&push);
+                if is_call {
+                    self.note_call_sent(&push);
+                }
                 self.note_size(0, push.tail.bytes());
-                encode(
-                    &mut burst.frames,
-                    OutgoingPush { seq: 0, granted, tail: &push.tail, publication: None, is_call: true },
-                );
+                let (seq, tail, publication) = (self.last_seq, &*push.tail, push.publication.as_deref());
+                encode(&mut burst.frames, OutgoingPush { seq, granted, tail, publication, is_call });
                 continue;
             }
             let Some(push) = self.in_order(push) else { continue };
@@ -591,8 +612,8 @@ impl Outbox {
         }
     }
 
-    /// Drops replies, and pushes whose senders wait for the result and try elsewhere. The senders
-    /// of broadcasts do not.
+    /// Drops replies, volatile messages, and pushes whose senders wait for the result and try
+    /// elsewhere. The senders of broadcasts do not.
     fn drop_unsent(&mut self) {
         self.replies = Vec::new();
         self.drop_queued_calls();
@@ -600,6 +621,7 @@ impl Outbox {
         let queued = &mut self.queued;
         self.pushes.retain_mut(|push| {
             let stays = !push.ticket.take().is_some_and(|(ticket, _)| ticket.withdraw()) || push.tail.is_shared();
+            let stays = stays && !push.tail.is_volatile();
             if !stays {
                 queued.remove(push);
             }

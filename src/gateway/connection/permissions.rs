@@ -16,7 +16,7 @@ pub(crate) struct ClientPermissions {
     /// Time at which the token was issued, in milliseconds since 1970. 0: the token does not say;
     /// `u64::MAX`: there is no token.
     issued_at_ms: AtomicU64,
-    /// `None` without client authentication: such a client may do everything.
+    /// `None` without client authentication: such a client may do everything but publish.
     rights: Mutex<Option<Arc<TokenRights>>>,
 }
 
@@ -72,6 +72,11 @@ impl ClientPermissions {
     /// Whether the client may subscribe to a topic.
     pub(crate) fn may_subscribe(&self, topic: &str) -> bool {
         self.rights().as_ref().is_none_or(|rights| rights.may_subscribe(topic))
+    }
+
+    /// Whether the client may publish to a topic. Without a token nobody has verified its identity.
+    pub(crate) fn may_publish(&self, topic: &str) -> bool {
+        self.rights().as_ref().is_some_and(|rights| rights.may_publish(topic))
     }
 
     /// Whether the authorization service wants to decide about further topics.

@@ -190,6 +190,10 @@ impl Audience {
     /// be. If the client is back already, it gets them there.
     fn miss(&self, sockets: &Sockets, handle: &Handle, entries: &[OutgoingMessage], queued: &mut [u64]) {
         for (at, OutgoingMessage { message, tail, .. }) in entries.iter().enumerate() {
+            if message.is_volatile {
+                sockets.common.metrics.volatile_dropped();
+                continue;
+            }
             let may_wait = message.keep_ms > 0;
             // A message with a key may have reached the client before it left.
             let is_repeated = || message.is_keyed && !sockets.remember(&message.id, handle);
@@ -208,7 +212,7 @@ impl Audience {
     /// Records that a moved client may miss these messages, if the sender did not know of the move.
     /// Returns `false` if the client has not moved to another gateway.
     fn pass_by(&self, sockets: &Sockets, serial: Serial, entries: &[OutgoingMessage]) -> bool {
-        let ids = entries.iter().map(|entry| &*entry.message.id);
+        let ids = entries.iter().filter(|entry| !entry.message.is_volatile).map(|entry| &*entry.message.id);
         sockets.table.late_broadcasts().missed(serial, self.resolved, &self.filter, ids)
     }
 

@@ -223,7 +223,9 @@ impl Deliveries {
     ) -> Vec<PendingDelivery> {
         let known = |result: DeliveryResult| PendingDelivery::Known(Box::new(result));
         let late_broadcasts = self.sockets.table.late_broadcasts();
-        let is_new: Vec<bool> = messages.iter().map(|message| late_broadcasts.note(message, resolved)).collect();
+        // Volatile messages would displace the broadcasts that moved clients ask about.
+        let note = |message: &Arc<Message>| message.is_volatile || late_broadcasts.note(message, resolved);
+        let is_new: Vec<bool> = messages.iter().map(note).collect();
         let mut audience = Audience::new(&self.sockets, &messages[0], Arc::clone(filter), resolved);
         listed.apply(&self.sockets, messages[0].topic.as_ref(), &mut audience);
         let new = messages.into_iter().zip(&is_new).filter_map(|(message, is_new)| is_new.then_some(message));

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use switchboard_deadline::Deadline;
 use switchboard_directory::{ConnectionId, Serial, scope};
-use switchboard_wire::peer::{GatewayAnswer, Member, PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX};
+use switchboard_wire::peer::{GatewayAnswer, Member, PRESENCE_MEMBERS_MAX, PRESENCE_META_BYTES_MAX, Subscriber};
 
 use crate::connection::handle::Handle;
-use crate::table::ConnectionTable;
+use crate::table::{ConnectionTable, Profile};
 
 /// Changes of a topic's subscribers within this time are reported together.
 const WINDOW: Duration = Duration::from_millis(50);
@@ -31,24 +31,27 @@ pub(crate) async fn changed(
         if known != Some(version) {
             let is_small = count <= PRESENCE_MEMBERS_MAX as u64;
             let listed = is_small.then(|| list(table, topic, None, PRESENCE_MEMBERS_MAX)).filter(|(_, more)| !more);
-            let mut members = listed.map(|(members, _)| members).unwrap_or_default();
-            members.iter_mut().for_each(|member| member.meta = shown_meta(table, member.id.serial));
-            // A connection that is about to be registered counts as a subscriber, but is no member
-            // yet.
-            let count = if members.is_empty() { count } else { members.len() as u64 };
-            return GatewayAnswer::Presence { version, count, members: Some(members) };
+            // A connection that is about to be registered, or resumes, counts as a subscriber, but
+            // is no member yet.
+            let count = listed.as_ref().map_or(count, |(members, _)| members.len() as u64);
+            let members =
+                listed.into_iter().flat_map(|(members, _)| members).filter_map(|of| shown(table, of)).collect();
+            return GatewayAnswer::Subscribers { version, count, members: Some(members) };
         }
         if deadline.limit(changes.next()).await.is_err() {
-            return GatewayAnswer::Presence { version, count, members: None };
+            return GatewayAnswer::Subscribers { version, count, members: None };
         }
         deadline.min(Deadline::after(WINDOW)).passed().await;
     }
 }
 
-/// Metadata of a subscriber, unless it is too long to be shown to all others.
-fn shown_meta(table: &ConnectionTable, serial: Serial) -> Option<Arc<str>> {
-    let meta = table.meta(&*table.get(serial)?)?;
-    (meta.len() <= PRESENCE_META_BYTES_MAX).then_some(meta)
+/// Subscriber with its data. Metadata that is too long to be shown to all others is left out. A
+/// client that resumes appears only when its earlier connection is known.
+fn shown(table: &ConnectionTable, member: Member) -> Option<Subscriber> {
+    let handle = table.get(member.id.serial).filter(|handle| !handle.is_resuming())?;
+    let Profile { status, replaces, .. } = table.profile(member.id.serial);
+    let meta = table.meta(&handle).filter(|meta| meta.len() <= PRESENCE_META_BYTES_MAX);
+    Some(Subscriber { member: Member { meta, ..member }, status, replaces })
 }
 
 /// At most `limit` subscribers of a topic, from after the connection `after` on, and whether there

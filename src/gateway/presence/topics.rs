@@ -12,18 +12,17 @@ use std::time::Duration;
 
 use futures_util::future::{AbortHandle, Abortable, BoxFuture, abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt};
-use serde_json::value::RawValue;
 use switchboard_deadline::Deadline;
-use switchboard_directory::{ConnectionId, Epoch, Revision, Serial, Session, scope};
+use switchboard_directory::{ConnectionId, Epoch, Serial, Session};
 use switchboard_push::view::{NameChanges, TopicSessions, View};
 use switchboard_push::{CallLinks, QueryLinks};
 use switchboard_runtime::lock::Lock;
 use switchboard_runtime::random::{self, Hashing};
 use switchboard_runtime::task_set::TaskSet;
-use switchboard_wire::client::{Members, PresenceMember, RawValueEq, ServerFrame};
-use switchboard_wire::peer::{GatewayAnswer, Member, PRESENCE_MEMBERS_MAX};
+use switchboard_wire::peer::{GatewayAnswer, PRESENCE_MEMBERS_MAX, Subscriber};
 use tokio::time::{Instant, sleep_until};
 
+use super::roster::{PresenceState, Roster};
 use super::subscribers;
 use crate::connection::reply::Notice;
 use crate::lease::Lease;
@@ -70,21 +69,13 @@ struct Viewers {
 /// Last known subscribers at one gateway.
 #[derive(Debug)]
 struct GatewaySubscribers {
-    members: Members,
+    members: Vec<Subscriber>,
     count: u64,
     version: u64,
 }
 
 /// Query that waits for its answer.
 type PendingQuery = BoxFuture<'static, (Epoch, Option<GatewayAnswer>)>;
-
-/// Presence of a topic as clients last received it.
-#[derive(Debug, Clone, PartialEq)]
-enum PresenceState {
-    Members(Members),
-    /// Number of subscribers, if there are too many to list.
-    Count(u64),
-}
 
 impl Presence {
     pub(crate) fn new(
@@ -136,13 +127,13 @@ struct TopicWatcher {
     pending_queries: FuturesUnordered<Abortable<PendingQuery>>,
     /// Gateways whose last query has failed, with the number of failures and the next attempt.
     failed: BTreeMap<Epoch, (u32, Instant)>,
-    told: Option<PresenceState>,
+    roster: Roster,
 }
 
 impl TopicWatcher {
     fn new(presence: Weak<Presence>, topic: Arc<str>) -> Self {
-        let (known, under_way, failed) = Default::default();
-        Self { presence, topic, known, under_way, pending_queries: FuturesUnordered::new(), failed, told: None }
+        let (known, under_way, failed, roster) = Default::default();
+        Self { presence, topic, known, under_way, pending_queries: FuturesUnordered::new(), failed, roster }
     }
 
     /// Runs until no client of this gateway wants to see the topic. The two subscriptions report
@@ -152,13 +143,14 @@ impl TopicWatcher {
         while let Some(presence) = self.presence.upgrade().filter(|presence| self.retain_viewers(presence)) {
             let window = Deadline::after(WINDOW);
             let complete = self.query_gateways(&presence, first_wait);
-            if complete || self.told.is_some() || first_wait.has_passed() {
+            if complete || self.roster.has_begun() || first_wait.has_passed() {
                 self.tell(&presence);
             }
             let has_newcomers = presence.watched.lock().get(&self.topic).is_some_and(|of| !of.new.is_empty());
             drop(presence);
             let waiting = self.failed.iter().filter(|(epoch, _)| !self.under_way.contains_key(epoch));
-            let due = waiting.map(|(_, (_, at))| *at).chain(has_newcomers.then(Instant::now)).min();
+            let due = waiting.map(|(_, (_, at))| *at).chain(has_newcomers.then(Instant::now));
+            let due = due.chain(self.roster.next_departure()).min();
             tokio::select! {
                 () = in_directory.next() => {}
                 () = here.next() => {}
@@ -230,80 +222,50 @@ impl TopicWatcher {
     fn take(&mut self, (epoch, answer): (Epoch, Option<GatewayAnswer>)) {
         self.under_way.remove(&epoch);
         let failures = self.failed.remove(&epoch).map_or(0, |(failures, _)| failures);
-        let Some(GatewayAnswer::Presence { version, count, members }) = answer else {
+        let Some(GatewayAnswer::Subscribers { version, count, members }) = answer else {
             let pause = random::jittered(WINDOW * (1 << failures.min(DOUBLINGS_MAX)), 0.2);
             self.failed.insert(epoch, (failures.saturating_add(1), Instant::now() + pause));
             return;
         };
         let Some(members) = members else { return };
-        let members = members.into_iter().map(shown).collect();
         self.known.insert(epoch, GatewaySubscribers { members, count, version });
     }
 
     /// Sends the changes to the viewers, and the whole list to new viewers.
     fn tell(&mut self, presence: &Presence) {
         let count: u64 = self.known.values().map(|known| known.count).sum();
-        let now = if count > PRESENCE_MEMBERS_MAX as u64 {
+        let reported = if count > PRESENCE_MEMBERS_MAX as u64 {
             PresenceState::Count(count)
         } else {
-            PresenceState::Members(self.known.values().flat_map(|known| known.members.clone()).collect())
+            let members = self.known.values().flat_map(|known| &known.members);
+            PresenceState::Members(members.map(|of| (of.member.id, of.clone())).collect())
         };
-        let revision = presence.replica.revision();
+        let of = (&*self.topic, presence.replica.revision());
+        let change = self.roster.update(reported, Instant::now(), of);
         let (told, new) = {
             let mut watched = presence.watched.lock();
             let Some(viewers) = watched.get_mut(&self.topic) else { return };
             let told = viewers.told.clone();
             let is_due = |serial: &Serial, since: &mut Instant| {
-                since.elapsed() >= FIRST_WAIT || is_listed(&now, &presence.table, *serial)
+                since.elapsed() >= FIRST_WAIT || is_listed(&self.roster, &presence.table, *serial)
             };
             let new: BTreeSet<Serial> = viewers.new.extract_if(.., is_due).map(|(serial, _)| serial).collect();
             viewers.told.extend(&new);
             (told, new)
         };
-        if let Some(before) = &self.told
-            && *before != now
-        {
-            let frame = match (before, &now) {
-                (PresenceState::Members(before), PresenceState::Members(now)) => self.change(before, now, revision),
-                _ => self.whole(&now, revision),
-            };
-            self.send(&presence.table, &told, &frame);
+        let whole = (!new.is_empty()).then(|| self.roster.whole(of)).flatten();
+        for (viewers, frame) in [(told, change), (new, whole)] {
+            frame.into_iter().for_each(|frame| self.send(&presence.table, &viewers, &frame.into()));
         }
-        if !new.is_empty() {
-            self.send(&presence.table, &new, &self.whole(&now, revision));
-        }
-        self.told = Some(now);
     }
 
-    fn whole(&self, told: &PresenceState, revision: Revision) -> ServerFrame {
-        let (state, count) = match told {
-            PresenceState::Members(members) => (Some(members.clone()), None),
-            PresenceState::Count(count) => (None, Some(*count)),
-        };
-        let topic = scope::bare(&self.topic).to_owned();
-        ServerFrame::Presence { topic, state, joins: None, leaves: None, count, revision }
-    }
-
-    fn change(&self, before: &Members, now: &Members, revision: Revision) -> ServerFrame {
-        let only = |one: &Members, is_told: &dyn Fn(&String, &PresenceMember) -> bool| -> Members {
-            let told = one.iter().filter(|(id, member)| is_told(id, member));
-            told.map(|(id, member)| (id.clone(), member.clone())).collect()
-        };
-        // A subscriber with new metadata appears as a new one.
-        let joins = Some(only(now, &|id, member| before.get(id) != Some(member)));
-        let leaves = Some(only(before, &|id, _| !now.contains_key(id)));
-        let topic = scope::bare(&self.topic).to_owned();
-        ServerFrame::Presence { topic, state: None, joins, leaves, count: None, revision }
-    }
-
-    fn send(&self, table: &ConnectionTable, to: &BTreeSet<Serial>, frame: &ServerFrame) {
-        let text: Arc<str> = frame.to_json().into();
+    fn send(&self, table: &ConnectionTable, to: &BTreeSet<Serial>, text: &Arc<str>) {
         for serial in to {
             // The second check keeps nearly all frames from following the answer to `unsubscribe`.
             if table.subscriptions().has(*serial, &self.topic)
                 && let Some(handle) = table.get(*serial)
             {
-                handle.notice(Notice::Frame(Arc::clone(&text)));
+                handle.notice(Notice::Frame(Arc::clone(text)));
             }
         }
     }
@@ -311,61 +273,28 @@ impl TopicWatcher {
 
 /// Whether the list contains the new viewer itself. Its own gateway reports a client shortly after
 /// its subscription.
-fn is_listed(told: &PresenceState, table: &ConnectionTable, serial: Serial) -> bool {
-    let PresenceState::Members(members) = told else { return true };
+fn is_listed(roster: &Roster, table: &ConnectionTable, serial: Serial) -> bool {
     let bound = table.get(serial).and_then(|handle| handle.grant());
-    bound.is_none_or(|bound| members.contains_key(&ConnectionId { epoch: bound.epoch, serial }.to_string()))
-}
-
-fn shown(member: Member) -> (String, PresenceMember) {
-    let Member { id, user, device, meta } = member;
-    // The metadata came from JSON, so this conversion succeeds.
-    let meta = meta.and_then(|meta| RawValue::from_string(meta.to_string()).ok());
-    let meta = meta.map(|meta| Arc::new(RawValueEq(meta)));
-    (id.to_string(), PresenceMember { user: scope::bare(&user).to_owned(), device: device.to_string(), meta })
+    bound.is_none_or(|bound| roster.shows(ConnectionId { epoch: bound.epoch, serial }))
 }
 
 #[cfg(test)]
 mod tests {
+    use switchboard_wire::peer::Member;
+
     use super::*;
-
-    fn members(users: &[&str]) -> Members {
-        let member = |user: &str| PresenceMember { user: user.to_owned(), device: String::new(), meta: None };
-        users.iter().map(|user| (format!("c-1-{user}"), member(user))).collect()
-    }
-
-    fn watch() -> TopicWatcher {
-        TopicWatcher::new(Weak::new(), "room".into())
-    }
-
-    #[test]
-    fn a_presence_frame_has_joins_and_leaves_or_only_a_count() {
-        let watch = watch();
-        let change = watch.change(&members(&["a", "b"]), &members(&["b", "c", "d"]), 9);
-        let frame: serde_json::Value = serde_json::from_str(&change.to_json()).unwrap();
-        assert_eq!(
-            frame,
-            serde_json::json!({
-                "type": "presence", "topic": "room", "revision": 9,
-                "joins": {"c-1-c": {"user": "c"}, "c-1-d": {"user": "d"}}, "leaves": {"c-1-a": {"user": "a"}},
-            })
-        );
-        let count: serde_json::Value =
-            serde_json::from_str(&watch.whole(&PresenceState::Count(1001), 9).to_json()).unwrap();
-        assert_eq!(count, serde_json::json!({"type": "presence", "topic": "room", "count": 1001, "revision": 9}));
-    }
 
     #[test]
     fn a_gateway_that_does_not_answer_keeps_its_last_known_subscribers() {
-        let mut watch = watch();
+        let mut watch = TopicWatcher::new(Weak::new(), "room".into());
         let id = ConnectionId { epoch: 1, serial: 2 };
         let member = Member { id, user: "a".into(), device: "".into(), meta: None };
-        watch.take((1, Some(GatewayAnswer::Presence { version: 5, count: 1, members: Some(vec![member]) })));
+        watch.take((1, Some(GatewayAnswer::Subscribers { version: 5, count: 1, members: Some(vec![member.into()]) })));
         watch.take((1, None));
-        watch.take((1, Some(GatewayAnswer::Presence { version: 5, count: 1, members: None })));
+        watch.take((1, Some(GatewayAnswer::Subscribers { version: 5, count: 1, members: None })));
         let known = &watch.known[&1];
         assert_eq!((known.members.len(), known.version), (1, 5));
-        watch.take((1, Some(GatewayAnswer::Presence { version: 6, count: 0, members: Some(Vec::new()) })));
+        watch.take((1, Some(GatewayAnswer::Subscribers { version: 6, count: 0, members: Some(Vec::new()) })));
         assert!(watch.known[&1].members.is_empty());
     }
 }

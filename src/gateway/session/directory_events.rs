@@ -64,7 +64,9 @@ impl DirectoryEventHandler {
             let Some(epoch) = epoch else { continue };
             match event {
                 Event::Opened { id, connection, .. } if id.epoch == epoch => self.granted(*id, connection),
-                Event::MetaChanged { id, meta, .. } if id.epoch == epoch => self.table.set_meta(id.serial, meta),
+                Event::MetaChanged { id, meta, .. } if id.epoch == epoch => {
+                    self.table.change_profile(id.serial, |profile| profile.meta = Some(Arc::clone(meta)));
+                }
                 Event::ReleaseAsked { id, release, .. } if id.epoch == epoch => drop(self.release(*id, release)),
                 Event::Closed { id, reason: Reason::Superseded, .. } if id.epoch == epoch => {
                     // The directory has given the ownership away without waiting. It also sends a

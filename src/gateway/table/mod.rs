@@ -21,8 +21,8 @@ use subscriptions::Subscriptions;
 #[derive(Debug, Default)]
 pub(super) struct ConnectionTable {
     handles: HashMap<Serial, Arc<Handle>, Hashing>,
-    /// Metadata that replaced the metadata from the client. Few connections have such.
-    metas: HashMap<Serial, Arc<str>, Hashing>,
+    /// Profiles that differ from the empty one. Few connections have such.
+    profiles: HashMap<Serial, Profile, Hashing>,
     /// Connections that are second registrations of clients.
     aliases: HashSet<Serial, Hashing>,
     /// Aliases that the directory lists in place of a connection, by the serial of that one.
@@ -33,6 +33,19 @@ pub(super) struct ConnectionTable {
     subscriptions: Subscriptions,
     detached: DetachedClients,
     late_broadcasts: LateBroadcasts,
+}
+
+/// Data about a connection that has come after its identification.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct Profile {
+    /// Metadata in the directory, if it has replaced that of the identification.
+    pub(super) meta: Option<Arc<str>>,
+    /// Metadata of the latest token that has changed it.
+    pub(super) token_meta: Option<Arc<str>>,
+    /// JSON text that the client has set.
+    pub(super) status: Option<Arc<str>>,
+    /// Earlier connection that this one has resumed.
+    pub(super) replaces: Option<ConnectionId>,
 }
 
 impl ConnectionTable {
@@ -53,7 +66,7 @@ impl ConnectionTable {
         let removed = handles.remove_if(&handle.serial(), |_, held| Arc::ptr_eq(held, handle));
         let was_there = matches!(removed, Ok(Some(_)));
         if was_there {
-            self.metas.pin().remove(&handle.serial());
+            self.profiles.pin().remove(&handle.serial());
             self.aliases.pin().remove(&handle.serial());
             self.successors.pin().remove(&handle.serial());
         }
@@ -90,20 +103,34 @@ impl ConnectionTable {
         (id.serial == serial || is_successor()) && self.epochs.pin().contains(&id.epoch)
     }
 
-    /// Replaces the metadata of a connection.
-    pub(super) fn set_meta(&self, serial: Serial, meta: &Arc<str>) {
-        self.metas.pin().insert(serial, Arc::clone(meta));
-        // Checked after the insertion. `leave` removes the connection first and its metadata
-        // second, so no metadata is left over.
+    /// Changes the profile of a connection, and wakes the presence of its topics. `change` may run
+    /// more than once.
+    pub(super) fn change_profile(&self, serial: Serial, change: impl Fn(&mut Profile)) {
+        let changed = |before: &Profile| {
+            let mut profile = before.clone();
+            change(&mut profile);
+            profile
+        };
+        let (before, profiles) = (self.profile(serial), self.profiles.pin());
+        if changed(&before) == before {
+            return;
+        }
+        profiles.update_or_insert_with(serial, changed, || changed(&Profile::default()));
+        // Checked after the insertion. `leave` removes the connection first and its profile second,
+        // so no profile is left over.
         if !self.handles.pin().contains_key(&serial) {
-            self.metas.pin().remove(&serial);
+            profiles.remove(&serial);
         }
         self.subscriptions.renamed(serial);
     }
 
+    pub(super) fn profile(&self, serial: Serial) -> Profile {
+        self.profiles.pin().get(&serial).cloned().unwrap_or_default()
+    }
+
     /// Current metadata of a connection.
     pub(super) fn meta(&self, handle: &Handle) -> Option<Arc<str>> {
-        self.metas.pin().get(&handle.serial()).or(handle.client.meta.as_ref()).cloned()
+        self.profile(handle.serial()).meta.or_else(|| handle.client.meta.clone())
     }
 
     pub(super) fn get(&self, serial: Serial) -> Option<Arc<Handle>> {

@@ -60,6 +60,8 @@ pub struct TokenRights {
     pub topics: Vec<Arc<str>>,
     /// `subscribe`: patterns of topics to which the client may subscribe.
     pub subscribe: Vec<Pattern>,
+    /// `publish`: patterns of topics to which the client may publish.
+    pub publish: Vec<Pattern>,
     /// `follow`: patterns of users whom the client may follow.
     pub follow: Vec<Pattern>,
     /// `ask_on_subscribe`: whether the authorization service decides about further topics.
@@ -83,6 +85,11 @@ impl TokenRights {
     /// `subscribe`.
     pub fn may_subscribe(&self, topic: &str) -> bool {
         self.topics.iter().any(|own| **own == *topic) || self.subscribe.iter().any(|pattern| pattern.fits(topic))
+    }
+
+    /// Whether the client may publish to this topic.
+    pub fn may_publish(&self, topic: &str) -> bool {
+        self.publish.iter().any(|pattern| pattern.fits(topic))
     }
 
     /// Whether the client may see when this user comes online and goes offline.
@@ -198,11 +205,13 @@ impl Claims {
             let max = scope::topic_bytes_max(app);
             return Err(wrong("topics", format!("has to name topics of 1 to {max} bytes without control characters")));
         }
-        // Tokens for the release `c11ec70` may use `follow` for something else.
-        let (subscribe, follow) = (self.texts("subscribe")?, self.texts("follow").unwrap_or_default());
+        let subscribe = self.texts("subscribe")?;
+        // Tokens for earlier releases may use these claims for something else.
+        let [publish, follow] = ["publish", "follow"].map(|claim| self.texts(claim).unwrap_or_default());
         let rights = TokenRights {
             topics: topics.into_iter().map(Arc::from).collect(),
             subscribe: subscribe.iter().map(|text| pattern_of(text, user)).collect(),
+            publish: publish.iter().map(|text| pattern_of(text, user)).collect(),
             follow: follow.iter().map(|text| pattern_of(text, user)).collect(),
             asks_on_subscribe: self.0.get("ask_on_subscribe") == Some(&Value::Bool(true)),
         };

@@ -6,7 +6,7 @@ use switchboard_wire::delivery::{
 };
 use switchboard_wire::detached::{DetachedAnswer, DetachedAsk, MissedPush, UserFilter};
 use switchboard_wire::frames::{LinkAnswer, LinkRequest, QueryAnswer, QueryRequest};
-use switchboard_wire::peer::{ClientPost, PostOutcome, ReplyError, ResumeTarget, TopicDecision};
+use switchboard_wire::peer::{ClientPost, PostOutcome, ReplyError, ResumeTarget, Subscriber, TopicDecision};
 use switchboard_wire::recovery::{ClientState, Missed, ResumeOffer};
 use switchboard_wire::stored::{Link, Position};
 
@@ -74,6 +74,17 @@ fn deliveries_and_their_results_keep_their_form() {
     let failures = [DeliveryFailure::KeyReused, DeliveryFailure::Busy].map(DeliveryResult::from);
     let results = [receipts.into_iter().collect(), totals.into()].into_iter().chain(failures).collect();
     check_frame("results-14.hex", &LinkAnswer::Tagged(BatchResults { id: 1, results }));
+}
+
+#[test]
+fn published_messages_and_subscribers_keep_their_form() {
+    let message = Arc::new(Message { sender_connection: Some(ID), is_volatile: true, ..Message::clone(&message()) });
+    let delivery = Delivery { message, to: Recipients::Broadcast(Arc::default()), resolved: 9, granted: 0 };
+    check_frame("published-14.hex", &LinkRequest::new(14, 1, &[delivery], None));
+    let member = Member { id: ID, user: "alice".into(), device: "ios".into(), meta: Some("{}".into()) };
+    let members = Some(vec![Subscriber { member, status: Some("1".into()), replaces: Some(ID) }]);
+    let answer = GatewayAnswer::Subscribers { version: 1, count: 1, members };
+    check_frame("subscribers-14.hex", &QueryAnswer::new(14, 1, answer));
 }
 
 #[test]

@@ -117,8 +117,9 @@ impl CarriedStream {
         let query =
             json!({ "query": "members", "topic": topic, "limit": limit, "known": known, "timeout_ms": timeout_ms });
         let Members { members, more, count, version } = self.query(query, timeout_ms).await?;
-        let members = (known != Some(version)).then(|| self.checked(members, None, if more { 0 } else { limit }));
-        Some(GatewayAnswer::Presence { version, count: count.into(), members })
+        let members = self.checked(members, None, if more { 0 } else { limit });
+        let members = (known != Some(version)).then(|| members.into_iter().map(Into::into).collect());
+        Some(GatewayAnswer::Subscribers { version, count: count.into(), members })
     }
 
     /// Valid members after a serial, in order.

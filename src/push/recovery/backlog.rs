@@ -120,6 +120,11 @@ impl MissedNotices {
     /// Records a push that failed, and has the gateway told.
     pub(crate) fn add(&self, (epoch, way): (Epoch, Way), push: &Delivery, trace: Option<&Trace>, failure: Failure) {
         let Backlogs { process, warnings, by_session, .. } = &*self.backlogs;
+        if push.message.is_volatile {
+            metrics::counter!("switchboard_gateway_volatile_drops_total", &[("process", Arc::clone(process))])
+                .increment(1);
+            return;
+        }
         metrics::counter!("switchboard_custom_gateway_misses_total", &[("process", Arc::clone(process))]).increment(1);
         if failure == Failure::Unusable {
             return;

@@ -69,6 +69,9 @@ pub(crate) struct TailFields {
     pub(crate) attempt: Option<u32>,
     pub(crate) is_keyed: bool,
     pub(crate) link: Option<Link>,
+    /// Such a message never enters a replay buffer, and so never travels as a tail.
+    #[serde(skip)]
+    pub(crate) is_volatile: bool,
 }
 
 impl TailFields {
@@ -110,14 +113,18 @@ impl PushTail {
             bare => Some(if bare.len() == topic.len() { Arc::clone(topic) } else { bare.into() }),
         };
         let (topic, event) = (message.topic.as_ref().and_then(bare), message.event.clone());
-        let fields = TailFields { topic, event, attempt: None, is_keyed: message.is_keyed, link: message.link };
+        let Message { is_keyed, link, is_volatile, .. } = *message;
+        let fields = TailFields { topic, event, attempt: None, is_keyed, link, is_volatile };
+        let from = message.publisher().map(|from| serde_json::to_string(&from).expect("texts have a JSON form"));
+        let from = from.map(|from| format!("\"from\":{from},")).unwrap_or_default();
+        let volatile = if is_volatile { "\"volatile\":true," } else { "" };
         let (before, data, after) = match &message.data {
             Payload::Json(data) => ("\"data\":", data, ""),
             Payload::Base64(data) => ("\"data_b64\":\"", data, "\""),
         };
         // The strict check is several times faster than the lossy one.
         let data = str::from_utf8(data).map_or_else(|_| String::from_utf8_lossy(data), Into::into);
-        Self::encode(&message.id, fields, message.ack == Ack::Client, &[before, &data, after])
+        Self::encode(&message.id, fields, message.ack == Ack::Client, &[&from, volatile, before, &data, after])
     }
 
     /// Encodes the fields of a call.
@@ -135,7 +142,7 @@ impl PushTail {
         )
     }
 
-    /// Encodes a message. The parts of `data` are its last field.
+    /// Encodes a message. The parts of `data` are its last fields.
     pub(crate) fn encode(id: &str, fields: TailFields, ack: bool, data: &[&str]) -> Self {
         let mut head = Head::new();
         field(&mut head, "id", id);
@@ -200,6 +207,13 @@ impl PushTail {
     #[doc(hidden)]
     pub fn is_keyed(&self) -> bool {
         self.fields.is_keyed
+    }
+
+    /// Whether the message is dropped for a client that is away or behind.
+    #[doc(hidden)]
+    #[inline]
+    pub fn is_volatile(&self) -> bool {
+        self.fields.is_volatile
     }
 
     /// Length of the shared part, in bytes.

@@ -54,6 +54,12 @@ impl LinkRequest {
         deliveries.chunks(if Self::are_ordered(version) { 1 } else { usize::MAX })
     }
 
+    /// Whether a gateway with this version can take these deliveries. An earlier one would drop the
+    /// sender of a published message, so its clients would take it for the message of a service.
+    pub fn fits(version: u8, deliveries: &[Delivery]) -> bool {
+        version >= TAGGED_FRAMES || deliveries.iter().all(|of| of.message.sender_connection.is_none())
+    }
+
     /// Whether the sender relies on the order of its frames.
     pub fn are_ordered(version: u8) -> bool {
         version < TAGGED_FRAMES

@@ -93,6 +93,11 @@ impl GatewayAnswer {
                 Self::ResumedWith(missed, forms::ClientState { has_missed, decisions })
             }
             Self::LastEvent(event) => Self::Cached(event.map(Into::into)),
+            Self::Subscribers { version, count, members } => Self::Presence {
+                version,
+                count,
+                members: members.map(|all| all.into_iter().map(|of| of.member).collect()),
+            },
             answer => answer,
         };
         match answer {
@@ -112,6 +117,11 @@ impl From<QueryAnswer> for GatewayAnswer {
             Self::Resumed(missed) => hand_over(missed, forms::ClientState { has_missed: true, ..Default::default() }),
             Self::ResumedWith(missed, state) => hand_over(missed, state),
             Self::Cached(event) => Self::LastEvent(event.map(Into::into)),
+            Self::Presence { version, count, members } => Self::Subscribers {
+                version,
+                count,
+                members: members.map(|all| all.into_iter().map(Into::into).collect()),
+            },
             answer => answer,
         }
     }

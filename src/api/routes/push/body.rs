@@ -250,6 +250,8 @@ impl PushBody<'_> {
             keep_ms: u32::try_from(keep_ms).unwrap_or(u32::MAX),
             link: None,
             sender: None,
+            sender_connection: None,
+            is_volatile: false,
         };
         let key_memory_s = limits.key_memory.as_secs().try_into().unwrap_or(u32::MAX);
         Ok(PushRequest {

@@ -47,6 +47,11 @@ impl<'a> OutboxWriter<'a> {
         let limits = BufferLimits { bytes, ..self.context.outbox_limits };
         match self.outbox.push(self.epoch, content, ticket, limits) {
             EnqueueOutcome::Queued => TargetStatus::Written,
+            // The sender has asked for this, so it is no failure.
+            EnqueueOutcome::Dropped => {
+                self.context.metrics.volatile_dropped();
+                TargetStatus::Written
+            }
             EnqueueOutcome::Gone => TargetStatus::Gone,
             EnqueueOutcome::Elsewhere => TargetStatus::Queued,
             EnqueueOutcome::Full => {

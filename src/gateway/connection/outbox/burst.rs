@@ -15,6 +15,7 @@ use crate::transport::frames::{Frames, Framing};
 /// Push that a protocol has to encode for one client.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct OutgoingPush<'a> {
+    /// Number of the push. A volatile message repeats that of the push before it.
     pub(crate) seq: u64,
     pub(crate) granted: Revision,
     pub(crate) tail: &'a PushTail,

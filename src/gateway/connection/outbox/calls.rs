@@ -98,7 +98,6 @@ impl Outbox {
 
     /// Records that a call has left the queue for the socket.
     pub(super) fn note_call_sent(&mut self, push: &Push) {
-        self.queued.remove(push);
         let calls = self.calls.as_mut().expect("only a client that takes calls gets one");
         calls.answers_due = (calls.answers_due + 1).min(2 * OPEN_CALLS_MAX.get());
         calls.open.get_mut(push.tail.id()).expect("a call leaves the queue when it ends").is_queued = false;

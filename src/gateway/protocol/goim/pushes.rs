@@ -17,7 +17,8 @@ pub(super) fn frame_for<'a>(publication: &'a Publication, accepts: &Accepts) -> 
     let message = &publication.message;
     let is_for_room = topic_of(message).is_some_and(|topic| topic != CLIENTS_TOPIC);
     let is_wanted = is_for_room || operation_of(message).is_none_or(|operation| accepts.contains(operation));
-    is_wanted.then(|| publication.encoded(ClientKind::Goim, encode))?
+    // A frame has no place for a sender, so a published message would pass for that of a service.
+    (is_wanted && message.sender_connection.is_none()).then(|| publication.encoded(ClientKind::Goim, encode))?
 }
 
 fn operation_of(message: &Message) -> Option<i32> {

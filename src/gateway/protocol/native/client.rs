@@ -14,8 +14,9 @@ use switchboard_wire::close::CloseCode;
 use super::answers::AnswerFrame;
 use super::hello::{identify, introduce};
 use super::json_frames::{self, ClientRequest, ConnectRequest, Continuity};
+use super::publish::Publisher;
 use super::recovery::{self, Answered, Checks, Past};
-use super::{Native, credentials, event_source, follow, subscribe};
+use super::{Native, credentials, event_source, follow, presence_data, subscribe};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::{ClientKind, Handle};
 use crate::connection::heartbeat::Liveness;
@@ -55,6 +56,7 @@ struct NativeClient<'a> {
     are_rules_due: bool,
     checks: Checks,
     is_one_way: bool,
+    publisher: Option<Box<Publisher>>,
 }
 
 /// Serves one client until its socket is closed.
@@ -74,6 +76,7 @@ pub(super) fn serve(
             are_rules_due: false,
             checks: Checks::default(),
             is_one_way: false,
+            publisher: None,
         };
         driver::serve(&native.driver, &mut socket, &mut client, arrival).await;
     }
@@ -201,8 +204,8 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         connection: &mut Connection<'_, T>,
         message: ClientMessage,
     ) -> impl Future<Output = Step> + Send {
-        let native = self.native;
-        let request = text_of(message, native.driver.limits()).and_then(|text| read(native, connection, &text));
+        let request =
+            text_of(message, self.native.driver.limits()).and_then(|text| read(self.native, connection, &text));
         match request.transpose() {
             None => {}
             Some(Ok(ClientRequest::Pong)) => connection.handle.ponged(),
@@ -210,7 +213,7 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
             // The other frames are rarer.
             Some(request) => {
                 self.has_streams |= matches!(&request, Ok(ClientRequest::Topics(of)) if of.recovery.names_a_start);
-                return Either::Left(Box::pin(async move { answer(native, connection, request?).await }));
+                return Either::Left(Box::pin(async move { self.answer(connection, request?).await }));
             }
         }
         Either::Right(ready(Ok(())))
@@ -296,6 +299,9 @@ async fn resume_here(
 ) -> Continuity {
     let (seen, known) = (std::mem::take(&mut earlier.seen), std::mem::take(&mut earlier.decisions));
     let to = ConnectionId { epoch: grant.epoch, serial: handle.serial() };
+    if !earlier.topics.is_empty() {
+        peers.table.change_profile(to.serial, |profile| profile.replaces = Some(earlier.connection()));
+    }
     let (start, missed, state) = resume::fetch(peers, earlier, &handle.client.user, to, grant.granted).await;
     let resumed = missed.complete;
     match start {
@@ -303,6 +309,8 @@ async fn resume_here(
         Err(failure) => peers.common.metrics.resume_failed(failure.word()),
     }
     handle.resume(start.unwrap_or_default(), missed);
+    // Presence shows the client from now on.
+    peers.table.subscriptions().renamed(to.serial);
     let lacks_pushes = service_topics::catch_up(peers, handle, &known, state.decisions).await;
     for topic in seen.iter().filter(|topic| peers.presence.has_room(topic)) {
         peers.presence.show(topic, handle.serial());
@@ -310,30 +318,40 @@ async fn resume_here(
     Continuity { resumed, missed: state.has_missed || lacks_pushes }
 }
 
-/// Handles a request, and writes its answer unless that follows later.
-async fn answer<T: Transport>(native: &Native, connection: &mut Connection<'_, T>, request: ClientRequest) -> Step {
-    let (driver, handle) = (&native.driver, &connection.handle);
-    let mut frames = T::frames();
-    let answer = match request {
-        ClientRequest::Pong | ClientRequest::Ack(..) => None,
-        ClientRequest::Answer(answer) => Some(*answer),
-        ClientRequest::Topics(request) => {
-            let ended = (T::READS_LABELS && !request.begins).then(|| request.topics.clone());
-            let answer = subscribe::take(native, handle, request).await;
-            if !matches!(answer, Some(ServerFrame::Error { .. })) {
-                ended.iter().flatten().for_each(|topic| forget_position(&mut frames, topic));
+impl NativeClient<'_> {
+    /// Handles a request, and writes its answer unless that follows later.
+    async fn answer<T: Transport>(&mut self, connection: &mut Connection<'_, T>, request: ClientRequest) -> Step {
+        let (native, driver, handle) = (self.native, &self.native.driver, &connection.handle);
+        let mut frames = T::frames();
+        let answer = match request {
+            ClientRequest::Pong | ClientRequest::Ack(..) => None,
+            ClientRequest::Answer(answer) => Some(*answer),
+            ClientRequest::Topics(request) => {
+                let ended = (T::READS_LABELS && !request.begins).then(|| request.topics.clone());
+                let answer = subscribe::take(native, handle, request).await;
+                if !matches!(answer, Some(ServerFrame::Error { .. })) {
+                    ended.iter().flatten().for_each(|topic| forget_position(&mut frames, topic));
+                }
+                answer
             }
-            answer
-        }
-        ClientRequest::Follow(request) => follow::take(&native.following, driver.replica(), handle, request),
-        ClientRequest::Send(sent) => upstream::take(driver.upstream.as_ref(), handle, *sent),
-        ClientRequest::Refresh(refresh) => credentials::refresh(&native.authenticator, handle, *refresh).await,
-        ClientRequest::Garbage(why) => {
-            return Err(DisconnectCause::Closed(CloseReason::because(CloseCode::BadProtocol, why)));
-        }
-    };
-    answer.into_iter().for_each(|answer| frames.text(&answer.to_json()));
-    connection.write(frames).await
+            ClientRequest::Follow(request) => follow::take(&native.following, driver.replica(), handle, request),
+            ClientRequest::Send(sent) => upstream::take(driver.upstream.as_ref(), handle, *sent),
+            ClientRequest::Publish(request) => {
+                let publisher = self.publisher.get_or_insert_with(|| Box::new(Publisher::new(native, handle)));
+                publisher.take(native, handle, *request)
+            }
+            ClientRequest::Status(request) => presence_data::set_status(native, handle, request),
+            ClientRequest::Refresh(refresh) => {
+                credentials::refresh(native, handle, *refresh).await.iter().for_each(|of| frames.text(&of.to_json()));
+                None
+            }
+            ClientRequest::Garbage(why) => {
+                return Err(DisconnectCause::Closed(CloseReason::because(CloseCode::BadProtocol, why)));
+            }
+        };
+        answer.into_iter().for_each(|answer| frames.text(&answer.to_json()));
+        connection.write(frames).await
+    }
 }
 
 /// Frees the place of a topic in the event id.

@@ -10,6 +10,7 @@ use switchboard_wire::client::{RawValueEq, ServerFrame};
 use switchboard_wire::close::CloseCode;
 
 use super::json_frames::{self, ConnectRequest};
+use super::{Native, presence_data};
 use crate::admission::authenticator::{Authenticator, is_revoked};
 use crate::connection::close_reason::CloseReason;
 use crate::connection::handle::Handle;
@@ -172,25 +173,24 @@ pub(super) fn refusal(id: Option<&RawValue>, denied: &AdmissionError) -> ServerF
 }
 
 /// Replaces the token of a client by a newer one of the same user. Returns no answer if the request
-/// succeeded and has no id, or if the connection is closed meanwhile.
-pub(super) async fn refresh(
-    authenticator: &Authenticator,
-    handle: &Handle,
-    refresh: RefreshRequest,
-) -> Option<ServerFrame> {
-    let RefreshRequest { id, token } = refresh;
+/// succeeded and has no id, or if the connection is closed meanwhile. An error about the `meta` of
+/// the token may follow the answer.
+pub(super) async fn refresh(native: &Native, handle: &Handle, refresh: RefreshRequest) -> Vec<ServerFrame> {
+    let (RefreshRequest { id, token }, authenticator) = (refresh, &native.authenticator);
     if token.is_none() && authenticator.admission.is_none() {
-        return Some(json_frames::error(id.as_deref(), "bad_request", "a refresh brings a token"));
+        return vec![json_frames::error(id.as_deref(), "bad_request", "a refresh brings a token")];
     }
-    match check_while_open(authenticator, handle, token.as_deref(), &[]).await? {
-        Ok(grant) => {
-            handle.permissions.renew(&grant);
-            id.map(|id| ServerFrame::Ok {
-                re: Box::new(RawValueEq(id)),
-                revision: authenticator.replica.revision(),
-                data: None,
-            })
-        }
-        Err(denied) => Some(refusal(id.as_deref(), &denied)),
-    }
+    let grant = match check_while_open(authenticator, handle, token.as_deref(), &[]).await {
+        Some(Ok(grant)) => grant,
+        Some(Err(denied)) => return vec![refusal(id.as_deref(), &denied)],
+        None => return Vec::new(),
+    };
+    handle.permissions.renew(&grant);
+    let failure = match grant.meta {
+        Some(meta) => presence_data::take_meta(native, handle, meta).await,
+        None => None,
+    };
+    let ok =
+        |id| ServerFrame::Ok { re: Box::new(RawValueEq(id)), revision: authenticator.replica.revision(), data: None };
+    id.map(ok).into_iter().chain(failure).collect()
 }

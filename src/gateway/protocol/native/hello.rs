@@ -41,6 +41,8 @@ pub(super) async fn introduce(
                 }
                 ClientRequest::Follow(request) => too_early(request.id, "send a connect frame before you follow users"),
                 ClientRequest::Send(sent) => too_early(sent.id, "send a connect frame before you send messages"),
+                ClientRequest::Publish(request) => too_early(request.id, "send a connect frame before you publish"),
+                ClientRequest::Status(request) => too_early(request.id, "send a connect frame before you set a status"),
                 ClientRequest::Refresh(refresh) => {
                     refusal(refresh.id.as_deref(), "send a connect frame first; it can contain the token")
                 }

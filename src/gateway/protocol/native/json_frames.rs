@@ -15,6 +15,8 @@ use switchboard_wire::trace::Trace;
 
 use super::credentials::RefreshRequest;
 use super::follow::FollowRequest;
+use super::presence_data::StatusRequest;
+use super::publish::PublishRequest;
 use super::recovery_request::RecoveryRequest;
 use super::subscribe::SubscriptionRequest;
 use crate::connection::acknowledgement::Acknowledgement;
@@ -51,6 +53,8 @@ pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNoti
         #[serde(flatten)]
         frame: ServerFrame,
         missed: bool,
+        /// Limit of the client's frames.
+        frames_per_s: u32,
         /// Limit of an answer. Present if the client gets calls.
         #[serde(skip_serializing_if = "Option::is_none")]
         answer_bytes_max: Option<usize>,
@@ -73,7 +77,8 @@ pub(crate) fn announce(peers: &PeerContext, handle: &Handle, announce: GrantNoti
         timeout_ms: millis(peers.settings.clients.pong_timeout),
     };
     let answer_bytes_max = handle.takes_calls().then_some(peers.settings.clients.frame_bytes_max);
-    serde_json::to_string(&Welcome { frame, missed: continuity.missed, answer_bytes_max })
+    let frames_per_s = peers.settings.clients.messages_per_second;
+    serde_json::to_string(&Welcome { frame, missed: continuity.missed, frames_per_s, answer_bytes_max })
         .expect("every frame has a JSON form")
 }
 
@@ -133,6 +138,10 @@ pub(super) enum ClientRequest {
     Follow(FollowRequest),
     /// Message for the upstream service.
     Send(Box<SendRequest>),
+    /// Message for the subscribers of a topic.
+    Publish(Box<PublishRequest>),
+    /// Sets the status that presence shows.
+    Status(StatusRequest),
     /// The text is not a frame, for this reason. The gateway closes the connection.
     Garbage(String),
 }
@@ -187,6 +196,14 @@ pub(super) fn read(text: &str) -> ClientRequest {
             }
             Err(_) => refuse("bad_request", String::from("the \"event\" of a send frame is a text")),
         },
+        ("publish", _) => match PublishRequest::read(text, &frame) {
+            Ok(request) => ClientRequest::Publish(Box::new(request)),
+            Err(why) => refuse("bad_request", why),
+        },
+        ("status", _) => ClientRequest::Status(StatusRequest {
+            id: frame.id.map(|id| RawValueEq(id.to_owned())),
+            status: frame.data.map(|data| data.get().into()),
+        }),
         (kind, _) => {
             let kind: String = kind.chars().take(64).collect();
             refuse("bad_request", format!("there is no frame of type {kind:?}{}", diagnosis::meant_kind(&kind)))

@@ -2,7 +2,8 @@
 //!
 //! - `upgrade`, `event_source`: the ways in; `opening`: their checks; `posts`: frames by `POST`
 //! - `hello` and `credentials`: identification
-//! - `client`: requests and answers of one client; `subscribe`, `follow`: two kinds of them
+//! - `client`: requests and answers of one client; `subscribe`, `follow`, `publish`,
+//!   `presence_data`: kinds of them
 //! - `recovery`: stored messages that a client lacks; `recovery_request`: its wishes about them
 //! - `json_frames`: frames in both directions
 
@@ -17,6 +18,8 @@ mod hello;
 pub(crate) mod json_frames;
 mod opening;
 mod posts;
+mod presence_data;
+mod publish;
 mod recovery;
 pub(crate) mod recovery_request;
 mod subscribe;
@@ -26,14 +29,22 @@ pub(crate) mod upgrade;
 
 use std::sync::Arc;
 
+use switchboard_api::Backend;
+
 use crate::admission::authenticator::Authenticator;
 use crate::driver::Driver;
 use crate::presence::users::UserFollowers;
 
 /// State that all clients of our protocol share.
-#[derive(Debug)]
 pub(crate) struct Native {
     pub(crate) driver: Arc<Driver>,
     pub(crate) authenticator: Arc<Authenticator>,
     pub(crate) following: Arc<UserFollowers>,
+    pub(crate) backend: Arc<dyn Backend>,
+}
+
+impl Native {
+    pub(crate) fn new(driver: &Arc<Driver>, authenticator: Arc<Authenticator>, backend: Arc<dyn Backend>) -> Arc<Self> {
+        Arc::new(Self { driver: Arc::clone(driver), authenticator, following: Arc::default(), backend })
+    }
 }

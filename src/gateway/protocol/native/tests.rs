@@ -41,7 +41,7 @@ use crate::admission::authenticator::Authenticator;
 use crate::delivery::Deliveries;
 use crate::driver::Driver;
 use crate::lease::Lease;
-use crate::lifecycle::look_after;
+use crate::lifecycle::{backend, deliveries, look_after};
 use crate::metrics::GatewayMetrics;
 use crate::peers::context::PeerContext;
 use crate::recovery::resume::report_late_broadcasts;
@@ -60,7 +60,7 @@ struct Bench {
     native: Arc<Native>,
     ours: Arc<DirectoryEventHandler>,
     world: TestDirectory,
-    deliveries: Deliveries,
+    deliveries: Arc<Deliveries>,
     address: SocketAddr,
     session: watch::Sender<Option<u64>>,
     epoch: u64,
@@ -97,7 +97,10 @@ impl Bench {
         let peers = PeerContext::new(Arc::clone(&settings), metrics.clone(), parts, commands, queries, "".into());
         let driver = Arc::new(Driver::new(Arc::new(peers)));
         let authenticator = Arc::new(Authenticator::new(&settings, Arc::clone(&replica), metrics.clone()));
-        let native = Arc::new(Native { driver: Arc::clone(&driver), authenticator, following: Arc::default() });
+        let nobody = switchboard_peer::Settings { cluster: "test".into(), name: "a test".into(), nodes: Vec::new() };
+        let deliveries = deliveries(&driver.peers);
+        let backend = backend(&driver, &switchboard_peer::Directory::new(nobody), &deliveries, "a test", &"".into());
+        let native = Native::new(&driver, authenticator, backend);
         let registrar =
             Registrar::new(world.clone(), Arc::clone(&table), settings.registrar.clone(), settings.policy, channels);
         let listener = Listener::bind("127.0.0.1:0").await.unwrap();
@@ -110,14 +113,6 @@ impl Bench {
         tasks.spawn(Arc::clone(&native.authenticator).keep_keys(never()));
         let limits = ServeLimits { proxies: settings.proxies.clone(), ..ServeLimits::default() };
         tasks.spawn(serve(listener, router(Arc::clone(&native)), limits, never()));
-        let deliveries = Deliveries::new(
-            table,
-            lease,
-            replica,
-            Arc::clone(&driver.peers.common),
-            settings.peers.clone(),
-            Arc::clone(&driver.peers.carrier),
-        );
         Self { driver, native, ours, world, deliveries, address, session, epoch: 0, _tasks: tasks }
     }
 

@@ -104,7 +104,11 @@ pub(super) fn watchlist(UserChanges { online, offline, .. }: &UserChanges) -> St
 /// Event for a message, which is for this signed-in user, if any. `None` if its name is reserved
 /// for the server.
 pub(super) fn event(message: &Message, user: Option<&str>) -> Option<Vec<u8>> {
-    let event = Some(message.event.as_deref().unwrap_or(DEFAULT_EVENT)).filter(|event| !is_reserved(event))?;
+    let name = message.event.as_deref().unwrap_or(DEFAULT_EVENT);
+    // Only this prefix tells a Pusher client that no service has sent an event.
+    let lacks_prefix = message.sender_connection.is_some() && !name.starts_with("client-");
+    let prefixed = lacks_prefix.then(|| format!("client-{name}"));
+    let event = Some(prefixed.as_deref().unwrap_or(name)).filter(|event| !is_reserved(event))?;
     let (Payload::Json(text) | Payload::Base64(text)) = &message.data;
     let text = String::from_utf8_lossy(text);
     let data = if matches!(message.data, Payload::Json(_)) { text_of(&text) } else { (&*text).into() };

@@ -85,6 +85,13 @@ pub(crate) struct ResumableClient {
     pub(crate) decisions: TopicDecisions,
 }
 
+impl ResumableClient {
+    /// Id of the old connection.
+    pub(crate) fn connection(&self) -> ConnectionId {
+        ConnectionId { epoch: self.gateway.epoch, serial: self.token.serial }
+    }
+}
+
 /// Resume token for a client, unless resumption is disabled.
 pub(crate) fn token_for(context: &PeerContext, handle: &Handle) -> Option<String> {
     let is_enabled = context.common.resume_window_ms() > 0;

@@ -27,8 +27,20 @@ const ENTRIES_MAX: usize = 100_000;
 const UNKNOWN_MAX: usize = 256;
 
 /// Types of client frames.
-const KINDS: [&str; 10] =
-    ["ack", "answer", "connect", "follow", "pong", "refresh", "send", "subscribe", "unfollow", "unsubscribe"];
+const KINDS: [&str; 12] = [
+    "ack",
+    "answer",
+    "connect",
+    "follow",
+    "pong",
+    "publish",
+    "refresh",
+    "send",
+    "status",
+    "subscribe",
+    "unfollow",
+    "unsubscribe",
+];
 
 /// Fields that accept any JSON value.
 const ANY: [&str; 4] = ["id", "event", "data", "meta"];

@@ -128,7 +128,7 @@ async fn presence_shows_the_metadata_that_a_connection_has_now_and_a_new_session
     let shown = async |known: Option<u64>| {
         let ask = GatewayAsk::Presence { topic: "a".into(), known, timeout_ms: 10_000 };
         match queries::answer(&bench.driver.peers, ask).await {
-            GatewayAnswer::Presence { version, members: Some(members), .. } => (version, members[0].meta.clone()),
+            GatewayAnswer::Subscribers { version, members: Some(all), .. } => (version, all[0].member.meta.clone()),
             other => panic!("{other:?}"),
         }
     };

@@ -1,20 +1,23 @@
 //! Events that a client sends to the other subscribers of a channel.
 
+use std::sync::Arc;
+
 use serde_json::json;
 use switchboard_api::app_metrics;
-use switchboard_api::pusher::events::{ChannelEvent, payload, publish};
+use switchboard_api::pusher::events::{ChannelEvent, payload};
 use switchboard_api::pusher::names::ChannelKind;
 use switchboard_directory::AppEvent;
 use switchboard_directory::scope::Membership;
 
 use super::{Client, connection_id};
 use crate::connection::handle::Handle;
+use crate::protocol::client_events::ClientEvents;
 use crate::protocol::pusher::frames::EVENT_REFUSED;
 use crate::protocol::pusher::requests::ClientEvent;
 
 impl Client<'_> {
     /// Sends an event on its way. The error has the code and the message for the client.
-    pub(super) fn forward(&mut self, handle: &Handle, event: &ClientEvent) -> Result<(), (Option<u16>, String)> {
+    pub(super) fn forward(&mut self, handle: &Arc<Handle>, event: &ClientEvent) -> Result<(), (Option<u16>, String)> {
         let (ClientEvent { name, channel, data }, pusher) = (event, self.pusher);
         let Some(membership) = self.channels.get(channel).map(|channel| channel.membership.clone()) else {
             return Err((
@@ -25,14 +28,10 @@ impl Client<'_> {
         self.check(event).map_err(|why| (Some(EVENT_REFUSED), why))?;
         let sender = membership.as_deref().and_then(Membership::of).map(|member| member.user);
         let except = Some(connection_id(handle));
-        let mut push = ChannelEvent { channel, name, data: &payload(data), except, sender }.request(&self.app.id);
-        // Only services write to the store.
-        push.storage.wish = Some(false);
-        let sending = async move {
-            // The protocol has no answer to a client event.
-            let _ = publish(&*pusher.backend, vec![push]).await;
-        };
-        if !self.work.add_event(Box::pin(sending)) {
+        let push = ChannelEvent { channel, name, data: &payload(data), except, sender }.request(&self.app.id);
+        let events = self.events.get_or_insert_with(|| ClientEvents::new(&pusher.backend, handle));
+        // The protocol has no answer to a client event.
+        if !events.add(&pusher.driver.tasks, push, Box::new(|_, _| {})) {
             return Err((Some(EVENT_REFUSED), String::from("Too many client events of this connection are under way")));
         }
         app_metrics::events(&pusher.process, &self.app.id, "client", 1);

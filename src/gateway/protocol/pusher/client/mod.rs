@@ -28,6 +28,7 @@ use crate::connection::heartbeat::Liveness;
 use crate::connection::outbox::{Burst, GrantNotice, OutgoingPush};
 use crate::driver::closing::text_of;
 use crate::driver::{self, Arrival, DisconnectCause, Newcomer, Protocol, Step};
+use crate::protocol::client_events::ClientEvents;
 use crate::settings::ClientLimits;
 use crate::transport::frames::Frames;
 use crate::transport::read_throttle::ReadThrottle;
@@ -61,6 +62,7 @@ struct Client<'a> {
     /// Number of subscriptions so far, which tells a new one from an ended one of its channel.
     subscriptions: u64,
     work: Work<'a>,
+    events: Option<Arc<ClientEvents>>,
     event_rate: TokenBucket,
 }
 
@@ -80,6 +82,7 @@ pub(super) async fn serve(pusher: Arc<Pusher>, upgraded: OnUpgrade, app: Arc<App
         channels: Channels::default(),
         subscriptions: 0,
         work: Work::default(),
+        events: None,
         event_rate: TokenBucket::new(app.settings.client_events_per_second, pusher.driver.now_ms()),
         app,
     };
@@ -179,8 +182,10 @@ impl Protocol<Socket> for Client<'_> {
     }
 
     async fn leave(&mut self, handle: &Handle, end: &DisconnectCause) {
-        // Events that wait longer are lost, like those that the client had not sent yet.
-        let _ = Deadline::after(self.pusher.driver.limits().commit_wait).limit(self.work.flush()).await;
+        // Others get the last events of a member before they learn that it has left.
+        if let Some(events) = &self.events {
+            let _ = Deadline::after(self.pusher.driver.limits().commit_wait).limit(events.flush()).await;
+        }
         self.leave_channels(handle, self.close_for(end).is_some_and(Close::expects_return));
     }
 

@@ -39,7 +39,8 @@ impl Client<'_> {
         self.channels.change(name, |Channel { phase, .. }| {
             if let Phase::Pending { frames, has_event, .. } = phase {
                 frames.parts(&[event]);
-                *has_event |= !message.event.as_deref().is_some_and(|event| event.starts_with("client-"));
+                let is_of_client = message.event.as_deref().is_some_and(|event| event.starts_with("client-"));
+                *has_event |= !is_of_client && message.sender_connection.is_none();
             } else if !matches!(std::mem::replace(phase, Phase::Active), Phase::Replayed(id) if *id == *message.id) {
                 out.parts(&[event]);
             }

@@ -1,0 +1,53 @@
+//! Changes of the data that presence shows about a live connection: its status, and the `meta` of
+//! a newer token.
+
+use std::sync::Arc;
+
+use switchboard_deadline::Deadline;
+use switchboard_directory::{Batch, Op, OpOutcome};
+use switchboard_push::view::View;
+use switchboard_wire::client::{RawValueEq, ServerFrame};
+use switchboard_wire::peer::{Answer, PRESENCE_META_BYTES_MAX};
+use switchboard_wire::request::DirectoryRequest;
+
+use super::{Native, json_frames};
+use crate::connection::handle::Handle;
+
+/// Request of a client to set its status, or to clear it.
+#[derive(Debug, PartialEq)]
+pub(super) struct StatusRequest {
+    pub(super) id: Option<RawValueEq>,
+    pub(super) status: Option<Arc<str>>,
+}
+
+/// Handles a request. Returns the answer, if the request gets one.
+pub(super) fn set_status(native: &Native, handle: &Handle, request: StatusRequest) -> Option<ServerFrame> {
+    let (StatusRequest { id, status }, driver) = (request, &native.driver);
+    if let Some(bytes) = status.as_deref().map(str::len).filter(|bytes| *bytes > PRESENCE_META_BYTES_MAX) {
+        let why = format!("\"data\" has {bytes} bytes; a status has at most {PRESENCE_META_BYTES_MAX}");
+        return Some(json_frames::error(id.as_ref().map(|id| &*id.0), "too_large", why));
+    }
+    driver.table().change_profile(handle.serial(), |profile| profile.status = status.clone());
+    id.map(|re| ServerFrame::Ok { re: Box::new(re), revision: driver.replica().revision(), data: None })
+}
+
+/// Writes the `meta` of a newer token to the directory, if it differs from that of the token
+/// before. So a routine refresh costs no log entry, and keeps the metadata that a service has set.
+/// Returns an error frame if the directory has not confirmed the change.
+pub(super) async fn take_meta(native: &Native, handle: &Handle, meta: Arc<str>) -> Option<ServerFrame> {
+    let (table, serial) = (native.driver.table(), handle.serial());
+    if table.profile(serial).token_meta.as_ref().or(handle.client.meta.as_ref()) == Some(&meta) {
+        return None;
+    }
+    let ops = vec![Op::Meta { serial, meta: Arc::clone(&meta), if_version: None }];
+    let request = DirectoryRequest::Batch(Batch { epoch: handle.grant()?.epoch, seq: None, ops });
+    let answer = Deadline::after(native.driver.limits().commit_wait).limit(native.backend.ask(request)).await;
+    if let Ok(Ok(Answer::Batch(Ok(done)))) = answer
+        && let Some(OpOutcome::MetaSet { .. }) = done.ops.first()
+    {
+        table.change_profile(serial, |profile| profile.token_meta = Some(Arc::clone(&meta)));
+        return None;
+    }
+    let why = "the directory has not confirmed the `meta` of the new token; the next refresh tries again";
+    Some(json_frames::refusal(None, "unavailable", why, true))
+}
