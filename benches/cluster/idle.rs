@@ -10,12 +10,12 @@ use futures_util::future::join_all;
 use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
 use switchboard_test_kit::{
-    Fault, Launch, Process as Program, PusherApp, PusherSocket, Signal, StandIn, arguments, cpu_seconds,
+    Fault, Launch, Process as Program, PusherApp, PusherSocket, RedisServer, Signal, StandIn, arguments, cpu_seconds,
 };
 use tokio::time::{Instant, sleep};
 
 use super::processes::{Cluster, Process, program};
-use super::redis::Redis;
+use super::redis;
 use super::sockets::Sockets;
 use super::table::{Table, Target};
 
@@ -62,7 +62,7 @@ struct Site {
     /// `gw-1` has the upstream, and `gw-2` the key set.
     gateways: Vec<Process>,
     /// Present if Redis is installed.
-    bridge: Option<(Program, Redis)>,
+    bridge: Option<(Program, RedisServer)>,
     /// In the order of [`PEERS`].
     stand_ins: Vec<StandIn>,
     cluster: Cluster,
@@ -112,8 +112,8 @@ impl Site {
         site
     }
 
-    async fn start_bridge(&self) -> Option<(Program, Redis)> {
-        let redis = Redis::start(&self.cluster.host(1), self.cluster.dir())?;
+    async fn start_bridge(&self) -> Option<(Program, RedisServer)> {
+        let redis = redis::start(&self.cluster.host(1), self.cluster.dir()).await?;
         let (server, api) = (self.stand_in(Peer::Redis).address(), format!("--api=http://{}", self.gateways[0].api));
         let sources = ["--stream=orders", "--channel=news", "--changes-to=changes", "--user-from=field:user"];
         let arguments = ["bridge", "redis", "--redis", server, &api].into_iter().chain(sources).map(str::to_owned);
@@ -136,7 +136,7 @@ impl Site {
         let stand_in = &mut self.stand_ins[peer as usize];
         match peer {
             Peer::Gateway => stand_in.forward(&format!("{}:{}", self.cluster.host(11), arguments::PEER_PORT)).await,
-            Peer::Redis => stand_in.forward(&Redis::address(&self.cluster.host(1))).await,
+            Peer::Redis => stand_in.forward(&redis::address(&self.cluster.host(1))).await,
             Peer::KeySet => stand_in.answer(200, KEYS).await,
             _ => stand_in.answer(200, r#"{"results":[]}"#).await,
         }

@@ -2,39 +2,23 @@
 //! not installed.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use switchboard_test_kit::RedisServer;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
 use super::floors::connect;
 
-/// Redis process of this benchmark. Killed when dropped.
-#[derive(Debug)]
-pub(crate) struct Redis {
-    child: Child,
-    pub(crate) address: String,
+/// Starts Redis; `None` if there is no `redis-server`.
+pub(crate) async fn start(host: &str, dir: &Path) -> Option<RedisServer> {
+    let lines = "appendonly yes\nappendfsync always\nauto-aof-rewrite-percentage 0";
+    RedisServer::start(dir, Some(&address(host)), lines).await
 }
 
-impl Redis {
-    /// Starts Redis; `None` if there is no `redis-server`.
-    pub(crate) fn start(host: &str, dir: &Path) -> Option<Self> {
-        let dir = dir.display().to_string();
-        let args = ["--port", "6390", "--bind", host, "--dir", &dir, "--save", "", "--appendonly", "yes"];
-        let child = Command::new("redis-server")
-            .args(args)
-            .args(["--appendfsync", "always", "--auto-aof-rewrite-percentage", "0"])
-            .stdout(Stdio::null())
-            .spawn()
-            .ok()?;
-        Some(Self { child, address: Self::address(host) })
-    }
-
-    /// Address of a Redis on this host.
-    pub(crate) fn address(host: &str) -> String {
-        format!("{host}:6390")
-    }
+/// Address of a Redis on this host.
+pub(crate) fn address(host: &str) -> String {
+    format!("{host}:6390")
 }
 
 /// Measures `SET` commands per second, with `depth` of them in flight on each connection.
@@ -63,14 +47,6 @@ pub(crate) async fn sets(address: &str, connections: usize, depth: usize, value_
         done += caller.await.expect("no caller panics");
     }
     done as f64 / began.elapsed().as_secs_f64()
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 /// Answer to a `SET`.

@@ -16,7 +16,7 @@ use super::etcd::Etcd;
 use super::floors;
 use super::plot::{self, Bar};
 use super::processes::{Cluster, load, own_cpu};
-use super::redis::{self, Redis};
+use super::redis;
 use super::table::{Table, Target, Times, median};
 
 /// Gateways that register batches.
@@ -68,15 +68,16 @@ pub(crate) async fn run(table: &mut Table) {
     let mut bars = Vec::new();
     for (way, label) in [(BATCHED, "batched"), (single, "one by one")] {
         let cluster = Cluster::start().await;
-        let redis = Redis::start(&cluster.host(99), cluster.dir());
+        let (redis, redis_address) =
+            (redis::start(&cluster.host(99), cluster.dir()).await, redis::address(&cluster.host(99)));
         let etcd = Etcd::start(&cluster).await;
         let (_logs, bare) = bare_log::start(&cluster);
         let (mut of_redis, mut of_etcd, mut of_bare) = (Vec::new(), Vec::new(), Vec::new());
         let peers = async || {
             let sets = |address| redis::sets(address, way.callers, way.ops * way.in_flight, op_bytes(), RUN);
             of_bare.push(sets(&bare).await);
-            if let Some(redis) = &redis {
-                of_redis.push(sets(&redis.address).await);
+            if redis.is_some() {
+                of_redis.push(sets(&redis_address).await);
             }
             if let Some(etcd) = &etcd {
                 of_etcd.push(etcd.puts(way.callers * way.in_flight, way.ops, op_bytes(), RUN).await);

@@ -3,7 +3,8 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
-use std::process::{Child, Command, Stdio};
+
+use switchboard_test_kit::RedisServer;
 
 use super::{BATCH, address, user};
 
@@ -31,7 +32,7 @@ pub(super) fn compare(count: u64) {
 
 /// Redis process of this benchmark. Killed when dropped.
 struct Redis {
-    child: Child,
+    _server: RedisServer,
     stream: BufReader<UnixStream>,
     _dir: tempfile::TempDir,
 }
@@ -40,18 +41,10 @@ impl Redis {
     /// Starts Redis; `None` if there is no `redis-server`.
     fn start() -> Option<Self> {
         let dir = tempfile::tempdir().expect("there is a place for temporary files");
-        let socket = dir.path().join("redis");
-        let mut child = Command::new("redis-server")
-            .args(["--port", "0", "--save", "", "--appendonly", "no", "--unixsocket"])
-            .arg(&socket)
-            .current_dir(dir.path())
-            .stdout(Stdio::piped())
-            .spawn()
-            .ok()?;
-        let said = BufReader::new(child.stdout.take().expect("it is piped"));
-        said.lines().map_while(Result::ok).find(|line| line.contains("eady to accept connections"))?;
-        let stream = BufReader::new(UnixStream::connect(&socket).expect("it said that it is ready"));
-        Some(Self { child, stream, _dir: dir })
+        let runtime = tokio::runtime::Runtime::new().expect("the system gives threads");
+        let server = runtime.block_on(RedisServer::start(dir.path(), None, ""))?;
+        let stream = BufReader::new(UnixStream::connect(server.socket()).expect("it has answered there"));
+        Some(Self { _server: server, stream, _dir: dir })
     }
 
     /// Stores all connections, and prints how much memory they take according to Redis.
@@ -91,14 +84,6 @@ impl Redis {
         let mut line = String::new();
         self.stream.read_line(&mut line).expect("Redis answers");
         line.trim_end().to_owned()
-    }
-}
-
-impl Drop for Redis {
-    fn drop(&mut self) {
-        // It may have ended by itself.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
     }
 }
 

@@ -14,7 +14,6 @@ mod fleet;
 mod logins;
 mod redis_fleet;
 mod redis_registry;
-mod redis_server;
 mod role;
 mod routing;
 mod scale;
@@ -72,10 +71,8 @@ async fn measure(parts: Vec<&str>, scale: Scale) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let mut systems = vec![System::Switchboard];
-    if redis_server::is_installed() {
+    if switchboard_test_kit::installed(switchboard_test_kit::RedisServer::PROGRAM).is_some() {
         systems.extend([System::Redis, System::CarefulRedis]);
-    } else {
-        switchboard_test_kit::skip("redis-server is not installed");
     }
     println!("{}; {scale}\n", processes::machine());
     let mut table = Table::default();

@@ -2,11 +2,10 @@
 
 use redis::aio::MultiplexedConnection;
 use redis::cmd;
-use switchboard_test_kit::{Loopback, Process, Signal, cpu_seconds, poll};
+use switchboard_test_kit::{Loopback, Process, RedisServer, Signal, cpu_seconds, poll};
 use tempfile::TempDir;
 
 use super::redis_registry::{ALL_SERVERS, Message, channel, connect, handled_key, publish, user_key};
-use super::redis_server::RedisServer;
 use super::scale::Scale;
 use super::upkeep::Cpu;
 use super::{role, server};
@@ -16,7 +15,7 @@ use switchboard_test_support::patience;
 pub(crate) struct RedisFleet {
     // Dropped before Redis, because the servers need it.
     servers: Vec<Server>,
-    redis: RedisServer,
+    redis: Box<RedisServer>,
     connection: MultiplexedConnection,
     network: Loopback,
     dir: TempDir,
@@ -32,14 +31,16 @@ impl RedisFleet {
     pub(crate) async fn start(is_careful: bool, servers: usize, entries: usize, scale: &Scale) -> Self {
         let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory for the logs");
         let network = Loopback::reserve().expect("a free network");
-        let redis = RedisServer::start(&network.ip(1), dir.path());
-        let connection = connect(&redis.url).await.expect("Redis answers");
+        let address = format!("{}:6390", network.ip(1));
+        let redis = Box::new(RedisServer::start(dir.path(), Some(&address), "").await.expect("Redis is installed"));
+        let url = format!("redis://{address}");
+        let connection = connect(&url).await.expect("Redis answers");
         let mut fleet = Self { servers: Vec::new(), redis, connection, network, dir };
         for n in 0..servers {
             let settings = server::Settings {
                 name: name(n),
                 ip: fleet.network.ip(10 + n as u64),
-                redis: fleet.redis.url.clone(),
+                redis: url.clone(),
                 is_careful,
                 ttl_s: scale.ttl_s,
                 renew_every: scale.renew_every,
@@ -90,7 +91,7 @@ impl RedisFleet {
     /// CPU time of Redis and of the servers since their start, in seconds.
     pub(super) fn cpu(&self) -> Cpu {
         let servers = self.servers.iter().filter_map(|server| server.process.pid()).map(cpu_seconds).sum();
-        Cpu { registry: self.redis.cpu(), servers }
+        Cpu { registry: cpu_seconds(self.redis.process.pid().expect("Redis runs")), servers }
     }
 
     async fn owner(&self, user: &str) -> Option<String> {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use switchboard_test_kit::{installed_as, skip};
+use switchboard_test_kit::{RedisServer, installed_as, skip};
 use tokio::time::sleep;
 
 use super::System;
@@ -106,10 +106,11 @@ pub(crate) async fn redis(cluster: &Cluster, n: usize) -> Option<(Program, Strin
 
 /// Starts Redis without persistence, and returns its address.
 pub(crate) async fn redis_at(host: &str, dir: &Path) -> Option<(Program, String)> {
-    let mut command = Command::new(installed_as(&["redis-server"])?);
-    command.args(["--bind", host, "--port", "6390", "--protected-mode", "no", "--save", "", "--dir"]).arg(dir);
-    let (program, address) = (Program::run(&mut command), format!("{host}:6390"));
-    drop(connect(&address).await);
+    let address = format!("{host}:6390");
+    let mut server = RedisServer::new(&dir.join(format!("redis-{host}")), Some(&address), "")?;
+    let launch = server.process.launch();
+    let program = Program::run(Command::new(&launch.program).args(&launch.arguments));
+    server.until_ready().await;
     Some((program, address))
 }
 

@@ -2,13 +2,12 @@
 
 use std::process::Stdio;
 
-use switchboard_test_kit::poll;
+use switchboard_test_kit::{RedisServer, poll};
 use tokio::net::TcpStream;
 use tokio::process::{Child, Command};
 
 use super::{APP, Server};
 use crate::crowd::PATIENCE;
-use crate::floors::connect;
 use crate::processes::Cluster;
 
 const REDIS_PORT: &str = "6390";
@@ -35,7 +34,7 @@ const SETTINGS: [(&str, &str); 14] = [
 /// Processes of the peer. Killed when dropped.
 pub(super) struct Sockudo {
     nodes: [Child; 2],
-    _redis: Child,
+    _redis: RedisServer,
     pub(super) server: Server,
 }
 
@@ -50,8 +49,8 @@ impl Sockudo {
             command.stdout(Stdio::null()).kill_on_drop(true).spawn().map_err(|error| format!("{program}: {error}"))
         };
         let (store, hosts) = (cluster.host(50), [51, 52].map(|n| cluster.host(n)));
-        let redis = spawn("redis-server", &["--bind", &store, "--port", REDIS_PORT, "--save", ""], &[])?;
-        connect(&format!("{store}:{REDIS_PORT}")).await;
+        let redis = RedisServer::start(cluster.dir(), Some(&format!("{store}:{REDIS_PORT}")), "").await;
+        let redis = redis.ok_or("redis-server is not installed")?;
         let url = format!("redis://{store}:{REDIS_PORT}/");
         let node = |host: &str| {
             let own = [("HOST", host), ("METRICS_HOST", host), ("DATABASE_REDIS_HOST", &store), ("REDIS_URL", &url)];
@@ -62,7 +61,8 @@ impl Sockudo {
         for address in &clients {
             poll(PATIENCE, async || TcpStream::connect(address).await.ok()).await.expect("sockudo listens");
         }
-        let (node_pids, store_pids) = (nodes.iter().filter_map(Child::id).collect(), Vec::from_iter(redis.id()));
+        let (node_pids, store_pids) =
+            (nodes.iter().filter_map(Child::id).collect(), Vec::from_iter(redis.process.pid()));
         let server = Server { api: clients[0].clone(), clients, node_pids, store_pids };
         Ok(Self { nodes, _redis: redis, server })
     }

@@ -8,17 +8,16 @@ mod stored;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, Value as Reply, cmd};
 use serde_json::{Value, json};
-use switchboard_test_kit::{Authority, Certificate};
+use switchboard_test_kit::{Authority, Certificate, RedisServer};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, UnixStream};
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio::task::JoinSet;
 use tokio_rustls::TlsAcceptor;
 
@@ -28,13 +27,10 @@ use crate::harness::{Cluster, Load, Process, Socket, eventually, in_time, patien
 /// server is down, and closes them.
 struct Redis {
     url: String,
-    folder: tempfile::TempDir,
-    server: Option<Child>,
+    server: RedisServer,
+    _folder: tempfile::TempDir,
     relays: JoinSet<()>,
 }
-
-/// Socket of the server in its folder.
-const SOCKET: &str = "redis.sock";
 
 /// Passes connections on to the server, also those that are encrypted.
 async fn relay(listener: TcpListener, socket: PathBuf, tls: Option<TlsAcceptor>) {
@@ -54,36 +50,29 @@ async fn relay(listener: TcpListener, socket: PathBuf, tls: Option<TlsAcceptor>)
 impl Redis {
     /// Starts a server; `None` if Redis is not installed.
     async fn start() -> Option<Self> {
-        switchboard_test_kit::installed("redis-server")?;
         let folder = tempfile::tempdir().unwrap();
+        let server = RedisServer::start(folder.path(), None, "appendonly yes\nappendfsync always").await?;
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("redis://{}", listener.local_addr().unwrap());
         let mut relays = JoinSet::new();
-        relays.spawn(relay(listener, folder.path().join(SOCKET), None));
-        let mut redis = Self { url, folder, server: None, relays };
-        redis.restart().await;
-        Some(redis)
+        relays.spawn(relay(listener, server.socket(), None));
+        Some(Self { url, server, _folder: folder, relays })
     }
 
     /// Opens another address with this certificate, and returns it.
     async fn encrypt(&mut self, certificate: &Certificate) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
-        self.relays.spawn(relay(listener, self.folder.path().join(SOCKET), Some(certificate.acceptor())));
+        self.relays.spawn(relay(listener, self.server.socket(), Some(certificate.acceptor())));
         address
     }
 
     async fn restart(&mut self) {
-        let folder = self.folder.path();
-        let mut server = Command::new("redis-server");
-        server.args(["--port", "0", "--appendonly", "yes", "--appendfsync", "always", "--save", ""]);
-        server.arg("--dir").arg(folder).arg("--unixsocket").arg(folder.join(SOCKET));
-        self.server = Some(server.stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap());
-        eventually("Redis answers", async || self.connect().await).await;
+        self.server.restart().await;
     }
 
     async fn kill(&mut self) {
-        self.server.take().unwrap().kill().await.unwrap();
+        self.server.process.kill().await.unwrap();
     }
 
     async fn connect(&self) -> Option<MultiplexedConnection> {
@@ -109,7 +98,7 @@ impl Redis {
     }
 
     async fn signal(&self, signal: &str) {
-        let pid = self.server.as_ref().unwrap().id().unwrap().to_string();
+        let pid = self.server.process.pid().unwrap().to_string();
         assert!(Command::new("sh").args(["-c", "kill $0 $1", signal, &pid]).status().await.unwrap().success());
     }
 

@@ -1,11 +1,8 @@
 //! Redis that fails for a bridge.
 
-use std::process::Stdio;
-
 use redis::aio::MultiplexedConnection;
 use redis::{Value, cmd};
-use switchboard_test_kit::{Fault, StandIn, skip};
-use tokio::process::{Child, Command};
+use switchboard_test_kit::{Fault, RedisServer, StandIn};
 
 use super::meter::{self, Outage};
 use super::{for_each_fault, stand_in};
@@ -22,7 +19,7 @@ struct Bridged {
     stand_in: StandIn,
     address: String,
     connection: MultiplexedConnection,
-    _server: Child,
+    _server: RedisServer,
 }
 
 impl Bridged {
@@ -30,13 +27,8 @@ impl Bridged {
     async fn start(flags: &[String]) -> Option<Self> {
         let mut cluster = meter::found(1);
         let ip = cluster.gateway_ip("redis-101");
-        let mut server = Command::new("redis-server");
-        server.args(["--bind", &ip, "--port", "6379", "--save", "", "--protected-mode", "no"]);
-        let Ok(server) = server.current_dir(cluster.data()).stdout(Stdio::null()).kill_on_drop(true).spawn() else {
-            skip("redis-server is not installed");
-            return None;
-        };
         let address = format!("{ip}:6379");
+        let server = RedisServer::start(&cluster.file("redis"), Some(&address), "").await?;
         let client = redis::Client::open(format!("redis://{address}")).unwrap();
         let config = redis::AsyncConnectionConfig::new().set_response_timeout(Some(patience()));
         let connect = async || client.get_multiplexed_async_connection_with_config(&config).await.ok();

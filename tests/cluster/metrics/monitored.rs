@@ -2,13 +2,12 @@
 //! and each fault raises its alert.
 
 use std::collections::BTreeSet;
-use std::process::Stdio;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use switchboard_test_kit::{Authority, Socket, SocketEvent, StandIn, TlsClient, installed};
+use switchboard_test_kit::{Authority, RedisServer, Socket, SocketEvent, StandIn, TlsClient, installed};
 use tokio::net::TcpStream;
-use tokio::process::{Child, Command};
+use tokio::process::Command;
 use tokio_rustls::client::TlsStream;
 
 use super::firewall::Firewall;
@@ -30,7 +29,7 @@ struct Installation {
     members: Vec<String>,
     webhook: StandIn,
     bridge: Process,
-    _redis: Child,
+    _redis: RedisServer,
 }
 
 /// Gives all processes a certificate, and requires a key for metrics.
@@ -65,17 +64,15 @@ async fn start_nodes(cluster: &mut Cluster, members: &[String]) {
 }
 
 /// Starts Redis, and a bridge that reads its stream `orders`.
-async fn start_bridge(cluster: &Cluster) -> (Child, Process) {
-    let mut redis = Command::new("redis-server");
-    redis.args(["--port", "0", "--save", "", "--unixsocket"]).arg(cluster.file("redis.sock"));
-    let redis = redis.current_dir(cluster.data()).stdout(Stdio::null()).kill_on_drop(true).spawn().unwrap();
+async fn start_bridge(cluster: &Cluster) -> (RedisServer, Process) {
+    let redis = RedisServer::start(&cluster.file(""), None, "").await.unwrap();
     let arguments = "bridge redis --listen-metrics 127.0.0.1:0 --stream orders --user-from field:user --from-start";
     let arguments: Vec<String> = arguments.split(' ').map(str::to_owned).collect();
     let environment = [
         ("SWITCHBOARD_API", GATEWAYS.map(|id| cluster.gateway(id).api()).join(",")),
         ("SWITCHBOARD_KEY", cluster.http.key().unwrap().to_owned()),
         ("SWITCHBOARD_CA_FILE", cluster.file("ca.pem").display().to_string()),
-        ("SWITCHBOARD_REDIS_URL", format!("unix://{}", cluster.file("redis.sock").display())),
+        ("SWITCHBOARD_REDIS_URL", format!("unix://{}", redis.socket().display())),
     ];
     let environment = environment.map(|(name, value)| (name.to_owned(), value));
     let bridge =
@@ -206,7 +203,10 @@ async fn a_healthy_cluster_fills_the_dashboard_and_raises_nothing(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Prometheus and some minutes: the stage `monitoring` of .ci/full"]
 async fn prometheus_sees_a_healthy_cluster_and_each_of_its_faults() {
-    if ["prometheus", "promtool", "redis-server", "redis-cli", "curl"].into_iter().any(|it| installed(it).is_none()) {
+    if ["prometheus", "promtool", RedisServer::PROGRAM, "redis-cli", "curl"]
+        .into_iter()
+        .any(|it| installed(it).is_none())
+    {
         return;
     }
     let mut installation = Installation::start().await;

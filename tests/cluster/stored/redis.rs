@@ -1,13 +1,11 @@
 //! Redis servers for the message store of a cluster, and requests to its streams.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 
 use axum::http::Method;
 use redis::{AsyncConnectionConfig, Cmd, FromRedisValue, RedisResult};
 use serde_json::{Value, json};
-use switchboard_test_kit::installed;
-use tokio::process::{Child, Command};
+use switchboard_test_kit::RedisServer;
 
 use crate::harness::{Cluster, Http, eventually, patience};
 
@@ -24,46 +22,32 @@ pub struct Redis {
     pub ip: String,
     /// Place of its files and of its socket.
     pub folder: PathBuf,
-    _process: Child,
+    _server: RedisServer,
 }
 
 impl Redis {
     /// Starts a server with these lines of configuration, and with the data of a file; `None` if
     /// Redis is not installed.
     pub async fn start(cluster: &Cluster, port: u16, lines: &str, data: Option<&Path>) -> Option<Self> {
-        let settings = format!(
-            "save \"\"\nrepl-diskless-sync-delay 0\nuser sender on >hush {RIGHTS}\nuser reader on >hush {RIGHTS}\n{lines}"
-        );
-        Self::launch(cluster, port, &settings, data, None).await
+        let users = format!("user sender on >hush {RIGHTS}\nuser reader on >hush {RIGHTS}");
+        Self::launch(cluster, port, &format!("{users}\n{lines}"), data).await
     }
 
     /// Starts a Sentinel with these lines of configuration.
     pub async fn sentinel(cluster: &Cluster, port: u16, lines: &str) -> Option<Self> {
-        Self::launch(cluster, port, lines, None, Some("--sentinel")).await
+        Self::launch(cluster, port, lines, None).await
     }
 
-    async fn launch(
-        cluster: &Cluster,
-        port: u16,
-        lines: &str,
-        data: Option<&Path>,
-        flag: Option<&str>,
-    ) -> Option<Self> {
-        let (program, ip) = (installed("redis-server")?, cluster.gateway_ip("redis-102"));
-        let folder = cluster.file(&format!("redis-{port}"));
-        std::fs::create_dir(&folder).unwrap();
+    async fn launch(cluster: &Cluster, port: u16, lines: &str, data: Option<&Path>) -> Option<Self> {
+        let (ip, folder) = (cluster.gateway_ip("redis-102"), cluster.file(&format!("redis-{port}")));
+        let lines = format!("unixsocket socket\nuser admin on >root ~* &* +@all\n{lines}");
+        let mut server = RedisServer::new(&folder, Some(&format!("{ip}:{port}")), &lines)?;
         if let Some(data) = data {
             std::fs::write(folder.join("dump.rdb"), std::fs::read(data).unwrap()).unwrap();
         }
-        let common = format!(
-            "bind {ip}\nbind-source-addr {ip}\nport {port}\nunixsocket socket\nprotected-mode no\n\
-             user admin on >root ~* &* +@all"
-        );
-        std::fs::write(folder.join("conf"), format!("{common}\n{lines}\n")).unwrap();
-        let mut command = Command::new(program);
-        command.arg("conf").args(flag).current_dir(&folder).stdout(Stdio::null()).kill_on_drop(true);
-        let redis = Self { ip, folder, _process: command.spawn().unwrap() };
-        eventually("Redis answers", async || redis.try_send::<()>(&[b"PING"]).await.ok()).await;
+        server.restart().await;
+        let redis = Self { ip, folder, _server: server };
+        eventually("Redis answers at its socket", async || redis.try_send::<()>(&[b"PING"]).await.ok()).await;
         Some(redis)
     }
 

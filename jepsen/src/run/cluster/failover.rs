@@ -38,7 +38,6 @@ impl Cluster {
         let lasting = next.launch().arguments.clone();
         let as_replica = format!("--port {REPLICA_PORT} --replicaof {ip} {REDIS_PORT}");
         next.launch().arguments.extend(as_replica.split(' ').map(str::to_owned));
-        self.ask_redis("CONFIG SET repl-diskless-sync-delay 0").await?;
         next.spawn()?;
         next.launch().arguments = lasting;
         self.former_redis = self.redis.replace(next);

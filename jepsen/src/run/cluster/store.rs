@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use switchboard_test_kit::http::Method;
-use switchboard_test_kit::{Launch, pause, poll};
+use switchboard_test_kit::{RedisServer, pause, poll};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
@@ -54,7 +54,7 @@ impl Cluster {
         if self.plan.store != Some(Engine::Redis) {
             return Ok(());
         }
-        if !command::exists("redis-server") {
+        if !command::exists(RedisServer::PROGRAM) {
             return Err(HarnessError(
                 "this workload needs the command redis-server, which is not installed".to_owned(),
             ));
@@ -68,20 +68,13 @@ impl Cluster {
 
     /// Describes a server at the address of the store, and creates its folder.
     pub(super) fn new_redis(&self) -> Result<Process, HarnessError> {
-        let (data, log) = (self.store_folder(REDIS), self.folder.join("redis.log"));
+        let (data, address) = (self.store_folder(REDIS), format!("{}:{REDIS_PORT}", self.redis_ip()));
         std::fs::create_dir_all(&data)?;
-        let (ip, data, log_text) = (self.redis_ip(), data.display().to_string(), log.display().to_string());
-        let port = REDIS_PORT.to_string();
-        let places = ["--bind", &ip, "--port", &port, "--dir", &data, "--logfile", &log_text];
-        // A process title would overwrite the variable by which `sweep` finds the process.
-        let settings = ["--appendonly", "yes", "--save", "", "--protected-mode", "no", "--set-proc-title", "no"];
-        Ok(Process::new(Launch {
-            prefix: self.namespaces.as_ref().map(|made| made.inside(REDIS)).unwrap_or_default(),
-            program: "redis-server".into(),
-            arguments: places.into_iter().chain(settings).map(str::to_owned).collect(),
-            environment: vec![(sweep::OWNER.to_owned(), std::process::id().to_string())],
-            log,
-        }))
+        let server = RedisServer::new(&self.folder, Some(&address), &format!("dir {data:?}\nappendonly yes"));
+        let mut launch = server.expect("the program was found before").process.launch().clone();
+        launch.prefix = self.namespaces.as_ref().map(|made| made.inside(REDIS)).unwrap_or_default();
+        launch.environment.push((sweep::OWNER.to_owned(), std::process::id().to_string()));
+        Ok(Process::new(launch))
     }
 
     /// Thaws or restarts Redis, and waits until it has loaded its data.

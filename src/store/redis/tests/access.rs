@@ -137,8 +137,8 @@ async fn a_frozen_server_leaves_one_append_unknown_and_then_calls_fail_at_once()
     let server = network.server("").await;
     let (store, stream) = (server.store(), stream("s"));
     wait_until_up(&store).await;
-    server.process.signal(Signal::STOP).unwrap();
-    wait_until("the server stands still", async || server.process.is_frozen()).await;
+    server.redis.process.signal(Signal::STOP).unwrap();
+    wait_until("the server stands still", async || server.redis.process.is_frozen()).await;
     let unanswered = try_append(&store, keyed(&stream, "a", "k", 1)).await;
     assert!(matches!(unanswered, Err(StoreError::Unknown(_))), "{unanswered:?}");
     expect_refusal(&store, "no answer").await;
@@ -147,7 +147,7 @@ async fn a_frozen_server_leaves_one_append_unknown_and_then_calls_fail_at_once()
         assert!(matches!(results.as_deref(), Some([Err(StoreError::Unavailable(_))])), "{results:?}");
     }
 
-    server.process.signal(Signal::CONT).unwrap();
+    server.redis.process.signal(Signal::CONT).unwrap();
     wait_until_up(&store).await;
     let link = try_append(&store, keyed(&stream, "a", "k", 1)).await.unwrap();
     let page = read_all(&store, &stream).await;

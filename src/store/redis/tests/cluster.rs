@@ -140,7 +140,7 @@ async fn a_replica_takes_over_from_the_only_seed() {
     let before = append(&store, &stream, "a").await[0];
     replica.catch_up(&masters[0]).await;
 
-    masters[0].process.kill().await.unwrap();
+    masters[0].redis.process.kill().await.unwrap();
     replica.wait_for("INFO", "role:master").await;
     wait_until_up(&store).await;
     let after = append(&store, &stream, "b").await[0];

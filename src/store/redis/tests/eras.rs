@@ -205,8 +205,8 @@ async fn a_lost_connection_causes_no_gap_and_a_restart_only_one() {
     wait_until_together(&first, &second).await;
     assert_eq!(head(&first).await, position);
 
-    server.process.kill().await.unwrap();
-    server.start().await;
+    server.redis.process.kill().await.unwrap();
+    server.redis.restart().await;
     wait_until_up(&first).await;
     let position = head(&first).await;
     wait_until_up(&second).await;

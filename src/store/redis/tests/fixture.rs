@@ -45,13 +45,13 @@ impl Fixture for RedisFixture {
     async fn stop(&mut self) {
         self.run("SAVE").await;
         for server in &mut self.servers {
-            server.process.kill().await.unwrap();
+            server.redis.process.kill().await.unwrap();
         }
     }
 
     async fn resume(&mut self) {
         for server in &mut self.servers {
-            server.start().await;
+            server.redis.restart().await;
         }
     }
 

@@ -94,11 +94,11 @@ impl Fixture for HostedFixture {
 
     async fn stop(&mut self) {
         self.server.run("SAVE").await;
-        self.server.process.kill().await.unwrap();
+        self.server.redis.process.kill().await.unwrap();
     }
 
     async fn resume(&mut self) {
-        self.server.start().await;
+        self.server.redis.restart().await;
     }
 
     async fn save_copy(&mut self) {

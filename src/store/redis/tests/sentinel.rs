@@ -62,27 +62,27 @@ async fn the_store_follows_a_failover_and_outlasts_its_sentinels() {
     // This one misses the failover, and goes on naming another master.
     let other = network.server("").await;
     let mut stale = network.sentinel(&other, "").await;
-    stale.process.kill().await.unwrap();
+    stale.redis.process.kill().await.unwrap();
     let store = store_at(&format!("redis+sentinel://{},{}/main/2", stale.address(), sentinel.address()));
     wait_until_up(&store).await;
     let stream = stream("s");
     let before = try_append(&store, keyed(&stream, "a", "k", 1)).await.unwrap();
     replica.catch_up(&master).await;
 
-    master.process.kill().await.unwrap();
+    master.redis.process.kill().await.unwrap();
     replica.wait_for("INFO", "role:master").await;
     wait_until_up(&store).await;
     assert_eq!(try_append(&store, keyed(&stream, "a", "k", 1)).await, Ok(before));
     let after = append(&store, &stream, "b").await[0];
     assert!(after.previous().offset > before.position.offset);
 
-    stale.start().await;
+    stale.redis.restart().await;
     let fresh = store_at(&format!("redis+sentinel://{},{}/main/2", stale.address(), sentinel.address()));
     wait_until_up(&fresh).await;
     assert_eq!(bodies(&read_all(&fresh, &stream).await), ["a", "b"]);
 
-    stale.process.kill().await.unwrap();
-    sentinel.process.kill().await.unwrap();
+    stale.redis.process.kill().await.unwrap();
+    sentinel.redis.process.kill().await.unwrap();
     // Losing the connection must not lose the master either.
     replica.run("CLIENT KILL TYPE normal").await;
     wait_until_up(&store).await;

@@ -1,10 +1,8 @@
 //! Servers of a test, each at its own loopback address.
 
-use std::path::PathBuf;
-
 use redis::{FromRedisValue, RedisResult, Value};
 use switchboard_redis::{Connection, Dialer};
-use switchboard_test_kit::{Launch, Loopback, Process, installed};
+use switchboard_test_kit::{Loopback, RedisServer, installed};
 use switchboard_test_support::patience;
 use tempfile::TempDir;
 
@@ -20,13 +18,12 @@ pub(super) const CLUSTER_NODE: &str = "cluster-enabled yes\ncluster-node-timeout
 /// Addresses for the servers of one test.
 pub(super) struct Network {
     loopback: Loopback,
-    program: PathBuf,
     servers: u64,
 }
 
 pub(super) struct Server {
     pub(super) ip: String,
-    pub(super) process: Process,
+    pub(super) redis: RedisServer,
     pub(super) folder: TempDir,
 }
 
@@ -36,7 +33,7 @@ pub(super) fn store_at(url: &str) -> RedisStore {
 
 impl Network {
     pub(super) fn reserve() -> Option<Self> {
-        Some(Self { program: installed("redis-server")?, loopback: Loopback::reserve().unwrap(), servers: 0 })
+        installed(RedisServer::PROGRAM).map(|_| Self { loopback: Loopback::reserve().unwrap(), servers: 0 })
     }
 
     /// Address of the next server.
@@ -46,12 +43,15 @@ impl Network {
 
     /// Starts a server with these lines of configuration.
     pub(super) async fn server(&mut self, lines: &str) -> Server {
-        self.launch(&format!("save \"\"\nrepl-diskless-sync-delay 0\n{lines}"), None).await
+        let (ip, folder) = (self.next_ip(), TempDir::new().unwrap());
+        self.servers += 1;
+        let redis = RedisServer::start(folder.path(), Some(&format!("{ip}:{PORT}")), lines).await.unwrap();
+        Server { ip, redis, folder }
     }
 
     /// Starts a Sentinel that watches a master under the name `main`.
     pub(super) async fn sentinel(&mut self, master: &Server, lines: &str) -> Server {
-        self.launch(&format!("sentinel monitor main {} {PORT} 1\n{lines}", master.ip), Some("--sentinel")).await
+        self.server(&format!("sentinel monitor main {} {PORT} 1\n{lines}", master.ip)).await
     }
 
     /// Starts a Cluster of three masters.
@@ -71,19 +71,6 @@ impl Network {
         }
         masters
     }
-
-    async fn launch(&mut self, lines: &str, flag: Option<&str>) -> Server {
-        let (ip, folder) = (self.next_ip(), TempDir::new().unwrap());
-        self.servers += 1;
-        let (file, log) = (folder.path().join("server.conf"), folder.path().join("log"));
-        let address = format!("bind {ip}\nbind-source-addr {ip}\nport {PORT}\nprotected-mode no");
-        std::fs::write(&file, format!("{address}\ndir {:?}\nlogfile {log:?}\n{lines}\n", folder.path())).unwrap();
-        let arguments = [file.to_str(), flag].into_iter().flatten().map(str::to_owned).collect();
-        let launch = Launch { prefix: vec![], program: self.program.clone(), arguments, environment: vec![], log };
-        let mut server = Server { ip, process: Process::new(launch), folder };
-        server.start().await;
-        server
-    }
 }
 
 impl Server {
@@ -93,15 +80,6 @@ impl Server {
 
     pub(super) fn store(&self) -> RedisStore {
         store_at(&format!("redis://{}", self.address()))
-    }
-
-    pub(super) async fn start(&mut self) {
-        self.process.spawn().unwrap();
-        let answers = async || match self.try_send::<Value>(&[b"PING"]).await {
-            Ok(_) => true,
-            Err(error) => error.code() == Some("NOAUTH"),
-        };
-        wait_until("the server answers", answers).await;
     }
 
     async fn try_send<T: FromRedisValue>(&self, words: &[&[u8]]) -> RedisResult<T> {
