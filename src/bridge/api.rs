@@ -1,14 +1,13 @@
 //! Client of the HTTP API: pushes, watches, and the identity of the cluster.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use axum::http::header::{ACCEPT, CONTENT_TYPE};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
+use switchboard_client::apis::{Failover, query};
 use switchboard_client::gathering::{self, BATCH_PATH, Gatherer, Item, NoAnswer, Place, Reply, Route, Target};
 use switchboard_runtime::net::http::{Client, PeerKind, Response, ResponseStream, without_secrets};
 use switchboard_wire::http::{ErrorBody, ErrorCode, Info, PushAnswer, PushOutcome};
@@ -27,14 +26,6 @@ const IDLE: Duration = Duration::from_secs(20);
 /// Interval of checks whether the API is ready.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
 
-/// Characters that stand for themselves in a URL (RFC 3986).
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
-
-/// Encodes a name for a path or a query.
-pub(crate) fn encoded(name: &str) -> String {
-    utf8_percent_encode(name, RESERVED).to_string()
-}
-
 /// One API of the cluster.
 #[derive(Debug, Clone)]
 pub struct ApiTarget {
@@ -48,9 +39,7 @@ pub struct ApiTarget {
 #[derive(Debug)]
 pub struct Api {
     client: Client,
-    targets: Vec<ApiTarget>,
-    /// Number of the target in use, modulo their count.
-    turn: AtomicUsize,
+    targets: Failover<ApiTarget>,
     health: PartHealth,
     gatherer: Gatherer,
 }
@@ -93,13 +82,13 @@ impl WatchFilter {
     fn path(&self, after: &str) -> String {
         let offline_after = self.offline_after.map(|time| time.as_millis().to_string());
         let pairs = [
-            ("types", self.types.as_ref()),
-            ("user", self.user.as_ref()),
-            ("prefix", self.prefix.as_ref()),
-            ("offline_after_ms", offline_after.as_ref()),
+            ("from_revision", Some(after)),
+            ("types", self.types.as_deref()),
+            ("user", self.user.as_deref()),
+            ("prefix", self.prefix.as_deref()),
+            ("offline_after_ms", offline_after.as_deref()),
         ];
-        let pairs = pairs.into_iter().filter_map(|(name, value)| Some(format!("&{name}={}", encoded(value?))));
-        format!("/v1/watch?from_revision={}{}", encoded(after), pairs.collect::<String>())
+        format!("/v1/watch{}", query(&pairs))
     }
 }
 
@@ -111,22 +100,18 @@ impl Api {
     pub fn new(targets: Vec<ApiTarget>, health: PartHealth) -> Self {
         assert!(!targets.is_empty(), "a bridge has an API");
         let client = Client::new().limit_attempts(PeerKind::Process);
-        Self { client, targets, turn: AtomicUsize::new(0), health, gatherer: Gatherer::default() }
+        Self { client, targets: Failover::new(targets), health, gatherer: Gatherer::default() }
     }
 
     /// Target in use, and its turn.
     fn target(&self) -> (usize, &ApiTarget) {
-        let turn = self.turn.load(Ordering::Relaxed);
-        (turn, self.target_in(turn))
-    }
-
-    fn target_in(&self, turn: usize) -> &ApiTarget {
-        &self.targets[turn % self.targets.len()]
+        let turn = self.targets.first();
+        (turn, self.targets.at(turn))
     }
 
     /// Goes on to the next target, unless another request has done so.
     fn avoid(&self, turn: usize, problem: &str) {
-        let _ = self.turn.compare_exchange(turn, turn.wrapping_add(1), Ordering::Relaxed, Ordering::Relaxed);
+        self.targets.avoid(turn);
         self.health.fails(problem);
     }
 
@@ -187,7 +172,7 @@ impl Api {
         };
         match &attempt {
             Attempt::Unavailable(problem) => {
-                self.avoid(turn, &format!("{}: {problem}", without_secrets(&self.target_in(turn).url)));
+                self.avoid(turn, &format!("{}: {problem}", without_secrets(&self.targets.at(turn).url)));
             }
             _ => self.health.works(),
         }

@@ -5,8 +5,8 @@ use base64::engine::general_purpose::STANDARD;
 use prost::Message as _;
 use rmpv::Value as Packed;
 use serde_json::{Value, json};
+use switchboard_client::apis::encoded;
 
-use crate::api::encoded;
 use crate::rules::Receiver;
 
 /// Maximum nesting of MessagePack, as its decoder counts: two for each array or map.

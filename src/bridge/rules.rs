@@ -10,13 +10,13 @@ use bytes::Bytes;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 use switchboard_api::pusher::names::connection_of;
+use switchboard_client::apis::encoded;
 use switchboard_client::gathering::Waits;
 use switchboard_directory::ConnectionId;
 use switchboard_wire::http::hex;
 use switchboard_wire::http::storing::PushBody;
 use switchboard_wire::peer::Ack;
 
-use crate::api::encoded;
 use crate::formats;
 use crate::message::{Content, Message, Part, Selector};
 

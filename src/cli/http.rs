@@ -1,14 +1,16 @@
 //! Client of the HTTP API, which calls the first reachable API.
 
-use std::ops::Deref;
+use std::ops::{ControlFlow, Deref};
 use std::time::Duration;
 
 use axum::http::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, WARNING};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode};
 use bytes::Bytes;
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+use futures_util::FutureExt;
 use switchboard_api::nodes::X_NODE;
 use switchboard_bridge::api::ApiTarget;
+use switchboard_client::apis::{Failover, until_success};
+pub(super) use switchboard_client::apis::{encoded, query};
 use switchboard_deadline::Deadline;
 use switchboard_runtime::net;
 use switchboard_runtime::net::http::{
@@ -18,10 +20,6 @@ use switchboard_wire::http::{APP_HEADER, Member};
 
 use super::options::Endpoint;
 use super::{ApiOptions, CommandError, Exit};
-
-/// All characters except the unreserved ones of RFC 3986, so that any name fits into a segment of a
-/// path or a value of a query.
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Time limit for answers of routes that do not wait for events.
 pub(super) const WITHIN: Duration = Duration::from_secs(15);
@@ -34,18 +32,6 @@ const IDLE: Duration = Duration::from_secs(20);
 
 /// Additional time for a route that waits through a restart of the message store.
 const STORE_MARGIN: Duration = Duration::from_secs(15);
-
-/// Encodes `text` as a segment of a path or a value of a query.
-pub(super) fn encoded(text: &str) -> String {
-    utf8_percent_encode(text, RESERVED).to_string()
-}
-
-/// Builds a query from the existing values, with its question mark.
-pub(super) fn query(pairs: &[(&str, Option<&str>)]) -> String {
-    let pairs: Vec<_> =
-        pairs.iter().filter_map(|(name, value)| value.map(|value| format!("{name}={}", encoded(value)))).collect();
-    if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
-}
 
 /// Scheme of an API without one.
 const SCHEME: &str = "http";
@@ -94,26 +80,11 @@ impl Deref for Answer {
     }
 }
 
-/// Time limits of a request that goes to one API after the other.
-struct Turns {
-    /// End of the time that the user gives, if any.
-    deadline: Option<Deadline>,
-    apis: usize,
-}
-
-impl Turns {
-    /// Time limit of the next API. One that hangs leaves time for the others.
-    fn within(&self, tried: usize) -> Duration {
-        let left = u32::try_from(self.apis - tried).unwrap_or(u32::MAX);
-        self.deadline.map_or(WITHIN, |deadline| deadline.left() / left)
-    }
-}
-
 /// Client of the configured APIs.
 #[derive(Debug)]
 pub(super) struct ApiClient {
     client: Client,
-    apis: Vec<String>,
+    apis: Failover<String>,
     /// Header for the key, as `Bearer KEY` and as the key alone.
     key: Option<[HeaderValue; 2]>,
     app: Option<HeaderValue>,
@@ -137,7 +108,7 @@ impl ApiClient {
             Some(key) => Some([header(format!("Bearer {}", key.reveal()))?, header(key.reveal().to_owned())?]),
             None => None,
         };
-        let apis = apis.map(|api| with_scheme(api, SCHEME)).collect();
+        let apis = Failover::new(apis.map(|api| with_scheme(api, SCHEME)).collect());
         let app = options.app().map(|id| HeaderValue::try_from(id).expect("the id of an app is ASCII"));
         Ok(Self { client: Client::new(), apis, key, app, timeout: options.timeout, exit_after_loss: None })
     }
@@ -165,7 +136,7 @@ impl ApiClient {
     /// APIs with their headers, for a process that calls them all the time.
     pub(super) fn targets(&self) -> Result<Vec<ApiTarget>, CommandError> {
         let target = |api: &String| ApiTarget { url: api.clone(), headers: self.headers(api) };
-        match self.apis.iter().map(target).collect::<Vec<_>>() {
+        match self.apis().iter().map(target).collect::<Vec<_>>() {
             targets if targets.is_empty() => Err(CommandError::new(Exit::Usage, NO_API)),
             targets => Ok(targets),
         }
@@ -173,21 +144,20 @@ impl ApiClient {
 
     /// URL of an API. The addresses that nodes announce have the scheme of the given API.
     fn url(&self, api: &str) -> String {
-        let given = self.apis.first().and_then(|api| api.split_once("://"));
+        let given = self.apis().first().and_then(|api| api.split_once("://"));
         with_scheme(api, given.map_or(SCHEME, |(scheme, _)| scheme))
     }
 
     /// Sends a `GET`. If an API does not answer, the next one is tried.
     pub(super) async fn get(&self, path: &str) -> Result<Answer, CommandError> {
-        let (mut silent, turns) = (Vec::new(), self.turns());
-        for (tried, api) in self.apis.iter().enumerate() {
-            let url = format!("{api}{path}");
-            match self.client.request(Method::GET, &url, self.headers(api), Bytes::new(), turns.within(tried)).await {
-                Ok(answer) => return Ok(Answer::new(api, answer)),
-                Err(error) => silent.push(error),
-            }
-        }
-        Err(self.nobody(&silent).await)
+        let attempt = |api, within| async move {
+            let answer = self
+                .client
+                .request(Method::GET, &format!("{api}{path}"), self.headers(api), Bytes::new(), within)
+                .await;
+            answer.map(|answer| Answer::new(api, answer))
+        };
+        self.first_answer(attempt).await
     }
 
     /// Sends a `POST`, see [`Self::send`].
@@ -211,26 +181,25 @@ impl ApiClient {
         extra: Option<(HeaderName, HeaderValue)>,
         within: Duration,
     ) -> Result<Answer, CommandError> {
-        let (mut silent, within) = (Vec::new(), self.timeout.unwrap_or(within));
-        for api in &self.apis {
-            let mut headers = self.headers(api);
+        let (within, request) = (self.timeout.unwrap_or(within), &(method, body, extra));
+        let attempt = |api| async move {
+            let (mut headers, (method, body, extra)) = (self.headers(api), request.clone());
             headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-            headers.extend(extra.clone());
-            let url = format!("{api}{path}");
-            match self.client.request(method.clone(), &url, headers, body.clone(), within).await {
-                Ok(answer) => return Ok(Answer::new(api, answer)),
-                Err(error) if error.not_sent() => silent.push(error),
-                Err(error) => {
-                    let why = explain(&error).await;
-                    let message = format!("{why}. The request may have taken effect: check that before you repeat it");
-                    return Err(CommandError::new(
-                        self.exit_after_loss.unwrap_or_else(|| self.exit_of(&error)),
-                        message,
-                    ));
-                }
+            headers.extend(extra);
+            match self.client.request(method, &format!("{api}{path}"), headers, body, within).await {
+                Err(error) if error.not_sent() => ControlFlow::Continue(error),
+                answer => ControlFlow::Break(answer.map(|answer| Answer::new(api, answer))),
             }
+        };
+        match self.apis.try_each(0, |_, api, _| attempt(api.as_str())).await {
+            (Some(Ok(answer)), _) => Ok(answer),
+            (Some(Err(error)), _) => {
+                let why = explain(&error).await;
+                let message = format!("{why}. The request may have taken effect: check that before you repeat it");
+                Err(CommandError::new(self.exit_after_loss.unwrap_or_else(|| self.exit_of(&error)), message))
+            }
+            (None, silent) => Err(self.nobody(&silent).await),
         }
-        Err(self.nobody(&silent).await)
     }
 
     /// Opens a stream of lines at the first API that answers. Also returns the address of that API.
@@ -250,22 +219,27 @@ impl ApiClient {
         media_type: &'static str,
         margin: Duration,
     ) -> Result<(&str, ResponseStream), CommandError> {
-        let (mut silent, turns) = (Vec::new(), self.turns());
-        for (tried, api) in self.apis.iter().enumerate() {
+        let attempt = |api, within| async move {
             let mut headers = self.headers(api);
             headers.insert(ACCEPT, HeaderValue::from_static(media_type));
-            let within = turns.within(tried) + if self.timeout.is_some() { Duration::ZERO } else { margin };
-            match self.client.stream(&format!("{api}{path}"), headers, within, IDLE + margin).await {
-                Ok(stream) => return Ok((api, stream)),
-                Err(error) => silent.push(error),
-            }
-        }
-        Err(self.nobody(&silent).await)
+            let within = within + if self.timeout.is_some() { Duration::ZERO } else { margin };
+            Ok((api, self.client.stream(&format!("{api}{path}"), headers, within, IDLE + margin).await?))
+        };
+        self.first_answer(attempt).await
     }
 
-    /// Time limits of a request that goes to one API after the other.
-    fn turns(&self) -> Turns {
-        Turns { deadline: self.timeout.map(Deadline::after), apis: self.apis.len() }
+    /// Makes a request that changes nothing at one API after another. An attempt gets its API and
+    /// its time limit, so that an API that hangs leaves time for the others.
+    async fn first_answer<'a, T, F>(&'a self, attempt: impl Fn(&'a str, Duration) -> F) -> Result<T, CommandError>
+    where
+        F: Future<Output = Result<T, ClientError>>,
+    {
+        let deadline = self.timeout.map(Deadline::after);
+        let within = |left| deadline.map_or(WITHIN, |all| all.left() / u32::try_from(left).unwrap_or(u32::MAX));
+        match self.apis.try_each(0, |_, api, left| attempt(api, within(left)).map(until_success)).await {
+            (Some(answer), _) => Ok(answer),
+            (None, silent) => Err(self.nobody(&silent).await),
+        }
     }
 
     /// Exit code for a missing answer.
@@ -294,7 +268,7 @@ impl ApiClient {
 
     /// Configured APIs, in order.
     pub(super) fn apis(&self) -> &[String] {
-        &self.apis
+        self.apis.all()
     }
 
     /// Sends a `GET` to one API.
@@ -319,7 +293,7 @@ impl ApiClient {
             Ok(_) | Err(_) => {}
         }
         let path = format!("{path}{}directory_node={}", if path.contains('?') { '&' } else { '?' }, node.id);
-        for api in self.apis.iter().filter(|api| **api != self.url(&node.api)) {
+        for api in self.apis().iter().filter(|api| **api != self.url(&node.api)) {
             match self.get_at(api, &path, within).await {
                 Ok(answer) if answer.headers.contains_key(X_NODE) => return Ok(answer),
                 Ok(_) => break,

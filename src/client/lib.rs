@@ -25,7 +25,9 @@
 //! It adds the client of directory nodes, `Directory`, with the streams (`peer`) and formats
 //! (`wire`) between the processes of a cluster.
 
-// Shared with the bridges; no part of the API of the SDK.
+// Shared with the program; no part of the API of the SDK.
+#[doc(hidden)]
+pub mod apis;
 #[doc(hidden)]
 pub mod gathering;
 mod http_api;

@@ -17,7 +17,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::{HeaderMap, Method};
-use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -34,11 +33,8 @@ pub use watch::{Watch, WatchItem};
 pub(crate) use requests::ApiRequest;
 use requests::Apis;
 
+pub(crate) use crate::apis::{encoded, query};
 use crate::gathering::{Gatherer, Response};
-
-/// All characters except the unreserved ones of RFC 3986, so that any name fits into a segment of a
-/// path or a value of a query.
-const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// Client of a cluster. Clones are cheap and share their connections.
 ///
@@ -155,18 +151,6 @@ pub(crate) fn json(body: &impl Serialize) -> Result<Bytes, Error> {
     let text =
         serde_json::to_vec(body).map_err(|error| Error::argument(format!("a value has no JSON form: {error}")))?;
     Ok(text.into())
-}
-
-/// Encodes `text` as a segment of a path or a value of a query.
-pub(crate) fn encoded(text: &str) -> String {
-    utf8_percent_encode(text, RESERVED).to_string()
-}
-
-/// Query of the existing values, with its question mark.
-pub(crate) fn query(pairs: &[(&str, Option<&str>)]) -> String {
-    let pairs: Vec<_> =
-        pairs.iter().filter_map(|(name, value)| value.map(|value| format!("{name}={}", encoded(value)))).collect();
-    if pairs.is_empty() { String::new() } else { format!("?{}", pairs.join("&")) }
 }
 
 /// Header with a value that a caller chose.

@@ -1,7 +1,7 @@
 //! Requests to one API after another, until one of them has an answer.
 
 use std::fmt;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -16,6 +16,7 @@ use switchboard_deadline::Deadline;
 
 use super::Error;
 use super::endpoint::Endpoint;
+use crate::apis::Failover;
 use crate::gathering::{NoAnswer, Reply, Response};
 
 /// Maximum size of an answer, in bytes. The largest one is a look-up of 10,000 users.
@@ -57,6 +58,11 @@ impl ApiRequest {
         Self { path, within, is_repeatable: true, ..Self::default() }
     }
 
+    /// Maximum wait for an attempt while this number of APIs is left.
+    fn wait(&self, left: usize) -> Duration {
+        self.within + if !self.is_repeatable || left == 1 { self.last_chance } else { Duration::ZERO }
+    }
+
     /// Whether the request can change something.
     fn changes(&self) -> bool {
         self.method != Method::GET
@@ -66,25 +72,24 @@ impl ApiRequest {
 /// APIs of one cluster, with a pool of connections.
 pub(crate) struct Apis {
     pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>,
-    endpoints: Vec<Endpoint>,
-    /// Index of the endpoint that answered last. The next request begins there.
-    latest: AtomicUsize,
+    /// The next request begins at the endpoint that answered last.
+    endpoints: Failover<Endpoint>,
 }
 
 impl fmt::Debug for Apis {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Apis").field("endpoints", &self.endpoints).finish_non_exhaustive()
+        f.debug_struct("Apis").field("endpoints", &self.endpoints.all()).finish_non_exhaustive()
     }
 }
 
 impl Apis {
     pub(super) fn new(pool: Pool<HttpsConnector<HttpConnector>, Full<Bytes>>, endpoints: Vec<Endpoint>) -> Self {
-        Self { pool, endpoints, latest: AtomicUsize::new(0) }
+        Self { pool, endpoints: Failover::new(endpoints) }
     }
 
     /// URL of the API that answered last.
     pub(crate) fn latest(&self) -> &Endpoint {
-        &self.endpoints[self.latest.load(Ordering::Relaxed)]
+        self.endpoints.at(self.endpoints.first())
     }
 
     /// Sends a request, and reads the whole answer.
@@ -94,25 +99,24 @@ impl Apis {
 
     /// Makes only the first attempt of a request, and reads its answer of any status.
     pub(super) async fn send_once(&self, call: &ApiRequest) -> Reply {
-        self.attempt(self.latest.load(Ordering::Relaxed), call).await
+        self.attempt(self.endpoints.first(), call).await
     }
 
-    /// Indexes of all APIs, from the one that answered last.
+    /// Turns of all APIs, from the one that answered last.
     pub(super) fn turns(&self) -> impl Iterator<Item = usize> {
-        let (first, count) = (self.latest.load(Ordering::Relaxed), self.endpoints.len());
-        (0..count).map(move |turn| (first + turn) % count)
+        self.endpoints.turns(self.endpoints.first())
     }
 
     /// Sends a request to one API, and to no other.
     pub(super) async fn send_to(&self, api: usize, request: &ApiRequest) -> Result<Response, Error> {
         let result = self.result(request, self.attempt(api, request).await);
-        result.inspect(|_| self.latest.store(api, Ordering::Relaxed))
+        result.inspect(|_| self.endpoints.prefer(api))
     }
 
     async fn attempt(&self, api: usize, call: &ApiRequest) -> Reply {
-        let within = self.wait_in_turn(call, 0);
+        let within = call.wait(self.endpoints.all().len());
         let deadline = Deadline::after(within);
-        let answer = match self.ask(&self.endpoints[api], call, within).await {
+        let answer = match self.ask(self.endpoints.at(api), call, within).await {
             Ok(answer) => {
                 let limit = if answer.status().is_success() { ANSWER_BYTES_MAX } else { ERROR_BYTES_MAX };
                 read_all(answer, limit, deadline).await.map_err(|why| NoAnswer { why, was_sent: true })
@@ -132,7 +136,7 @@ impl Apis {
     }
 
     fn result(&self, request: &ApiRequest, Reply { api, answer }: Reply) -> Result<Response, Error> {
-        let endpoint = &self.endpoints[api];
+        let endpoint = self.endpoints.at(api);
         match answer {
             Ok(answer) if answer.status.is_success() => Ok(answer),
             Ok(answer) => Err(Error::of_answer(&endpoint.to_string(), &answer, request.changes())),
@@ -162,47 +166,40 @@ impl Apis {
         call: &ApiRequest,
         mut failed: Option<(usize, Error)>,
     ) -> Result<(&Endpoint, hyper::Response<Incoming>, Deadline), Error> {
-        let first = failed.as_ref().map_or_else(|| self.latest.load(Ordering::Relaxed), |(index, _)| *index);
-        let (mut failures, mut may_have_applied, mut retry_after) = (Vec::new(), false, None);
-        for turn in 0..self.endpoints.len() {
-            let (index, within) = ((first + turn) % self.endpoints.len(), self.wait_in_turn(call, turn));
-            let (endpoint, deadline) = (&self.endpoints[index], Deadline::after(within));
-            let error = match failed.take() {
-                Some((_, error)) => error,
-                None => match self.ask(endpoint, call, within).await {
-                    Ok(answer) if answer.status().is_success() => {
-                        self.latest.store(index, Ordering::Relaxed);
-                        return Ok((endpoint, answer, deadline));
-                    }
-                    Ok(answer) => refusal(endpoint, call, answer, deadline).await,
-                    Err(missing) => unanswered(endpoint, call, &missing),
-                },
-            };
-            match error {
-                Error::Unavailable { why, retry_after: pause } => {
-                    retry_after = retry_after.max(pause);
-                    failures.push(why);
+        let first = failed.as_ref().map_or_else(|| self.endpoints.first(), |(turn, _)| *turn);
+        let attempt = |turn, endpoint, left| {
+            let (failed, within) = (failed.take(), call.wait(left));
+            async move {
+                let deadline = Deadline::after(within);
+                let error = match failed {
+                    Some((_, error)) => error,
+                    None => match self.ask(endpoint, call, within).await {
+                        Ok(answer) if answer.status().is_success() => {
+                            self.endpoints.prefer(turn);
+                            return ControlFlow::Break(Ok((endpoint, answer, deadline)));
+                        }
+                        Ok(answer) => refusal(endpoint, call, answer, deadline).await,
+                        Err(missing) => unanswered(endpoint, call, &missing),
+                    },
+                };
+                match error {
+                    Error::Unavailable { why, retry_after } => ControlFlow::Continue((why, retry_after, false)),
+                    Error::Unknown { why } if call.is_repeatable => ControlFlow::Continue((why, None, true)),
+                    settled => ControlFlow::Break(Err(settled)),
                 }
-                Error::Unknown { why } if call.is_repeatable => {
-                    may_have_applied = true;
-                    failures.push(why);
-                }
-                // The lost request may have taken effect before this refusal.
-                settled if may_have_applied => {
-                    failures.push(settled.to_string());
-                    break;
-                }
-                settled => return Err(settled),
             }
-        }
-        let why = failures.join("; ");
+        };
+        let (result, failures) = self.endpoints.try_each(first, attempt).await;
+        let may_have_applied = failures.iter().any(|(.., is_lost)| *is_lost);
+        let settled = match result {
+            // The lost request may have taken effect before this refusal.
+            Some(Err(settled)) if may_have_applied => Some(settled.to_string()),
+            Some(result) => return result,
+            None => None,
+        };
+        let retry_after = failures.iter().filter_map(|(_, pause, _)| *pause).max();
+        let why = failures.into_iter().map(|(why, ..)| why).chain(settled).collect::<Vec<_>>().join("; ");
         Err(if may_have_applied { Error::Unknown { why } } else { Error::Unavailable { why, retry_after } })
-    }
-
-    /// Maximum wait for the attempt with this number.
-    fn wait_in_turn(&self, call: &ApiRequest, turn: usize) -> Duration {
-        let is_last = !call.is_repeatable || turn + 1 == self.endpoints.len();
-        call.within + if is_last { call.last_chance } else { Duration::ZERO }
     }
 
     async fn ask(

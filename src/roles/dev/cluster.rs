@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use axum::http::{HeaderMap, Method, StatusCode};
 use bytes::Bytes;
-use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use serde_json::{Value, json};
+use switchboard_client::apis::{Failover, until_success};
 use switchboard_runtime::net::http::{Client, ClientError};
 
 use super::supervisor::ProcessHandle;
@@ -59,13 +60,14 @@ impl Cluster {
 
     /// Sends a request that may be repeated, to one process after another until one answers.
     pub(super) async fn request(&self, method: Method, path: &str, headers: HeaderMap, body: &Value) -> Answer {
-        let mut why = String::from("no process of the cluster runs");
-        for process in self.by_fitness() {
-            match self.ask(process, method.clone(), path, headers.clone(), body).await {
-                Ok(answer) => return answer,
-                Err(error) => why = error.to_string(),
-            }
+        let processes = Failover::new(self.by_fitness());
+        let attempt = |process| self.ask(process, method.clone(), path, headers.clone(), body).map(until_success);
+        let (answer, mut errors) = processes.try_each(0, |_, process, _| attempt(process)).await;
+        if let Some(answer) = answer {
+            return answer;
         }
+        let why =
+            errors.pop().map_or_else(|| String::from("no process of the cluster runs"), |error| error.to_string());
         let body = json!({ "error": { "code": "unavailable", "message": why } });
         Answer { status: StatusCode::SERVICE_UNAVAILABLE, body }
     }
