@@ -12,6 +12,7 @@ use serde_json::Value;
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::timeout;
 
 use crate::usage;
@@ -103,6 +104,7 @@ impl Process {
     }
 
     fn launched(&mut self) -> Result<Child, StartError> {
+        let_children_hear_hangups();
         let launch = &self.launch;
         let failed = |why: io::Error| StartError::Failed(format!("{}: {why}", self.command_line()));
         let log = File::options().create(true).append(true).open(&launch.log).map_err(failed)?;
@@ -223,6 +225,17 @@ impl Process {
         let log = std::fs::read(&self.launch.log).unwrap_or_default();
         let since = usize::try_from(self.logged_before).unwrap_or(usize::MAX).min(log.len());
         last_message(&String::from_utf8_lossy(&log[since..])).to_owned()
+    }
+}
+
+/// Makes children react to SIGHUP although this process ignores it, as under `nohup`. They inherit
+/// an ignored signal, but no handler. In a terminal it stays ignored, so that they outlive that.
+fn let_children_hear_hangups() {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("SigIgn:")?.trim(), 16).ok());
+    // SIGHUP is the lowest bit. The handler does nothing, and stays for the life of the process.
+    if ignored.is_some_and(|mask| mask & 1 == 1) && File::open("/dev/tty").is_err() {
+        drop(signal(SignalKind::hangup()).expect("a process may handle SIGHUP"));
     }
 }
 
