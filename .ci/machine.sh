@@ -8,7 +8,7 @@ debian_programs="apache2 caddy chromium curl fish git g++ haproxy ip:iproute2 ip
 # Toolchains, libraries and linters of clients/go and clients/java, whose scripts use Debian's paths.
 debian_packages="golang-go golang-github-gorilla-websocket-dev go-staticcheck openjdk-17-jdk-headless maven checkstyle
     libjackson2-databind-java libtomcat10-embed-java libtomcat10-java libmaven-compiler-plugin-java
-    libmaven-jar-plugin-java libmaven-resources-plugin-java"
+    libmaven-jar-plugin-java libmaven-resources-plugin-java junit5"
 
 cargo_deny_version=0.19.0
 node_version_min=20.19
