@@ -25,9 +25,9 @@ const ROUNDS_MIN: usize = 4;
 /// Maximum names in the state: former gateways, and a few live ones.
 const NAMES_MAX: u64 = FORMER_GATEWAYS_MAX as u64 + 8;
 
-/// Maximum size of a log. Its files of 32 MiB are freed whole, and the entries since the last
+/// Maximum size of a log. Its files of 8 MiB are freed whole, and the entries since the last
 /// snapshot may lie in two.
-const LOG_BYTES_MAX: u64 = 66 << 20;
+const LOG_BYTES_MAX: u64 = 18 << 20;
 
 /// Resource of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
