@@ -157,6 +157,8 @@ impl<T: Transport> Protocol<T> for NativeClient<'_> {
         if seq.is_some() && !continuity.resumed {
             handle.record_unknown_topics();
         }
+        // After a repeated registration the client has another handle.
+        self.publisher.take_if(|_| notice.is_welcome());
         frames.text(&json_frames::announce(peers, handle, notice, continuity));
         if T::READS_LABELS && notice.is_welcome() {
             frames.label(FrameLabel::Token(resume::token_for(peers, handle).unwrap_or_default().into()));
