@@ -30,6 +30,11 @@ impl SubscriptionError {
         Self::new("limit", format!("a connection has at most {} subscriptions", handle.exceeds_subscriptions()))
     }
 
+    /// The request needs a connection id, and the directory has granted none yet.
+    pub(crate) fn too_early() -> Self {
+        Self::for_now("too_early", "the connection is not registered yet; wait for its welcome")
+    }
+
     /// Too many subscriptions wait for the directory.
     pub(crate) fn overloaded() -> Self {
         Self::for_now("overloaded", "too many subscriptions are under way on this gateway; try again")

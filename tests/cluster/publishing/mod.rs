@@ -207,3 +207,24 @@ async fn a_sender_learns_of_a_gateway_that_does_not_answer() {
     cluster.gateway("gw-2").thaw();
     assert_eq!([near.expect_push().await, near.expect_push().await], [1, 2]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_client_is_told_to_wait_for_its_welcome() {
+    let cluster = start(&["--lease", "30s"]).await;
+    let token = token(&cluster, "alice").await;
+    let mut alice = Socket::open(cluster.gateway("gw-1"), "/ws").await;
+    alice.frame("hello").await;
+    let requests = [message(1, false), json!({ "type": "status", "id": 1, "data": "away" })];
+    cluster.node(1).freeze();
+    for (connect, code) in [(None, "bad_request"), (Some(json!({ "type": "connect", "token": token })), "too_early")] {
+        for frame in connect.into_iter().chain(requests.clone()) {
+            alice.send(frame).await;
+        }
+        for _ in &requests {
+            assert_eq!(alice.frame("error").await["code"], code);
+        }
+    }
+    cluster.node(1).thaw();
+    alice.welcome().await;
+    publish(&mut alice, 2, false).await;
+}

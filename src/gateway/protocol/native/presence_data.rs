@@ -12,6 +12,7 @@ use switchboard_wire::request::DirectoryRequest;
 
 use super::{Native, json_frames};
 use crate::connection::handle::Handle;
+use crate::connection::reply::{SubscriptionError, answer_frame};
 
 /// Request of a client to set its status, or to clear it.
 #[derive(Debug, PartialEq)]
@@ -27,8 +28,11 @@ pub(super) fn set_status(native: &Native, handle: &Handle, request: StatusReques
         let why = format!("\"data\" has {bytes} bytes; a status has at most {PRESENCE_META_BYTES_MAX}");
         return Some(json_frames::error(id.as_ref().map(|id| &*id.0), "too_large", why));
     }
+    if handle.grant().is_none() {
+        return answer_frame(id.map(|id| id.0), Err(SubscriptionError::too_early()));
+    }
     driver.table().change_profile(handle.serial(), |profile| profile.status = status.clone());
-    id.map(|re| ServerFrame::Ok { re: Box::new(re), revision: driver.replica().revision(), data: None })
+    answer_frame(id.map(|id| id.0), Ok(driver.replica().revision()))
 }
 
 /// Writes the `meta` of a newer token to the directory, if it differs from that of the token

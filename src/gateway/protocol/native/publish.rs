@@ -119,9 +119,7 @@ impl Publisher {
             let why = format!("a client publishes at most {PER_SECOND} messages per second, and {BURST} at once");
             return Err(SubscriptionError::for_now("rate_limited", &why));
         }
-        // A connection that has lost its place in a new session registers again.
-        let unregistered = || SubscriptionError::for_now("overloaded", "the connection waits for its registration");
-        let epoch = handle.grant().ok_or_else(unregistered)?.epoch;
+        let epoch = handle.grant().ok_or_else(SubscriptionError::too_early)?.epoch;
         let id = request.id.take();
         let push = request.into_push(user, ConnectionId { epoch, serial: handle.serial() });
         let on_result = move |handle: &Handle, result| {
