@@ -23,7 +23,8 @@ import { after, nothing, soon } from './timers.js';
 import type { Delivery, Topic } from './topic.js';
 import { createTopics, type Topics } from './topics.js';
 import type { ClientEvents, ClosedEvent, ConnectedEvent, Handler, Identity, Options, Push } from './types.js';
-import type { SendOptions, State, SubscribeOptions } from './types.js';
+import type { SendOptions, State, SubscribeOptions, UserId } from './types.js';
+import { toJson, userName } from './values.js';
 
 const DISCONNECTED = 'disconnected';
 
@@ -34,10 +35,10 @@ interface FollowedUser extends Registration {
 /** `Events` maps the event names of pushes to the types of their data. */
 export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>> {
   private _state: State = DISCONNECTED;
-  private _identity: Identity;
+  private _identity: Identity<UserId>;
   private _session: Session;
   private readonly _urls: string[];
-  private readonly _options: Options;
+  private readonly _options: Options<UserId>;
   private readonly _timeoutMs: number;
   private readonly _credentials: Credentials;
   private readonly _connector: Connector;
@@ -62,7 +63,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   private _ignorePageHide = nothing;
 
   /** Creates a client, which connects after `connect()`. Several URLs name several gateways. */
-  constructor(url: string | readonly string[], options: Options = {}) {
+  constructor(url: string | readonly string[], options: Options<UserId> = {}) {
     super();
     const urls = [url].flat().map(checkUrl);
     if (!urls.length) throw new TypeError('no gateway URL');
@@ -89,7 +90,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
       if (error) this._failed(error);
     });
     this._sends = createOutbox(timeout, this);
-    this._publishes = createOutbox(timeout, this, createBucket(PUBLISHES_PER_S));
+    this._publishes = createOutbox(timeout, this, createBucket(PUBLISHES_PER_S), toJson);
     this._status = createStatus(timeout, (error) => {
       this._failed(error);
     });
@@ -124,7 +125,7 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
    * Disconnects, and forgets the user: token, resume state, subscriptions, status and followed
    * users. The next `connect()` uses this identity, or calls `getToken`.
    */
-  reset(identity: Identity = {}): void {
+  reset(identity: Identity<UserId> = {}): void {
     const wasRunning = this._state !== DISCONNECTED;
     const event = { code: 0, reason: 'reset called' };
     this._connector._stop();
@@ -218,11 +219,17 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
     };
   }
 
-  /** Subscribes to a topic. Each call returns a handle of its own. */
-  subscribe<TopicEvents = Events>(topic: string, options: SubscribeOptions = {}): Subscription<TopicEvents> {
+  /**
+   * Subscribes to a topic. Each call returns a handle of its own. `MemberStatus` and `Meta` are the
+   * types of `status` and `meta` in its presence.
+   */
+  subscribe<TopicEvents = Events, MemberStatus = Untyped, Meta = Untyped>(
+    topic: string,
+    options: SubscribeOptions = {},
+  ): Subscription<TopicEvents, MemberStatus, Meta> {
     this._initial.get(topic)?.release();
     this._initial.delete(topic);
-    return this._topics._subscribe(topic, options) as Subscription<TopicEvents>;
+    return this._topics._subscribe(topic, options) as Subscription<TopicEvents, MemberStatus, Meta>;
   }
 
   /** Leaves a topic, and ends all its handles. */
@@ -231,20 +238,20 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
   }
 
   /** Reports the online state of these users in `users` events. */
-  follow(users: readonly string[]): void {
+  follow(users: readonly UserId[]): void {
     const { _items: items } = this._users;
-    for (const user of users) items.set(user, items.get(user) ?? {});
+    for (const user of Array.from(users, userName)) items.set(user, items.get(user) ?? {});
     this._users._update();
   }
 
-  unfollow(users: readonly string[]): void {
-    for (const user of users) this._users._items.delete(user);
+  unfollow(users: readonly UserId[]): void {
+    for (const user of users) this._users._items.delete(userName(user));
     this._users._update();
   }
 
   /** Returns the last known state of a followed user, or `undefined` before the first report. */
-  isOnline(user: string): boolean | undefined {
-    return this._users._items.get(user)?._isOnline;
+  isOnline(user: UserId): boolean | undefined {
+    return this._users._items.get(userName(user))?._isOnline;
   }
 
   /**
@@ -264,9 +271,10 @@ export class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>>
 
   /** @internal */
   _greeting(): object {
-    const { user, meta } = this._identity;
+    const { meta } = this._identity;
+    const user = userName(this._identity.user);
     const { device, heartbeat } = this._options;
-    const subject = user ?? this._credentials._claims().sub;
+    const subject = user ?? userName(this._credentials._claims().sub);
     const wanted = this._topics._greeting();
     const resume = this._session._position(subject, [...wanted.keys()]);
     const starts = this._streams._greeting(subject, this._session._inherited(), !!resume);

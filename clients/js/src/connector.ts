@@ -10,7 +10,7 @@ import type { Network } from './liveness.js';
 import * as protocol from './protocol.js';
 import { after, nothing } from './timers.js';
 import { createDial } from './transports.js';
-import type { Options } from './types.js';
+import type { Options, UserId } from './types.js';
 
 export interface ConnectorOwner {
   /** Returns fields of the `connect` frame. */
@@ -38,7 +38,7 @@ export interface Connector {
 
 export function createConnector(
   urls: readonly string[],
-  options: Options,
+  options: Options<UserId>,
   timeoutMs: number,
   credentials: Credentials,
   owner: ConnectorOwner,

@@ -3,7 +3,7 @@
 import { disconnected, SwitchboardError, toError } from './errors.js';
 import { RENEW_MIN_MS, TIMER_MAX_MS } from './limits.js';
 import { after } from './timers.js';
-import type { Options, TokenSource } from './types.js';
+import type { Options, TokenSource, UserId } from './types.js';
 
 /** Claims of a JWT. The client does not verify them. */
 interface Claims {
@@ -64,7 +64,7 @@ export async function fetchToken(getToken: TokenSource | undefined, timeoutMs: n
   return unquote(token);
 }
 
-export function createCredentials({ token, getToken }: Options, timeoutMs: number): Credentials {
+export function createCredentials({ token, getToken }: Options<UserId>, timeoutMs: number): Credentials {
   let isStale = false;
   /** Number of ended logins. A token that was requested in an earlier login is not used. */
   let login = 0;

@@ -37,8 +37,11 @@ interface Message {
   _settle(answer?: Promise<OkFrame>): void;
 }
 
-/** `bucket` is a limit that these frames have in addition to the rate of all frames. */
-export function createOutbox(timeoutMs: number, owner: OutboxOwner, bucket?: Bucket): Outbox {
+/**
+ * `bucket` is a limit that these frames have in addition to the rate of all frames. `check` refuses
+ * a frame by throwing.
+ */
+export function createOutbox(timeoutMs: number, owner: OutboxOwner, bucket?: Bucket, check?: (frame: object) => unknown): Outbox {
   const queue = new Set<Message>();
   let link: Link | undefined;
   let unanswered = 0;
@@ -89,6 +92,7 @@ export function createOutbox(timeoutMs: number, owner: OutboxOwner, bucket?: Buc
 
   const enqueue = (frame: object, isVolatile?: boolean): Promise<OkFrame | undefined> =>
     new Promise((resolve) => {
+      check?.(frame);
       const message: Message = {
         _frame: frame,
         _isVolatile: isVolatile,

@@ -4,7 +4,7 @@
  */
 
 import { SwitchboardError } from './errors.js';
-import type { Options, ResumeStorage } from './types.js';
+import type { Options, ResumeStorage, UserId } from './types.js';
 
 export interface PositionStore {
   _read(user: unknown, stream: string): string | undefined;
@@ -14,7 +14,7 @@ export interface PositionStore {
 /** The key has no URL, because the gateways may be others at the next visit. */
 export function createPositionStore(
   app: string | undefined,
-  { positionStorage, device }: Options,
+  { positionStorage, device }: Options<UserId>,
   failed: (error: SwitchboardError) => void,
 ): PositionStore {
   let isReported = false;

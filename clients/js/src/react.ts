@@ -11,7 +11,7 @@ import type { SwitchboardError } from './errors.js';
 import type { PushListeners, PushOf, Untyped } from './events.js';
 import type { Subscription } from './subscription.js';
 import type { ClientEvents, Continuity, GapEvent, Handler, Member, MembersEvent, Push, State } from './types.js';
-import type { SendOptions, SubscribeOptions, SubscriptionState, SyncedEvent } from './types.js';
+import type { SendOptions, SubscribeOptions, SubscriptionState, SyncedEvent, UserId } from './types.js';
 
 const Context = createContext<Switchboard | undefined>(undefined);
 
@@ -85,21 +85,23 @@ export function useEvents<Events = Untyped>(listeners: PushListeners<Events>): v
 /** Sets the presence status of the client while the component is mounted. */
 export function useStatus(status: unknown): void {
   const client = useClient();
+  const latest = useLatest(status);
   // An object that is new at each render changes nothing.
   const text = JSON.stringify(status ?? null);
   useEffect(() => {
-    client.setStatus(JSON.parse(text));
+    client.setStatus(latest.current);
     return () => {
       client.setStatus(null);
     };
-  }, [client, text]);
+  }, [client, text, latest]);
 }
 
 /** Number of mounted components that follow each user, for each client. */
 const followers = new WeakMap<Switchboard, Map<string, number>>();
 
 /** Follows users, and returns a function that unfollows those that no other component needs. */
-function follow(client: Switchboard, users: string[]): () => void {
+function follow(client: Switchboard, ids: UserId[]): () => void {
+  const users = ids.map(String);
   const counts = followers.get(client) ?? new Map<string, number>();
   followers.set(client, counts);
   for (const user of users) counts.set(user, (counts.get(user) ?? 0) + 1);
@@ -114,15 +116,18 @@ function follow(client: Switchboard, users: string[]): () => void {
   return () => void Promise.resolve().then(release);
 }
 
-/** Follows these users while the component is mounted, and returns those that are online. */
-export function useFollow(users: readonly string[]): ReadonlySet<string> {
+/** Type of these user IDs without their literal values, so that a set of them takes any such ID. */
+type Widened<User> = User extends string ? string : number;
+
+/** Follows these users while the component is mounted, and returns the online ones as given. */
+export function useFollow<User extends UserId = string>(users: readonly User[]): ReadonlySet<Widened<User>> {
   const client = useClient();
   // The lists are compared as text, so that an array that is new at each render changes nothing.
   const wanted = JSON.stringify(users);
-  useEffect(() => follow(client, JSON.parse(wanted) as string[]), [client, wanted]);
+  useEffect(() => follow(client, JSON.parse(wanted) as UserId[]), [client, wanted]);
   const read = (): string => JSON.stringify(users.filter((user) => client.isOnline(user)));
   const online = useClientValue(USERS, read, '[]');
-  return useMemo(() => new Set(JSON.parse(online) as string[]), [online]);
+  return useMemo(() => new Set(JSON.parse(online) as Widened<User>[]), [online]);
 }
 
 /** Answers the calls of this event while the component is mounted. Without one it does nothing. */
@@ -156,28 +161,28 @@ export function useConnectionState(): State {
   return useClientValue(STATES, () => client.state, 'disconnected');
 }
 
-export interface UseSubscriptionOptions<Events = Untyped> extends SubscribeOptions {
+export interface UseSubscriptionOptions<Events = Untyped, Status = Untyped, Meta = Untyped> extends SubscribeOptions {
   onPush?: ((push: PushOf<Events>) => unknown) | undefined;
   /** Listeners for the pushes of the topic, by event name. */
   events?: PushListeners<Events> | undefined;
   /** Pushes arrive from now on. Without `resumed`, the component loads the state of the topic. */
   onSubscribed?: ((event: Continuity) => unknown) | undefined;
-  onMembers?: ((event: MembersEvent) => unknown) | undefined;
+  onMembers?: ((event: MembersEvent<Status, Meta>) => unknown) | undefined;
   /** The stored messages have arrived, and live ones follow. */
   onSynced?: ((event: SyncedEvent) => unknown) | undefined;
   /** Stored messages may be missing at this place. */
   onGap?: ((event: GapEvent) => unknown) | undefined;
 }
 
-export interface SubscriptionStatus {
+export interface SubscriptionStatus<Status = Untyped, Meta = Untyped> {
   state: SubscriptionState;
   /** Last error, until the subscription is in effect. */
   error: SwitchboardError | undefined;
   /** One entry for each user in the topic, with `presence`. */
-  members: readonly Member[];
+  members: readonly Member<Status, Meta>[];
 }
 
-export interface UseSubscriptionResult<Events = Untyped> extends SubscriptionStatus {
+export interface UseSubscriptionResult<Events = Untyped, Status = Untyped, Meta = Untyped> extends SubscriptionStatus<Status, Meta> {
   /** Sends a message to the other subscribers. Without a topic it only gives `false`. */
   publish: Subscription<Events>['publish'];
 }
@@ -189,17 +194,17 @@ const IDLE: SubscriptionStatus = { state: 'unsubscribed', error: undefined, memb
 const PENDING: SubscriptionStatus = { ...IDLE, state: 'subscribing' };
 
 /** Subscribes to a topic while the component is mounted. Without a topic it does nothing. */
-export function useSubscription<Events = Untyped>(
+export function useSubscription<Events = Untyped, Status = Untyped, Meta = Untyped>(
   topic: string | null | undefined,
-  options: UseSubscriptionOptions<Uninferred<Events>> = {},
-): UseSubscriptionResult<Events> {
+  options: UseSubscriptionOptions<Uninferred<Events>, Status, Meta> = {},
+): UseSubscriptionResult<Events, Status, Meta> {
   const client = useClient();
   const status = useHandle(client, topic, options as UseSubscriptionOptions);
   const publish = useCallback(
     (event: string, data?: unknown, how?: SendOptions) => (topic ? client.publish(topic, event, data, how) : Promise.resolve(false)),
     [client, topic],
   );
-  return useMemo(() => ({ ...status, publish }) as UseSubscriptionResult<Events>, [status, publish]);
+  return useMemo(() => ({ ...status, publish }) as UseSubscriptionResult<Events, Status, Meta>, [status, publish]);
 }
 
 /** Whether a component has a use for the pushes of its topic. */
@@ -276,6 +281,6 @@ function useHandle(client: Switchboard, topic: string | null | undefined, option
 }
 
 /** Returns the users in a topic, one entry for each. */
-export function usePresence(topic: string | null | undefined): readonly Member[] {
-  return useSubscription(topic, { presence: true }).members;
+export function usePresence<Status = Untyped, Meta = Untyped>(topic: string | null | undefined): readonly Member<Status, Meta>[] {
+  return useSubscription<Untyped, Status, Meta>(topic, { presence: true }).members;
 }

@@ -5,8 +5,18 @@ import { SwitchboardError } from './errors.js';
 import { RETRY_MS, STATUS_BYTES_MAX, STATUS_PAUSE_MS } from './limits.js';
 import type { Link } from './link.js';
 import { after, nothing, soon } from './timers.js';
+import { toJson } from './values.js';
 
 const NONE = 'null';
+
+/** Returns the JSON of a status, or throws the reason for its refusal. */
+function encode(data: unknown): string {
+  const text = toJson(data) ?? NONE;
+  if (bytesOf(text) > STATUS_BYTES_MAX) {
+    throw new SwitchboardError('too_large', `the status has more than ${String(STATUS_BYTES_MAX)} bytes`);
+  }
+  return text;
+}
 
 export interface Status {
   _set(data: unknown): void;
@@ -48,15 +58,16 @@ export function createStatus(timeoutMs: number, failed: (error: SwitchboardError
 
   return {
     _set(data) {
-      const text = (JSON.stringify(data) as string | undefined) ?? NONE;
-      if (bytesOf(text) > STATUS_BYTES_MAX) {
+      try {
+        wanted = encode(data);
+      } catch (thrown) {
+        if (!(thrown instanceof SwitchboardError)) throw thrown;
         // In the same task, React may not have added the listeners yet.
         soon(() => {
-          failed(new SwitchboardError('too_large', `the status has more than ${String(STATUS_BYTES_MAX)} bytes`));
+          failed(thrown);
         });
         return;
       }
-      wanted = text;
       isSetOffline = !link;
       soon(flush);
     },

@@ -5,7 +5,7 @@
  */
 
 import type { StreamFrame } from './protocol.js';
-import type { Options } from './types.js';
+import type { Options, UserId } from './types.js';
 
 /** Confirmed subscription: whether it lacks pushes, and the pushes that no listener has got. */
 export type SavedTopic = [name: string, hasGap: boolean, backlog: StreamFrame[]];
@@ -30,7 +30,10 @@ interface Entry extends Saved {
 }
 
 export interface Store {
-  /** Whether the page was reloaded, so that a client without saved state has missed pushes. */
+  /**
+   * Whether the page was reloaded, so that a client without saved state may have missed pushes. A
+   * crash or a full storage leaves no state, just as a page that never connected.
+   */
   _isReload: boolean;
   /** Removes and returns the state of this subject that shares most of these topics. */
   _take(subject: unknown, topics: string[]): Saved | undefined;
@@ -39,7 +42,7 @@ export interface Store {
   _clear(): void;
 }
 
-export function createStore(urls: readonly string[], { storage, device }: Options): Store | undefined {
+export function createStore(urls: readonly string[], { storage, device }: Options<UserId>): Store | undefined {
   const scope = globalThis as Partial<typeof globalThis>;
   if (storage === null || !(storage ?? scope.document)) return undefined;
   const key = `switchboard.1 ${JSON.stringify([[...urls].sort(), device])}`;

@@ -7,13 +7,16 @@ import { soon } from './timers.js';
 import type { Topic } from './topic.js';
 import type { Member, SubscriptionEvents, SubscriptionState } from './types.js';
 
-/** `Events` maps the event names of the topic to the types of their data. */
-export class Subscription<Events = Untyped> extends Emitter<SubscriptionEvents<Events>> {
+/**
+ * `Events` maps the event names of the topic to the types of their data. `Status` and `Meta` are
+ * the types of `status` and `meta` in its presence.
+ */
+export class Subscription<Events = Untyped, Status = Untyped, Meta = Untyped> extends Emitter<SubscriptionEvents<Events, Status, Meta>> {
   readonly topic: string;
   /** Subscribers by connection, if the subscription has `presence`. Empty above 1,000. */
-  readonly presence: ReadonlyMap<string, Member>;
+  readonly presence: ReadonlyMap<string, Member<Status, Meta>>;
   /** Subscribers by user. A user stays for `presenceGrace` after the last connection. */
-  readonly members: ReadonlyMap<string, Member>;
+  readonly members: ReadonlyMap<string, Member<Status, Meta>>;
   /**
    * Number of the first confirmation of the topic that this handle has seen.
    * @internal
@@ -38,8 +41,8 @@ export class Subscription<Events = Untyped> extends Emitter<SubscriptionEvents<E
   constructor(shared: Topic, hasStart: boolean) {
     super();
     this.topic = shared._name;
-    this.presence = shared._presence._connections;
-    this.members = shared._presence._members;
+    this.presence = shared._presence._connections as Map<string, Member<Status, Meta>>;
+    this.members = shared._presence._members as Map<string, Member<Status, Meta>>;
     this._since = shared._confirmations + (shared._state === 'subscribed' ? 0 : 1);
     this._shared = shared;
     this._hasStart = hasStart;
@@ -85,9 +88,9 @@ export class Subscription<Events = Untyped> extends Emitter<SubscriptionEvents<E
   }
 
   /** Removes a listener, also if another handle of the topic has it, or all of this handle. */
-  override off<Name extends keyof SubscriptionEvents>(event: Name, listener?: Listener<SubscriptionEvents<Events>[Name]>): this {
-    const handles = [...this._shared._listening] as Subscription<Events>[];
-    const has = (handle: Subscription<Events>) => listener && handle._listenersOf(event).includes(listener);
+  override off<Name extends keyof SubscriptionEvents>(event: Name, listener?: Listener<SubscriptionEvents<Events, Status, Meta>[Name]>): this {
+    const handles = [...this._shared._listening] as Subscription<Events, Status, Meta>[];
+    const has = (handle: Subscription<Events, Status, Meta>) => listener && handle._listenersOf(event).includes(listener);
     const other = has(this) || this._isReleased ? undefined : handles.find(has);
     other?.off(event, listener);
     return super.off(event, listener);
@@ -96,7 +99,7 @@ export class Subscription<Events = Untyped> extends Emitter<SubscriptionEvents<E
   /** @internal */
   override _add<Name extends keyof SubscriptionEvents>(
     event: Name,
-    listener: Listener<SubscriptionEvents<Events>[Name]>,
+    listener: Listener<SubscriptionEvents<Events, Status, Meta>[Name]>,
     once?: boolean,
   ): this {
     if (!this._isReleased) this._shared._listening.add(this);

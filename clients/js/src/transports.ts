@@ -9,13 +9,13 @@ import { BLOCKED_MS, UPGRADE_MS } from './limits.js';
 import type { Frame } from './protocol.js';
 import { openEventStream } from './sse.js';
 import { after, nothing } from './timers.js';
-import type { Options } from './types.js';
+import type { Options, UserId } from './types.js';
 import { openWebSocket } from './websocket.js';
 
 const TRANSPORTS = ['websocket', 'sse'];
 
 /** Returns the `Dial` of one client. It throws if the platform has none of the transports. */
-export function createDial(options: Options, timeoutMs: number): Dial {
+export function createDial(options: Options<UserId>, timeoutMs: number): Dial {
   const { transports = TRANSPORTS } = options;
   if (!transports.length || transports.some((name) => !TRANSPORTS.includes(name))) {
     throw new TypeError('transports are websocket and sse');

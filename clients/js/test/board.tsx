@@ -9,7 +9,7 @@ export interface BoardProps {
   /** Whether the component with the earlier messages is mounted. */
   hasLog?: boolean;
   /** Users that each of several components follows. */
-  friends?: string[][];
+  friends?: (string | number)[][];
 }
 
 interface BoardEvents {
@@ -25,7 +25,7 @@ function Log({ topic }: { topic: string }) {
   return <p id="log">{lines.join()}</p>;
 }
 
-function Friends({ users }: { users: string[] }) {
+function Friends({ users }: { users: (string | number)[] }) {
   return <p className="friends">{[...useFollow(users)].join()}</p>;
 }
 

@@ -63,3 +63,19 @@ test('the client knows the state of followed users', async () => {
   await latest().receive({ type: 'users', online: ['bob', 'eve'], offline: [] });
   assert.deepEqual(states(), [undefined, true, undefined]);
 });
+
+test('an integer names the same user as its digits', async () => {
+  const [client] = await start({ user: 7 });
+  client.follow([1, 2, '2']);
+  assert.equal((await latest().welcome({ user: '7' }))?.user, '7');
+  await latest().receive({ type: 'users', online: ['1'], offline: ['2'] });
+  assert.deepEqual(latest().frames('follow').map(({ users }) => users), [['1', '2']]);
+  assert.deepEqual([1, '1', 2].map((user) => client.isOnline(user)), [true, true, false]);
+  client.unfollow([2]);
+  await pass(0);
+  assert.deepEqual(latest().frames('unfollow').map(({ users }) => users), [['2']]);
+  client.reset({ user: 0 });
+  client.connect();
+  await pass(0);
+  assert.equal((await latest().welcome({ user: '0' }))?.user, '0');
+});

@@ -2,7 +2,7 @@
 
 import { afterEach, beforeEach, mock } from 'node:test';
 
-import { type Continuity, type Options, type Subscription, Switchboard } from 'switchboard-client';
+import { type Continuity, type Options, type Subscription, Switchboard, type UserId } from 'switchboard-client';
 
 import { fakeFetch, network } from './fake-fetch.js';
 
@@ -149,7 +149,7 @@ export function latest(): FakeSocket {
 }
 
 /** Starts a client and records its events. */
-export async function start(options: Options = {}, url: string | string[] = 'ws://one/ws'): Promise<[Switchboard, string[]]> {
+export async function start(options: Options<UserId> = {}, url: string | string[] = 'ws://one/ws'): Promise<[Switchboard, string[]]> {
   const client = new Switchboard(url, { user: 'alice', WebSocket: FakeSocket, fetch: fakeFetch, ...options });
   const events: string[] = [];
   client.on('connecting', ({ code }) => events.push(`connecting ${String(code)}`));

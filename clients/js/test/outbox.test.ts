@@ -159,3 +159,41 @@ test('publish gives false if some gateways or connections did not take the messa
   await latest().confirm('publish', { data: { failed: 1 } });
   assert.equal(await result, false);
 });
+
+test('publish refuses bytes, also inside its data, and send takes them', async () => {
+  const [client] = await start();
+  const errors: string[] = [];
+  client.on('error', ({ code, message }) => errors.push(`${code} ${message}`));
+  await latest().welcome();
+  const bytes = Uint8Array.of(1, 2);
+  const refused = [bytes, bytes.buffer, new Blob([bytes]), Buffer.from(bytes), { files: [bytes] }];
+  const refusal = { code: 'bad_request', message: /binary/, temporary: false };
+  const checks = refused.map((data) => assert.rejects(client.subscribe('room').publish('file', data), refusal));
+  const results = [client.publish('room', 'file', bytes, VOLATILE), client.publish('room', 'list', [1, 2]), outcome(client.send('file', bytes))];
+  await latest().confirmAll();
+  await Promise.all(checks);
+  assert.deepEqual([await Promise.all(results), sentData('publish'), sentData('send')], [[false, true, 'ok'], [[1, 2]], [{ 0: 1, 1: 2 }]]);
+  assert.match(errors.join('\n'), /^bad_request .*binary.*$/);
+});
+
+test('no message or status is written before welcome: at the start, after a loss and in a move', async () => {
+  const [client] = await start();
+  const drain = async () => {
+    await latest().receive({ type: 'goodbye', code: 4200, reason: 'drain', after_ms: 0, reconnect: true });
+    await pass(0);
+  };
+  for (const [round, begin] of [settled, reconnect, drain].entries()) {
+    await begin();
+    const socket = latest();
+    await socket.receive({ type: 'hello', frame_bytes_max: 65_536 });
+    void outcome(client.publish('room', 'line', round));
+    void client.publish('room', 'cursor', round, VOLATILE);
+    client.setStatus(round);
+    await pass(200);
+    assert.deepEqual(socket.sent.map(({ type }) => type), ['connect']);
+    await socket.receive({ type: 'welcome', user: 'alice', heartbeat_ms: 25_000, timeout_ms: 10_000 });
+    await socket.confirmAll();
+    // During a move, the message goes over the old connection.
+    assert.deepEqual([sentData('status'), sentData('publish')], [[round], begin === drain ? [] : [round]]);
+  }
+});

@@ -13,7 +13,7 @@ import * as esModule from 'switchboard-client';
 import * as esHooks from 'switchboard-client/react';
 
 /** Largest size of the minified client. */
-const BYTES_MAX = 33_792;
+const BYTES_MAX = 34_816;
 const GZIP_BYTES_MAX = 15_360;
 
 /** Names and texts of all files in a folder. */

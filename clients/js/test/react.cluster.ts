@@ -186,6 +186,13 @@ test('components share followed users', async (t) => {
   await has('.friends', 'mona,lena');
   lena.disconnect();
   await has('.friends', 'mona');
+  await connect(t, '7');
+  await show({ topic: 'board:2', friends: [[7, 8], ['7']] });
+  await has('.friends', '7', '7');
+  // The component that ends has named the same user in the other way.
+  await show({ topic: 'board:2', friends: [[7, 8]] });
+  await connect(t, '8');
+  await has('.friends', '7,8');
 });
 
 test('a page publishes and has a status, and its reload is no departure', async (t) => {

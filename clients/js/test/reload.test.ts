@@ -219,3 +219,22 @@ test('a volatile push waits for no subscription, and is not written to the stora
   await settled();
   assert.deepEqual(events.slice(2), ['push 1']);
 });
+
+test('a reloaded page without saved state reports a loss, as after a crash of the tab', async () => {
+  load('reload');
+  assert.deepEqual((await open({}, {})).connected, ['missed']);
+  // A tab that crashes has no `pagehide`, and leaves the same storage as one that never connected.
+  page = new EventTarget();
+  load('reload');
+  assert.equal(items.size, 0);
+  assert.deepEqual((await open({}, {})).connected, ['missed']);
+});
+
+test('a token with an integer finds the remembered position at its first connection', async () => {
+  const options = { user: undefined, token: jwt(3600, { sub: 7 }), inbox: { remember: true }, positionStorage: storage };
+  await open(options, { user: '7' });
+  await latest().receive(stored(1));
+  load('navigate');
+  await open(options, { user: '7' });
+  assert.deepEqual([latest().frames('connect')[0]?.inbox_since, latest().isClosed], ['p1', false]);
+});

@@ -47,6 +47,15 @@ test('a status is repeated after a temporary error, and a large one changes noth
   assert.deepEqual([statuses(), events.slice(2)], [[largest, largest], ['error too_large']]);
 });
 
+test('a status with bytes changes nothing', async () => {
+  const [client, events] = await start();
+  await latest().welcome();
+  const bytes = Uint8Array.of(1, 2);
+  for (const status of ['away', bytes, bytes.buffer, { photo: new Blob([bytes]) }]) client.setStatus(status);
+  await settled();
+  assert.deepEqual([statuses(), events.slice(2)], [['away'], Array(3).fill('error bad_request')]);
+});
+
 test('another user does not inherit the status', async () => {
   const [client] = await start();
   const login = async (user: string, prepare: () => void) => {

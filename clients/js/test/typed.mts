@@ -1,8 +1,9 @@
 /** Application with event maps, and one without, which the compiler checks. */
 
 import { createElement } from 'react';
-import { type ClientEvents, type Push, type Subscription, Switchboard } from 'switchboard-client';
+import { type ClientEvents, type Member, type Options, type Push, type Subscription, Switchboard } from 'switchboard-client';
 import { SwitchboardProvider, type SubscriptionStatus, useClient, useClientEvent, useEvents, useSubscription } from 'switchboard-client/react';
+import { useFollow, usePresence } from 'switchboard-client/react';
 
 interface Room {
   cursor: { x: number; y: number };
@@ -66,3 +67,30 @@ export function usePlainRoom(): SubscriptionStatus {
   void useSubscription('room:7', { onPush: (push: Push) => push.id }).publish('other', 7);
   return useSubscription('room:7', { onPush: ({ event, data }) => [event?.length, data] });
 }
+
+interface Status {
+  isAway: boolean;
+}
+interface Meta {
+  name: string;
+}
+
+const people = client.subscribe<Room, Status, Meta>('room:7', { presence: true });
+people.on('members', ({ joins }) => joins.map(({ status, meta }) => [status?.isAway, meta?.name.length]));
+people.on('presence', ({ leaves }) => Object.values(leaves).map(({ status }) => status?.isAway));
+export const isAway: boolean | undefined = people.members.get('bob')?.status?.isAway;
+export const plainPeople: [Subscription, Member | undefined] = [people, people.presence.get('c-1')];
+// @ts-expect-error: the status is unknown.
+room.on('members', ({ joins }) => joins[0]?.status?.isAway);
+
+export function usePeople(): unknown[] {
+  const { members } = useSubscription<Room, Status>('room:7', { onMembers: ({ updates }) => updates[0]?.status?.isAway });
+  const [first] = usePresence<Status, Meta>('room:7');
+  const derivedMembers: ReturnType<typeof usePresence> = members;
+  return [members[0]?.status?.isAway, first?.status?.isAway, first?.meta?.name.length, derivedMembers[0]?.meta?.anything];
+}
+
+// User IDs may be integers, and a program that has only strings gets only strings.
+new Switchboard('/ws', { user: 7 }).follow([1, 'bob']);
+export const userOf = ({ user }: Options): string | undefined => user;
+export const useOnline = (): [ReadonlySet<number>, ReadonlySet<string>, boolean] => [useFollow([1, 2]), useFollow(['bob']), useFollow([1]).has(3)];

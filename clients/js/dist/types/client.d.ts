@@ -3,7 +3,7 @@ import { Emitter } from './emitter.js';
 import type { EventData, EventName, PublishArguments, PushListener, Untyped } from './events.js';
 import type { Subscription } from './subscription.js';
 import type { ClientEvents, Handler, Identity, Options } from './types.js';
-import type { SendOptions, State, SubscribeOptions } from './types.js';
+import type { SendOptions, State, SubscribeOptions, UserId } from './types.js';
 /** `Events` maps the event names of pushes to the types of their data. */
 export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<Events>> {
     private _state;
@@ -34,7 +34,7 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
     private _ignoreWake;
     private _ignorePageHide;
     /** Creates a client, which connects after `connect()`. Several URLs name several gateways. */
-    constructor(url: string | readonly string[], options?: Options);
+    constructor(url: string | readonly string[], options?: Options<UserId>);
     get state(): State;
     /** Connects, and stays connected until `disconnect()` or a final refusal. */
     connect(): void;
@@ -44,7 +44,7 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
      * Disconnects, and forgets the user: token, resume state, subscriptions, status and followed
      * users. The next `connect()` uses this identity, or calls `getToken`.
      */
-    reset(identity?: Identity): void;
+    reset(identity?: Identity<UserId>): void;
     /**
      * Replaces the token and its rights by this token of the same user, or by one of `getToken`. The
      * connection and its subscriptions stay.
@@ -79,15 +79,18 @@ export declare class Switchboard<Events = Untyped> extends Emitter<ClientEvents<
      * one event, the newest gets the calls.
      */
     handle<Data = unknown>(event: string, handler: Handler<Data>): () => void;
-    /** Subscribes to a topic. Each call returns a handle of its own. */
-    subscribe<TopicEvents = Events>(topic: string, options?: SubscribeOptions): Subscription<TopicEvents>;
+    /**
+     * Subscribes to a topic. Each call returns a handle of its own. `MemberStatus` and `Meta` are the
+     * types of `status` and `meta` in its presence.
+     */
+    subscribe<TopicEvents = Events, MemberStatus = Untyped, Meta = Untyped>(topic: string, options?: SubscribeOptions): Subscription<TopicEvents, MemberStatus, Meta>;
     /** Leaves a topic, and ends all its handles. */
     unsubscribe(topic: string): void;
     /** Reports the online state of these users in `users` events. */
-    follow(users: readonly string[]): void;
-    unfollow(users: readonly string[]): void;
+    follow(users: readonly UserId[]): void;
+    unfollow(users: readonly UserId[]): void;
     /** Returns the last known state of a followed user, or `undefined` before the first report. */
-    isOnline(user: string): boolean | undefined;
+    isOnline(user: UserId): boolean | undefined;
     /**
      * Checks the connection, and reconnects soon if it is lost. Browsers need no call; see the
      * documentation for React Native.

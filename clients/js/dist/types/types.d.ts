@@ -8,22 +8,24 @@ export type WebSocketConstructor = new (url: string, protocols?: string | string
 };
 /** Way to a gateway: a WebSocket, or server-sent events with POST requests. */
 export type Transport = 'websocket' | 'sse';
-/** Subscriber of a topic. */
-export interface Member {
+/** User ID. An integer names the same user as the string of its digits, which events show. */
+export type UserId = string | number;
+/** Subscriber of a topic. `Status` and `Meta` are claims of the application, and not checked. */
+export interface Member<Status = Untyped, Meta = Untyped> {
     user: string;
     device?: string;
-    meta?: Record<string, unknown>;
+    meta?: unknown extends Meta ? Record<string, unknown> : Meta;
     /** Value that the subscriber has given to `setStatus`. */
-    status?: unknown;
+    status?: unknown extends Status ? unknown : Status;
 }
 export type State = 'disconnected' | 'connecting' | 'connected';
 export type SubscriptionState = 'subscribing' | 'subscribed' | 'unsubscribed';
 /** Function that returns a new token, or `null` if the user gets none. */
 export type TokenSource = () => string | null | Promise<string | null>;
 /** Options that belong to a user. */
-export interface Identity {
+export interface Identity<User extends UserId = string> {
     /** User ID. With a token, the token names the user. */
-    user?: string;
+    user?: User;
     token?: string;
     /** Data about this client, which lookups and presence show. */
     meta?: Record<string, unknown>;
@@ -43,7 +45,7 @@ export interface StartOptions {
     /** Whether the position is kept in `positionStorage`, so that the next visit continues there. */
     remember?: boolean | undefined;
 }
-export interface Options extends Identity {
+export interface Options<User extends UserId = string> extends Identity<User> {
     /**
      * Returns a new token: before the first connection without `token`, after `disconnect()`, before
      * the current one expires, and after a refusal. `null` means that the user may not connect.
@@ -202,32 +204,32 @@ export interface ClientEvents<Events = Untyped> extends StreamEvents {
  * Change of the connections in a topic. A client that resumes gets a new connection ID, so it is in
  * both objects, with `replaces` and `replacedBy`. It has neither joined nor left.
  */
-export interface PresenceEvent {
+export interface PresenceEvent<Status = Untyped, Meta = Untyped> {
     /** New or changed subscribers, by connection. */
-    joins: Record<string, Member & {
+    joins: Record<string, Member<Status, Meta> & {
         replaces?: string;
     }>;
-    leaves: Record<string, Member & {
+    leaves: Record<string, Member<Status, Meta> & {
         replacedBy?: string;
     }>;
     /** Number of subscribers. */
     count: number;
 }
 /** Change of the users in a topic. */
-export interface MembersEvent {
-    joins: Member[];
-    leaves: Member[];
+export interface MembersEvent<Status = Untyped, Meta = Untyped> {
+    joins: Member<Status, Meta>[];
+    leaves: Member<Status, Meta>[];
     /** Users who stay, with another `status`, `meta` or `device`. */
-    updates: Member[];
+    updates: Member<Status, Meta>[];
 }
-export interface SubscriptionEvents<Events = Untyped> extends StreamEvents {
+export interface SubscriptionEvents<Events = Untyped, Status = Untyped, Meta = Untyped> extends StreamEvents {
     /** The subscription is in effect. */
     subscribed: Continuity;
     unsubscribed: {
         reason: string;
     };
     push: PushOf<Events>;
-    presence: PresenceEvent;
-    members: MembersEvent;
+    presence: PresenceEvent<Status, Meta>;
+    members: MembersEvent<Status, Meta>;
     error: SwitchboardError;
 }
