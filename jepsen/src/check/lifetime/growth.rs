@@ -156,7 +156,7 @@ mod tests {
     fn warming_up_and_peaks_are_no_growth() {
         assert_eq!(verdict(Resource::Tasks, |round| if round == 0 { 1 } else { 90 }), Verdict::Valid);
         assert_eq!(verdict(Resource::Tasks, |round| if round == 9 { 900 } else { 90 }), Verdict::Valid);
-        assert_eq!(verdict(Resource::LogBytes, |round| (round * 12 % 44) << 20), Verdict::Valid);
+        assert_eq!(verdict(Resource::LogBytes, |round| (round * 3 % 11) << 20), Verdict::Valid);
     }
 
     #[test]
