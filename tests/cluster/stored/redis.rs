@@ -45,7 +45,8 @@ impl Redis {
         if let Some(data) = data {
             std::fs::write(folder.join("dump.rdb"), std::fs::read(data).unwrap()).unwrap();
         }
-        server.restart().await;
+        // The port may be closed, or take only TLS.
+        server.process.spawn().unwrap();
         let redis = Self { ip, folder, _server: server };
         eventually("Redis answers at its socket", async || redis.try_send::<()>(&[b"PING"]).await.ok()).await;
         Some(redis)
