@@ -83,6 +83,8 @@ pub(super) fn explain(text: &str) -> ClientRequest {
     }
     let is_wrong = |(name, _, is_valid): &&Field| fields.get(*name).is_some_and(|value| !is_valid(value.get()));
     let why = match FIELDS.iter().find(is_wrong) {
+        // No response contains a part of a token.
+        Some((name, expected, _)) if matches!(*name, "token" | "resume") => format!("{name:?} is {expected}"),
         Some((name, expected, _)) => {
             let value: String = fields[*name].get().chars().take(SHOWN_MAX).collect();
             format!("{name:?} is {expected}, not {value}")
@@ -203,6 +205,14 @@ mod tests {
             let answer = answer(frame);
             assert_eq!((&answer["re"], &answer["code"]), (&7.into(), &"bad_request".into()), "{frame}");
             assert!(answer["message"].as_str().unwrap().starts_with(words), "{frame}: {answer}");
+        }
+    }
+
+    #[test]
+    fn a_token_in_a_wrong_form_is_not_quoted() {
+        for field in [r#""token":{"token":"eyJ"}"#, r#""token":["eyJ"]"#, r#""resume":"eyJ""#] {
+            let answer = answer(&format!(r#"{{"type":"connect",{field}}}"#));
+            assert!(answer["code"] == "bad_request" && !answer.to_string().contains("eyJ"), "{answer}");
         }
     }
 
