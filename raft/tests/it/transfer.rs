@@ -164,10 +164,9 @@ async fn a_large_state_waits_for_a_log_of_half_its_size() {
         Limits { snapshot_every_entries: every, entries_kept_after_snapshot: 0, large_snapshot_bytes: 0, ..small() };
     cluster.start_all().await;
     let raft = cluster.raft(cluster.leader().await);
-    // The state has 4 MiB, and the entries that follow it at least half as much.
-    let filled = cluster.fill(128, 32 << 10, 128).await;
-    cluster.fill(every as usize, 32 << 10, 128).await;
-    until("a snapshot has the whole state", || raft.status().snapshot.filter(|index| *index >= filled)).await;
+    // The state has 4 MiB. Up to 99 large entries may follow a snapshot that the node takes itself.
+    cluster.fill(128, 32 << 10, 128).await;
+    raft.trigger_snapshot().await.unwrap();
     until("the log is small", || (cluster.log_bytes_on_disk(1) < 2 << 20).then_some(())).await;
     let built = raft.counters().snapshots_built.count;
     for _ in 0..10 * every {
