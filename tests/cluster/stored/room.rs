@@ -180,9 +180,14 @@ async fn an_operator_lists_the_largest_streams_and_deletes_them_also_without_the
     }
 
     assert_eq!(delete(&shop, &api, "/v1/message-rules/all").await.status, 204);
+    let users = async || rows(&list(&shop, "").await, "streams", &["user"]);
+    eventually("the empty stream leaves with its rule", async || {
+        (users().await == json!([["ann"], ["bob"]])).then_some(())
+    })
+    .await;
     for (line, exit, shown) in [
         ("messages streams --limit 1 --no-headers", 0, "shop ann - - 2 6."),
-        ("messages streams --by-app --app shop", 0, "SIZE shop 3 3 "),
+        ("messages streams --by-app --app shop", 0, "SIZE shop 2 3 "),
         ("messages delete --user ann --app shop", 0, "deleted 2 messages"),
         ("messages delete --user ann --app shop", 1, "no message rule"),
         ("messages streams --limit 1 --no-headers", 0, "default a:b - all 1 2."),
