@@ -118,3 +118,17 @@ async fn pushes_keep_their_rate_and_unknown_users_are_unavailable_at_once() {
         async || cluster.http.try_post(&api, "/v1/users/nobody/push", &body).await.filter(|it| it.status == 404);
     eventually("an unknown user is offline again", offline).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_is_left_alone_reports_no_leases() {
+    let mut cluster = Cluster::start(3, 1).await;
+    let leader = cluster.leader().await;
+    let (api, http) = (cluster.node(leader).api(), cluster.http.clone());
+    let lease = async || {
+        let listed = http.get(&api, "/v1/gateways?consistency=cached").await.body;
+        listed["gateways"][0].get("lease_remaining_ms").cloned()
+    };
+    eventually("the leader reports the lease", async || lease().await?.as_u64()).await;
+    cluster.nodes.iter_mut().filter(|(id, _)| **id != leader).for_each(|(_, node)| node.kill());
+    eventually("the lease is unknown", async || lease().await.filter(Value::is_null)).await;
+}

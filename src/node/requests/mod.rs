@@ -50,7 +50,7 @@ const MEMBERS_TIMEOUT: Duration = Duration::from_millis(500);
 const LEADER_WITHIN: Duration = Duration::from_millis(200);
 
 /// Longest wait of a leader for the confirmation that it leads, before it refuses a request for
-/// lack of disk space or as overload.
+/// lack of disk space or as overload. It reports leases for as long after a confirmation.
 const CONFIRM: Duration = Duration::from_secs(1);
 
 /// Attempts to open a session under a name that is in use: the first one, one after the old session
@@ -220,7 +220,7 @@ impl Requests {
             DirectoryRequest::Undrain { gateway } => self.drained(Command::Undrain { gateway }).await,
             DirectoryRequest::PutWebhook(webhook) => self.put_webhook(webhook).await,
             DirectoryRequest::RemoveWebhook(id) => self.remove_webhook(id).await,
-            DirectoryRequest::Leases => self.leases.remaining().map(Answer::Leases),
+            DirectoryRequest::Leases => self.remaining_leases().await,
             DirectoryRequest::Cluster => Ok(Answer::Cluster(self.cluster_as_led().await)),
             DirectoryRequest::Members => self.members(),
             DirectoryRequest::Change(GroupChange::Remove { id }) => self.remove_with_store(id, version).await,
@@ -241,11 +241,21 @@ impl Requests {
     /// the request.
     pub(super) async fn refuse(&self, failure: Failure) -> Failure {
         let is_a_leaders = matches!(failure, Failure::NoSpace { .. } | Failure::Overloaded);
-        let confirmed = async { matches!(Deadline::after(CONFIRM).limit(self.raft.read_index()).await, Ok(Ok(_))) };
-        match is_a_leaders && !confirmed.await {
+        match is_a_leaders && !self.has_majority().await {
             true => self.point_to_leader(Failure::NotLeader { leader: None }).await,
             false => self.point_to_leader(failure).await,
         }
+    }
+
+    async fn has_majority(&self) -> bool {
+        matches!(Deadline::after(CONFIRM).limit(self.raft.read_index()).await, Ok(Ok(_)))
+    }
+
+    /// Without a majority no lease is renewed and none ends, so the times would mean nothing.
+    async fn remaining_leases(&self) -> Result<Answer, Failure> {
+        let leases = self.leases.remaining()?;
+        let is_known = self.view.confirmed.age().is_some_and(|age| age <= CONFIRM) || self.has_majority().await;
+        Ok(Answer::Leases(if is_known { leases } else { Vec::new() }))
     }
 
     /// Begins and completes a request.
