@@ -209,6 +209,19 @@ async fn a_sender_learns_of_a_gateway_that_does_not_answer() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn messages_go_on_without_a_majority() {
+    let mut cluster = start(&[]).await;
+    let (mut alice, mut bob) = (enter(&cluster, "gw-1", "alice").await, enter(&cluster, "gw-2", "bob").await);
+    publish(&mut alice, "before", false).await;
+    assert_eq!(bob.expect_push().await, "before");
+    cluster.nodes.values_mut().for_each(|node| node.kill());
+    for n in 0..60 {
+        assert_eq!(publish(&mut alice, n, n % 2 == 1).await.get("data"), None);
+        assert_eq!(bob.expect_push().await, n);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_client_is_told_to_wait_for_its_welcome() {
     let cluster = start(&["--lease", "30s"]).await;
     let token = token(&cluster, "alice").await;
