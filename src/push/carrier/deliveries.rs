@@ -6,8 +6,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use switchboard_directory::{ConnectionId, Release};
 use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult};
+use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult, Receipt, Recipients};
 use switchboard_wire::http::{ReleaseBody, ReleaseRequest};
+use switchboard_wire::peer::TargetStatus;
 use switchboard_wire::trace::Trace;
 
 use super::stream::{CarriedStream, NoResult, OnStall, Request, SentFrame};
@@ -16,6 +17,9 @@ use crate::trace::log_traced;
 
 /// Type of these frames.
 pub(super) const DELIVER: &str = "deliver";
+
+/// Short form of the usual result.
+const WRITTEN: &[u8] = br#""written""#;
 
 /// Messages that have entered a stream, or were refused by it.
 #[derive(Debug, Default)]
@@ -27,6 +31,7 @@ impl EnteredDeliveries {
         let mut results = Batch::with_capacity(deliveries.len());
         for (sent, delivery) in self.0.into_iter().zip(deliveries) {
             results.push(match async { sent?.result().await }.await {
+                Ok(body) if body == WRITTEN => all_written(delivery),
                 Ok(body) => result_of(delivery, &body).unwrap_or_else(|error| {
                     log_traced!(DEBUG, None, %error, "a result on a session stream can't be read");
                     DeliveryFailure::NoAnswer.into()
@@ -38,6 +43,18 @@ impl EnteredDeliveries {
         }
         results.resize(deliveries.len(), DeliveryFailure::NotSent.into());
         results
+    }
+}
+
+/// Result of a push that all its connections have, or that the process has taken. A broadcast to
+/// clients needs its numbers.
+fn all_written(delivery: &Delivery) -> DeliveryResult {
+    match &delivery.to {
+        Recipients::Broadcast(filter) if filter.is_for_process => {
+            result_of(delivery, br#"{"delivered":1}"#).expect("this is an answer to a broadcast")
+        }
+        Recipients::Broadcast(_) => DeliveryFailure::NoAnswer.into(),
+        _ => delivery.connections().iter().map(|id| Receipt::new(*id, TargetStatus::Written)).collect(),
     }
 }
 

@@ -63,6 +63,27 @@ async fn frames_share_messages_in_their_order_and_only_for_a_process_that_asks()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_short_result_stands_for_all_connections_and_for_the_process_but_counts_no_subscribers() {
+    let cluster = Cluster::start(1, 1).await;
+    let (api, mut stream) = (cluster.node(1).api(), Stream::start(&cluster, "gw-1", "a").await);
+    stream.register(&["ann", "ann"], &["room"]).await;
+    let process = format!("sessions/{}", stream.session);
+    for (to, ack, expected) in [
+        ("users/ann", "written", json!([2, 0, null])),
+        ("users/ann", "client", json!([0, 2, null])),
+        (&process, "written", json!([1, 0, null])),
+        ("topics/room", "written", json!([null, null, "timeout"])),
+    ] {
+        let body = json!({ "data": 1, "ack": ack, "timeout_ms": LONG_MS });
+        let push = cluster.begin(&api, &format!("/v1/{to}/push"), body);
+        let frame = stream.frame("deliver").await;
+        stream.answer(&frame, json!("written")).await;
+        let body = push.response().await.body;
+        assert_eq!(json!([body["delivered"], body["failed"], body["error"]["code"]]), expected, "{to}: {body}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pushes_of_a_stream_keep_their_order_beside_a_stalled_receiver_which_is_told() {
     let cluster = Cluster::start(1, 2).await;
     let mut sender = Stream::start(&cluster, "gw-1", "a").await;
