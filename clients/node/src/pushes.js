@@ -149,12 +149,14 @@ export function copyOfBytes(data) {
  * @returns {PushResult}
  */
 export function pushResult(answer, attempts) {
+  /** @type {any} */
   const result = sent(answer, attempts);
-  if ('error' in result) return result;
+  if (result.error) return result;
+  if (answer.sessions) result.sessions = answer.sessions;
   // Renaming is slow, and only one field of a receipt needs it.
-  const results = answer.results.map((/** @type {any} */ one) => (one.reply_error ? camelCased(one) : one));
-  if (answer.sessions) Object.assign(result, { sessions: answer.sessions });
-  return Object.assign(result, { results, unanswered: answer.unanswered ?? [] });
+  result.results = answer.results.map((/** @type {any} */ one) => (one.reply_error ? camelCased(one) : one));
+  result.unanswered = answer.unanswered ?? [];
+  return result;
 }
 
 /**
@@ -206,9 +208,9 @@ function sent(answer, { idempotencyKey, lost }) {
   const { id, outcome, delivered = 0, failed = 0, queued = 0, revision, stale, position, offline } = answer;
   if (lost && outcome === 'failed' && !position) return unknown('no connection was reached', idempotencyKey);
   const isStale = stale && (outcome === 'delivered' || outcome === 'accepted');
-  const stored = position ? { position, offline } : {};
   const replyErrors = answer.reply_errors ?? 0;
-  return { outcome: isStale ? 'stale' : outcome, id, delivered, failed, queued, replyErrors, revision, ...stored };
+  const result = { outcome: isStale ? 'stale' : outcome, id, delivered, failed, queued, replyErrors, revision };
+  return position ? { ...result, position, offline } : result;
 }
 
 /**

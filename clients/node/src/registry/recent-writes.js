@@ -57,15 +57,21 @@ export class RecentWrites {
    * @returns {Outcome}
    */
   once(id, fingerprint, serial, write) {
-    if (id !== this.#id) [this.#id, this.#high, this.#low] = [id, mix(1, id, 0x5bd1e995), mix(2, id, 0x2c1b3c6d)];
-    const [high, low] = [this.#high, this.#low ^ serial];
+    if (id !== this.#id) {
+      this.#id = id;
+      this.#high = mix(1, id, 0x5bd1e995);
+      this.#low = mix(2, id, 0x2c1b3c6d);
+    }
+    const high = this.#high;
+    const low = this.#low ^ serial;
     for (const table of this.#tables) {
       const at = table.find(high, low);
       const earlier = table.numbers[at + 2];
       if (earlier) return earlier === fingerprint ? (table.outcomes.get(at) ?? WRITTEN) : { status: 'refused' };
     }
     const table = this.#tableWithRoom();
-    const [at, outcome] = [table.find(high, low), write()];
+    const at = table.find(high, low);
+    const outcome = write();
     table.numbers[at] = high;
     table.numbers[at + 1] = low;
     table.numbers[at + 2] = fingerprint;
@@ -76,7 +82,8 @@ export class RecentWrites {
   }
 
   #tableWithRoom() {
-    const [tables, newest] = [this.#tables, this.#tables[0]];
+    const tables = this.#tables;
+    const newest = tables[0];
     if (newest && newest.count < WRITES_MAX) return newest;
     // A broadcast that began in older tables stays whole.
     while (tables.length > 1 && tables.at(-1)?.lastId !== newest?.firstId) tables.pop();

@@ -17,8 +17,14 @@ const QUEUE_MAX = { pushes: 10_000, bytes: 32 * 2 ** 20 };
 /** Size of the pushes in flight from which later ones wait. Renewals queue behind them. */
 const OPEN_BYTES_MAX = 8 * 2 ** 20;
 
-/** Interval at which deadlines are checked, so that a push needs no timer. */
+/** Shortest time between two checks of the deadlines. All pushes share one timer. */
 const SWEEP_MS = 100;
+
+/** Longest time that a timer of Node takes. */
+const TIMER_MS_MAX = 2 ** 31 - 1;
+
+/** Length of a text from which its bytes are counted. Only the carrier judges a shorter push. */
+const COUNTED_LENGTH = 4096;
 
 /**
  * @typedef {object} OwnPush
@@ -55,14 +61,18 @@ export class StreamPushes {
   /** @type {OwnPush[]} */
   #queue = [];
   #queuedBytes = 0;
-  /** Pushes without a response, in order. The carrier also counts those past their deadline. */
-  #open = /** @type {Set<OwnPush>} */ (new Set());
+  /**
+   * Pushes without a response, in order. The carrier also counts those past their deadline. A `Set`
+   * would make the garbage collector copy each of them.
+   */
+  #open = /** @type {OwnPush[]} */ ([]);
   #openBytes = 0;
   #keyPrefix = randomBytes(12).toString('base64url');
   #keys = 0;
   #unsettled = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #sweeper;
+  #sweepAt = Infinity;
   #onIdle = () => {};
 
   /** @param {Log} log */
@@ -80,7 +90,8 @@ export class StreamPushes {
     const signal = options?.signal;
     signal?.throwIfAborted();
     const idempotencyKey = options?.idempotencyKey ?? `${this.#keyPrefix}-${++this.#keys}`;
-    const { body, payload, payloadBytes, bytes } = encode(target, push, idempotencyKey);
+    const keyJson = options?.idempotencyKey === idempotencyKey ? JSON.stringify(idempotencyKey) : `"${idempotencyKey}"`;
+    const { body, payload, payloadBytes, bytes } = encode(target, push, keyJson);
     const deadline = performance.now() + (options?.deadlineMs ?? DEADLINE_MS.push) + (Number(push.timeoutMs) || 0);
     return new Promise((resolve, reject) => {
       /** @type {OwnPush} */
@@ -118,7 +129,7 @@ export class StreamPushes {
   lose(stream) {
     if (this.#stream === stream) this.#stream = undefined;
     if (this.#carrying !== stream) return;
-    const again = [...this.#open].filter(({ isSettled }) => !isSettled);
+    const again = this.#open.filter(({ isSettled }) => !isSettled);
     for (const own of again) {
       own.lost = true;
       this.#queuedBytes += own.bytes;
@@ -140,7 +151,7 @@ export class StreamPushes {
       });
     }
     this.#expire(Infinity, 'the registry is closed');
-    clearInterval(this.#sweeper);
+    clearTimeout(this.#sweeper);
   }
 
   /**
@@ -164,9 +175,23 @@ export class StreamPushes {
     }
     this.#queue.push(own);
     this.#queuedBytes += own.bytes;
-    // A process that wakes reads the responses before it looks at the deadlines.
-    this.#sweeper ??= setInterval(() => setImmediate(() => this.#sweep()), SWEEP_MS);
+    this.#sweepBy(own.deadline);
     this.#pump();
+  }
+
+  /**
+   * Moves the timer forward if it would miss this deadline.
+   * @param {number} deadline
+   */
+  #sweepBy(deadline) {
+    if (deadline >= this.#sweepAt) return;
+    const now = performance.now();
+    const ms = Math.min(Math.max(deadline - now || 0, SWEEP_MS), TIMER_MS_MAX);
+    if (now + ms >= this.#sweepAt) return;
+    this.#sweepAt = now + ms;
+    clearTimeout(this.#sweeper);
+    // A process that wakes reads the responses before it looks at the deadlines.
+    this.#sweeper = setTimeout(() => setImmediate(() => this.#sweep()), ms);
   }
 
   #pump() {
@@ -176,7 +201,7 @@ export class StreamPushes {
       for (const own of this.#open) if (!own.isSettled) return;
       this.#changeStream(stream);
     }
-    while (this.#open.size < stream.hello.pushes_max && this.#openBytes < OPEN_BYTES_MAX) {
+    while (this.#open.length < stream.hello.pushes_max && this.#openBytes < OPEN_BYTES_MAX) {
       const own = this.#queue.shift();
       if (!own) return;
       this.#queuedBytes -= own.bytes;
@@ -187,7 +212,7 @@ export class StreamPushes {
   /** @param {Stream | undefined} stream */
   #changeStream(stream) {
     this.#carrying = stream;
-    this.#open.clear();
+    this.#open = [];
     this.#openBytes = 0;
   }
 
@@ -199,7 +224,7 @@ export class StreamPushes {
     const { push_bytes_max: payloadMax, frame_bytes_max: frameMax } = stream.hello;
     if (own.payloadBytes > payloadMax) return this.#refuse(own, tooLarge(own.payloadBytes, payloadMax));
     if (own.bytes > frameMax) return this.#refuse(own, tooLarge(own.bytes, frameMax));
-    this.#open.add(own);
+    this.#open.push(own);
     this.#openBytes += own.bytes;
     stream.request('push', own.body, (status, body) => status && this.#respond(own, stream, status, body), own.payload);
   }
@@ -213,7 +238,8 @@ export class StreamPushes {
   #respond(own, stream, status, body) {
     if (stream !== this.#carrying) return;
     const result = status < 300 ? pushResult(body, own) : errorResult(errorOf(body, true, { status }), own);
-    this.#open.delete(own);
+    if (this.#open[0] === own) this.#open.shift();
+    else this.#open.splice(this.#open.indexOf(own), 1);
     this.#openBytes -= own.bytes;
     if (result.outcome === 'refused') this.#refuse(own, result.error);
     else if (this.#settle(own)) own.resolve(result);
@@ -223,9 +249,8 @@ export class StreamPushes {
   #sweep() {
     this.#expire(performance.now(), 'no result before the deadline of the push');
     this.#pump();
-    if (this.#unsettled > 0) return;
-    clearInterval(this.#sweeper);
-    this.#sweeper = undefined;
+    this.#sweepAt = Infinity;
+    for (const own of [...this.#open, ...this.#queue]) if (!own.isSettled) this.#sweepBy(own.deadline);
   }
 
   /**
@@ -272,22 +297,39 @@ export class StreamPushes {
  * Encodes a push at once, because the application may change its data afterwards.
  * @param {Target | {}} target
  * @param {Push} push
- * @param {string} key
+ * @param {string} key JSON
  */
 function encode(target, push, key) {
-  const fields =
-    push instanceof EncodedPush
-      ? `{${push.fields},"idempotency_key":"${key}"}`
-      : JSON.stringify(Object.assign(target, pushTerms(push), { idempotency_key: key }));
+  const terms = push instanceof EncodedPush ? `,${push.fields}` : membersOf(target) + membersOf(pushTerms(push));
+  const fields = `"idempotency_key":${key}${terms}`;
   const payload = copyOfBytes(push.data);
   const data = payload ? undefined : push instanceof EncodedPush ? push.data : JSON.stringify(push.data);
-  const dataBytes = payload?.length ?? Buffer.byteLength(data ?? '');
+  const dataBytes = payload?.length ?? bytesOf(data ?? '');
   return {
-    body: data === undefined ? fields : `${fields.slice(0, -1)},"data":${data}}`,
+    body: data === undefined ? `{${fields}}` : `{${fields},"data":${data}}`,
     payload,
     payloadBytes: payload ? Math.ceil(dataBytes / 3) * 4 : dataBytes,
-    bytes: ENVELOPE_BYTES + Buffer.byteLength(fields) + dataBytes,
+    bytes: ENVELOPE_BYTES + bytesOf(fields) + dataBytes,
   };
+}
+
+/**
+ * Fields that have a value, as JSON with a comma before each. This is quicker than a whole object
+ * with many `undefined`.
+ * @param {Record<string, unknown>} fields whose names need no escapes
+ */
+function membersOf(fields) {
+  let text = '';
+  for (const name in fields) {
+    const json = fields[name] === undefined ? undefined : JSON.stringify(fields[name]);
+    if (json !== undefined) text += `,"${name}":${json}`;
+  }
+  return text;
+}
+
+/** @param {string} text */
+function bytesOf(text) {
+  return text.length < COUNTED_LENGTH ? text.length : Buffer.byteLength(text);
 }
 
 /**

@@ -53,9 +53,14 @@ export class Stream {
   #tcp;
   /** @type {(error?: unknown) => void} */
   #settleOpening = () => {};
-  #id = 0;
-  /** @type {Map<number, OnResponse>} */
-  #requests = new Map();
+  /**
+   * Open requests, by `id`. The old tables of a busy `Map` would keep each of them alive until a
+   * full garbage collection.
+   * @type {(OnResponse | undefined)[]}
+   */
+  #requests = [undefined];
+  /** @type {number[]} */
+  #freeIds = [];
   /** Calls and queries without a result, by `seq`. @type {Map<number, AbortController>} */
   #cancellable = new Map();
   #received = 0;
@@ -107,8 +112,9 @@ export class Stream {
   request(type, body, onResponse, payload) {
     if (this.isClosed) return queueMicrotask(() => onResponse(0, undefined));
     if (type === 'end') this.#hurry();
-    this.#requests.set(++this.#id, onResponse);
-    const text = `{"type":"${type}","id":${this.#id},"body":${body}}`;
+    const id = this.#freeIds.pop() ?? this.#requests.length;
+    this.#requests[id] = onResponse;
+    const text = `{"type":"${type}","id":${id},"body":${body}}`;
     this.#send(payload ? binaryFrame(text, payload) : text);
   }
 
@@ -139,8 +145,7 @@ export class Stream {
     this.#settleOpening(unavailable(`the stream was closed with ${code} ${reason}`.trim()));
     this.#handlers.closed(this, code, reason);
     for (const caller of this.#cancellable.values()) caller.abort();
-    for (const onResponse of this.#requests.values()) onResponse(0, undefined);
-    this.#requests.clear();
+    for (const onResponse of this.#requests.splice(0)) onResponse?.(0, undefined);
   }
 
   /**
@@ -164,9 +169,11 @@ export class Stream {
   #handle(frame) {
     if (frame.seq !== undefined) return this.#serve(frame);
     if (frame.type === 'response') {
-      const onResponse = this.#requests.get(frame.re);
-      this.#requests.delete(frame.re);
-      onResponse?.(frame.status, frame.body);
+      const onResponse = this.#requests[frame.re];
+      if (!onResponse) return;
+      this.#requests[frame.re] = undefined;
+      this.#freeIds.push(frame.re);
+      onResponse(frame.status, frame.body);
     } else if (frame.type === 'cancel') {
       this.#cancellable.get(frame.re)?.abort();
     } else if (frame.type === 'move') {
@@ -219,7 +226,7 @@ export class Stream {
   #answer(seq, body, mayWait) {
     if (this.isClosed) return;
     this.#acknowledged = Math.max(this.#acknowledged, seq);
-    const text = body === TAKEN ? '{"delivered":1}' : fitted(body, this.hello.frame_bytes_max - ENVELOPE_BYTES);
+    const text = isWritten(body) ? '"written"' : fitted(body, this.hello.frame_bytes_max - ENVELOPE_BYTES);
     const frame = `{"type":"result","re":${seq},"body":${text}}`;
     if (!mayWait) this.#send(frame);
     else if (this.#unhurried.push(frame) >= UNHURRIED_MAX.results) this.#hurry();
@@ -263,6 +270,14 @@ export class Stream {
     this.#isCorked = false;
     this.#tcp?.uncork();
   };
+}
+
+/**
+ * Whether a result says no more than that each receiver has the message.
+ * @param {{ results?: { status: string }[] }} body
+ */
+function isWritten(body) {
+  return body === TAKEN || (Boolean(body.results?.length) && body.results?.every(({ status }) => status === 'written'));
 }
 
 /** @param {Buffer} data */

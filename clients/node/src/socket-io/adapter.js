@@ -92,7 +92,7 @@ export class SwitchboardAdapter extends Adapter {
    */
   broadcast(packet, options) {
     if (!options.flags?.local) this.#tell(this.#message('emit', options, packet.data));
-    super.broadcast(packet, this.#withoutFenced(options));
+    this.#broadcastHere(packet, options);
   }
 
   /**
@@ -264,6 +264,17 @@ export class SwitchboardAdapter extends Adapter {
   }
 
   /**
+   * Socket.IO would also encode a packet that has no receiver here.
+   * @param {any} packet
+   * @param {BroadcastOptions} options
+   */
+  #broadcastHere(packet, options) {
+    let hasMembers = options.rooms.size === 0;
+    for (const room of options.rooms) hasMembers ||= this.rooms.has(room);
+    if (hasMembers) super.broadcast(packet, this.#withoutFenced(options));
+  }
+
+  /**
    * Leaves out the exclusive users, while another server may have taken them over.
    * @param {BroadcastOptions} options
    * @returns {BroadcastOptions}
@@ -285,7 +296,7 @@ export class SwitchboardAdapter extends Adapter {
     switch (kind) {
       case 'emit': {
         const packet = { type: EVENT_PACKET, data };
-        if (!message.ask) return super.broadcast(packet, this.#withoutFenced(options));
+        if (!message.ask) return this.#broadcastHere(packet, options);
         const ack = (/** @type {unknown} */ data) => this.#hub.answer(message, { kind: 'ack', data });
         return super.broadcastWithAck(packet, this.#withoutFenced(options), answer, ack);
       }
