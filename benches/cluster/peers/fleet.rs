@@ -16,6 +16,10 @@ use crate::processes::{Cluster, Process};
 /// Port of each server, for clients and commands.
 const PORT: &str = "8000";
 
+/// Flag of every server in Node. While a server waits for its turn, V8 would collect garbage and
+/// drop compiled code, and the next turns would measure the compiler.
+pub(super) const NO_MEMORY_REDUCER: &str = "--no-memory-reducer";
+
 /// Processes that connect the servers.
 pub(super) struct Backend {
     /// Addresses, which the servers take in turn.

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::process::Command;
 
 use crate::peers::clients::Dialect;
+use crate::peers::fleet::NO_MEMORY_REDUCER;
 use crate::table::Target;
 
 pub(super) struct Framework {
@@ -31,7 +32,7 @@ pub(super) struct Setup {
     /// Name among the arguments of the server.
     pub(super) argument: &'static str,
     pub(super) is_on_redis: bool,
-    /// Whether the servers do not talk to each other. Only their emits are measured.
+    /// Whether the servers have no adapter. Only the CPU time of their emits is measured.
     pub(super) is_floor: bool,
     /// Target for the CPU time of the first setup beside this one.
     pub(super) cpu_target: Target,
@@ -53,7 +54,7 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
         flag: "--socket.io",
         folder: "benches/cluster/peers/socket-io",
         libraries: &["clients/node", "benches/cluster/peers/ws-server"],
-        server: |folder| interpreted(Path::new("node"), &folder.join("rooms.js")),
+        server: |folder| interpreted(Path::new("node"), &[NO_MEMORY_REDUCER], &folder.join("rooms.js")),
         dialect: Dialect::SocketIo,
         rate: 1000.0,
         warm_up_emits: 15_000,
@@ -63,10 +64,7 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
             Setup::redis("classic Redis adapter", "classic", Target::RatioAtMost(0.5)),
             Setup::redis("sharded Redis adapter", "sharded", Target::RatioAtMost(1.25)),
             Setup::switchboard("Switchboard, no targeted rooms", "untargeted"),
-            Setup {
-                is_floor: true,
-                ..Setup::redis("floor: no adapter, each emit to an own socket", "alone", Target::None)
-            },
+            Setup { is_floor: true, ..Setup::redis("floor: direct connections", "direct", Target::None) },
         ],
     },
     Framework {
@@ -74,7 +72,7 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
         flag: "--channels",
         folder: "benches/cluster/peers/channels",
         libraries: &[],
-        server: |folder| interpreted(&folder.join(".venv/bin/python"), &folder.join("server.py")),
+        server: |folder| interpreted(&folder.join(".venv/bin/python"), &[], &folder.join("server.py")),
         dialect: Dialect::OwnServer,
         rate: 300.0,
         warm_up_emits: 300,
@@ -87,8 +85,8 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
     },
 ];
 
-fn interpreted(interpreter: &Path, script: &Path) -> Command {
+fn interpreted(interpreter: &Path, flags: &[&str], script: &Path) -> Command {
     let mut command = Command::new(interpreter);
-    command.arg(script);
+    command.args(flags).arg(script);
     command
 }

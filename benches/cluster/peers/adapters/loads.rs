@@ -26,8 +26,8 @@ const JOIN_RATE: f64 = 1000.0;
 /// It counts towards the CPU time of a turn.
 const AFTERMATH: Duration = Duration::from_millis(100);
 
-/// Time after which a slow fleet ends its warm-up.
-const WARM_UP_MAX: Duration = Duration::from_secs(25);
+/// Time after which a slow fleet ends a turn of its warm-up.
+const WARM_UP_MAX: Duration = Duration::from_secs(5);
 
 /// Rooms that the sockets join.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,6 +19,9 @@ use loads::Rooms;
 const FEW: usize = 2;
 const MANY: usize = 10;
 
+/// Turns of the warm-up of emits. A Node process is slow for seconds after a long pause.
+const WARM_UP_ROUNDS: usize = 5;
+
 /// Rounds of each kind of join.
 const JOIN_ROUNDS: usize = 3;
 
@@ -27,7 +30,7 @@ const JOIN_ROUNDS: usize = 3;
 const HEARTBEAT_BYTES: f64 = 10.0;
 
 pub(crate) async fn run(table: &mut Table) {
-    let (rounds, turn_ms) = if has_flag("--quick") { (1, 500) } else { (5, 1000) };
+    let (rounds, turn_ms) = if has_flag("--quick") { (1, 500) } else { (9, 1000) };
     let plan = Plan { rounds, turn: Duration::from_millis(turn_ms), has_extras: false };
     let chosen = std::env::args().find_map(|argument| argument.strip_prefix("--servers=")?.parse().ok());
     let counts = chosen.map_or(vec![FEW, MANY], |count: usize| vec![count.clamp(FEW, MANY)]);
@@ -63,13 +66,13 @@ impl Entrant {
         } else {
             Backend::switchboard(&cluster).await
         };
+        let hosts: Vec<_> = (20..20 + count).map(|n| cluster.host(n)).collect();
         let server = |[host, port, backend]: [&str; 3]| {
             let mut command = (framework.server)(folder);
-            command.args([host, port, setup.argument, backend]);
+            command.args([host, port, setup.argument, backend]).env("HOSTS", hosts.join(","));
             command
         };
-        let hosts = (20..20 + count).map(|n| cluster.host(n)).collect();
-        let fleet = Fleet::start(setup.name, backend, hosts, framework.dialect, server).await;
+        let fleet = Fleet::start(setup.name, backend, hosts.clone(), framework.dialect, server).await;
         loads::join_user_rooms(&fleet).await;
         Some(Self { setup, fleet, _cluster: cluster })
     }
@@ -101,7 +104,8 @@ impl Comparison<'_> {
     async fn emits(&mut self) {
         let (Plan { rounds, turn, .. }, rate, count) = (self.plan, self.framework.rate, self.count);
         let warm_up = if rounds == 1 { 0 } else { self.framework.warm_up_emits * count as u64 };
-        self.in_turns("warm-up of emits", 1, async |fleet| loads::warm_up(fleet, warm_up, rate, turn).await).await;
+        let part = async |fleet: &Fleet| loads::warm_up(fleet, warm_up / WARM_UP_ROUNDS as u64, rate, turn).await;
+        self.in_turns("a turn of the warm-up of emits", rounds.min(WARM_UP_ROUNDS), part).await;
         let cpu_target = |peer: &Setup| if count == MANY { peer.cpu_target } else { Target::None };
 
         let [cpu, per_s] = self.in_turns("saturated", rounds, async |fleet| loads::saturated(fleet, turn).await).await;

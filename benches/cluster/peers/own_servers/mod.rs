@@ -35,7 +35,7 @@ const WARM_UP_PUSHES: u64 = 20_000;
 pub(crate) async fn run(table: &mut Table) {
     let Some(folder) = servers::packages("benches/cluster/peers/ws-server", &["clients/node"]) else { return };
     let is_quick = has_flag("--quick");
-    let (rounds, turn_ms, ttl_s, streams) = if is_quick { (1, 250, 3, 50) } else { (5, 1500, 30, 500) };
+    let (rounds, turn_ms, ttl_s, streams) = if is_quick { (1, 250, 3, 50) } else { (15, 1000, 30, 500) };
     let plan = Plan { rounds, turn: Duration::from_millis(turn_ms), has_extras: false };
     for count in [FEW, MANY] {
         compare(plan, &folder.join("server.js"), count, Duration::from_secs(ttl_s), table).await;
@@ -48,10 +48,11 @@ async fn compare(plan: Plan, script: &Path, count: usize, ttl: Duration, table: 
     let cluster = Cluster::start().await;
     let fleets = routers::start(&cluster, script, count, ttl).await;
     let warm_up = if plan.rounds == 1 { 1 } else { WARM_UP_PUSHES * count as u64 };
-    for fleet in &fleets {
-        let mut pushes = 0;
-        while pushes < warm_up {
-            pushes += Load::saturating(&fleet.addresses).run(plan.turn).await;
+    // In turns, because a Node process is slow for seconds after a long pause.
+    let mut pushes = vec![0; fleets.len()];
+    while pushes.iter().any(|pushes| *pushes < warm_up) {
+        for (fleet, pushes) in fleets.iter().zip(&mut pushes) {
+            *pushes += Load::saturating(&fleet.addresses).run(plan.turn).await;
             fleet.system.clients.settled().await;
         }
     }

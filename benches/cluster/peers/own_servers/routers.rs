@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use crate::peers::clients::Dialect;
 use crate::peers::commands::{command, users_at};
-use crate::peers::fleet::{Backend, Fleet};
+use crate::peers::fleet::{Backend, Fleet, NO_MEMORY_REDUCER};
 use crate::processes::Cluster;
 use crate::push::RATE;
 
@@ -32,7 +32,7 @@ pub(super) async fn start(cluster: &Cluster, script: &Path, count: usize, ttl: D
         let Some(backend) = backend else { continue };
         let server = |[host, port, backend]: [&str; 3]| {
             let mut command = Command::new(&node);
-            command.arg(script).args([host, port, router, backend, &ttl_ms]);
+            command.arg(NO_MEMORY_REDUCER).arg(script).args([host, port, router, backend, &ttl_ms]);
             command
         };
         let hosts = (first_host..first_host + count).map(|n| cluster.host(n)).collect();

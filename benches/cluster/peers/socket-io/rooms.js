@@ -1,12 +1,14 @@
 // Socket.IO server on one of four adapters, or on none. It joins its sockets to rooms and emits to
 // rooms on the commands of the benchmark, which arrive at the port of the clients.
-// Usage: node rooms.js HOST PORT targeted|untargeted|classic|sharded|alone BACKEND_ADDRESS
+// Usage: node rooms.js HOST PORT targeted|untargeted|classic|sharded|direct BACKEND_ADDRESS
+// `direct` takes the hosts of all servers from the variable HOSTS.
 
 import { readFileSync } from 'node:fs';
 
 import { Server } from 'socket.io';
 
 import { atRate, burst, createCommandServer, pace } from '../ws-server/load.js';
+import { direct } from './direct.js';
 import { redisAdapter } from './redis.js';
 
 /** @import { Socket } from 'socket.io' */
@@ -29,7 +31,7 @@ const userOf = (/** @type {{ handshake: Socket['handshake'] }} */ socket) => Str
 const roomOf = (socket, { name, shared }) => `room:${name}${shared ? '' : userOf(socket)}`;
 
 async function createAdapter() {
-  if (kind === 'alone') return undefined;
+  if (kind === 'direct') return undefined;
   if (kind === 'classic' || kind === 'sharded') return redisAdapter(kind, backend);
   const switchboard = await import('../../../../clients/node/src/socket-io/index.js');
   const targeted = kind === 'targeted' ? ['room:*'] : [];
@@ -38,8 +40,9 @@ async function createAdapter() {
 
 let lastId = 0;
 
-/** Receivers of all emits of a server that is alone. @type {string[]} */
-const ownUsers = [];
+/** @type {import('./direct.js').Emit} */
+const emitByAdapter = (room, message) => io.to(`room:${room}`).emit('message', message);
+const emit = kind === 'direct' ? direct(host, `${process.env.HOSTS}`.split(','), emitByAdapter) : emitByAdapter;
 
 const router = {
   /**
@@ -49,8 +52,7 @@ const router = {
    */
   async push(room, text) {
     const from = { id: 4711, name: 'Alice Example' };
-    if (kind === 'alone') room = ownUsers[lastId % ownUsers.length] ?? room;
-    io.to(`room:${room}`).emit('message', { id: ++lastId, room, from, text, sentAt: Date.now() });
+    emit(room, { id: ++lastId, room, from, text, sentAt: Date.now() });
   },
 };
 
@@ -87,5 +89,4 @@ const read = async () => Number(/rchar: (\d+)/.exec(readFileSync('/proc/self/io'
 const server = createCommandServer({ burst, pace, join, leave, read }, router);
 /** @type {Server} */
 const io = new Server(server, { transports: ['websocket'], adapter: await createAdapter() });
-if (kind === 'alone') io.on('connection', (socket) => ownUsers.push(userOf(socket)));
 server.listen(Number(port), host);
