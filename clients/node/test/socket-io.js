@@ -122,7 +122,7 @@ test('a targeted room is a topic with members, and its emits pass other servers 
   for (const client of clients) await client.got([['plain', 1]]);
 
   // Each delivery to a server has a result.
-  const deliveries = () => relay.frames.filter(({ body }) => body?.delivered !== undefined).length;
+  const deliveries = () => relay.frames.filter(({ body }) => body === 'written').length;
   await eventually(async () => {
     const before = deliveries();
     assert.equal((await sender.io.in(room).fetchSockets()).length, 2);

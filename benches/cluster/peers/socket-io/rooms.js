@@ -41,7 +41,7 @@ async function createAdapter() {
 let lastId = 0;
 
 /** @type {import('./direct.js').Emit} */
-const emitByAdapter = (room, message) => io.to(`room:${room}`).emit('message', message);
+const emitByAdapter = (room, message) => void io.to(`room:${room}`).emit('message', message);
 const emit = kind === 'direct' ? direct(host, `${process.env.HOSTS}`.split(','), emitByAdapter) : emitByAdapter;
 
 const router = {
