@@ -20,6 +20,7 @@ fn files(dir: &Path) -> Vec<PathBuf> {
     entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
 
+/// Needs a stopped node, because a running one renames and deletes files.
 fn is_on_disk(dir: &Path, secret: &str) -> bool {
     files(dir).iter().any(|file| contains(&std::fs::read(file).unwrap(), secret))
 }
@@ -63,18 +64,23 @@ async fn with_a_cluster_secret_no_backup_and_no_new_entry_contains_the_secret_of
     let stop = CancellationToken::new();
     let node = Node::start_on(settings.clone(), api, peer, stop.clone()).await.unwrap();
     register(&node, SECRETS[0]).await;
-    assert!(contains(&backup(&node).await, SECRETS[0]) && is_on_disk(data.path(), SECRETS[0]));
+    assert!(contains(&backup(&node).await, SECRETS[0]));
     stop.cancel();
     node.wait().await.unwrap();
+    assert!(is_on_disk(data.path(), SECRETS[0]));
 
     let secrets = Some(Arc::new(ClusterSecrets::read(&[file.path().to_owned()]).unwrap()));
     let [api, peer] = addresses.map(|address| async move { Listener::bind(&address).await.unwrap() });
     let settings = Settings { secrets, ..settings };
-    let node = Node::start_on(settings, api.await, peer.await, CancellationToken::new()).await.unwrap();
+    let stop = CancellationToken::new();
+    let node = Node::start_on(settings, api.await, peer.await, stop.clone()).await.unwrap();
     register(&node, SECRETS[1]).await;
     let begun = Instant::now();
     while contains(&backup(&node).await, SECRETS[0]) {
         assert!(begun.elapsed() < patience(), "the leader encrypts it");
     }
-    assert!(!contains(&backup(&node).await, SECRETS[1]) && !is_on_disk(data.path(), SECRETS[1]));
+    assert!(!contains(&backup(&node).await, SECRETS[1]));
+    stop.cancel();
+    node.wait().await.unwrap();
+    assert!(!is_on_disk(data.path(), SECRETS[1]));
 }

@@ -324,6 +324,8 @@ async fn planted_secrets_appear_in_no_log_answer_metric_or_file() {
     for api in cluster.apis() {
         caller.read_all(&api, &webhook).await;
     }
+    // A running node renames and deletes files.
+    cluster.nodes.get_mut(&1).unwrap().kill();
     search_files(&cluster, &secrets);
 }
 
