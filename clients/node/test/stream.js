@@ -104,6 +104,19 @@ test('pushes wait for the cluster in a bounded queue, and keep their order', LIM
   await eventually(() => assert.match(log.join(), /recovered/));
 });
 
+test('aborted pushes leave the queue long before their deadline', LIMIT, async (t) => {
+  const relay = Object.assign(await openRelay(t), { refuses: true });
+  const [{ registry }, caller] = [openRegistry(t, { apis: relay.url }), new AbortController()];
+  const large = { data: Buffer.alloc(20 * 2 ** 20) };
+  const aborted = registry.pushToUser('dee', large, { signal: caller.signal, deadlineMs: Infinity });
+  caller.abort('enough');
+  await assert.rejects(aborted, (reason) => reason === 'enough');
+  await eventually(async () => {
+    const result = await registry.pushToUser('dee', large, { deadlineMs: 1 });
+    assert.match(`${'error' in result && result.error}`, /deadline/);
+  });
+});
+
 test('a push whose response is lost is sent again, and written once', LIMIT, async (t) => {
   const eve = await connectClient(openRegistry(t).registry, 'eve');
   const relay = await openRelay(t);

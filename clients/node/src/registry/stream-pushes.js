@@ -160,7 +160,12 @@ export class StreamPushes {
    */
   #obey(own, signal) {
     const { resolve, reject } = own;
-    const abort = () => this.#settle(own) && reject(signal.reason);
+    const abort = () => {
+      if (!this.#settle(own)) return;
+      // The push still takes room in the queue, and may hold up a change of the stream.
+      this.#sweepBy(0);
+      reject(signal.reason);
+    };
     signal.addEventListener('abort', abort);
     own.resolve = (result) => (signal.removeEventListener('abort', abort), resolve(result));
     own.reject = (error) => (signal.removeEventListener('abort', abort), reject(error));
