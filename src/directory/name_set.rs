@@ -18,6 +18,9 @@ const BLOCK_BYTES_MAX: usize = 1024;
 /// Size below which a block joins the one before it.
 const BLOCK_BYTES_MIN: usize = BLOCK_BYTES_MAX / 4;
 
+/// Size at which a block of a sorted load is complete. The rest is room for later pairs.
+const BLOCK_BYTES_LOADED: usize = BLOCK_BYTES_MAX * 5 / 8;
+
 /// Name and number, in the order of the set.
 pub(super) type Key = (Arc<str>, u64);
 
@@ -152,6 +155,42 @@ impl NameSet {
     }
 }
 
+/// Set that is built from ascending pairs, without a search.
+#[derive(Debug, Default)]
+pub(super) struct SortedNames {
+    set: NameSet,
+    /// Last block and its bound, which the set lacks.
+    block: Vec<u8>,
+    bound: Key,
+}
+
+impl SortedNames {
+    /// Adds a pair that is above all others.
+    pub(super) fn push(&mut self, name: &Arc<str>, number: u64) {
+        if self.block.len() >= BLOCK_BYTES_LOADED {
+            self.close_block((Arc::clone(name), number));
+        }
+        put_text(&mut self.block, name);
+        put_varint(&mut self.block, number);
+        self.set.len += 1;
+    }
+
+    pub(super) fn finish(mut self) -> NameSet {
+        if !self.block.is_empty() {
+            self.close_block(Key::default());
+        }
+        self.set
+    }
+
+    fn close_block(&mut self, next_bound: Key) {
+        let mut block = Vec::new();
+        replace(&mut block, 0..0, &self.block);
+        self.block.clear();
+        self.set.bytes += block.len();
+        self.set.blocks.insert(std::mem::replace(&mut self.bound, next_bound), Arc::new(block));
+    }
+}
+
 /// Takes the upper half out of a block that is too large. Returns that half with its bound.
 fn split(block: &mut Vec<u8>) -> Option<(Key, Vec<u8>)> {
     if block.len() <= BLOCK_BYTES_MAX {
@@ -180,6 +219,12 @@ mod tests {
         let mut rng = fastrand::Rng::with_seed(52);
         let (mut set, mut model) = (NameSet::default(), BTreeSet::<Key>::new());
         for round in 0..12 {
+            if round % 3 == 0 {
+                let mut sorted = SortedNames::default();
+                model.iter().for_each(|(name, number)| sorted.push(name, *number));
+                set = sorted.finish();
+                set.check().unwrap();
+            }
             let (frozen, before) = (set.clone(), Vec::from_iter(model.iter().cloned()));
             for _ in 0..1500 {
                 let n = rng.usize(0..150);

@@ -46,6 +46,7 @@ use super::scope::Membership;
 use super::sessions::{BatchWindow, Incumbent, SessionState, UnreclaimedSession};
 use super::state::Directory;
 use super::streams::StoreChoice;
+use super::topic_map::SortedTopics;
 use super::users::hash_of;
 use super::webhooks::{FeedPlace, Registered};
 
@@ -311,6 +312,7 @@ struct SnapshotLoader {
     /// Hash of the user and location of every connection. The index is built from the sorted list
     /// at the end, because separate insertions would take most of the reading time.
     index: Vec<(u64, Location)>,
+    topics: SortedTopics,
 }
 
 impl SnapshotLoader {
@@ -377,7 +379,7 @@ impl SnapshotLoader {
                 ascends(state.involved.get_max().map(|(last, _)| last), &id)?;
                 state.involved.insert(id, involved);
             }
-            Record::Topic { topic, epoch } => self.take_topic(&topic, epoch)?,
+            Record::Topic { topic, epoch } => self.take_topic(topic, epoch)?,
             Record::App { app, posted } => self.take_app(app, posted)?,
             Record::Membership { topic, epoch } => self.take_membership(&topic, epoch)?,
             of_outbox @ (Record::Outbox { .. } | Record::Receiver { .. } | Record::Waiting { .. }) => {
@@ -504,15 +506,16 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn take_topic(&mut self, topic: &Arc<str>, epoch: Epoch) -> Result<(), &'static str> {
+    fn take_topic(&mut self, topic: Arc<str>, epoch: Epoch) -> Result<(), &'static str> {
         let state = &mut self.state;
-        ascends(state.topics.last().as_ref(), &(topic, epoch))?;
+        if !self.topics.push(topic, epoch) {
+            return Err("records are out of order");
+        }
         if let Some(alive) = state.sessions.get_mut(&epoch) {
             Arc::make_mut(alive).topics += 1;
         } else if !state.ended.contains_key(&epoch) {
             return Err("a topic has no session");
         }
-        state.topics.insert(topic, epoch);
         Ok(())
     }
 
@@ -525,6 +528,7 @@ impl SnapshotLoader {
     }
 
     fn take_end(&mut self, records: u64) -> Result<(), &'static str> {
+        self.state.topics = std::mem::take(&mut self.topics).finish();
         let state = &self.state;
         if records != self.records {
             return Err("records are missing");

@@ -1,11 +1,12 @@
 //! Pairs of topic and session, without the rules of the state machine.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 
 use super::ids::Epoch;
-use super::name_set::{Key, NameSet};
+use super::name_set::{Key, NameSet, SortedNames};
 use super::read::Topic;
 use super::scope::app_of;
 
@@ -29,15 +30,20 @@ impl TopicMap {
     pub fn insert(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
         let added = self.by_session.entry(epoch).or_default().insert(&(Arc::clone(topic), 0));
         if added {
-            let is_new = self.sessions(topic).next().is_none();
-            self.count += u64::from(is_new);
-            if is_new && let Some(app) = app_of(topic) {
-                *self.app_counts.entry(app.into()).or_default() += 1;
+            if self.sessions(topic).next().is_none() {
+                self.count_new(topic);
             }
             self.by_topic.insert(&(Arc::clone(topic), epoch));
             self.unpacked.take();
         }
         added
+    }
+
+    fn count_new(&mut self, topic: &str) {
+        self.count += 1;
+        if let Some(app) = app_of(topic) {
+            *self.app_counts.entry(app.into()).or_default() += 1;
+        }
     }
 
     /// Removes a topic from a session. Returns whether the session had it.
@@ -141,5 +147,37 @@ impl TopicMap {
             return Ok(());
         }
         Err(format!("topics and sessions differ: {} and {} pairs", self.by_topic.len(), mirrored.len()))
+    }
+}
+
+/// Map that is built from pairs in the order of topics and sessions, as a snapshot has them.
+#[derive(Debug, Default)]
+pub(super) struct SortedTopics {
+    /// Map that has only the counts so far.
+    map: TopicMap,
+    by_topic: SortedNames,
+    by_session: BTreeMap<Epoch, SortedNames>,
+    last: Option<Key>,
+}
+
+impl SortedTopics {
+    /// Adds a pair. Returns `false` for one that is not above all others.
+    pub(super) fn push(&mut self, topic: Arc<str>, epoch: Epoch) -> bool {
+        let pair = (topic, epoch);
+        if self.last.as_ref() >= Some(&pair) {
+            return false;
+        }
+        if self.last.as_ref().is_none_or(|(last, _)| *last != pair.0) {
+            self.map.count_new(&pair.0);
+        }
+        self.by_topic.push(&pair.0, epoch);
+        self.by_session.entry(epoch).or_default().push(&pair.0, 0);
+        self.last = Some(pair);
+        true
+    }
+
+    pub(super) fn finish(self) -> TopicMap {
+        let by_session = self.by_session.into_iter().map(|(epoch, topics)| (epoch, topics.finish())).collect();
+        TopicMap { by_topic: self.by_topic.finish(), by_session, ..self.map }
     }
 }
