@@ -124,15 +124,17 @@ impl<'a> AttachedStream<'a> {
     async fn run(&self, sink: &mut SplitSink<Socket, Message>, source: &mut SplitStream<Socket>) -> End {
         let Peer { api, caller, stop, .. } = self.peer;
         let pushes = Pushes::new(self.peer, self.stream(), &self.process);
-        tokio::select! {
-            end = self.read(source, &pushes) => end,
-            end = self.write(sink) => end,
-            end = self.beat(&pushes) => end,
-            never = self.tick() => match never {},
-            never = pushes.run() => match never {},
-            () = access::end_of_key(Arc::clone(&api.backend), caller.clone()) => End::Unauthorized,
-            () = stop.cancelled() => End::Stopping,
-        }
+        // A `select!` would poll all parts for each frame.
+        let mut parts = FuturesUnordered::from_iter([
+            self.read(source, &pushes).boxed(),
+            self.write(sink).boxed(),
+            self.beat(&pushes).boxed(),
+            self.tick().map(|never| match never {}).boxed(),
+            pushes.run().map(|never| match never {}).boxed(),
+            access::end_of_key(Arc::clone(&api.backend), caller.clone()).map(|()| End::Unauthorized).boxed(),
+            stop.cancelled().map(|()| End::Stopping).boxed(),
+        ]);
+        parts.next().await.expect("the list has parts")
     }
 
     async fn read(&self, source: &mut SplitStream<Socket>, pushes: &Pushes<'_>) -> End {

@@ -19,7 +19,10 @@ const REFUSAL_BYTES_MAX = 16_384;
 const ARRAY_LENGTH_MAX = 21_000;
 
 /** Limits of the results that wait, because their senders do not. */
-const UNHURRIED_MAX = { ms: 50, results: 128 };
+const UNHURRIED_MAX = { ms: 100, results: 128 };
+
+/** Wait after which these results join a write that happens anyway. */
+const JOIN_AFTER_MS = 70;
 
 /** Room for the fields of a frame around its body. */
 export const ENVELOPE_BYTES = 64;
@@ -73,6 +76,7 @@ export class Stream {
   #unhurried = [];
   /** @type {NodeJS.Timeout | undefined} */
   #unhurriedTimer;
+  #unhurriedSince = 0;
   #quietChecks = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #watchdog;
@@ -230,7 +234,10 @@ export class Stream {
     const frame = `{"type":"result","re":${seq},"body":${text}}`;
     if (!mayWait) this.#send(frame);
     else if (this.#unhurried.push(frame) >= UNHURRIED_MAX.results) this.#hurry();
-    else this.#unhurriedTimer ??= setTimeout(this.#hurry, UNHURRIED_MAX.ms);
+    else if (!this.#unhurriedTimer) {
+      this.#unhurriedTimer = setTimeout(this.#hurry, UNHURRIED_MAX.ms);
+      this.#unhurriedSince = performance.now();
+    }
   }
 
   #hurry = () => {
@@ -264,6 +271,7 @@ export class Stream {
 
   #flush = () => {
     if (this.isClosed) return;
+    if (this.#unhurriedTimer && performance.now() - this.#unhurriedSince >= JOIN_AFTER_MS) this.#hurry();
     if (this.#received > this.#acknowledged) this.#send(`{"type":"ack","seq":${this.#received}}`);
     this.#acknowledged = this.#received;
     this.#sendGathered();
