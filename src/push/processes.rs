@@ -3,13 +3,18 @@
 //! The view is fresh enough for every topic of such a push, so each process gets one attempt. The
 //! next batch of the sender follows as soon as this one has entered its links, and the results can
 //! take their time.
+//!
+//! The payload of a split push is a list with one element for each topic. A process gets the list
+//! of the elements of its topics, so many small messages cost one delivery for each process.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use switchboard_directory::{Epoch, Revision, Session};
-use switchboard_wire::delivery::{Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryResult, Recipients};
+use switchboard_wire::delivery::{
+    Batch, BroadcastFilter, BroadcastTotals, Delivery, DeliveryResult, Message, Payload, Recipients,
+};
 use tokio::time::sleep;
 
 use crate::request::{Processes, PushRefused, PushReport, PushRequest, PushResult, Target};
@@ -29,6 +34,14 @@ struct Receivers {
     places: Batch<(Epoch, usize)>,
     /// Whether the sender has one of the topics itself.
     has_sender: bool,
+}
+
+/// Part of a push that one process gets.
+#[derive(Debug)]
+struct Share {
+    session: Arc<Session>,
+    /// Indexes of its elements in a split push. Without any it gets the whole payload.
+    indexes: Vec<usize>,
 }
 
 impl<V: View, L: Local> Router<V, L> {
@@ -74,20 +87,19 @@ impl<V: View, L: Local> Router<V, L> {
             let mut of_topics: Batch<_> = found.by_ref().take(processes.named(finds_fallback).count()).collect();
             let fallback = (of_topics.len() > topics.len()).then(|| of_topics.pop()).flatten();
             let fallback = fallback.filter(|_| lacks_joins || of_topics.iter().any(|of| !of.is_exact));
-            // The processes of the fallback stand in for those of unknown topics.
-            of_topics.retain(|of| of.is_exact || fallback.is_none());
-            let more_topics = processes.named(fallback.is_some()).cloned().collect();
-            let sessions = of_topics.into_iter().chain(fallback).flat_map(|of| of.sessions);
-            let mut sessions: BTreeMap<_, _> = sessions.filter(|(_, session)| session.attachment.is_some()).collect();
-            let is_sender = |_: &Epoch, of: &mut Arc<Session>| {
+            let whole = filter_of(processes.named(fallback.is_some()));
+            let mut sessions = shares_of(processes, of_topics, fallback);
+            let is_sender = |_: &Epoch, Share { session: of, .. }: &mut Share| {
                 sender.as_ref().is_some_and(|(name, nonce)| (name, nonce) == (&of.gateway, &of.nonce))
             };
             let has_sender = sessions.extract_if(.., is_sender).count() > 0;
-            let filter = Arc::new(BroadcastFilter { more_topics, is_for_process: true, ..BroadcastFilter::default() });
-            let add = |(epoch, session): (Epoch, Arc<Session>)| {
+            let add = |(epoch, Share { session, indexes }): (Epoch, Share)| {
+                let (message, filter) = match indexes.is_empty() || indexes.len() == topics.len() {
+                    true => (Arc::clone(message), Arc::clone(&whole)),
+                    false => (processes.part(message, &indexes), filter_of(indexes.iter().map(|at| &topics[*at]))),
+                };
                 let deliveries = &mut GatewayBatch::of(&mut batches, epoch, &session).deliveries;
-                let to = Recipients::Broadcast(Arc::clone(&filter));
-                deliveries.push(Delivery { message: Arc::clone(message), to, resolved, granted: 0 });
+                deliveries.push(Delivery { message, to: Recipients::Broadcast(filter), resolved, granted: 0 });
                 (epoch, deliveries.len() - 1)
             };
             Receivers { places: sessions.into_iter().map(add).collect(), has_sender }
@@ -106,6 +118,43 @@ impl Processes {
     fn named(&self, with_fallback: bool) -> impl Iterator<Item = &Arc<str>> {
         self.topics.iter().chain(self.fallback.as_ref().filter(|_| with_fallback))
     }
+
+    /// Copy of the message of a split push with some of its elements.
+    fn part(&self, message: &Message, indexes: &[usize]) -> Arc<Message> {
+        let elements = indexes.iter().map(|index| &self.elements[*index]);
+        let mut list = Vec::with_capacity(elements.clone().map(|element| element.len() + 1).sum::<usize>() + 1);
+        for element in elements {
+            list.push(if list.is_empty() { b'[' } else { b',' });
+            list.extend_from_slice(element);
+        }
+        list.push(b']');
+        Arc::new(Message { data: Payload::Json(list.into()), ..message.clone() })
+    }
+}
+
+/// Share of each process. Those of the fallback stand in for those of unknown topics, so they get
+/// everything.
+fn shares_of(
+    processes: &Processes,
+    of_topics: Batch<TopicSessions>,
+    fallback: Option<TopicSessions>,
+) -> BTreeMap<Epoch, Share> {
+    let attached = |of: TopicSessions| of.sessions.into_iter().filter(|(_, session)| session.attachment.is_some());
+    let (mut shares, whole) = (BTreeMap::new(), |session| Share { session, indexes: Vec::new() });
+    for (index, of) in of_topics.into_iter().enumerate().filter(|(_, of)| of.is_exact || fallback.is_none()) {
+        for (epoch, session) in attached(of) {
+            let share = shares.entry(epoch).or_insert_with(|| whole(session));
+            share.indexes.extend((!processes.elements.is_empty()).then_some(index));
+        }
+    }
+    shares.extend(fallback.into_iter().flat_map(attached).map(|(epoch, session)| (epoch, whole(session))));
+    shares
+}
+
+/// Recipients at a process. A notice of the loss names these topics.
+fn filter_of<'a>(topics: impl Iterator<Item = &'a Arc<str>>) -> Arc<BroadcastFilter> {
+    let more_topics = topics.cloned().collect();
+    Arc::new(BroadcastFilter { more_topics, is_for_process: true, ..BroadcastFilter::default() })
 }
 
 /// Totals of one push. A process without a listener is not among its `sessions`.

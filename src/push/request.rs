@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use switchboard_directory::{ConnectionId, Epoch, Revision};
 use switchboard_wire::delivery::{Batch, BroadcastTotals, Message, Receipt};
 use switchboard_wire::peer::{Ack, Who};
@@ -111,8 +112,10 @@ pub enum Target {
 /// Processes behind topics.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Processes {
-    /// Different topics.
+    /// Topics, which are different unless the push is split.
     pub topics: Arc<[Arc<str>]>,
+    /// For a split push: the element of its payload for each topic, as JSON. Otherwise empty.
+    pub elements: Vec<Bytes>,
     /// Further topic during and just after an outage, when the directory lacks the latest joins.
     pub fallback: Option<Arc<str>>,
     /// Name and nonce of the process that gets no copy, in any of its sessions.

@@ -171,6 +171,24 @@ test('a burst, large messages and odd values arrive in order, also from an emitt
   assert.deepEqual(sender.log.filter((line) => !line.includes('no answer from')), []);
 });
 
+test('the emits of one turn share few pushes, and each client gets its own in order', LIMIT, async (t) => {
+  const relay = await openRelay(t);
+  const [sender, ...homes] = await Promise.all([openServer(t, { apis: relay.url }), openServer(t), openServer(t)]);
+  const rooms = homes.map(() => `t:${randomUUID()}`);
+  const clients = await Promise.all(homes.map(({ url }, n) => connect(t, url, { rooms: [rooms[n]] })));
+  await connect(t, sender.url);
+  // A run for one room, both rooms at once, and everybody come between the single rooms.
+  const roomsOf = (/** @type {number} */ n) => (n === 300 ? rooms : n === 400 ? [] : [rooms[n < 5 ? 0 : n % 2] ?? '']);
+  for (const n of range(600)) sender.io.to(roomsOf(n)).emit('n', n);
+  for (const [index, client] of clients.entries()) {
+    const isOwn = (/** @type {number} */ n) => n === 400 || roomsOf(n).includes(rooms[index] ?? '');
+    await client.got(range(600).filter(isOwn).map((n) => ['n', n]));
+  }
+  const pushes = relay.frames.filter(({ body }) => body?.data?.[0]?.kind === 'emit');
+  const sizes = new Map(pushes.map(({ body }) => [body.idempotency_key, body.data.length]));
+  assert.deepEqual([...sizes.values()], [256, 44, 1, 256, 43]);
+});
+
 test('a namespace that closes during an admission is opened again', LIMIT, async (t) => {
   /** @type {() => void} */
   let admit = () => {};

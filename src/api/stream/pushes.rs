@@ -14,6 +14,7 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use switchboard_deadline::Deadline;
@@ -111,14 +112,14 @@ impl<'a> Pushes<'a> {
         if let Some(payload) = &frame.payload {
             push.data_b64 = Some(Text(STANDARD.encode(payload).into()));
         }
-        let address = self.address_of(&push)?;
+        let address = self.address_of(&push, push.elements(&frame.json)?)?;
         let body = PushBody { rate_per_s: push.rate_per_s, ..push.into_body() };
         body.check_size(&api.limits)?;
         Ok(caller.sends(body.request(&frame.json, address, &caller.tenant, &api.limits)?))
     }
 
     /// Target of a push, and the id that the route of this target would give it.
-    fn address_of(&self, push: &StreamPush<'_>) -> Result<(Target, PushId), Error> {
+    fn address_of(&self, push: &StreamPush<'_>, elements: Vec<Bytes>) -> Result<(Target, PushId), Error> {
         let (tenant, key) = (&self.peer.caller.tenant, push.idempotency_key.as_deref().map(str::as_bytes));
         let one_receiver = || {
             Error::bad_request("user, connection, topic, topics, session, sessions_of, all: a push names exactly one")
@@ -128,7 +129,7 @@ impl<'a> Pushes<'a> {
         };
         match (&push.user, &push.connection, &push.topic, &push.topics, &push.session, push.all) {
             (None, None, None, None, None, false) if let Some(names) = &push.sessions_of => {
-                targets::processes(tenant, (names, push.fallback.as_deref()), Some(self.process.clone()), key)
+                targets::processes(tenant, (names, push.fallback.as_deref()), elements, Some(self.process.clone()), key)
             }
             _ if push.sessions_of.is_some() => Err(one_receiver()),
             (Some(user), None, None, None, None, false) => named("user", tenant.user(user)?, Target::User),

@@ -6,7 +6,9 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use switchboard_directory::{ConnectionId, Release};
 use switchboard_wire::call::{Call, CallOutcome, Interruption, Obstacle};
-use switchboard_wire::delivery::{Batch, Delivery, DeliveryFailure, DeliveryResult, Receipt, Recipients};
+use switchboard_wire::delivery::{
+    Batch, BroadcastTotals, Delivery, DeliveryFailure, DeliveryResult, Receipt, Recipients,
+};
 use switchboard_wire::http::{ReleaseBody, ReleaseRequest};
 use switchboard_wire::peer::TargetStatus;
 use switchboard_wire::trace::Trace;
@@ -51,7 +53,7 @@ impl EnteredDeliveries {
 fn all_written(delivery: &Delivery) -> DeliveryResult {
     match &delivery.to {
         Recipients::Broadcast(filter) if filter.is_for_process => {
-            result_of(delivery, br#"{"delivered":1}"#).expect("this is an answer to a broadcast")
+            BroadcastTotals { delivered: 1, ..BroadcastTotals::default() }.into()
         }
         Recipients::Broadcast(_) => DeliveryFailure::NoAnswer.into(),
         _ => delivery.connections().iter().map(|id| Receipt::new(*id, TargetStatus::Written)).collect(),

@@ -80,6 +80,52 @@ async fn pushes_follow_each_other_in_order_without_results_and_a_loss_names_thei
     assert_eq!(next.take().await["missed"]["topics"][0], "a");
 }
 
+fn split(topics: &[&str], data: &Value) -> Value {
+    json!({
+        "sessions_of": topics, "fallback": "base", "split": true, "data": data, "ack": "none", "timeout_ms": LONG_MS,
+    })
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_split_push_gives_each_process_the_elements_of_its_topics() {
+    let cluster = Cluster::start(1, 2).await;
+    let mut sender = start(&cluster, ("gw-1", "sender"), &["a", "own"]).await;
+    let mut near = start(&cluster, ("gw-1", "near"), &["a"]).await;
+    let mut far = start(&cluster, ("gw-2", "far"), &["a", "b"]).await;
+    let data = json!([{ "text": "],\"" }, [1, 2], null, 3, "é"]);
+    sender.begin("push", split(&["a", "b", "own", "none", "a"], &data)).await;
+    assert_eq!(near.take().await["data"], json!([data[0], "é"]));
+    assert_eq!(far.take().await["data"], json!([data[0], [1, 2], "é"]));
+    assert_eq!(sender.frame("response").await["body"]["delivered"], 2);
+
+    let longest = json!(Vec::from_iter(0..256));
+    for wrong in [
+        json!({ "data": [1] }),
+        json!({ "data": "ab" }),
+        json!({ "data": null }),
+        json!({ "ack": "written" }),
+        json!({ "sessions_of": ["a", ""] }),
+        json!({ "sessions_of": [], "data": [] }),
+        json!({ "sessions_of": vec!["a"; 257], "data": vec![0; 257] }),
+        json!({ "sessions_of": null, "topics": ["a", "b"] }),
+    ] {
+        let mut body = split(&["a", "b"], &json!([1, 2]));
+        body.as_object_mut().unwrap().extend(wrong.as_object().unwrap().clone());
+        assert_eq!(sender.request("push", body).await.0, 400, "{wrong}");
+    }
+    sender.begin("push", split(&["b"; 256], &longest)).await;
+    assert_eq!(far.take().await["data"], longest);
+    sender.frame("response").await;
+
+    sender.begin("push", split(&["b", "a"], &json!([1, 2]))).await;
+    assert_eq!(far.take().await["data"], json!([1, 2]));
+    assert_eq!(near.frame("deliver").await["body"]["data"], json!([2]));
+    let mut next = near.moved(&cluster, "gw-2", ("near", 2)).await;
+    drop(near);
+    assert_eq!(sender.frame("response").await["body"]["unanswered"], json!(["near"]));
+    assert_eq!(next.take().await["missed"]["topics"], json!(["a"]));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_the_processes_of_the_fallback_get_the_push() {
     let mut cluster = Cluster::start(1, 0).await;
@@ -95,6 +141,9 @@ async fn without_a_majority_the_processes_of_the_fallback_get_the_push() {
     assert_eq!(receiver.take().await["data"], 1);
     let body = sender.frame("response").await["body"].take();
     assert_eq!((&body["delivered"], &body["stale"]), (&json!(1), &json!(true)));
+    sender.begin("push", split(&["base", "new"], &json!([1, 2]))).await;
+    assert_eq!(receiver.take().await["data"], json!([1, 2]));
+    sender.frame("response").await;
     assert_eq!(sender.request("push", json!({ "sessions_of": ["new"], "data": 2 })).await.0, 503);
 }
 

@@ -156,7 +156,8 @@ export class Emitter extends EmitterOperator {
     checkNames(settings, NAMES.emitter);
     const { apis, key, app, ca, targeted, onError } = settings;
     const cluster = new Cluster({ apis, key, app, ca });
-    const transport = { send: post.bind(undefined, cluster), parcelsMax: 100, bytesMax: 2 ** 20, overlaps: false };
+    const send = post.bind(undefined, cluster);
+    const transport = { send, parcelsMax: 100, bytesMax: 2 ** 20, overlaps: false, splits: false };
     const outbox = new Outbox(transport, new Log(onError).error, false);
     super({ cluster, routes: new Routes(targeted), outbox }, { nsp: '/' });
   }

@@ -62,7 +62,7 @@ export class Hub {
     this.registry = new Registry({ ...ofRegistry, onMessage: (push) => this.#receive(push) });
     this.internals = internalsOf(this.registry);
     const send = this.#transmit.bind(this);
-    const transport = { send, parcelsMax: 2048, bytesMax: 8 * 2 ** 20, overlaps: true };
+    const transport = { send, parcelsMax: 2048, bytesMax: 8 * 2 ** 20, overlaps: true, splits: true };
     this.#outbox = new Outbox(transport, this.internals.log.error, true);
     const exchange = () => this.ask([BASE], this.#patterns('patterns'));
     this.#agreement = new Agreement(this.routes, { exchange, isGone: (session) => this.#isGone(session) });
@@ -236,7 +236,8 @@ export class Hub {
    */
   #transmit(parcels, settle) {
     for (const parcel of parcels) {
-      const fields = fieldsOf(parcel.topics) + (parcel.onReceipt ? '' : ',"ack":"none"');
+      const { topics, splitTo, onReceipt } = parcel;
+      const fields = fieldsOf(splitTo ?? topics) + (onReceipt ? '' : ',"ack":"none"') + (splitTo ? ',"split":true' : '');
       const push = new EncodedPush(fields, `[${parcel.text}]`);
       const pushed = this.isClosed ? Promise.reject(closed()) : this.internals.push(push);
       pushed.then(

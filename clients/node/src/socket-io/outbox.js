@@ -2,6 +2,7 @@
 import { DEADLINE_MS } from '../cluster.js';
 import { SwitchboardError } from '../errors.js';
 import { PART_BYTES, split } from './parts.js';
+import { TOPICS_MAX } from './routes.js';
 
 /** @import { PushResult, Refused } from '../pushes.js' */
 
@@ -15,9 +16,10 @@ const OVERHEAD = 128;
 const REPORT_EVERY_MS = 1000;
 
 /**
- * Push with one or more messages for the same topics.
+ * Push with one or more messages.
  * @typedef {object} Parcel
- * @property {readonly string[]} topics
+ * @property {readonly string[]} topics of its first message, and of all unless it is split
+ * @property {string[] | undefined} splitTo topic of each message, if the cluster splits the push
  * @property {string} text messages, with commas between them
  * @property {number} bytes
  * @property {number} messages number of those whose loss nobody else reports
@@ -39,6 +41,7 @@ const REPORT_EVERY_MS = 1000;
  * @property {number} parcelsMax most parcels in flight
  * @property {number} bytesMax size in flight from which parcels wait
  * @property {boolean} overlaps whether a `send` may begin before the earlier ones are settled
+ * @property {boolean} splits whether a parcel may have messages for different topics
  */
 
 export class Outbox {
@@ -142,7 +145,7 @@ export class Outbox {
    */
   #queue(topics, text, bytes, onReceipt) {
     const last = this.#last;
-    if (last && !onReceipt && last.bytes + bytes < PART_BYTES && isSame(last.topics, topics)) {
+    if (last && !onReceipt && last.bytes + bytes < PART_BYTES && this.#extend(last, topics)) {
       last.text += `,${text}`;
       last.bytes += bytes + 1;
       last.messages++;
@@ -150,13 +153,27 @@ export class Outbox {
       return;
     }
     const [since, messages] = [performance.now(), onReceipt ? 0 : 1];
-    this.#last = { topics, text, bytes: bytes + OVERHEAD, messages, since, onReceipt, next: undefined };
+    this.#last = { topics, splitTo: undefined, text, bytes: bytes + OVERHEAD, messages, since, onReceipt, next: undefined };
     if (last) last.next = this.#last;
     else this.#first = this.#last;
     this.#waitingBytes += bytes + OVERHEAD;
     if (this.#isDue) return;
     this.#isDue = true;
     process.nextTick(this.#pump);
+  }
+
+  /**
+   * Addresses a further message of a parcel.
+   * @param {Parcel} parcel
+   * @param {readonly string[]} topics
+   * @returns {boolean} false if the message needs a parcel of its own
+   */
+  #extend(parcel, topics) {
+    if (!parcel.splitTo && isSame(parcel.topics, topics)) return true;
+    if (!this.#transport.splits || parcel.onReceipt || parcel.messages >= TOPICS_MAX) return false;
+    if (topics.length !== 1 || parcel.topics.length !== 1) return false;
+    (parcel.splitTo ??= Array(parcel.messages).fill(parcel.topics[0])).push(...topics);
+    return true;
   }
 
   #take() {

@@ -7,8 +7,10 @@ import { EVENT } from './messages.js';
 /** Topic of all servers, and of the main namespace. */
 export const BASE = '$socket.io';
 
-/** Limits of a push: topics in its list, and bytes of a topic. */
-const [TOPICS_MAX, TOPIC_BYTES_MAX] = [256, 128];
+/** Most topics in the list of a push. */
+export const TOPICS_MAX = 256;
+
+const TOPIC_BYTES_MAX = 128;
 
 /** Time after which a join is confirmed, or its socket is told that it may have missed emits. */
 export const JOIN_WITHIN_MS = 3500;

@@ -108,7 +108,7 @@ fn address_of(item: &PushItem<'_>, id: Option<PushId>, caller: &Caller, api: &Ap
     let target = match (&item.user, &item.connection, &item.topic) {
         // Earlier releases ignore the field beside another receiver.
         (None, None, None) if let Some(names) = &item.sessions_of => {
-            let (target, own) = processes(&caller.tenant, (names, item.fallback.as_deref()), None, key)?;
+            let (target, own) = processes(&caller.tenant, (names, item.fallback.as_deref()), Vec::new(), None, key)?;
             return Ok((target, id.unwrap_or(own)));
         }
         (Some(user), None, None) => Target::User(caller.tenant.user(user)?),

@@ -162,6 +162,9 @@ body! {
         /// With `sessions_of`: further topic during and just after an outage.
         #[serde(borrow)]
         pub(crate) fallback: Option<Text<'a>>,
+        /// With `sessions_of`: whether `data` has one element for each name.
+        #[serde(default)]
+        pub(crate) split: bool,
         /// Whether the push goes to every connection.
         #[serde(default)]
         pub(crate) all: bool,
@@ -190,6 +193,25 @@ pub(super) struct PushBatch<'a> {
 /// Reads a field whose `null` is a value like any other.
 fn present<'de, D: Deserializer<'de>>(from: D) -> Result<Option<&'de RawValue>, D::Error> {
     Deserialize::deserialize(from).map(Some)
+}
+
+impl StreamPush<'_> {
+    /// Elements of the payload of a split push, which was parsed from `source`. Other pushes have
+    /// none.
+    pub(crate) fn elements(&self, source: &Bytes) -> Result<Vec<Bytes>, Error> {
+        if !self.split {
+            return Ok(Vec::new());
+        }
+        // A repeated push can find other topics, and a process that checks it would refuse it.
+        let names = self.sessions_of.as_ref().filter(|_| self.ack == Ack::None);
+        let names = names.ok_or_else(|| Error::bad_request("split: only with `sessions_of`, and ack `none`"))?;
+        match self.data.map(|data| serde_json::from_str::<Vec<&RawValue>>(data.get())) {
+            Some(Ok(list)) if list.len() == names.len() => {
+                Ok(list.iter().map(|element| source.slice_ref(element.get().as_bytes())).collect())
+            }
+            _ => Err(Error::bad_request("data: a split push has a list with one element for each of `sessions_of`")),
+        }
+    }
 }
 
 impl PushBody<'_> {

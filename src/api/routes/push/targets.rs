@@ -6,6 +6,7 @@ use std::sync::Arc;
 use axum::extract::{Request, State};
 use axum::handler::Handler;
 use axum::response::Response;
+use bytes::Bytes;
 use switchboard_directory::limits::OP_TOPICS_MAX;
 use switchboard_directory::{Epoch, Role};
 use switchboard_push::view::{LINEARIZE_MAX, View};
@@ -65,9 +66,7 @@ async fn to_topics(State(api): State<Api>, caller: Caller, query: Query, request
 
 /// Checks a list of topics, and returns their stored names in order, each once.
 pub(crate) fn topics(tenant: &Tenant, (field, names): (&str, &[String])) -> Result<Arc<[Arc<str>]>, Error> {
-    if !(1..=OP_TOPICS_MAX).contains(&names.len()) {
-        return Err(Error::bad_request(format!("{field}: {} names; 1 to {OP_TOPICS_MAX} are allowed", names.len())));
-    }
+    check_count((field, names))?;
     if let [name] = names {
         return Ok([tenant.topic(name)?].into());
     }
@@ -75,22 +74,34 @@ pub(crate) fn topics(tenant: &Tenant, (field, names): (&str, &[String])) -> Resu
     Ok(tenant.topics(names)?.into_iter().filter(|topic| met.insert(Arc::clone(topic))).collect())
 }
 
+fn check_count((field, names): (&str, &[String])) -> Result<(), Error> {
+    if (1..=OP_TOPICS_MAX).contains(&names.len()) {
+        return Ok(());
+    }
+    Err(Error::bad_request(format!("{field}: {} names; 1 to {OP_TOPICS_MAX} are allowed", names.len())))
+}
+
 /// Id of a push to these topics.
 pub(crate) fn id_of_list(key: Option<&[u8]>, topics: &[Arc<str>]) -> Result<PushId, Error> {
     PushId::new(key, &["topics"].into_iter().chain(topics.iter().map(|topic| &**topic)).collect::<Vec<_>>())
 }
 
-/// Target of a push to the processes behind topics, and its id for an idempotency key.
+/// Target of a push to the processes behind topics, and its id for an idempotency key. A split push
+/// has one of the `elements` for each name.
 pub(crate) fn processes(
     tenant: &Tenant,
     (names, fallback): (&[String], Option<&str>),
+    elements: Vec<Bytes>,
     sender: Option<(Arc<str>, Arc<str>)>,
     key: Option<&[u8]>,
 ) -> Result<(Target, PushId), Error> {
-    let topics = topics(tenant, ("sessions_of", names))?;
+    let topics = match elements.is_empty() {
+        true => topics(tenant, ("sessions_of", names))?,
+        false => check_count(("sessions_of", names)).and_then(|()| tenant.topics(names))?.into(),
+    };
     let id = PushId::new(key, &["sessions_of", &topics[0]])?;
     let fallback = fallback.map(|topic| tenant.topic(topic)).transpose()?;
-    Ok((Target::Processes(Arc::new(Processes { topics, fallback, sender })), id))
+    Ok((Target::Processes(Arc::new(Processes { topics, elements, fallback, sender })), id))
 }
 
 /// `POST /v1/sessions/{session}/push`
