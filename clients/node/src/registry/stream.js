@@ -24,6 +24,12 @@ const UNHURRIED_MAX = { ms: 100, results: 128 };
 /** Wait after which these results join a write that happens anyway. */
 const JOIN_AFTER_MS = 70;
 
+/** Pause after which a frame does not wait for the end of the turn of the event loop. */
+const QUIET_MS = 5;
+
+/** Options of `ws` for a text in a buffer, which it writes in one piece with its header. */
+const AS_TEXT = { binary: false };
+
 /** Room for the fields of a frame around its body. */
 export const ENVELOPE_BYTES = 64;
 
@@ -68,6 +74,9 @@ export class Stream {
   #cancellable = new Map();
   #received = 0;
   #acknowledged = 0;
+  #isFlushDue = false;
+  /** Time of the first frame of the latest write. */
+  #dueSince = 0;
   #isCorked = false;
   /** Frames for the next message, with commas between them. */
   #gathered = '';
@@ -142,8 +151,7 @@ export class Stream {
     this.#hurry();
     this.isClosed = true;
     clearInterval(this.#watchdog);
-    this.#sendGathered();
-    if (this.#isCorked) this.#tcp?.uncork();
+    this.#write();
     if (code === 1000 && this.#tcp) this.#socket.close(code);
     this.#socket.terminate();
     this.#settleOpening(unavailable(`the stream was closed with ${code} ${reason}`.trim()));
@@ -213,7 +221,8 @@ export class Stream {
         : this.#handlers.deliver(body, caller?.signal);
     if (!(result instanceof Promise)) return this.#answer(seq, result, body.session && body.ack === 'none');
     if (caller) this.#cancellable.set(seq, caller);
-    this.#cork();
+    // The acknowledgement is needless if the result comes in this turn.
+    this.#flushSoon(false);
     result
       .catch((error) => (this.#handlers.error(error), {}))
       .then((body) => {
@@ -248,36 +257,50 @@ export class Stream {
 
   /** @param {string | Buffer} frame */
   #send(frame) {
-    this.#cork();
+    this.#flushSoon(true);
     const isText = typeof frame === 'string';
-    if (!isText || this.#gathered.length + frame.length > ARRAY_LENGTH_MAX) this.#sendGathered();
+    if (!isText || this.#gathered.length + frame.length > ARRAY_LENGTH_MAX) {
+      if (!this.#isCorked) this.#tcp?.cork();
+      this.#isCorked = true;
+      this.#sendGathered();
+    }
     if (!isText) return this.#socket.send(frame);
     this.#isArray = this.#gathered !== '';
     this.#gathered = this.#isArray ? `${this.#gathered},${frame}` : frame;
   }
 
   #sendGathered() {
-    if (this.#gathered !== '') this.#socket.send(this.#isArray ? `[${this.#gathered}]` : this.#gathered);
+    if (this.#gathered === '') return;
+    this.#socket.send(Buffer.from(this.#isArray ? `[${this.#gathered}]` : this.#gathered), AS_TEXT);
     this.#gathered = '';
   }
 
-  /** Gathers the frames of one turn of the event loop into one write. */
-  #cork() {
-    if (this.#isCorked) return;
-    this.#isCorked = true;
-    this.#tcp?.cork();
-    setImmediate(this.#flush);
+  /**
+   * Gathers the frames of one turn of the event loop into one write.
+   * @param {boolean} mayHurry whether a quiet stream writes right after the current callback
+   */
+  #flushSoon(mayHurry) {
+    if (this.#isFlushDue) return;
+    this.#isFlushDue = true;
+    const now = performance.now();
+    if (mayHurry && now - this.#dueSince >= QUIET_MS) process.nextTick(this.#flush);
+    else setImmediate(this.#flush);
+    this.#dueSince = now;
   }
 
   #flush = () => {
     if (this.isClosed) return;
-    if (this.#unhurriedTimer && performance.now() - this.#unhurriedSince >= JOIN_AFTER_MS) this.#hurry();
+    if (this.#unhurriedTimer && this.#dueSince - this.#unhurriedSince >= JOIN_AFTER_MS) this.#hurry();
     if (this.#received > this.#acknowledged) this.#send(`{"type":"ack","seq":${this.#received}}`);
     this.#acknowledged = this.#received;
-    this.#sendGathered();
-    this.#isCorked = false;
-    this.#tcp?.uncork();
+    this.#write();
   };
+
+  #write() {
+    this.#sendGathered();
+    if (this.#isCorked) this.#tcp?.uncork();
+    this.#isCorked = this.#isFlushDue = false;
+  }
 }
 
 /**
