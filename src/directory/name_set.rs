@@ -1,37 +1,44 @@
-//! Ordered set of names, each with a number, packed into blocks of bytes.
+//! Ordered set of names, each with a number, in a tree of packed blocks.
 //!
 //! A record is the length of the name, the name and the number; both numbers are varints. Clones
-//! share their blocks, so the first change after a freeze copies one block.
+//! share their nodes, so the first change after a freeze copies one path. The bounds in a branch
+//! are packed like the pairs in a leaf: a general map would follow a pointer for each comparison,
+//! and with millions of names most of those miss the cache.
 
 use std::ops::Range;
 use std::sync::Arc;
 
-use imbl::OrdMap;
-
-use super::packed::{RecordReader, put_text, put_varint, text};
+use super::packed::{RecordReader, put_varint, text};
 use super::page::{give_back, replace};
 
-/// Size above which a block is split. A search reads half a block, and a block costs about 150
-/// bytes beside its records.
+/// Size above which a block is split. A search reads half a leaf, and a node costs about 120 bytes
+/// beside its records.
 const BLOCK_BYTES_MAX: usize = 1024;
 
-/// Size below which a block joins the one before it.
+/// Size below which a block joins its neighbour.
 const BLOCK_BYTES_MIN: usize = BLOCK_BYTES_MAX / 4;
 
-/// Size at which a block of a sorted load is complete. The rest is room for later pairs.
-const BLOCK_BYTES_LOADED: usize = BLOCK_BYTES_MAX * 5 / 8;
+/// Size of a line of the processor's cache.
+const LINE_BYTES: usize = 64;
 
-/// Name and number, in the order of the set.
-pub(super) type Key = (Arc<str>, u64);
+/// Record of the smallest pair, which is the first bound of the root.
+const SMALLEST: &[u8] = &[0, 0];
 
 /// Set of pairs, ordered by name and then by number. Cheap to clone.
 #[derive(Debug, Clone, Default)]
 pub(super) struct NameSet {
-    /// Blocks by the lower bound of their pairs. The first bound is the smallest possible pair, and
-    /// only that block can be empty.
-    blocks: OrdMap<Key, Arc<Vec<u8>>>,
+    root: Arc<Node>,
     len: usize,
     bytes: usize,
+}
+
+/// Leaf or branch. Only the root can be empty, and a branch has two children or more.
+#[derive(Debug, Clone, Default)]
+struct Node {
+    /// Pairs of a leaf, or the lower bound of each child.
+    block: Vec<u8>,
+    /// Children, each after the offset of its bound.
+    children: Vec<(usize, Arc<Node>)>,
 }
 
 /// Pair in a block.
@@ -42,8 +49,11 @@ pub(super) struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
-    fn of((name, number): &'a Key) -> Self {
-        Self { bytes: name.as_bytes(), number: *number }
+    /// Smallest possible pair.
+    pub(super) const FIRST: Self = Self::new("", 0);
+
+    pub(super) const fn new(name: &'a str, number: u64) -> Self {
+        Self { bytes: name.as_bytes(), number }
     }
 
     pub(super) fn name(self) -> &'a str {
@@ -62,8 +72,14 @@ fn records(block: &[u8]) -> impl Iterator<Item = (Range<usize>, Pair<'_>)> {
     })
 }
 
+/// Reads values into the cache. These reads do not wait for each other, as those of a search would.
+fn prefetch(values: impl Iterator<Item = usize>) {
+    std::hint::black_box(values.fold(0, |all, value| all ^ value));
+}
+
 /// Place of a pair in a block. The error is the offset at which the pair belongs.
 fn find(block: &[u8], wanted: Pair<'_>) -> Result<Range<usize>, usize> {
+    prefetch(block.iter().step_by(LINE_BYTES).map(|byte| usize::from(*byte)));
     match records(block).find(|(_, pair)| *pair >= wanted) {
         Some((place, pair)) if pair == wanted => Ok(place),
         other => Err(other.map_or(block.len(), |(place, _)| place.start)),
@@ -72,62 +88,80 @@ fn find(block: &[u8], wanted: Pair<'_>) -> Result<Range<usize>, usize> {
 
 impl NameSet {
     /// Adds a pair. Returns whether the set lacked it.
-    pub(super) fn insert(&mut self, key: &Key) -> bool {
-        if self.blocks.is_empty() {
-            self.blocks.insert(Key::default(), Arc::default());
+    pub(super) fn insert(&mut self, pair: Pair<'_>) -> bool {
+        self.add(pair, |branch| branch.child_for(pair), |leaf| find(leaf, pair).err())
+    }
+
+    /// Adds a pair that is above all others, without a search.
+    pub(super) fn push(&mut self, pair: Pair<'_>) {
+        self.add(pair, |branch| branch.children.len() - 1, |leaf| Some(leaf.len()));
+    }
+
+    fn add(&mut self, pair: Pair<'_>, choose: impl Fn(&Node) -> usize, place: impl Fn(&[u8]) -> Option<usize>) -> bool {
+        let mut record = Vec::with_capacity(pair.bytes.len() + 16);
+        put_varint(&mut record, pair.bytes.len() as u64);
+        record.extend_from_slice(pair.bytes);
+        put_varint(&mut record, pair.number);
+        let is_added = self.edit(choose, |leaf| place(leaf).map(|at| replace(leaf, at..at, &record))).is_some();
+        if is_added {
+            (self.len, self.bytes) = (self.len + 1, self.bytes + record.len());
         }
-        let (_, block) = self.blocks.get_prev_mut(key).expect("no pair is below the first bound");
-        let Err(offset) = find(block, Pair::of(key)) else { return false };
-        let (block, mut record) = (Arc::make_mut(block), Vec::with_capacity(key.0.len() + 16));
-        put_text(&mut record, &key.0);
-        put_varint(&mut record, key.1);
-        replace(block, offset..offset, &record);
-        (self.len, self.bytes) = (self.len + 1, self.bytes + record.len());
-        if let Some((bound, upper)) = split(block) {
-            self.blocks.insert(bound, Arc::new(upper));
-        }
-        true
+        is_added
     }
 
     /// Removes a pair. Returns whether the set had it.
-    pub(super) fn remove(&mut self, key: &Key) -> bool {
-        let Some((bound, block)) = self.blocks.get_prev_mut(key) else { return false };
-        let Ok(place) = find(block, Pair::of(key)) else { return false };
-        (self.len, self.bytes) = (self.len - 1, self.bytes - place.len());
-        let block = Arc::make_mut(block);
-        replace(block, place, &[]);
-        give_back(block);
-        if block.len() < BLOCK_BYTES_MIN && *bound != Key::default() {
-            let bound = bound.clone();
-            self.merge(&bound);
-        }
+    pub(super) fn remove(&mut self, pair: Pair<'_>) -> bool {
+        let cut = |leaf: &mut Vec<u8>| {
+            let place = find(leaf, pair).ok()?;
+            replace(leaf, place.clone(), &[]);
+            give_back(leaf);
+            Some(place.len())
+        };
+        let Some(bytes) = self.edit(|branch| branch.child_for(pair), cut) else { return false };
+        (self.len, self.bytes) = (self.len - 1, self.bytes - bytes);
         true
     }
 
-    /// Moves the pairs of a block to the one before it.
-    fn merge(&mut self, bound: &Key) {
-        let small = self.blocks.remove(bound).expect("the caller has just seen it");
-        let block = Arc::make_mut(self.blocks.get_prev_mut(bound).expect("the first block stays").1);
-        replace(block, block.len()..block.len(), &small);
-        if let Some((bound, upper)) = split(block) {
-            self.blocks.insert(bound, Arc::new(upper));
+    /// Changes the leaf that `choose` leads to, and adds or removes a level if necessary.
+    fn edit<T>(&mut self, choose: impl Fn(&Node) -> usize, change: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        let root = Arc::make_mut(&mut self.root);
+        let result = root.edit(&choose, change);
+        if let Some(upper) = root.split() {
+            let lower = Arc::new(std::mem::take(root));
+            *root = Node { block: SMALLEST.to_vec(), children: vec![(0, lower)] };
+            root.adopt(1, upper);
+        } else if let [(_, only)] = &root.children[..] {
+            self.root = Arc::clone(only);
         }
+        result
     }
 
     /// Pairs from this one on, in order.
-    pub(super) fn from(&self, first: &Key) -> impl Iterator<Item = Pair<'_>> + use<'_> {
-        let start = self.blocks.get_prev(first).map(|(bound, block)| {
-            let offset = find(block, Pair::of(first)).map_or_else(|offset| offset, |place| place.start);
-            (bound, &block[offset..])
+    pub(super) fn from(&self, first: Pair<'_>) -> impl Iterator<Item = Pair<'_>> + use<'_> {
+        let (leaf, mut next) = self.leaf_of(first);
+        let offset = find(leaf, first).map_or_else(|offset| offset, |place| place.start);
+        let later = std::iter::from_fn(move || {
+            let leaf;
+            (leaf, next) = self.leaf_of(next?);
+            Some(leaf)
         });
-        // Most callers stop within the first block, so the search for the next one waits.
-        let later = start.into_iter().flat_map(|(bound, _)| self.blocks.range::<_, Key>(bound..).skip(1));
-        let blocks = start.map(|(_, rest)| rest).into_iter().chain(later.map(|(_, block)| &block[..]));
-        blocks.flat_map(records).map(|(_, pair)| pair)
+        std::iter::once(&leaf[offset..]).chain(later).flat_map(records).map(|(_, pair)| pair)
+    }
+
+    /// Block in which a pair belongs, and the bound of the next one.
+    fn leaf_of(&self, pair: Pair<'_>) -> (&[u8], Option<Pair<'_>>) {
+        let (mut node, mut next) = (&*self.root, None);
+        while !node.children.is_empty() {
+            let index = node.child_for(pair);
+            next = node.children.get(index + 1).map(|(offset, _)| node.bound(*offset)).or(next);
+            node = &node.children[index].1;
+        }
+        (&node.block, next)
     }
 
     pub(super) fn last(&self) -> Option<Pair<'_>> {
-        records(self.blocks.get_max()?.1.as_slice()).last().map(|(_, pair)| pair)
+        let leaf = std::iter::successors(Some(&self.root), |node| Some(&node.children.last()?.1)).last()?;
+        records(&leaf.block).last().map(|(_, pair)| pair)
     }
 
     pub(super) fn len(&self) -> usize {
@@ -136,72 +170,119 @@ impl NameSet {
 
     /// Estimated memory, in bytes.
     pub(super) fn state_bytes(&self) -> usize {
-        const BLOCK_OVERHEAD: usize = 200;
-        self.bytes + self.blocks.len() * BLOCK_OVERHEAD
+        size_of::<Node>() + self.bytes + self.bytes / 4
     }
 
     /// Checks the order, the bounds and the counts.
     pub(super) fn check(&self) -> Result<(), String> {
-        let (mut last, mut len, mut bytes) = (None, 0, 0);
-        for (bound, block) in &self.blocks {
-            let pairs: Vec<_> = records(block).map(|(_, pair)| pair).collect();
-            let fits = pairs.first().map_or(last.is_none(), |first| Pair::of(bound) <= *first);
-            if !fits || last >= Some(Pair::of(bound)) || !pairs.is_sorted_by(|one, next| one < next) {
-                return Err(format!("the block of names from {bound:?} is out of order"));
-            }
-            (last, len, bytes) = (pairs.last().copied(), len + pairs.len(), bytes + block.len());
-        }
+        let (len, bytes) = self.root.check(Pair::FIRST, None)?;
         if (len, bytes) == (self.len, self.bytes) { Ok(()) } else { Err(format!("{len} names count as {}", self.len)) }
     }
 }
 
-/// Set that is built from ascending pairs, without a search.
-#[derive(Debug, Default)]
-pub(super) struct SortedNames {
-    set: NameSet,
-    /// Last block and its bound, which the set lacks.
-    block: Vec<u8>,
-    bound: Key,
-}
+impl Node {
+    fn bound(&self, offset: usize) -> Pair<'_> {
+        records(&self.block[offset..]).next().expect("each child has a bound").1
+    }
 
-impl SortedNames {
-    /// Adds a pair that is above all others.
-    pub(super) fn push(&mut self, name: &Arc<str>, number: u64) {
-        if self.block.len() >= BLOCK_BYTES_LOADED {
-            self.close_block((Arc::clone(name), number));
+    fn child_for(&self, pair: Pair<'_>) -> usize {
+        prefetch(self.children.iter().step_by(LINE_BYTES / size_of::<(usize, Arc<Self>)>()).map(|child| child.0));
+        prefetch(self.block.iter().step_by(LINE_BYTES).map(|byte| usize::from(*byte)));
+        self.children[1..].partition_point(|(offset, _)| self.bound(*offset) <= pair)
+    }
+
+    /// Fewest records of a node below the root.
+    fn records_min(&self) -> usize {
+        if self.children.is_empty() { 1 } else { 2 }
+    }
+
+    /// Changes a leaf, and mends the sizes of the nodes between it and this one.
+    fn edit<T>(&mut self, choose: &impl Fn(&Self) -> usize, change: impl FnOnce(&mut Vec<u8>) -> T) -> T {
+        if self.children.is_empty() {
+            return change(&mut self.block);
         }
-        put_text(&mut self.block, name);
-        put_varint(&mut self.block, number);
-        self.set.len += 1;
-    }
-
-    pub(super) fn finish(mut self) -> NameSet {
-        if !self.block.is_empty() {
-            self.close_block(Key::default());
+        let mut index = choose(self);
+        let mut child = Arc::make_mut(&mut self.children[index].1);
+        let result = child.edit(choose, change);
+        if child.block.len() < BLOCK_BYTES_MIN || child.children.len() == 1 {
+            index = index.saturating_sub(1);
+            let upper = self.disown(index + 1);
+            child = Arc::make_mut(&mut self.children[index].1);
+            child.append(&upper);
         }
-        self.set
+        if let Some(upper) = child.split() {
+            self.adopt(index + 1, upper);
+        }
+        result
     }
 
-    fn close_block(&mut self, next_bound: Key) {
-        let mut block = Vec::new();
-        replace(&mut block, 0..0, &self.block);
-        self.block.clear();
-        self.set.bytes += block.len();
-        self.set.blocks.insert(std::mem::replace(&mut self.bound, next_bound), Arc::new(block));
+    /// Adds a child, whose first record becomes its bound.
+    fn adopt(&mut self, index: usize, child: Self) {
+        let at = self.children.get(index).map_or(self.block.len(), |(offset, _)| *offset);
+        let (first, _) = records(&child.block).next().expect("both halves of a split have records");
+        replace(&mut self.block, at..at, &child.block[first]);
+        self.children.insert(index, (at, Arc::new(child)));
+        self.locate_bounds();
     }
-}
 
-/// Takes the upper half out of a block that is too large. Returns that half with its bound.
-fn split(block: &mut Vec<u8>) -> Option<(Key, Vec<u8>)> {
-    if block.len() <= BLOCK_BYTES_MAX {
-        return None;
+    fn disown(&mut self, index: usize) -> Arc<Self> {
+        let (start, child) = self.children.remove(index);
+        let end = self.children.get(index).map_or(self.block.len(), |(offset, _)| *offset);
+        replace(&mut self.block, start..end, &[]);
+        self.locate_bounds();
+        child
     }
-    let (place, first) = records(block).skip(1).find(|(place, _)| place.end > block.len() / 2)?;
-    let bound = (first.name().into(), first.number);
-    let upper = block[place.start..].to_vec();
-    block.truncate(place.start);
-    give_back(block);
-    Some((bound, upper))
+
+    fn append(&mut self, upper: &Self) {
+        let end = self.block.len();
+        replace(&mut self.block, end..end, &upper.block);
+        self.children.extend_from_slice(&upper.children);
+        self.locate_bounds();
+    }
+
+    /// Takes the upper half out of a node that is too large.
+    fn split(&mut self) -> Option<Self> {
+        if self.block.len() <= BLOCK_BYTES_MAX {
+            return None;
+        }
+        let (places, min) = (Vec::from_iter(records(&self.block).map(|(place, _)| place)), self.records_min());
+        if places.len() < 2 * min {
+            return None;
+        }
+        let index = places.partition_point(|place| place.end <= self.block.len() / 2).clamp(min, places.len() - min);
+        let children = self.children.split_off(index.min(self.children.len()));
+        let mut upper = Self { block: self.block.split_off(places[index].start), children };
+        upper.locate_bounds();
+        give_back(&mut self.block);
+        self.children.shrink_to_fit();
+        Some(upper)
+    }
+
+    fn locate_bounds(&mut self) {
+        for ((offset, _), (place, _)) in self.children.iter_mut().zip(records(&self.block)) {
+            *offset = place.start;
+        }
+    }
+
+    /// Checks a node between these bounds. Returns the number and the bytes of its pairs.
+    fn check(&self, low: Pair<'_>, high: Option<Pair<'_>>) -> Result<(usize, usize), String> {
+        let (places, pairs): (Vec<_>, Vec<_>) = records(&self.block).map(|(place, pair)| (place.start, pair)).unzip();
+        let is_root = low == Pair::FIRST && high.is_none();
+        let is_within = pairs.iter().all(|pair| low <= *pair && high.is_none_or(|high| *pair < high));
+        if !is_within || !pairs.is_sorted_by(|one, next| one < next) || (pairs.len() < self.records_min() && !is_root) {
+            return Err(format!("the block of names from {:?} is out of order", low.name()));
+        }
+        if self.children.is_empty() {
+            return Ok((pairs.len(), self.block.len()));
+        }
+        if pairs.first() != Some(&low) || !self.children.iter().map(|(offset, _)| offset).eq(&places) {
+            return Err(format!("the branch of names from {:?} has wrong bounds", low.name()));
+        }
+        self.children.iter().enumerate().try_fold((0, 0), |sum, (index, (_, child))| {
+            let (len, bytes) = child.check(pairs[index], pairs.get(index + 1).copied().or(high))?;
+            Ok((sum.0 + len, sum.1 + bytes))
+        })
+    }
 }
 
 #[cfg(test)]
@@ -210,43 +291,68 @@ mod tests {
 
     use super::*;
 
-    fn pairs(set: &NameSet, first: &Key) -> Vec<Key> {
-        set.from(first).map(|pair| (pair.name().into(), pair.number)).collect()
+    type Key = (String, u64);
+
+    fn pair_of((name, number): &Key) -> Pair<'_> {
+        Pair::new(name, *number)
+    }
+
+    fn pairs(set: &NameSet) -> Vec<Key> {
+        set.from(Pair::FIRST).map(|pair| (pair.name().into(), pair.number)).collect()
+    }
+
+    /// Numbers of the nodes and of the levels.
+    fn shape(node: &Node) -> (usize, usize) {
+        let below = node.children.iter().map(|(_, child)| shape(child));
+        below.fold((1, 1), |(nodes, levels), of_child| (nodes + of_child.0, levels.max(of_child.1 + 1)))
+    }
+
+    /// Changes a set of this many names at random. Returns the most levels that it had.
+    fn agrees_with_a_tree(names: usize, name: fn(usize) -> String) -> usize {
+        let mut rng = fastrand::Rng::with_seed(52);
+        let (mut set, mut model, mut levels) = (NameSet::default(), BTreeSet::<Key>::new(), 0);
+        for round in 0..12 {
+            if round % 3 == 2 {
+                set = NameSet::default();
+                model.iter().for_each(|key| set.push(pair_of(key)));
+                set.check().unwrap();
+            }
+            let (frozen, before) = (set.clone(), Vec::from_iter(model.iter().cloned()));
+            for _ in 0..10 * names {
+                let key = (name(rng.usize(0..names)), [0, 1, 200, u64::MAX][rng.usize(0..4)]);
+                // The set grows in two rounds, and shrinks in the next two.
+                if rng.u8(0..100) < [90, 90, 10, 0][round % 4] {
+                    assert_eq!(set.insert(pair_of(&key)), model.insert(key.clone()));
+                } else {
+                    assert_eq!(set.remove(pair_of(&key)), model.remove(&key));
+                }
+                assert_eq!(set.from(pair_of(&key)).next(), model.range(key..).next().map(pair_of));
+                assert_eq!((set.len(), set.last()), (model.len(), model.last().map(pair_of)));
+            }
+            set.check().unwrap();
+            assert_eq!(pairs(&set), Vec::from_iter(model.iter().cloned()));
+            assert_eq!(pairs(&frozen), before);
+            assert!(shape(&set.root).0 <= 1 + 3 * set.bytes / BLOCK_BYTES_MIN, "sparse blocks are merged");
+            levels = levels.max(shape(&set.root).1);
+        }
+        assert!(model.iter().all(|key| set.remove(pair_of(key))));
+        assert_eq!((shape(&set.root), set.last(), set.bytes), ((1, 1), None, 0));
+        levels
     }
 
     #[test]
     fn random_changes_agree_with_a_tree_and_leave_clones_alone() {
-        let mut rng = fastrand::Rng::with_seed(52);
-        let (mut set, mut model) = (NameSet::default(), BTreeSet::<Key>::new());
-        for round in 0..12 {
-            if round % 3 == 0 {
-                let mut sorted = SortedNames::default();
-                model.iter().for_each(|(name, number)| sorted.push(name, *number));
-                set = sorted.finish();
-                set.check().unwrap();
-            }
-            let (frozen, before) = (set.clone(), Vec::from_iter(model.iter().cloned()));
-            for _ in 0..1500 {
-                let n = rng.usize(0..150);
-                let name = match n % 50 {
-                    0 => "é".repeat(n * 20),
-                    1 => format!("room\0{n}"),
-                    _ => format!("room:{n}"),
-                };
-                let key = (name.into(), [0, 1, 200, u64::MAX][rng.usize(0..4)]);
-                // The set grows in two rounds, and shrinks in the next two.
-                if rng.u8(0..100) < [90, 90, 10, 0][round % 4] {
-                    assert_eq!(set.insert(&key), model.insert(key.clone()));
-                } else {
-                    assert_eq!(set.remove(&key), model.remove(&key));
-                }
-                assert_eq!(set.from(&key).next(), model.range(key..).next().map(Pair::of));
-                assert_eq!((set.len(), set.last()), (model.len(), model.last().map(Pair::of)));
-            }
-            set.check().unwrap();
-            assert_eq!(pairs(&set, &Key::default()), Vec::from_iter(model.iter().cloned()));
-            assert_eq!(pairs(&frozen, &Key::default()), before);
-            assert!(set.blocks.len() <= 1 + 2 * set.bytes / BLOCK_BYTES_MIN, "sparse blocks are merged");
-        }
+        let odd = |n: usize| match n % 50 {
+            0 => "é".repeat(n * 20),
+            1 => format!("room\0{n}"),
+            _ => format!("room:{n}"),
+        };
+        assert!(agrees_with_a_tree(150, odd) >= 2);
+        assert!((4..=5).contains(&agrees_with_a_tree(400, |n| format!("{n:-<100}"))));
+    }
+
+    #[test]
+    fn names_longer_than_a_block_keep_the_tree_low() {
+        assert!((4..=9).contains(&agrees_with_a_tree(100, |n| format!("{n:-<2000}"))));
     }
 }

@@ -221,7 +221,7 @@ impl Directory {
 
     /// Topics that begin with `prefix` and have subscribers in a live session, ordered by name.
     pub fn topics(&self, prefix: &str) -> impl Iterator<Item = Topic> {
-        let topics = self.topics.grouped(prefix.into(), |epoch| self.sessions.contains_key(&epoch));
+        let topics = self.topics.grouped(prefix, |epoch| self.sessions.contains_key(&epoch));
         topics.take_while(move |of| of.topic.starts_with(prefix))
     }
 

@@ -46,7 +46,6 @@ use super::scope::Membership;
 use super::sessions::{BatchWindow, Incumbent, SessionState, UnreclaimedSession};
 use super::state::Directory;
 use super::streams::StoreChoice;
-use super::topic_map::SortedTopics;
 use super::users::hash_of;
 use super::webhooks::{FeedPlace, Registered};
 
@@ -312,7 +311,6 @@ struct SnapshotLoader {
     /// Hash of the user and location of every connection. The index is built from the sorted list
     /// at the end, because separate insertions would take most of the reading time.
     index: Vec<(u64, Location)>,
-    topics: SortedTopics,
 }
 
 impl SnapshotLoader {
@@ -379,7 +377,7 @@ impl SnapshotLoader {
                 ascends(state.involved.get_max().map(|(last, _)| last), &id)?;
                 state.involved.insert(id, involved);
             }
-            Record::Topic { topic, epoch } => self.take_topic(topic, epoch)?,
+            Record::Topic { topic, epoch } => self.take_topic(&topic, epoch)?,
             Record::App { app, posted } => self.take_app(app, posted)?,
             Record::Membership { topic, epoch } => self.take_membership(&topic, epoch)?,
             of_outbox @ (Record::Outbox { .. } | Record::Receiver { .. } | Record::Waiting { .. }) => {
@@ -506,9 +504,9 @@ impl SnapshotLoader {
         Ok(())
     }
 
-    fn take_topic(&mut self, topic: Arc<str>, epoch: Epoch) -> Result<(), &'static str> {
+    fn take_topic(&mut self, topic: &str, epoch: Epoch) -> Result<(), &'static str> {
         let state = &mut self.state;
-        if !self.topics.push(topic, epoch) {
+        if !state.topics.push(topic, epoch) {
             return Err("records are out of order");
         }
         if let Some(alive) = state.sessions.get_mut(&epoch) {
@@ -528,7 +526,6 @@ impl SnapshotLoader {
     }
 
     fn take_end(&mut self, records: u64) -> Result<(), &'static str> {
-        self.state.topics = std::mem::take(&mut self.topics).finish();
         let state = &self.state;
         if records != self.records {
             return Err("records are missing");

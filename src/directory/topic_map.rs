@@ -1,14 +1,16 @@
 //! Pairs of topic and session, without the rules of the state machine.
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use imbl::OrdMap;
 
 use super::ids::Epoch;
-use super::name_set::{Key, NameSet, SortedNames};
+use super::name_set::{NameSet, Pair};
 use super::read::Topic;
 use super::scope::app_of;
+
+/// Topic and session.
+type Unpacked = (Arc<str>, Epoch);
 
 /// Pairs of topic and session, packed and indexed from both sides. The map knows no sessions: its
 /// owner hides and removes the pairs of ended ones. Cheap to clone.
@@ -22,40 +24,51 @@ pub struct TopicMap {
     /// Number of distinct topics of each app but the default one.
     app_counts: OrdMap<Arc<str>, u64>,
     /// Copy of all pairs for the released methods that lend them, until the next change.
-    unpacked: OnceLock<Arc<[Key]>>,
+    unpacked: OnceLock<Arc<[Unpacked]>>,
 }
 
 impl TopicMap {
     /// Adds a topic to a session. Returns whether the session lacked it.
     pub fn insert(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
-        let added = self.by_session.entry(epoch).or_default().insert(&(Arc::clone(topic), 0));
+        let added = self.by_session.entry(epoch).or_default().insert(Pair::new(topic, 0));
         if added {
-            if self.sessions(topic).next().is_none() {
-                self.count_new(topic);
-            }
-            self.by_topic.insert(&(Arc::clone(topic), epoch));
-            self.unpacked.take();
+            let is_new = self.sessions(topic).next().is_none();
+            self.note_added(topic, is_new);
+            self.by_topic.insert(Pair::new(topic, epoch));
         }
         added
     }
 
-    fn count_new(&mut self, topic: &str) {
-        self.count += 1;
-        if let Some(app) = app_of(topic) {
+    /// Adds a pair without a search. Returns `false` for one that is not above all others.
+    pub(super) fn push(&mut self, topic: &str, epoch: Epoch) -> bool {
+        let (pair, last) = (Pair::new(topic, epoch), self.by_topic.last());
+        if last >= Some(pair) {
+            return false;
+        }
+        self.note_added(topic, last.is_none_or(|last| last.bytes != pair.bytes));
+        self.by_topic.push(pair);
+        self.by_session.entry(epoch).or_default().push(Pair::new(topic, 0));
+        true
+    }
+
+    fn note_added(&mut self, topic: &str, is_new: bool) {
+        self.count += u64::from(is_new);
+        if is_new && let Some(app) = app_of(topic) {
             *self.app_counts.entry(app.into()).or_default() += 1;
         }
+        self.unpacked.take();
     }
 
     /// Removes a topic from a session. Returns whether the session had it.
     pub fn remove(&mut self, topic: &Arc<str>, epoch: Epoch) -> bool {
         let Some(of_session) = self.by_session.get_mut(&epoch) else { return false };
-        if !of_session.remove(&(Arc::clone(topic), 0)) {
+        if !of_session.remove(Pair::new(topic, 0)) {
             return false;
         }
         if of_session.len() == 0 {
             self.by_session.remove(&epoch);
         }
-        self.by_topic.remove(&(Arc::clone(topic), epoch));
+        self.by_topic.remove(Pair::new(topic, epoch));
         self.unpacked.take();
         let was_last = self.sessions(topic).next().is_none();
         self.count -= u64::from(was_last);
@@ -70,20 +83,20 @@ impl TopicMap {
 
     /// Epochs of the sessions of a topic, in order.
     pub fn sessions(&self, topic: &Arc<str>) -> impl Iterator<Item = Epoch> {
-        let pairs = self.by_topic.from(&(Arc::clone(topic), 0));
+        let pairs = self.by_topic.from(Pair::new(topic, 0));
         pairs.take_while(|pair| pair.bytes == topic.as_bytes()).map(|pair| pair.number)
     }
 
     /// Topics of a session in order, starting after the topic `after`.
     pub fn of_session(&self, epoch: Epoch, after: Option<&Arc<str>>) -> impl Iterator<Item = &str> + use<'_> {
-        let first = after.map_or_else(Key::default, |after| (Arc::clone(after), 1));
-        self.by_session.get(&epoch).map(|topics| topics.from(&first)).into_iter().flatten().map(|pair| pair.name())
+        let first = after.map_or(Pair::FIRST, |after| Pair::new(after, 1));
+        self.by_session.get(&epoch).map(|topics| topics.from(first)).into_iter().flatten().map(|pair| pair.name())
     }
 
     /// Topics in order from `first` on, each with the sessions that `is_shown` accepts. Topics
     /// without such a session are left out.
-    pub fn grouped(&self, first: Arc<str>, is_shown: impl Fn(Epoch) -> bool) -> impl Iterator<Item = Topic> {
-        let mut pairs = self.by_topic.from(&(first, 0)).filter(move |pair| is_shown(pair.number)).peekable();
+    pub fn grouped<F: Fn(Epoch) -> bool>(&self, first: &str, is_shown: F) -> impl Iterator<Item = Topic> + use<'_, F> {
+        let mut pairs = self.by_topic.from(Pair::new(first, 0)).filter(move |pair| is_shown(pair.number)).peekable();
         std::iter::from_fn(move || {
             let first = *pairs.peek()?;
             let sessions = std::iter::from_fn(|| pairs.next_if(|pair| pair.bytes == first.bytes));
@@ -92,16 +105,16 @@ impl TopicMap {
     }
 
     /// Pairs ordered by topic and then by session, starting with this topic.
-    pub(super) fn from(&self, topic: Arc<str>) -> impl Iterator<Item = (&str, Epoch)> {
-        self.by_topic.from(&(topic, 0)).map(|pair| (pair.name(), pair.number))
+    pub(super) fn from(&self, topic: &str) -> impl Iterator<Item = (&str, Epoch)> + use<'_> {
+        self.by_topic.from(Pair::new(topic, 0)).map(|pair| (pair.name(), pair.number))
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&str, Epoch)> {
-        self.from(Arc::default())
+        self.from("")
     }
 
     /// All pairs in order. The first call after a change copies them.
-    pub(super) fn unpacked(&self) -> &[(Arc<str>, Epoch)] {
+    pub(super) fn unpacked(&self) -> &[Unpacked] {
         self.unpacked.get_or_init(|| self.iter().map(|(topic, epoch)| (topic.into(), epoch)).collect())
     }
 
@@ -136,7 +149,7 @@ impl TopicMap {
     /// Checks that both indexes and the count agree.
     pub(super) fn check(&self) -> Result<(), String> {
         self.by_session.values().chain([&self.by_topic]).try_for_each(NameSet::check)?;
-        let topics = self.grouped(Arc::default(), |_| true).count();
+        let topics = self.grouped("", |_| true).count();
         if topics as u64 != self.count {
             return Err(format!("there are {topics} topics, and {} are counted", self.count));
         }
@@ -147,37 +160,5 @@ impl TopicMap {
             return Ok(());
         }
         Err(format!("topics and sessions differ: {} and {} pairs", self.by_topic.len(), mirrored.len()))
-    }
-}
-
-/// Map that is built from pairs in the order of topics and sessions, as a snapshot has them.
-#[derive(Debug, Default)]
-pub(super) struct SortedTopics {
-    /// Map that has only the counts so far.
-    map: TopicMap,
-    by_topic: SortedNames,
-    by_session: BTreeMap<Epoch, SortedNames>,
-    last: Option<Key>,
-}
-
-impl SortedTopics {
-    /// Adds a pair. Returns `false` for one that is not above all others.
-    pub(super) fn push(&mut self, topic: Arc<str>, epoch: Epoch) -> bool {
-        let pair = (topic, epoch);
-        if self.last.as_ref() >= Some(&pair) {
-            return false;
-        }
-        if self.last.as_ref().is_none_or(|(last, _)| *last != pair.0) {
-            self.map.count_new(&pair.0);
-        }
-        self.by_topic.push(&pair.0, epoch);
-        self.by_session.entry(epoch).or_default().push(&pair.0, 0);
-        self.last = Some(pair);
-        true
-    }
-
-    pub(super) fn finish(self) -> TopicMap {
-        let by_session = self.by_session.into_iter().map(|(epoch, topics)| (epoch, topics.finish())).collect();
-        TopicMap { by_topic: self.by_topic.finish(), by_session, ..self.map }
     }
 }

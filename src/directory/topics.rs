@@ -21,8 +21,8 @@ impl Directory {
     /// Memberships and then topics with their sessions, ordered by name and starting after `after`.
     /// These are all that a copy of the directory needs.
     pub fn topics_and_members(&self, after: Option<&Arc<str>>) -> impl Iterator<Item = Topic> {
-        let first = after.cloned().unwrap_or_default();
-        let topics = self.topics.grouped(Arc::clone(&first), |epoch| self.sessions.contains_key(&epoch));
+        let first = after.map_or("", |after| after);
+        let topics = self.topics.grouped(first, |epoch| self.sessions.contains_key(&epoch));
         self.members.0.grouped(first, |_| true).chain(topics).skip_while(move |of| Some(&of.topic) == after)
     }
 

@@ -47,11 +47,11 @@ impl Members {
     /// Topics of the memberships in a channel, each with its sessions.
     pub fn topics_of_channel(&self, app: &str, channel: &str) -> impl Iterator<Item = Topic> + use<'_> {
         let prefix = Membership::prefix(&[app, channel]);
-        self.0.grouped(prefix.as_str().into(), |_| true).take_while(move |of| of.topic.starts_with(&prefix))
+        self.0.grouped(&prefix, |_| true).take_while(move |of| of.topic.starts_with(&prefix))
     }
 
     fn with_prefix(&self, prefix: String) -> impl Iterator<Item = Membership<'_>> {
-        let pairs = self.0.from(prefix.as_str().into()).take_while(move |(topic, _)| topic.starts_with(&prefix));
+        let pairs = self.0.from(&prefix).take_while(move |(topic, _)| topic.starts_with(&prefix));
         pairs.filter_map(|(topic, _)| Membership::of(topic))
     }
 

@@ -174,7 +174,7 @@ impl Store {
             let state = self.state.read();
             self.has_all_topics().then(|| (state.topics.sessions.clone(), state.sessions.keys().copied().collect()))?
         };
-        let names = topics.grouped(prefix.into(), |epoch| live.binary_search(&epoch).is_ok()).map(|of| of.topic);
+        let names = topics.grouped(prefix, |epoch| live.binary_search(&epoch).is_ok()).map(|of| of.topic);
         Some(names.take_while(|name| name.starts_with(prefix)).collect())
     }
 
