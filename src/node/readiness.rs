@@ -145,6 +145,10 @@ fn without_quorum(status: &Status, absentees: Option<Vec<String>>) -> String {
             "no quorum: {answering} of {voters} voters answer, {quorum} must{absent}; start the others, or mend the way to them. Use force-new-cluster only if their data is lost"
         );
     }
+    if let (Some(_), Some(committed)) = (status.leader, status.committed.filter(|index| *index > status.applied)) {
+        let applied = status.applied;
+        return format!("this node catches up: it has applied {applied} of at least {committed} entries; wait for it");
+    }
     format!(
         "no leader: {answering} of {voters} voters answer{absent}, and {quorum} are enough to elect one; if that takes longer \
          than seconds, see their logs: a leader may be unable to reach this node"
@@ -153,7 +157,37 @@ fn without_quorum(status: &Status, absentees: Option<Vec<String>>) -> String {
 
 #[cfg(test)]
 mod tests {
+    use switchboard_raft::{Addresses, Member, MemberState};
+
     use super::*;
+
+    #[test]
+    fn a_node_that_is_behind_its_leader_blames_no_election() {
+        let (role, state) = (MemberRole::Voter, MemberState::Unknown);
+        let voter = |id| Member { id, addresses: Addresses::default(), role, state, short: None, matched: None };
+        let behind = Status {
+            id: 1,
+            cluster: String::new(),
+            cluster_id: None,
+            standing: Standing::Member,
+            role: Role::Follower,
+            leader: Some(2),
+            term: 2,
+            last_log: Some(900),
+            committed: Some(900),
+            applied: 500,
+            snapshot: None,
+            purged: None,
+            quorum_acked_ms_ago: None,
+            members: (1..=3).map(voter).collect(),
+            quorum: 2,
+            joint: false,
+        };
+        let why = |status: &Status, absent| without_quorum(status, Some(vec![String::new(); absent]));
+        assert!(why(&behind, 0).contains("catches up: it has applied 500 of at least 900"), "{}", why(&behind, 0));
+        assert!(why(&behind, 2).starts_with("no quorum"));
+        assert!(why(&Status { leader: None, ..behind }, 0).starts_with("no leader"));
+    }
 
     #[test]
     fn absent_founders_are_named() {
