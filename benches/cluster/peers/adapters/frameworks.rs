@@ -22,6 +22,9 @@ pub(super) struct Framework {
     /// Emits and joins of each server before the first measured one.
     pub(super) warm_up_emits: u64,
     pub(super) warm_up_joins: u64,
+    /// Rate and length of a paced part of the warm-up, as multiples of a measured turn. Single
+    /// emits take other paths than bursts.
+    pub(super) warm_up_pace: u32,
     /// The table has the first setup beside each other one.
     pub(super) setups: &'static [Setup],
 }
@@ -59,6 +62,7 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
         rate: 1000.0,
         warm_up_emits: 15_000,
         warm_up_joins: 2000,
+        warm_up_pace: 3,
         setups: &[
             Setup::switchboard("Switchboard, targeted rooms", "targeted"),
             Setup::redis("classic Redis adapter", "classic", Target::RatioAtMost(0.5)),
@@ -77,6 +81,7 @@ pub(super) static FRAMEWORKS: [Framework; 2] = [
         rate: 300.0,
         warm_up_emits: 300,
         warm_up_joins: 100,
+        warm_up_pace: 1,
         setups: &[
             Setup::switchboard("Switchboard", "switchboard"),
             Setup::redis("RedisChannelLayer", "core", Target::None),

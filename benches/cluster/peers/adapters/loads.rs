@@ -87,14 +87,14 @@ async fn flood(fleet: &Fleet, time: Duration) -> u64 {
     join_all(fleet.addresses.iter().enumerate().map(send)).await.into_iter().sum()
 }
 
-/// Makes at least this number of emits without pauses, and then a paced turn. Returns the number of
-/// the former, and the seconds.
-pub(super) async fn warm_up(fleet: &Fleet, emits: u64, rate: f64, turn: Duration) -> [f64; 2] {
+/// Makes at least this number of emits without pauses, and then a paced turn with a multiple of the
+/// rate and of the length. Returns the number of the former, and the seconds.
+pub(super) async fn warm_up(fleet: &Fleet, (emits, pace): (u64, u32), rate: f64, turn: Duration) -> [f64; 2] {
     let (began, mut done) = (Instant::now(), 0);
     while done < emits && began.elapsed() < WARM_UP_MAX {
         done += delivered(fleet, flood(fleet, turn)).await;
     }
-    paced(fleet, rate, turn).await;
+    paced(fleet, rate * f64::from(pace), turn * pace).await;
     [done as f64, began.elapsed().as_secs_f64()]
 }
 

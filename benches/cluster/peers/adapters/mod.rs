@@ -104,7 +104,8 @@ impl Comparison<'_> {
     async fn emits(&mut self) {
         let (Plan { rounds, turn, .. }, rate, count) = (self.plan, self.framework.rate, self.count);
         let warm_up = if rounds == 1 { 0 } else { self.framework.warm_up_emits * count as u64 };
-        let part = async |fleet: &Fleet| loads::warm_up(fleet, warm_up / WARM_UP_ROUNDS as u64, rate, turn).await;
+        let (emits, pace) = (warm_up / WARM_UP_ROUNDS as u64, self.framework.warm_up_pace);
+        let part = async |fleet: &Fleet| loads::warm_up(fleet, (emits, pace), rate, turn).await;
         self.in_turns("a turn of the warm-up of emits", rounds.min(WARM_UP_ROUNDS), part).await;
         let cpu_target = |peer: &Setup| if count == MANY { peer.cpu_target } else { Target::None };
 
